@@ -9,8 +9,8 @@ use shoal_api::types::{
 
 use super::StackError;
 use super::container_file::{
-    CommandFile, ContainerFile, CredentialFile, HealthFile, HostsFile, LongReference, OneOrMore, ReferenceFile,
-    UlimitFile,
+    CommandFile, ContainerFile, CredentialFile, DeviceFile, HealthFile, HostsFile, LongReference, OneOrMore,
+    ReferenceFile, UlimitFile,
 };
 use super::file::{Pairs, Scalar, SecretOrConfigFile};
 use super::mounts::{self, mount};
@@ -21,6 +21,7 @@ use crate::flags::host_entry::HostEntry;
 use crate::flags::pair::variable_name;
 use crate::flags::shell_split::ShellWords;
 use crate::flags::ulimit::UlimitFlag;
+use crate::service::{merge_devices, set_privileged_and_shm_size};
 
 impl ContainerFile {
     pub(super) fn into_spec(self, service: &str, scope: &Scope<'_>) -> Result<ContainerSpec, StackError> {
@@ -49,9 +50,15 @@ impl ContainerFile {
         let configs = references(self.configs, "configs", &scope.configs)?;
         let secret = |(secret_name, file)| SecretReference { file: Some(file), secret_name, ..Default::default() };
         let config = |(config_name, file)| ConfigReference { file: Some(file), config_name, ..Default::default() };
+        let mut labels = scope.with_stack_label(&self.labels);
+        set_privileged_and_shm_size(&mut labels, self.privileged, self.shm_size);
+        let devices: Result<Vec<_>, _> = self.devices.into_iter().map(DeviceFile::parse).collect();
+        devices
+            .and_then(|devices| merge_devices(&mut labels, &devices, &[]))
+            .map_err(|source| invalid("devices", source.into()))?;
         Ok(ContainerSpec {
             image: self.image,
-            labels: scope.with_stack_label(&self.labels),
+            labels,
             command: command_args(self.entrypoint).map_err(|source| invalid("entrypoint", source.into()))?,
             args: command_args(self.command).map_err(|source| invalid("command", source.into()))?,
             hostname: self.hostname.0,

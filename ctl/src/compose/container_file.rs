@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use shoal_syntax::host_access::{Device, HostAccessError};
 
 use super::file::{FileMode, Pairs, Scalar, parsed, truth};
 use crate::flags::duration::PositiveNanoseconds;
@@ -28,6 +29,11 @@ pub(super) struct ContainerFile {
     pub(super) read_only: Option<bool>,
     #[serde(deserialize_with = "truth")]
     pub(super) init: Option<bool>,
+    #[serde(deserialize_with = "truth")]
+    pub(super) privileged: Option<bool>,
+    #[serde(deserialize_with = "parsed")]
+    pub(super) shm_size: Option<Bytes>,
+    pub(super) devices: Vec<DeviceFile>,
     pub(super) isolation: String,
     pub(super) stop_signal: Scalar,
     #[serde(deserialize_with = "parsed")]
@@ -124,6 +130,34 @@ impl Default for HostsFile {
 pub(super) enum UlimitFile {
     Each { soft: Scalar, hard: Scalar },
     Both(Scalar),
+}
+
+/// A device in short syntax (`/dev/ttyUSB0:/dev/modem:rw`, or a CDI name) or long syntax.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+pub(super) enum DeviceFile {
+    Long {
+        source: String,
+        #[serde(default)]
+        target: String,
+        #[serde(default)]
+        permissions: String,
+    },
+    Short(String),
+}
+
+impl DeviceFile {
+    pub(super) fn parse(self) -> Result<Device, HostAccessError> {
+        match self {
+            Self::Short(text) => text.parse(),
+            Self::Long { source, target, permissions } => {
+                // `docker compose config` repeats a CDI name as the target, with all permissions.
+                let parts = [(&source, true), (&target, target != source), (&permissions, permissions != "rwm")];
+                let given = parts.into_iter().filter(|(part, is_needed)| *is_needed && !part.is_empty());
+                given.map(|(part, _)| part.as_str()).collect::<Vec<_>>().join(":").parse()
+            }
+        }
+    }
 }
 
 /// A mount in short syntax (`data:/var/lib/data:ro`) or long syntax.

@@ -40,6 +40,18 @@ fn unknown_keys_are_refused_at_every_depth() {
 }
 
 #[test]
+fn devices_privileged_and_shm_size_become_container_labels() {
+    let long = "{source: /dev/a, target: /dev/b, permissions: r}, {source: a.com/gpu=1, target: a.com/gpu=1, permissions: rwm}";
+    let labels =
+        &container(&format!("privileged: yes, shm_size: 1.5k, devices: [/dev/fuse, a.com/gpu=0, {long}]"))["Labels"];
+    assert_eq!((&labels["shoal.privileged"], &labels["shoal.shm-size"]), (&json!("true"), &json!("1536")));
+    assert_eq!(labels["shoal.devices"], "/dev/a:/dev/b:r,/dev/fuse,a.com/gpu=0,a.com/gpu=1");
+    assert_eq!(container("privileged: false, devices: []"), container(""));
+    let error = error_text(&file("devices: [fuse]"));
+    assert!(error.starts_with("services.web.devices: invalid device specification"), "{error}");
+}
+
+#[test]
 fn invalid_values_are_explained_in_the_terms_of_the_file() {
     for (keys, message) in [
         ("ports: 80", "ports: expected a list, found a single value"),

@@ -62,6 +62,9 @@ const SERVICE: Shape = Fields(&[
     ("extra_hosts", PAIRS),
     ("init", BOOL),
     ("read_only", BOOL),
+    ("privileged", BOOL),
+    ("shm_size", SIZE),
+    ("devices", List(&Either(&Text, &DEVICE))),
     ("stdin_open", BOOL),
     ("tty", BOOL),
     ("oom_score_adj", INTEGER),
@@ -78,12 +81,13 @@ const SERVICE: Shape = Fields(&[
     ("volumes", List(&Either(&Text, &MOUNT))),
 ]);
 
+const DEVICE: Shape = Fields(&[("source", Required(&Text)), ("target", Text), ("permissions", Text)]);
+
 /// Service keys that have no effect in a swarm. They are reported once for the whole stack.
 #[rustfmt::skip]
 pub(super) const IGNORED_KEYS: &[&str] = &[
-    "build", "cgroup_parent", "cgroupns_mode", "container_name", "depends_on", "devices", "domainname", "expose",
-    "external_links", "ipc", "links", "mac_address", "network_mode", "pid", "privileged", "security_opt", "shm_size",
-    "userns_mode",
+    "build", "cgroup_parent", "cgroupns_mode", "container_name", "depends_on", "domainname", "expose", "external_links",
+    "ipc", "links", "mac_address", "network_mode", "pid", "security_opt", "userns_mode",
 ];
 
 /// Service keys from other Compose file versions, with advice on what to use in a stack.

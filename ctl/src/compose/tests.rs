@@ -44,7 +44,7 @@ services:
     tmpfs: "/run:size=64m"
     secrets: [key, {source: outer, target: /outer, mode: 0400}]
     configs: [{source: site, target: /etc/site, uid: "5"}]
-    privileged: true
+    ipc: host
     deploy:
       replicas: "${REPLICAS}"
       labels: [shoal.rebalance=true]
@@ -77,7 +77,7 @@ configs: {site: {name: site_v1, file: /etc/site.conf, template_driver: golang}}
         ]
     );
     assert_eq!((stack.secrets.len(), stack.configs.len()), (1, 1), "external objects are not created");
-    assert_eq!(stack.ignored.iter().collect::<Vec<_>>(), ["privileged"]);
+    assert_eq!(stack.ignored.iter().collect::<Vec<_>>(), ["ipc"]);
 }
 
 #[test]

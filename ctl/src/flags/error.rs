@@ -1,5 +1,7 @@
 //! Errors for flags that are individually valid, but conflict with each other or with the target object.
 
+use shoal_syntax::host_access::HostAccessError;
+
 use super::subnets::SubnetError;
 
 /// The reason why a command cannot start. No change has been sent to the daemon.
@@ -25,6 +27,10 @@ pub(crate) enum FlagError {
     Attached(String),
     #[error("could not find generic-resource `{0}` to remove it")]
     NoGenericResource(String),
+    #[error("container label shoal.devices: {0}")]
+    Devices(#[from] HostAccessError),
+    #[error("this daemon would run the service without its devices, privileged mode or shm size")]
+    HostAccessUnsupported,
     #[error("other flags may not be combined with --rollback")]
     RollbackAlone,
     #[error("key {label} doesn't exist in node's labels")]
@@ -88,6 +94,8 @@ impl FlagError {
             Self::MaxConcurrent => "omit the flag, or use --mode replicated-job".into(),
             Self::JobUpdate => "omit --update-* and --rollback-*: a job is rerun, not updated task by task".into(),
             Self::RollbackAlone => "to only roll back, use `shoal service rollback SERVICE`".into(),
+            Self::Devices(_) => "remove the label with --container-label-rm, or correct it".into(),
+            Self::HostAccessUnsupported => "upgrade the managers to a release with format version 4 or later".into(),
             Self::NoLabel { node, .. } => format!("`shoal node inspect {node}` shows its labels"),
             Self::Scale(_) => "write SERVICE=REPLICAS".into(),
             Self::Time { .. } => {

@@ -20,6 +20,8 @@ struct DrainStatus {
     remaining: Vec<Task>,
     /// All tasks of their services.
     all: Vec<Task>,
+    /// The node is down or disconnected.
+    is_away: bool,
 }
 
 /// Polls a node's drain until it completes or is stuck.
@@ -53,14 +55,10 @@ async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
     let node: Node = client.get(format!("/nodes/{id}"), "inspect the node").fetch().await?;
     let on_node = Filters::from([("node".to_owned(), [(id.to_owned(), true)].into())]);
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&on_node).fetch().await?;
-    // A node that is down or disconnected cannot report that its tasks have stopped.
-    let is_away = matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
-    let is_abandoned = |task: &Task| is_away && task.desired_state > TaskState::Complete;
-    let is_remaining =
-        |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state) && !is_abandoned(task);
-    let remaining: Vec<Task> = tasks.into_iter().filter(is_remaining).collect();
+    let is_on_node = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+    let remaining: Vec<Task> = tasks.into_iter().filter(is_on_node).collect();
     // Tasks of a removed service are about to stop, and that service can no longer be queried.
-    let wanted = remaining.iter().filter(|task| task.desired_state <= TaskState::Running);
+    let wanted = remaining.iter().filter(|task| task.desired_state < TaskState::Remove);
     let services: BTreeMap<String, bool> = wanted.map(|task| (task.service_id.clone(), true)).collect();
     let all = match services.is_empty() {
         true => Vec::new(),
@@ -69,17 +67,34 @@ async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
             client.get("/tasks", "list the tasks").filters(&service_filter).fetch().await?
         }
     };
-    let message = match node.status.state {
-        NodeState::Down => {
-            "the node is down, so its tasks are abandoned immediately: `shoal service ls` shows what is running elsewhere"
-                .to_owned()
-        }
-        _ => node.status.message,
-    };
-    Ok(DrainStatus { message, remaining, all })
+    let status = DrainStatus { message: node.status.message, remaining, all, is_away: false };
+    let is_away = matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
+    Ok(if is_away { status.for_absent_node() } else { status })
 }
 
 impl DrainStatus {
+    /// Adjusts the status for a node that cannot report that its tasks have stopped. A task that was told to stop then
+    /// remains only while its replacement is not running yet.
+    fn for_absent_node(self) -> Self {
+        let Self { mut remaining, all, .. } = self;
+        let replacement = |task: &Task| {
+            let same_slot = |other: &&Task| (&other.service_id, other.slot) == (&task.service_id, task.slot);
+            let mut wanted = all.iter().filter(same_slot).filter(|other| other.desired_state <= TaskState::Running);
+            let is_served = wanted.clone().any(|other| other.status.state == TaskState::Running);
+            wanted.next().filter(|_| task.slot != 0 && !is_served)
+        };
+        remaining.retain(|task| task.desired_state <= TaskState::Complete || replacement(task).is_some());
+        let error = remaining.iter().filter_map(replacement).map(|task| &task.status.err).find(|err| !err.is_empty());
+        let message = match (remaining.len(), error) {
+            (0, _) => "drained; the node is unreachable, so its containers may still be running".to_owned(),
+            (count, None) => format!("the node is unreachable; tasks left to replace on other nodes: {count}"),
+            (count, Some(error)) => {
+                format!("the node is unreachable; tasks left to replace on other nodes: {count}: {error}")
+            }
+        };
+        Self { message, remaining, all, is_away: true }
+    }
+
     /// Returns whether every remaining task belongs to a service whose replacement tasks are unschedulable or failing.
     /// The check is per service, because not all of its tasks are replaced at once.
     fn is_stuck(&self) -> bool {
@@ -92,7 +107,7 @@ impl DrainStatus {
             let fails = |remaining: &Task| remaining.service_id == task.service_id && self.replacements_fail(remaining);
             let is_blocked =
                 self.remaining.iter().any(fails) || (others().any(is_unschedulable) && !others().any(is_starting));
-            task.desired_state <= TaskState::Running && is_blocked
+            (task.desired_state <= TaskState::Running || self.is_away) && is_blocked
         })
     }
 
@@ -123,12 +138,27 @@ mod tests {
     }
 
     #[test]
+    fn drain_of_a_down_node_waits_for_the_replacements() {
+        let lost = Task { desired_state: TaskState::Shutdown, ..task("a", 1, TaskState::Running, "") };
+        let status = |replacement: Option<Task>| {
+            let all = std::iter::once(lost.clone()).chain(replacement).collect();
+            let status = DrainStatus { message: String::new(), remaining: vec![lost.clone()], all, is_away: false };
+            let status = status.for_absent_node();
+            (status.remaining.len(), !status.remaining.is_empty() && status.is_stuck())
+        };
+        assert_eq!(status(Some(task("b", 1, TaskState::Preparing, ""))), (1, false));
+        assert_eq!(status(Some(task("b", 1, TaskState::Pending, "no suitable node"))), (1, true));
+        assert_eq!(status(Some(task("b", 1, TaskState::Running, ""))), (0, false));
+        assert_eq!(status(None), (0, false), "no replacement will come");
+    }
+
+    #[test]
     fn drain_is_stuck_when_no_task_can_be_replaced() {
         let (first, second) = (task("a", 1, TaskState::Running, ""), task("b", 2, TaskState::Running, ""));
         let unschedulable = task("c", 1, TaskState::Pending, "no suitable node");
         let status = |remaining: &[&Task], all: &[&Task]| {
             let owned = |tasks: &[&Task]| tasks.iter().map(|task| (*task).clone()).collect();
-            DrainStatus { message: String::new(), remaining: owned(remaining), all: owned(all) }
+            DrainStatus { message: String::new(), remaining: owned(remaining), all: owned(all), is_away: false }
         };
         assert!(status(&[&first], &[&first, &unschedulable]).is_stuck());
         assert!(

@@ -9,8 +9,10 @@ use shoal_api::types::{
     GenericResource, Limit, Placement, PlacementPreference, Privileges, ReplicatedJob, ReplicatedService,
     ResourceRequirements, Resources, ServiceCreateResponse, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, Ulimit,
 };
+use shoal_syntax::host_access::Device;
 
 use super::flags::{ScaleFlags, SharedFlags};
+use super::host_access::{check_host_access, merge_devices};
 use super::references;
 use super::watch::watch;
 use crate::error::{EXIT_SUCCESS, Error};
@@ -42,6 +44,9 @@ pub(crate) struct CreateArgs {
     /// Credential spec for managed service account (Windows only)
     #[arg(long, value_name = "credential-spec", value_parser = credential_spec)]
     credential_spec: Option<CredentialSpec>,
+    /// Add a host device or a CDI device to the service's containers
+    #[arg(long, value_name = "list")]
+    device: Vec<Device>,
     /// Set custom DNS servers
     #[arg(long, value_name = "list", value_parser = ip_address)]
     dns: Vec<String>,
@@ -130,6 +135,7 @@ impl CreateArgs {
     /// Returns the spec that the flags describe, with networks, secrets, configs and the image resolved.
     pub(crate) async fn resolved(&self, client: &Client) -> Result<ServiceSpec, Error> {
         let mut spec = self.spec()?;
+        check_host_access(client, std::slice::from_ref(&spec)).await?;
         references::attach_networks(client, &self.network, &mut spec).await?;
         references::attach_files(client, &self.secret, &self.config, &mut spec).await?;
         references::pin_image(client, self.shared.registry, &mut spec).await?;
@@ -204,10 +210,12 @@ impl CreateArgs {
         let (image, command) =
             self.image_and_command.split_first().map_or(("", &[][..]), |(image, rest)| (image, rest));
         let (add, drop) = capability::effective(&self.shared.container.cap_add, &self.shared.container.cap_drop);
+        let mut labels = to_map(&self.container_label);
+        merge_devices(&mut labels, &self.device, &[]).map_err(FlagError::from)?;
         Ok(ContainerSpec {
             image: image.to_owned(),
             args: command.to_vec(),
-            labels: to_map(&self.container_label),
+            labels,
             env: environment(&self.env_file, &self.env)?,
             groups: self.group.clone(),
             privileges: (self.credential_spec.clone())

@@ -66,9 +66,15 @@ pub(crate) struct ContainerFlags {
     /// Tune host's OOM preferences (-1000 to 1000)
     #[arg(long, value_name = "int", value_parser = clap::value_parser!(i64).range(-1000..=1000))]
     pub(crate) oom_score_adj: Option<i64>,
+    /// Give extended privileges to the service's containers
+    #[arg(long)]
+    pub(crate) privileged: Option<bool>,
     /// Mount the container's root filesystem as read only
     #[arg(long)]
     pub(crate) read_only: Option<bool>,
+    /// Size of /dev/shm (0 = the node's default)
+    #[arg(long, value_name = "bytes")]
+    pub(crate) shm_size: Option<Bytes>,
     /// Time to wait before force killing a container (ns|us|ms|s|m|h) (default 10s)
     #[arg(long, value_name = "duration")]
     pub(crate) stop_grace_period: Option<Nanoseconds>,

@@ -8,9 +8,11 @@ use shoal_api::types::{
     ContainerSpec, DnsConfig, GenericResource, Mount, PlacementPreference, PortConfig, ServiceSpec, SpreadOver,
     TaskSpec, Ulimit,
 };
+use shoal_syntax::host_access::Device;
 
 use super::create::{generic_resource, ulimit};
 use super::flags::ContainerFlags;
+use super::host_access::merge_devices;
 use super::spec::{container, merge};
 use crate::flags::FlagError;
 use crate::flags::capability;
@@ -35,6 +37,12 @@ pub(crate) struct MergeFlags {
     /// Remove a container label by its key
     #[arg(long, value_name = "list")]
     container_label_rm: Vec<String>,
+    /// Add or update a host device or a CDI device
+    #[arg(long, value_name = "list")]
+    device_add: Vec<Device>,
+    /// Remove a device by its path or its CDI name
+    #[arg(long, value_name = "list")]
+    device_rm: Vec<String>,
     /// Add or update a custom DNS server
     #[arg(long, value_name = "list", value_parser = ip_address)]
     dns_add: Vec<String>,
@@ -136,6 +144,7 @@ impl MergeFlags {
 
     fn apply_container(&self, container: &mut ContainerSpec) -> Result<(), FlagError> {
         merge(&mut container.labels, to_map(&self.container_label_add), &self.container_label_rm);
+        merge_devices(&mut container.labels, &self.device_add, &self.device_rm)?;
         merge(&mut container.sysctls, to_map(&self.sysctl_add), &self.sysctl_rm);
         self.apply_env(&mut container.env);
         merge_sorted(&mut container.groups, &self.group_add, &self.group_rm);
@@ -185,17 +194,24 @@ impl MergeFlags {
         }
         let resources = task.resources.get_or_insert_default().reservations.get_or_insert_default();
         let mut by_kind: BTreeMap<String, GenericResource> = BTreeMap::new();
+        let mut named = Vec::new();
         for resource in std::mem::take(&mut resources.generic_resources) {
-            let kind = resource.discrete_resource_spec.as_ref().map(|discrete| discrete.kind.clone());
-            by_kind.insert(kind.unwrap_or_default(), resource);
+            match resource.discrete_resource_spec.as_ref().map(|discrete| discrete.kind.clone()) {
+                Some(kind) => drop(by_kind.insert(kind, resource)),
+                None => named.push(resource),
+            }
         }
         for amount in &self.generic_resource_add {
             by_kind.insert(amount.kind.clone(), generic_resource(amount));
         }
         for kind in &self.generic_resource_rm {
-            by_kind.remove(kind).ok_or_else(|| FlagError::NoGenericResource(kind.clone()))?;
+            let units = named.len();
+            named.retain(|resource| resource.named_resource_spec.as_ref().is_none_or(|unit| unit.kind != *kind));
+            if by_kind.remove(kind).is_none() && named.len() == units {
+                return Err(FlagError::NoGenericResource(kind.clone()));
+            }
         }
-        resources.generic_resources = by_kind.into_values().collect();
+        resources.generic_resources = by_kind.into_values().chain(named).collect();
         Ok(())
     }
 

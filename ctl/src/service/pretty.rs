@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use shoal_api::types::{MountType, PublishMode, Service, Ulimit, UpdateConfig, UpdateStatus};
+use shoal_syntax::host_access::HostAccess;
 
 use super::list::mode;
 use crate::flags::duration::Nanoseconds;
@@ -129,6 +130,7 @@ fn write_container(out: &mut String, service: &Service) -> fmt::Result {
     if let Some(init) = container.init {
         writeln!(out, " Init:\t\t{init}")?;
     }
+    write_host_access(out, &HostAccess::from_labels(&container.labels).unwrap_or_default())?;
     if !container.mounts.is_empty() {
         writeln!(out, "Mounts:")?;
     }
@@ -138,6 +140,19 @@ fn write_container(out: &mut String, service: &Service) -> fmt::Result {
         writeln!(out, "  ReadOnly:\t{}\n  Type:\t\t{kind}", mount.read_only)?;
     }
     Ok(())
+}
+
+fn write_host_access(out: &mut String, access: &HostAccess) -> fmt::Result {
+    if access.privileged {
+        writeln!(out, " Privileged:\ttrue")?;
+    }
+    if let Some(bytes) = access.shm_size {
+        writeln!(out, " Shm Size:\t{}", human::size_binary(i64::try_from(bytes).unwrap_or(i64::MAX)))?;
+    }
+    if !access.devices.is_empty() {
+        writeln!(out, "Devices:")?;
+    }
+    access.devices.iter().try_for_each(|device| writeln!(out, " {device}"))
 }
 
 /// Writes the secrets and configs with their targets in the container.
@@ -249,6 +264,7 @@ mod tests {
                 "TaskTemplate": {
                     "ContainerSpec": {
                         "Image": "web:1", "Env": ["A=b"],
+                        "Labels": {"shoal.privileged": "true", "shoal.shm-size": "1g", "shoal.devices": "/dev/fuse,a.com/gpu=0"},
                         "Mounts": [{"Type": "bind", "Source": "/srv", "Target": "/data"}],
                         "Secrets": [{"SecretName": "key_v2", "SecretID": "s", "File": {"Name": "key"}}],
                         "Configs": [{"ConfigName": "site", "ConfigID": "c", "File": {"Name": "/etc/site"}}],

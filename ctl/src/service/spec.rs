@@ -9,6 +9,7 @@ use shoal_api::types::{
 };
 
 use super::flags::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackFlags, SharedFlags, UpdateFlags};
+use super::host_access::set_privileged_and_shm_size;
 use crate::flags::FlagError;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::pair::to_map;
@@ -41,6 +42,7 @@ pub(crate) fn container(task: &mut TaskSpec) -> &mut ContainerSpec {
 
 impl ContainerFlags {
     fn apply(&self, container: &mut ContainerSpec) {
+        set_privileged_and_shm_size(&mut container.labels, self.privileged, self.shm_size);
         set(&mut container.hostname, &self.hostname);
         set(&mut container.isolation, &self.isolation);
         set(&mut container.oom_score_adj, &self.oom_score_adj);

@@ -6,6 +6,7 @@ use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
 use super::api::{Credentials, UpdateOptions, fetch, send};
 use super::create::credential_spec;
 use super::flags::SharedFlags;
+use super::host_access::check_host_access;
 use super::merge::MergeFlags;
 use super::progress::Goal;
 use super::references;
@@ -77,6 +78,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
         args.check_rollback_only(&spec)?;
     }
     args.apply(&mut spec)?;
+    check_host_access(client, std::slice::from_ref(&spec)).await?;
     args.references.apply(client, &mut spec).await?;
     if args.image.is_some() {
         references::pin_image(client, args.shared.registry, &mut spec).await?;

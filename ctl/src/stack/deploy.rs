@@ -23,7 +23,9 @@ use crate::input;
 use crate::limits::{CONCURRENT_WATCHES_MAX, SECRET_OR_CONFIG_BYTES_MAX};
 use crate::output::console::{note, print_line};
 use crate::secret_config::Kind;
-use crate::service::{Credentials, RegistryFlags, UpdateOptions, WaitFlags, pin_image, send, watch_without_progress};
+use crate::service::{
+    Credentials, RegistryFlags, UpdateOptions, WaitFlags, check_host_access, pin_image, send, watch_without_progress,
+};
 use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug)]
@@ -64,6 +66,7 @@ pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Erro
     let secrets = SecretOrConfigSet::find(client, Kind::Secret, &stack.secrets, &stack.services).await?;
     let configs = SecretOrConfigSet::find(client, Kind::Config, &stack.configs, &stack.services).await?;
     let services = stack.services.into_iter().map(with_environment).collect::<Result<Vec<_>, _>>()?;
+    check_host_access(client, &services).await?;
 
     let known = StackObjects::fetch(client, &args.stack).await?;
     if args.prune {
