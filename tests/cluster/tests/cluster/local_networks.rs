@@ -219,9 +219,9 @@ fn dual_stack_networks(fixture: &Fixture) {
     }
     fixture.swarm.hosts[0].get("127.0.0.1", 8088).expect_err("the port should respond only on its bind address");
     fixture.docker(&["rm", "-f", "usual"]).ok();
-    let unknown_option = "name=both,driver-opt=com.example.odd=1";
+    let unknown_option = "name=both,driver-opt=com.docker.network.odd=1";
     let error = fixture.docker(&["run", "--rm", "--network", unknown_option, &fixture.web]).expect_failure();
-    assert!(error.contains("com.example.odd=1"), "{error}");
+    assert!(error.contains("com.docker.network.odd=1"), "{error}");
     let unknown_address =
         fixture.docker(&["run", "--rm", "--network", "name=both,ip6=fd94::9", &fixture.web]).expect_failure();
     assert!(unknown_address.contains("fd94::9") && unknown_address.contains("fd93::/64"), "{unknown_address}");
