@@ -1,8 +1,9 @@
-//! Resolves a container's mounts: those of the spec, and an anonymous volume for each `VOLUME` of the image.
+//! Resolves a container's mounts: those of the spec, those that it inherits with `volumes_from`, its image mounts, and
+//! an anonymous volume for each `VOLUME` of the image.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 use shoal_proto::model::{
@@ -11,7 +12,8 @@ use shoal_proto::model::{
 use shoal_runtime::spec as runtime;
 use shoal_volume::{DriverOptions, ImageContent, VolumeError, VolumeRequest, Volumes};
 
-use crate::{ContainerError, ContainerSpec, MountPoint};
+use crate::engine::Inner;
+use crate::{ContainerError, ContainerRecord, ContainerSpec, Engine, ImageMount, MountPoint};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MountContext<'a> {
@@ -28,19 +30,140 @@ pub(crate) struct Mounted {
     pub(crate) point: MountPoint,
 }
 
+impl MountPoint {
+    /// The volume's name, if this is a volume.
+    #[must_use]
+    pub fn volume(&self) -> Option<&str> {
+        self.name.as_deref().filter(|_| self.kind == "volume")
+    }
+
+    pub(crate) fn is_bind(&self) -> bool {
+        self.kind == "bind"
+    }
+}
+
+impl Engine {
+    /// Copies the volumes and bind mounts of the containers in `volumes_from` into the spec, so that those containers
+    /// may be removed. Of several mounts at one target, the last is used.
+    pub(crate) fn inherit_mounts(&self, spec: &mut ContainerSpec) -> Result<(), ContainerError> {
+        for entry in &spec.volumes_from {
+            let (reference, read_only) = parse_volumes_from(entry)?;
+            let donor = self.inspect(reference).map_err(|error| ContainerError::InvalidRequest(error.to_string()))?;
+            for point in &donor.record.mounts {
+                let Some(kind) = self.inner.inherited_kind(&donor.record, point)? else { continue };
+                let read_only = read_only || !point.writable;
+                spec.inherited_mounts.retain(|known| !is_same_path(&known.target, &point.target));
+                spec.inherited_mounts.push(Mount { read_only, ..Mount::new(kind, &point.target) });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Inner {
+    /// Resolves the image mounts. Their images are in use until the container's root file system is removed.
+    pub(crate) fn image_mounts(&self, id: &str, spec: &ContainerSpec) -> Result<Vec<Mounted>, ContainerError> {
+        let mounted = |image: &ImageMount| {
+            let lower = self.hold_image(id, image)?;
+            let point = MountPoint {
+                kind: "image".to_owned(),
+                name: Some(image.source.clone()),
+                source: lower.first().cloned().unwrap_or_default(),
+                target: image.target.clone(),
+                writable: false,
+                propagation: "rprivate".to_owned(),
+            };
+            let subpath = image.subpath.as_ref().map(PathBuf::from);
+            let kind = runtime::MountKind::Overlay(runtime::OverlayMount { lower, subpath, writable: false });
+            Ok(Mounted { mount: runtime::Mount { target: PathBuf::from(&image.target), kind }, point })
+        };
+        spec.image_mounts.iter().map(mounted).collect()
+    }
+
+    /// Returns the layers of a mounted image, top first.
+    pub(crate) fn hold_image(&self, id: &str, image: &ImageMount) -> Result<Vec<PathBuf>, ContainerError> {
+        Ok(self.images.hold_image(id, &self.images.inspect(&image.image_id)?.id)?)
+    }
+
+    /// The options of a bind mount. The record of a container that has an owner keeps only the propagation.
+    pub(crate) fn bind_options(&self, record: &ContainerRecord, point: &MountPoint) -> BindOptions {
+        let requested = self.index.stored(&record.id).map(|stored| requested_mounts(&stored.spec)).unwrap_or_default();
+        match requested.into_iter().find(|mount| mount.target == point.target).map(|mount| mount.kind) {
+            Some(MountKind::Bind { options, .. }) => options,
+            _ => {
+                let known = PROPAGATIONS.into_iter().find(|known| propagation(*known).1 == point.propagation);
+                BindOptions { propagation: known.unwrap_or_default(), ..BindOptions::default() }
+            }
+        }
+    }
+
+    fn inherited_kind(&self, donor: &ContainerRecord, point: &MountPoint) -> Result<Option<MountKind>, ContainerError> {
+        let text = |path: &Path| path.to_string_lossy().into_owned();
+        let Some(name) = point.volume() else {
+            let bind = || MountKind::Bind { source: text(&point.source), options: self.bind_options(donor, point) };
+            return Ok(point.is_bind().then(bind));
+        };
+        let subpath = Some(text(&self.volume_source(name, &point.source)?.1)).filter(|subpath| !subpath.is_empty());
+        let options = VolumeOptions { no_copy: true, subpath, ..VolumeOptions::default() };
+        Ok(Some(MountKind::Volume { source: name.to_owned(), options }))
+    }
+}
+
+/// Parses `CONTAINER[:MODE]` into the container and whether its mounts become read-only.
+fn parse_volumes_from(entry: &str) -> Result<(&str, bool), ContainerError> {
+    let (container, mode) = entry.split_once(':').unwrap_or((entry, ""));
+    let has = |wanted: &str| mode.split(',').any(|word| word == wanted);
+    // SELinux labels and consistency modes have no effect, as in a bind mount.
+    let is_known = |word| matches!(word, "ro" | "rw" | "z" | "Z" | "consistent" | "cached" | "delegated");
+    let problem = if container.is_empty() {
+        "volumes-from specification cannot be an empty string".to_owned()
+    } else if !mode.is_empty() && (!mode.split(',').all(is_known) || has("ro") && has("rw")) {
+        format!("invalid mode: {mode}: use CONTAINER, CONTAINER:ro or CONTAINER:rw")
+    } else {
+        return Ok((container, has("ro")));
+    };
+    Err(ContainerError::InvalidRequest(problem))
+}
+
+/// The spec's own and inherited mounts. As in Docker, an inherited mount replaces an entry of `Config.Volumes` at the
+/// same target, and any other mount replaces the inherited one.
+pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
+    let is_replaced = |mount: &Mount| {
+        matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty())
+            && spec.volumes.iter().any(|target| is_same_path(target, &mount.target))
+            && spec.inherited_mounts.iter().any(|inherited| is_same_path(&inherited.target, &mount.target))
+    };
+    let mut mounts: Vec<Mount> = spec.mounts.iter().filter(|mount| !is_replaced(mount)).cloned().collect();
+    for inherited in &spec.inherited_mounts {
+        if !targets(&mounts, spec).any(|target| is_same_path(target, &inherited.target)) {
+            mounts.push(inherited.clone());
+        }
+    }
+    mounts
+}
+
+fn targets<'a>(mounts: &'a [Mount], spec: &'a ContainerSpec) -> impl Iterator<Item = &'a str> {
+    mounts.iter().map(|mount| mount.target.as_str()).chain(spec.image_mounts.iter().map(|image| image.target.as_str()))
+}
+
+fn is_same_path(one: &str, other: &str) -> bool {
+    Path::new(one) == Path::new(other)
+}
+
 /// Validates all mounts, then creates their volumes and missing bind sources.
 pub(crate) fn mounts(
     spec: &ContainerSpec,
     of_image: &[String],
     context: MountContext<'_>,
 ) -> Result<Vec<Mounted>, ContainerError> {
-    check(&spec.mounts)?;
-    let named: BTreeSet<&Path> = spec.mounts.iter().map(|mount| Path::new(&mount.target)).collect();
+    let requested = requested_mounts(spec);
+    check(&requested, spec)?;
+    let named: BTreeSet<&Path> = targets(&requested, spec).map(Path::new).collect();
     let own = image_volumes(of_image).into_iter().filter(|target| !named.contains(Path::new(target)));
     let own = own.map(|target| {
         Mount::new(MountKind::Volume { source: String::new(), options: VolumeOptions::default() }, target)
     });
-    spec.mounts.iter().cloned().chain(own).map(|mount| mounted(&mount, context)).collect()
+    requested.iter().cloned().chain(own).map(|mount| mounted(&mount, context)).collect()
 }
 
 /// The targets of an image's `VOLUME`s. Images in use have relative paths and several spellings of one path.
@@ -60,16 +183,27 @@ pub(crate) fn volume_name(key: ContainerKey, target: &str, source: &str) -> Stri
     if source.is_empty() { anonymous_name(key, target) } else { source.to_owned() }
 }
 
-pub(crate) fn check(mounts: &[Mount]) -> Result<(), ContainerError> {
-    let mut targets = BTreeSet::new();
+/// Validates `mounts` together with the spec's image mounts.
+pub(crate) fn check(mounts: &[Mount], spec: &ContainerSpec) -> Result<(), ContainerError> {
+    let mut seen = BTreeSet::new();
+    for target in targets(mounts, spec) {
+        let problem = if !target.starts_with('/') {
+            format!("invalid mount path: '{target}' mount path must be absolute")
+        } else if trimmed(target).is_empty() {
+            "invalid specification: destination can't be '/'".to_owned()
+        } else if !seen.insert(trimmed(target)) {
+            format!("Duplicate mount point: {}", trimmed(target))
+        } else {
+            continue;
+        };
+        return Err(ContainerError::InvalidRequest(problem));
+    }
+    for subpath in spec.image_mounts.iter().filter_map(|image| image.subpath.as_ref()) {
+        if Path::new(subpath).components().any(|part| matches!(part, Component::RootDir | Component::ParentDir)) {
+            return Err(ContainerError::invalid("image subpath", subpath, "use a relative path without '..'"));
+        }
+    }
     for mount in mounts {
-        let target = mount.target.as_str();
-        if !target.starts_with('/') || trimmed(target).is_empty() {
-            return Err(ContainerError::invalid("mount target", target, "use an absolute path other than /"));
-        }
-        if !targets.insert(trimmed(target)) {
-            return Err(ContainerError::invalid("mount target", target, "each path can be mounted only once"));
-        }
         match &mount.kind {
             MountKind::Bind { source, options } => check_bind(source, options)?,
             MountKind::Volume { options, .. } => check_volume(options)?,
@@ -116,11 +250,10 @@ fn bind(mount: &Mount, source: &str, options: &BindOptions) -> Result<Mounted, C
     }
     let (propagation, name) = propagation(options.propagation);
     let bind = runtime::BindMount {
-        source: source.clone(),
-        read_only: mount.read_only,
         writable_below: options.read_only_non_recursive,
         recursive: !options.non_recursive,
         propagation,
+        ..runtime::BindMount::new(&source, mount.read_only)
     };
     let point = MountPoint {
         kind: "bind".to_owned(),
@@ -140,23 +273,16 @@ fn volume(
     context: MountContext<'_>,
 ) -> Result<Mounted, ContainerError> {
     let name = volume_name(context.key, &mount.target, source);
-    let content = ImageContent { layers: context.layers, target: &mount.target };
+    let content = ImageContent { layers: context.layers, target: &mount.target, subpath: options.subpath.as_deref() };
     let labels: &Labels = &options.labels;
-    let copies = !options.no_copy && options.subpath.is_none();
     let driver_options = &DriverOptions::new(options.driver_options.clone())?;
-    let (anonymous, content) = (source.is_empty(), copies.then_some(content));
+    let (anonymous, content) = (source.is_empty(), (!options.no_copy).then_some(content));
     let request = VolumeRequest { name: &name, labels, options: driver_options, anonymous, content };
     let mut data = context.volumes.ensure(request)?;
     if let Some(inner) = &options.subpath {
         data = context.volumes.subpath(&name, inner)?;
     }
-    let bind = runtime::BindMount {
-        source: data.clone(),
-        read_only: mount.read_only,
-        writable_below: false,
-        recursive: true,
-        propagation: runtime::Propagation::Rprivate,
-    };
+    let bind = runtime::BindMount::new(&data, mount.read_only);
     let point = MountPoint {
         kind: "volume".to_owned(),
         name: Some(name),
@@ -190,6 +316,15 @@ fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> Mounted {
 fn at_target(mount: &Mount, kind: runtime::MountKind) -> runtime::Mount {
     runtime::Mount { target: Path::new(&mount.target).to_owned(), kind }
 }
+
+const PROPAGATIONS: [MountPropagation; 6] = [
+    MountPropagation::RPrivate,
+    MountPropagation::Private,
+    MountPropagation::RShared,
+    MountPropagation::Shared,
+    MountPropagation::RSlave,
+    MountPropagation::Slave,
+];
 
 fn propagation(requested: MountPropagation) -> (runtime::Propagation, &'static str) {
     match requested {
@@ -269,11 +404,58 @@ mod tests {
         );
         assert!(error_for(vec![bind_of("etc", "/x")]).contains("'etc'"));
         assert!(error_for(vec![bind_of("/etc", "x")]).contains("'x'"));
-        assert!(error_for(vec![bind_of("/etc", "/x"), bind_of("/etc", "/x/")]).contains("only once"));
+        assert!(
+            error_for(vec![bind_of("/etc", "/x"), bind_of("/etc", "/x/")]).starts_with("Duplicate mount point: /x")
+        );
         let options = VolumeOptions { driver: "nfs".into(), ..VolumeOptions::default() };
         let foreign = Mount::new(MountKind::Volume { source: "a".into(), options }, "/a");
         assert!(error_for(vec![foreign]).contains("'nfs'"));
         assert_eq!(volumes.list().unwrap(), []);
+    }
+
+    #[test]
+    fn inherited_mounts_replace_only_declared_volumes() {
+        let anonymous =
+            |target| Mount::new(MountKind::Volume { source: String::new(), options: VolumeOptions::default() }, target);
+        let spec = ContainerSpec {
+            mounts: vec![bind_of("/own", "/bind"), anonymous("/declared"), anonymous("/mounted")],
+            volumes: vec!["/declared/".into()],
+            image_mounts: vec![ImageMount { target: "/image".into(), ..ImageMount::default() }],
+            inherited_mounts: ["/bind", "/declared", "/mounted", "/image", "/new"]
+                .map(|at| bind_of("/donor", at))
+                .into(),
+            ..ContainerSpec::default()
+        };
+        let expected = [
+            bind_of("/own", "/bind"),
+            anonymous("/mounted"),
+            bind_of("/donor", "/declared"),
+            bind_of("/donor", "/new"),
+        ];
+        assert_eq!(requested_mounts(&spec), expected);
+    }
+
+    #[test]
+    fn volumes_from_accepts_only_access_modes() {
+        for (entry, read_only) in [("db", false), ("db:", false), ("db:rw", false), ("db:ro", true), ("db:z,ro", true)]
+        {
+            assert_eq!(parse_volumes_from(entry).unwrap(), ("db", read_only));
+        }
+        for entry in ["", ":ro", "db:ro,rw", "db:shared", "db:nocopy", "db:ro,"] {
+            parse_volumes_from(entry).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn an_image_mount_needs_its_own_target_and_a_subpath_inside_the_image() {
+        let checked = |target: &str, subpath: &str| {
+            let image = ImageMount { target: target.into(), subpath: Some(subpath.into()), ..ImageMount::default() };
+            check(&[bind_of("/etc", "/x")], &ContainerSpec { image_mounts: vec![image], ..ContainerSpec::default() })
+        };
+        checked("/y", "./bin").unwrap();
+        for (target, subpath) in [("/x", "bin"), ("y", "bin"), ("/y", "../bin"), ("/y", "/bin")] {
+            checked(target, subpath).unwrap_err();
+        }
     }
 
     #[test]

@@ -1,22 +1,38 @@
-//! Mounts and releases the file systems of a container's volumes.
+//! Mounts and releases the file systems of a container's volumes, and publishes the events of volumes.
 //!
 //! A volume with driver options has a file system of its own, such as an NFS share. It is mounted before the container's
 //! process is created, because an unreachable server can block the mount, and released when the container exits.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{major, minor};
 use shoal_proto::model::MountKind;
 use shoal_runtime::spec::BlockDevice;
-use shoal_volume::{DriverOptions, MountSpec, VolumeError, VolumeRequest};
+use shoal_volume::{DriverOptions, MountSpec, VolumeError, VolumeRequest, Volumes};
 
 use crate::engine::Inner;
+use crate::events::{LocalEvent, LocalEventKind, now};
 use crate::memory_files::unmount_files;
-use crate::mounts::{anonymous_name, check, volume_name};
+use crate::mounts::{anonymous_name, check, requested_mounts, volume_name};
 use crate::stored::StoredSpec;
-use crate::{ContainerError, ContainerRecord, ContainerSpec, Engine, MountPoint};
+use crate::{ContainerError, ContainerRecord, ContainerSpec, ContainerView, Engine, MountPoint};
+
+/// Keeps the file systems of a container's volumes mounted for the daemon's own use.
+#[derive(Debug)]
+pub(crate) struct VolumeHold {
+    volumes: Volumes,
+    /// Takes the place of a container's ID in the volume store.
+    user: String,
+}
+
+impl Drop for VolumeHold {
+    fn drop(&mut self) {
+        self.volumes.release(&self.user);
+    }
+}
 
 impl Engine {
     /// Whether a container that has not exited mounts anything below `directory`.
@@ -29,55 +45,91 @@ impl Engine {
     /// Mounts the file systems of the container's volumes. They stay mounted until the container exits, is removed or
     /// fails to start.
     pub(crate) async fn mount_volumes(&self, id: &str, stored: &Arc<StoredSpec>) -> Result<(), ContainerError> {
-        if !stored.spec.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Volume { .. })) {
+        let mounts = || stored.spec.mounts.iter().chain(&stored.spec.inherited_mounts);
+        if !mounts().any(|mount| matches!(mount.kind, MountKind::Volume { .. })) {
             return Ok(());
         }
+        let own: Vec<String> = mounts().map(|mount| anonymous_name(stored.key, &mount.target)).collect();
         let (id, stored) = (id.to_owned(), Arc::clone(stored));
         let requests = self.blocking(move |inner| inner.volumes_to_mount(&id, &stored)).await?;
-        let volumes: Vec<String> = requests.iter().map(|request| request.volume.clone()).collect();
+        let volumes = requests.iter().map(|request| request.volume.clone());
+        let anonymous: Vec<String> = volumes.filter(|name| own.contains(name)).collect();
         for request in requests {
             if let Err(error) = self.inner.volumes.mount(request).await {
-                self.blocking(move |inner| inner.remove_unmounted_volumes(&volumes)).await?;
+                // They hold no local data, and nothing else would remove them.
+                self.blocking(move |inner| anonymous.iter().try_for_each(|name| Ok(inner.volumes.remove(name)?)))
+                    .await?;
                 return Err(error.into());
             }
         }
         Ok(())
+    }
+
+    /// Mounts the file systems of the container's volumes until the result is dropped, whether or not it is running.
+    pub(crate) async fn hold_volumes(&self, record: &Arc<ContainerRecord>) -> Result<VolumeHold, ContainerError> {
+        let user = format!("{}/{:016x}", record.id, rand::random::<u64>());
+        let (hold, record) =
+            (VolumeHold { volumes: self.inner.volumes.clone(), user: user.clone() }, Arc::clone(record));
+        let requests = self.blocking(move |inner| {
+            let names = record.mounts.iter().filter_map(MountPoint::volume).filter(|name| inner.has_file_system(name));
+            let request =
+                |name: &str| MountSpec { volume: name.to_owned(), container: user.clone(), ..MountSpec::default() };
+            let requests: Vec<MountSpec> = names.map(request).collect();
+            // The spec also says which volumes to populate. That must happen before a file is copied into them.
+            let stored = inner.index.stored(&record.id).filter(|_| !requests.is_empty());
+            stored.map_or(Ok(requests), |stored| inner.volumes_to_mount(&user, &stored))
+        });
+        for request in requests.await? {
+            self.inner.volumes.mount(request).await?;
+        }
+        Ok(hold)
     }
 }
 
 impl Inner {
     /// Creates the volumes that have driver options, in the spec or from their creation, and returns their mounts.
     fn volumes_to_mount(&self, id: &str, stored: &StoredSpec) -> Result<Vec<MountSpec>, ContainerError> {
-        check(&stored.spec.mounts)?;
+        let mounts = requested_mounts(&stored.spec);
+        check(&mounts, &stored.spec)?;
         let layers = self.images.layers(&self.images.inspect(&stored.image_id)?.id)?;
         let mut requests = Vec::new();
-        for mount in &stored.spec.mounts {
+        for mount in &mounts {
             let MountKind::Volume { source, options } = &mount.kind else { continue };
             let volume = volume_name(stored.key, &mount.target, source);
             let wanted = DriverOptions::new(options.driver_options.clone())?;
-            if wanted.is_empty() && self.volumes.inspect(&volume).map_or(true, |known| known.options.is_empty()) {
+            if wanted.is_empty() && !self.has_file_system(&volume) {
                 continue;
             }
             let (labels, anonymous) = (&options.labels, source.is_empty());
             self.volumes.ensure(VolumeRequest { name: &volume, labels, options: &wanted, anonymous, content: None })?;
-            let copies = !options.no_copy && options.subpath.is_none();
-            let content = copies.then(|| (layers.clone(), mount.target.clone()));
-            requests.push(MountSpec { volume, container: id.to_owned(), content });
+            let content = (!options.no_copy).then(|| (layers.clone(), mount.target.clone()));
+            requests.push(MountSpec { volume, container: id.to_owned(), content, subpath: options.subpath.clone() });
         }
         Ok(requests)
     }
 
-    /// Removes the anonymous volumes among `volumes` after a failed mount. They hold no local data, and nothing else
-    /// would remove them.
-    fn remove_unmounted_volumes(&self, volumes: &[String]) -> Result<(), ContainerError> {
-        let anonymous = |name: &&String| self.volumes.inspect(name).is_ok_and(|volume| volume.anonymous);
-        volumes.iter().filter(anonymous).try_for_each(|name| Ok(self.volumes.remove(name)?))
+    fn has_file_system(&self, volume: &str) -> bool {
+        self.volumes.inspect(volume).is_ok_and(|known| !known.options.is_empty())
     }
 
+    /// Splits the source of a volume mount into the volume's data directory and the subpath, which may be empty.
+    pub(crate) fn volume_source(&self, name: &str, source: &Path) -> Result<(PathBuf, PathBuf), ContainerError> {
+        let data = self.volumes.inspect(name)?.mountpoint;
+        // A source with a subpath has had its symlinks resolved.
+        let subpath = source.strip_prefix(&data).ok().or_else(|| source.strip_prefix(data.canonicalize().ok()?).ok());
+        let subpath = subpath.ok_or_else(|| VolumeError::Subpath(source.display().to_string()))?;
+        Ok((data, subpath.to_owned()))
+    }
+
+    /// Removes the container's anonymous volumes, except those that another container also mounts.
     pub(crate) fn remove_anonymous_volumes(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
+        let is_shared = |name: &str| {
+            let mounts_it = |other: &ContainerView| other.record.mounts.iter().any(|it| it.volume() == Some(name));
+            self.index.all().iter().any(|other| other.record.id != record.id && mounts_it(other))
+        };
         for mount in &record.mounts {
-            let name = mount.name.as_ref().filter(|name| **name == anonymous_name(record.key, &mount.target));
-            match name.map_or(Ok(()), |name| self.volumes.remove(name)) {
+            let name = mount.volume().filter(|name| *name == anonymous_name(record.key, &mount.target));
+            match name.filter(|name| !is_shared(name)).map_or(Ok(()), |name| self.volumes.remove(name)) {
                 Err(error @ VolumeError::Unreadable { .. }) => tracing::warn!("keeping an anonymous volume: {error}"),
                 removed => removed?,
             }
@@ -88,6 +140,11 @@ impl Inner {
     /// Releases the volumes and in-memory files of a container that has exited.
     pub(crate) fn release_mounts(&self, id: &str) {
         self.volumes.release(id);
+        if let Some(view) = self.index.get(id).filter(|view| view.state.has_process()) {
+            for name in view.record.mounts.iter().filter_map(MountPoint::volume) {
+                self.events.publish(volume_event(name, "unmount", [("container", id)]));
+            }
+        }
         if let Err(error) = unmount_files(&self.roots.dir(id).memory_files()) {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(container = %id, error, "failed to unmount secrets; they stay until the container is removed");
@@ -98,11 +155,38 @@ impl Inner {
     pub(crate) fn adopt_volumes(&self) -> Result<(), ContainerError> {
         let live = self.index.all().into_iter().filter(|view| view.state.has_process());
         let used = live.flat_map(|view| {
-            let volumes: Vec<String> = view.record.mounts.iter().filter_map(|mount| mount.name.clone()).collect();
+            let volumes = view.record.mounts.iter().filter_map(MountPoint::volume);
+            let volumes: Vec<String> = volumes.map(str::to_owned).collect();
             volumes.into_iter().map(move |volume| (volume, view.record.id.clone()))
         });
         Ok(self.volumes.adopt(used)?)
     }
+
+    /// Publishes an event whenever a volume is created or removed from now on.
+    pub(crate) fn publish_volume_changes(&self) {
+        let events = self.events.clone();
+        self.volumes.set_listener(move |name, action| events.publish(volume_event(name, action, [])));
+    }
+
+    /// Publishes the events of the volumes of a new process.
+    pub(crate) fn publish_volume_mounts(&self, record: &ContainerRecord) {
+        for mount in &record.mounts {
+            let Some(name) = mount.volume() else { continue };
+            let attributes = [
+                ("container", record.id.as_str()),
+                ("destination", &mount.target),
+                ("read/write", if mount.writable { "true" } else { "false" }),
+                ("propagation", &mount.propagation),
+            ];
+            self.events.publish(volume_event(name, "mount", attributes));
+        }
+    }
+}
+
+fn volume_event<const N: usize>(name: &str, action: &str, attributes: [(&str, &str); N]) -> LocalEvent {
+    let attributes = attributes.into_iter().chain([("driver", "local")]);
+    let attributes: BTreeMap<_, _> = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    LocalEvent { time: now(), kind: LocalEventKind::Volume, action: action.to_owned(), id: name.to_owned(), attributes }
 }
 
 /// The block devices that the container may open. Any other device that it bind-mounts stays closed, as in Docker.

@@ -9,10 +9,13 @@ use super::DriverOptions;
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
     /// The name is not valid as a directory name.
-    #[error("invalid volume name '{0}': use letters, digits, '_', '.' and '-', beginning with a letter or digit")]
+    #[error(
+        "create {0}: {0:?} includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are \
+         allowed, and at most 255. If you intended to pass a host directory, use absolute path"
+    )]
     Name(String),
     /// Only the local driver is supported.
-    #[error("volume driver '{0}' is not available: use 'local'")]
+    #[error("error looking up volume plugin {0}: plugin {0:?} not found: use the driver 'local'")]
     Driver(String),
     /// An invalid or unsupported option.
     #[error("invalid volume option '{option}={value}': {remedy}")]
@@ -35,7 +38,9 @@ pub enum VolumeError {
     #[error("failed to mount volume {name} ({options})")]
     Mount { name: String, options: DriverOptions, source: io::Error },
     /// The subpath does not exist or escapes the volume.
-    #[error("volume subpath '{0}' is not a directory inside the volume: create it first and do not use '..'")]
+    #[error(
+        "cannot access path '{0}': the volume subpath is not a directory inside the volume: create it first and do not use '..'"
+    )]
     Subpath(String),
     /// No volume has this name.
     #[error("get {0}: no such volume")]

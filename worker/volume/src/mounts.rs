@@ -15,11 +15,12 @@ use std::thread;
 use std::time::Duration;
 
 use nix::mount::MsFlags;
+use shoal_fs::descriptor_path;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::timeout;
 
 use super::file_system::unmount;
-use super::store::{DATA, Volumes, is_empty};
+use super::store::{DATA, Volumes, is_empty, open_subdirectory};
 use super::{VolumeError, copy};
 use crate::limits::VOLUME_MOUNT_TIMEOUT;
 
@@ -35,12 +36,14 @@ struct VolumeUsers {
 }
 
 /// A request to mount a volume for a container.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct MountSpec {
     pub volume: String,
     pub container: String,
     /// Source for populating an empty volume: the image's layers, top first, and the path in the image.
     pub content: Option<(Vec<PathBuf>, String)>,
+    /// The directory of the volume to populate instead of its root.
+    pub subpath: Option<String>,
 }
 
 impl Volumes {
@@ -132,10 +135,13 @@ impl Volumes {
             file_system.mount(data).map_err(|error| self.failed_mount(&spec.volume, error))?;
         }
         // Always read the directory: if the server has gone since it was mounted, the container would hang on it.
-        let empty = is_empty(data).map_err(|error| VolumeError::file("read", data, error))?;
+        let is_empty = |path: &Path| is_empty(path).map_err(|error| VolumeError::file("read", data, error));
+        is_empty(data)?;
+        let Some(directory) = open_subdirectory(data, spec.subpath.as_deref().unwrap_or(".")) else { return Ok(()) };
+        let destination = descriptor_path(&directory);
         match &spec.content {
-            Some((layers, target)) if empty && !file_system.flags.contains(MsFlags::MS_RDONLY) => {
-                let populated = copy::populate_shared(data, layers, target);
+            Some((layers, target)) if !file_system.flags.contains(MsFlags::MS_RDONLY) && is_empty(&destination)? => {
+                let populated = copy::populate_shared(&destination, layers, target);
                 populated.map_err(|error| VolumeError::Populate { name: spec.volume.clone(), source: Box::new(error) })
             }
             _ => Ok(()),
@@ -239,7 +245,9 @@ mod tests {
 
         async fn mount(&self, volume: &str, container: &str) -> Result<(), VolumeError> {
             let content = Some((vec![self.root.path().join("layer")], "/srv".to_owned()));
-            self.volumes.mount(MountSpec { volume: volume.to_owned(), container: container.to_owned(), content }).await
+            self.volumes
+                .mount(MountSpec { volume: volume.to_owned(), container: container.to_owned(), content, subpath: None })
+                .await
         }
 
         /// Waits until exactly these volumes are mounted. Unmounting happens on another thread.
@@ -339,7 +347,7 @@ mod tests {
             ("fast", &[("type", "tmpfs"), ("device", "tmpfs")]),
         ]);
         for container in ["one", "two"] {
-            let spec = MountSpec { volume: "away".to_owned(), container: container.to_owned(), content: None };
+            let spec = MountSpec { volume: "away".to_owned(), container: container.to_owned(), ..MountSpec::default() };
             let failure = host.volumes.mount_within(Duration::from_millis(100), spec).await.unwrap_err();
             assert!(failure.is_temporary());
             assert!(shoal_fs::chain(&failure).contains("timed out after 100ms"), "{failure:?}");

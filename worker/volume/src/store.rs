@@ -1,12 +1,15 @@
 //! On-disk volume store: one directory per volume, with `volume.json` next to the data.
 
 use std::fs::{self, DirBuilder, File};
-use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::{fmt, io};
 
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 use serde::{Deserialize, Serialize};
+use shoal_fs::descriptor_path;
 use shoal_fs::disk::directory_size;
 use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::{Labels, Timestamp};
@@ -27,6 +30,18 @@ pub(super) struct Shared {
     /// Held while a volume is created and populated, because two containers may request the same one concurrently.
     create_lock: Mutex<()>,
     pub(super) mount_users: MountUsers,
+    listener: OnceLock<Listener>,
+}
+
+/// Receives a volume's name, and `create` or `destroy`.
+type Notify = dyn Fn(&str, &str) + Send + Sync;
+
+struct Listener(Box<Notify>);
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Listener")
+    }
 }
 
 /// A volume.
@@ -39,7 +54,7 @@ pub struct Volume {
     /// The filesystem that is mounted on the volume while containers use it.
     pub options: DriverOptions,
     pub created_at: Timestamp,
-    /// The volume was created for one container and is removed with it.
+    /// The volume was created without a name, so a prune removes it by default.
     pub anonymous: bool,
 }
 
@@ -60,6 +75,8 @@ pub struct ImageContent<'a> {
     pub layers: &'a [PathBuf],
     /// The path in the image.
     pub target: &'a str,
+    /// The directory of the volume to populate instead of its root.
+    pub subpath: Option<&'a str>,
 }
 
 /// A request for a volume to exist.
@@ -82,8 +99,8 @@ impl Volumes {
         let root = data_root.join("volumes");
         let created = DirBuilder::new().recursive(true).mode(0o701).create(&root);
         created.map_err(|error| VolumeError::file("create", &root, error))?;
-        let volumes =
-            Self { shared: Arc::new(Shared { root, create_lock: Mutex::new(()), mount_users: MountUsers::default() }) };
+        let (mount_users, listener) = (MountUsers::default(), OnceLock::new());
+        let volumes = Self { shared: Arc::new(Shared { root, create_lock: Mutex::new(()), mount_users, listener }) };
         for name in volumes.names()?.into_iter().filter(|name| name.starts_with(REMOVED_PREFIX)) {
             let path = volumes.root().join(name);
             if let Err(error) = fs::remove_dir_all(&path) {
@@ -92,6 +109,17 @@ impl Volumes {
         }
         volumes.unreadable().iter().for_each(|message| tracing::error!("{message}"));
         Ok(volumes)
+    }
+
+    /// Sets the function that is called with a volume's name and `create` or `destroy`. Only the first call has an effect.
+    pub fn set_listener(&self, listener: impl Fn(&str, &str) + Send + Sync + 'static) {
+        self.shared.listener.get_or_init(|| Listener(Box::new(listener)));
+    }
+
+    fn notify(&self, name: &str, action: &str) {
+        if let Some(Listener(listener)) = self.shared.listener.get() {
+            listener(name, action);
+        }
     }
 
     /// Returns all volumes sorted by name, except those that [`Self::unreadable`] reports.
@@ -121,11 +149,13 @@ impl Volumes {
     /// # Errors
     /// Fails if the volume does not exist or its `volume.json` cannot be read.
     pub fn inspect(&self, name: &str) -> Result<Volume, VolumeError> {
-        let directory = self.directory(name)?;
-        if !volume_exists(&directory) {
-            return Err(VolumeError::NotFound(name.to_owned()));
+        let directory = self.directory(name).ok().filter(|directory| volume_exists(directory));
+        let directory = directory.ok_or_else(|| VolumeError::NotFound(name.to_owned()))?;
+        let VolumeMetadata { mut labels, options, created_at, anonymous } = read_metadata(name, &directory)?;
+        if anonymous {
+            labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
         }
-        let VolumeMetadata { labels, options, created_at, anonymous } = read_metadata(name, &directory)?;
+        let anonymous = labels.contains_key(ANONYMOUS_LABEL);
         Ok(Volume { name: name.to_owned(), mountpoint: directory.join(DATA), labels, options, created_at, anonymous })
     }
 
@@ -136,8 +166,9 @@ impl Volumes {
     pub fn create(&self, name: &str, labels: &Labels, options: DriverOptions) -> Result<Volume, VolumeError> {
         let random: [u128; 2] = rand::random();
         let generated = format!("{:032x}{:032x}", random[0], random[1]);
-        let name = if name.is_empty() { generated.as_str() } else { name };
-        self.ensure(VolumeRequest { name, labels, options: &options, anonymous: false, content: None })?;
+        let anonymous = name.is_empty();
+        let name = if anonymous { generated.as_str() } else { name };
+        self.ensure(VolumeRequest { name, labels, options: &options, anonymous, content: None })?;
         self.inspect(name)
     }
 
@@ -156,24 +187,17 @@ impl Volumes {
             };
             create_volume_directory(&directory, &metadata)
                 .map_err(|error| VolumeError::file("create volume", &directory, error))?;
+            self.notify(request.name, "create");
         }
         let options = self.inspect(request.name)?.options;
         if !request.options.is_empty() && *request.options != options {
             return Err(VolumeError::OtherOptions { name: request.name.to_owned(), options });
         }
-        let (ready, populate_error) = (directory.join(READY), |error| VolumeError::file("populate", &data, error));
         // A volume with options is populated when it is mounted.
-        if let Some(content) = request.content.filter(|_| options.is_empty())
-            && !ready.exists()
-            && is_empty(&data).map_err(|error| VolumeError::file("read", &data, error))?
-        {
-            let staging = copy_to_staging(&directory, content)?;
-            // For a new volume, a rename is crash-safe. An existing directory may already be bind-mounted, so it must
-            // not be replaced.
-            fs::rename(&staging, if is_new { &data } else { &ready }).map_err(populate_error)?;
-        }
-        if ready.exists() {
-            move_staged_entries(&ready, &data).map_err(populate_error)?;
+        let content = request.content.filter(|_| options.is_empty());
+        populate(&directory, content.filter(|content| content.subpath.is_none()), is_new)?;
+        if let Some(content @ ImageContent { subpath: Some(subpath), .. }) = content {
+            populate_subpath(&directory, subpath, content)?;
         }
         Ok(data)
     }
@@ -225,7 +249,10 @@ impl Volumes {
         match fs::rename(&directory, &removed) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(VolumeError::file("remove", directory, error)),
-            Ok(()) => fs::remove_dir_all(&removed).map_err(|error| VolumeError::file("remove", &removed, error)),
+            Ok(()) => {
+                self.notify(name, "destroy");
+                fs::remove_dir_all(&removed).map_err(|error| VolumeError::file("remove", &removed, error))
+            }
         }
     }
 
@@ -285,8 +312,49 @@ fn volume_exists(directory: &Path) -> bool {
     fs::read_dir(directory).is_ok_and(|entries| entries.flatten().any(|entry| entry.file_name() == DATA))
 }
 
+/// Populates an empty volume, or finishes doing so after a crash.
+fn populate(directory: &Path, content: Option<ImageContent<'_>>, is_new: bool) -> Result<(), VolumeError> {
+    let (data, ready) = (directory.join(DATA), directory.join(READY));
+    let failed = |error| VolumeError::file("populate", &data, error);
+    if let Some(content) = content
+        && !ready.exists()
+        && is_empty(&data).map_err(failed)?
+    {
+        let staging = copy_to_staging(directory, &data, content)?;
+        // For a new volume, a rename is crash-safe. An existing directory may already be bind-mounted, so it must not
+        // be replaced.
+        fs::rename(&staging, if is_new { &data } else { &ready }).map_err(failed)?;
+    }
+    if ready.exists() {
+        move_staged_entries(&ready, &data).map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Like [`populate`], for an existing directory of the volume. Other containers may be changing the volume.
+fn populate_subpath(directory: &Path, subpath: &str, content: ImageContent<'_>) -> Result<(), VolumeError> {
+    let Some(opened) = open_subdirectory(&directory.join(DATA), subpath) else { return Ok(()) };
+    let failed = |error| VolumeError::file("populate", directory.join(DATA).join(subpath), error);
+    let destination = descriptor_path(&opened);
+    let ready = directory.join(format!("{READY}-{}", fs::metadata(&destination).map_err(failed)?.ino()));
+    if !ready.exists() && is_empty(&destination).map_err(failed)? {
+        fs::rename(copy_to_staging(directory, &destination, content)?, &ready).map_err(failed)?;
+    }
+    if ready.exists() {
+        move_staged_entries(&ready, &destination).map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Returns `None` unless the subpath is a directory inside the volume. Mounting it reports why.
+pub(super) fn open_subdirectory(data: &Path, subpath: &str) -> Option<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let data = rustix::fs::open(data, flags, Mode::empty()).ok()?;
+    rustix::fs::openat2(data, subpath, flags, Mode::empty(), ResolveFlags::BENEATH).ok()
+}
+
 /// Copies the image content into a staging directory next to the data, which no container can see.
-fn copy_to_staging(directory: &Path, content: ImageContent<'_>) -> Result<PathBuf, VolumeError> {
+fn copy_to_staging(directory: &Path, destination: &Path, content: ImageContent<'_>) -> Result<PathBuf, VolumeError> {
     let staging = directory.join(STAGING);
     match fs::remove_dir_all(&staging) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -294,7 +362,7 @@ fn copy_to_staging(directory: &Path, content: ImageContent<'_>) -> Result<PathBu
         }
         _ => {}
     }
-    let created = fs::create_dir(&staging).and_then(|()| copy_owner_and_mode(&directory.join(DATA), &staging));
+    let created = fs::create_dir(&staging).and_then(|()| copy_owner_and_mode(destination, &staging));
     created.map_err(|error| VolumeError::file("create", &staging, error))?;
     copy::populate(&staging, content.layers, content.target)?;
     Ok(staging)
@@ -327,6 +395,8 @@ const STAGING: &str = "_data.new";
 /// A complete copy whose remaining entries are yet to be moved in. The next `ensure` resumes the move.
 const READY: &str = "_data.ready";
 const METADATA_FILE: &str = "volume.json";
+/// The label with which Docker marks anonymous volumes.
+const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// Marks a directory that is being deleted. No volume name starts with a dot.
 const REMOVED_PREFIX: &str = ".removed-";
 
@@ -353,7 +423,13 @@ mod tests {
         let layers = [root.path().join("layer")];
         fs::create_dir_all(layers[0].join("full/deep")).unwrap();
         let ensure = |target| {
-            volumes.ensure(volume_request("shared", &labels, Some(ImageContent { layers: &layers, target }))).unwrap()
+            volumes
+                .ensure(volume_request(
+                    "shared",
+                    &labels,
+                    Some(ImageContent { layers: &layers, target, subpath: None }),
+                ))
+                .unwrap()
         };
         let mounted = File::open(ensure("/absent")).unwrap();
         chown(ensure("/absent"), Some(7), None).unwrap();
@@ -361,6 +437,39 @@ mod tests {
         let data = ensure("/full");
         assert!(data.join("deep").is_dir());
         assert_eq!(fs::metadata(data).unwrap().ino(), mounted.metadata().unwrap().ino());
+    }
+
+    #[test]
+    fn only_an_empty_subpath_inside_the_volume_is_populated() {
+        let root = tempfile::tempdir().unwrap();
+        let (volumes, labels) = (Volumes::open(root.path()).unwrap(), Labels::new());
+        let (layers, outside) = ([root.path().join("layer")], root.path().join("outside"));
+        let data = volumes.ensure(volume_request("web", &labels, None)).unwrap();
+        for directory in [layers[0].join("srv/seed"), data.join("empty"), data.join("used/own"), outside.clone()] {
+            fs::create_dir_all(directory).unwrap();
+        }
+        symlink(&outside, data.join("link")).unwrap();
+        for subpath in ["empty", "used", "link", "missing"] {
+            let content = ImageContent { layers: &layers, target: "/srv", subpath: Some(subpath) };
+            volumes.ensure(volume_request("web", &labels, Some(content))).unwrap();
+            assert_eq!(data.join(subpath).join("seed").exists(), subpath == "empty", "{subpath}");
+        }
+        assert!(!data.join("seed").exists());
+    }
+
+    #[test]
+    fn a_volume_without_a_name_is_anonymous_and_changes_are_reported_once() {
+        let root = tempfile::tempdir().unwrap();
+        let (volumes, (changes, received)) = (Volumes::open(root.path()).unwrap(), std::sync::mpsc::sync_channel(8));
+        volumes.set_listener(move |name, action| changes.send(format!("{action} {name}")).unwrap());
+        let create = |name| volumes.create(name, &Labels::new(), DriverOptions::default()).unwrap();
+        let unnamed = create("");
+        assert!(unnamed.anonymous && unnamed.labels.contains_key(ANONYMOUS_LABEL));
+        assert!(!create("web").anonymous && create("web").labels.is_empty());
+        volumes.remove("web").unwrap();
+        volumes.remove("web").unwrap();
+        let expected = [format!("create {}", unnamed.name), "create web".to_owned(), "destroy web".to_owned()];
+        assert_eq!(received.try_iter().collect::<Vec<_>>(), expected);
     }
 
     #[test]
@@ -415,7 +524,7 @@ mod tests {
         symlink("/srv", layer.join("alias")).unwrap();
         let labels = Labels::from([("a".to_owned(), "b".to_owned())]);
         let layers = [layer];
-        let content = ImageContent { layers: &layers, target: "/alias/www" };
+        let content = ImageContent { layers: &layers, target: "/alias/www", subpath: None };
         let data = volumes.ensure(volume_request("web", &labels, Some(content))).unwrap();
         assert_eq!(fs::read_to_string(data.join("index")).unwrap(), "hello");
         assert_eq!(fs::metadata(data.join("index")).unwrap().mode() & 0o7777, 0o640);
@@ -446,7 +555,9 @@ mod tests {
         symlink(root.path().join("secret"), layers[0].join("escape")).unwrap();
         let labels = Labels::new();
         let fill = |name, target| {
-            volumes.ensure(volume_request(name, &labels, Some(ImageContent { layers: &layers, target }))).unwrap()
+            volumes
+                .ensure(volume_request(name, &labels, Some(ImageContent { layers: &layers, target, subpath: None })))
+                .unwrap()
         };
         let data = fill("both", "/data");
         assert_eq!(fs::read_to_string(data.join("one")).unwrap(), "top");
@@ -460,7 +571,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
         for name in ["", ".", "..", "a/b", "-a", "a b"] {
-            assert!(matches!(volumes.inspect(name), Err(VolumeError::Name(_))), "{name}");
+            assert!(matches!(volumes.inspect(name), Err(VolumeError::NotFound(_))), "{name}");
+            let created = volumes.ensure(volume_request(name, &Labels::new(), None));
+            assert!(matches!(created, Err(VolumeError::Name(_))), "{name}");
         }
         let data = volumes.ensure(volume_request("web", &Labels::new(), None)).unwrap();
         fs::create_dir(data.join("inner")).unwrap();

@@ -1,0 +1,103 @@
+//! API backend for a container's files: `cp`, `diff`, `export` and `commit`.
+
+use std::io;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+use shoal_api::types::{FilesystemChange, PathStat, Timestamp};
+use shoal_api::{ApiError, CommitRequest, ExtractQuery, FilesBackend};
+use shoal_engine::{CommitOptions, CopyOptions};
+use shoal_image::Reference;
+use shoal_image::archive::Change;
+
+use super::Daemon;
+use super::containers::container_error;
+use super::images::image_error;
+use crate::convert;
+
+#[async_trait]
+impl FilesBackend for Daemon {
+    async fn stat_path(&self, id: &str, path: &str) -> Result<PathStat, ApiError> {
+        self.worker.containers().stat_path(id, path).await.map(path_stat).map_err(container_error)
+    }
+
+    async fn read_archive(
+        &self,
+        id: &str,
+        path: &str,
+    ) -> Result<(PathStat, BoxStream<'static, Result<Bytes, ApiError>>), ApiError> {
+        let (stat, archive) = self.worker.containers().read_archive(id, path).await.map_err(container_error)?;
+        Ok((path_stat(stat), archive.map_err(container_error).boxed()))
+    }
+
+    async fn extract_archive(
+        &self,
+        id: &str,
+        query: ExtractQuery,
+        archive: BoxStream<'static, io::Result<Bytes>>,
+    ) -> Result<(), ApiError> {
+        let ExtractQuery { path, no_overwrite_dir_non_dir, copy_uid_gid } = query;
+        let options = CopyOptions { chown_to_user: copy_uid_gid, no_overwrite_dir_non_dir };
+        self.worker.containers().extract_archive(id, &path, options, archive).await.map_err(container_error)
+    }
+
+    async fn container_changes(&self, id: &str) -> Result<Vec<FilesystemChange>, ApiError> {
+        let changes = self.worker.containers().changes(id).await.map_err(container_error)?.into_iter();
+        let kind = |change| match change {
+            Change::Modified => 0,
+            Change::Added => 1,
+            Change::Deleted => 2,
+        };
+        Ok(changes
+            .map(|(path, change)| FilesystemChange { path: path.display().to_string(), kind: kind(change) })
+            .collect())
+    }
+
+    async fn export_container(&self, id: &str) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
+        Ok(self.worker.containers().export(id).await.map_err(container_error)?.map_err(container_error).boxed())
+    }
+
+    async fn commit_container(&self, request: CommitRequest) -> Result<String, ApiError> {
+        let (engine, name) = (self.worker.containers(), image_name(&request.repository, &request.tag)?);
+        let record = engine.inspect(&request.container).map_err(container_error)?.record;
+        let parent = self.images().inspect(&record.image_id).map_err(|error| image_error(&error))?.id.clone();
+        let (base, mut config) = self.images().open_image(&parent).await.map_err(|error| image_error(&error))?;
+        config.config = convert::commit_config(&record.config, request.config).map_err(invalid)?;
+        let volumes = &mut config.config.volumes;
+        volumes.extend(engine.spec(&record.id).map(|spec| spec.volumes).unwrap_or_default());
+        volumes.sort();
+        volumes.dedup();
+        shoal_build::apply_changes(&mut config, &request.changes).map_err(invalid)?;
+        (config.author, config.comment) = (request.author, request.comment);
+        let options = CommitOptions { base, config, name, pause: request.pause };
+        Ok(engine.commit(&record.id, options).await.map_err(container_error)?.to_string())
+    }
+}
+
+fn image_name(repository: &str, tag: &str) -> Result<Option<Reference>, ApiError> {
+    if repository.is_empty() {
+        return Ok(None);
+    }
+    let name = Reference::parse(repository).map_err(invalid)?;
+    if name.digest().is_some() {
+        return Err(ApiError::invalid_parameter(format!("cannot import digest reference {repository:?}: use a tag")));
+    }
+    let tag = if tag.is_empty() { name.tag().unwrap_or("latest") } else { tag };
+    name.at_tag(tag).map(Some).map_err(invalid)
+}
+
+fn invalid(error: impl std::error::Error + 'static) -> ApiError {
+    ApiError::invalid_parameter(shoal_fs::chain(&error))
+}
+
+fn path_stat(stat: shoal_engine::PathStat) -> PathStat {
+    PathStat {
+        name: stat.name,
+        size: stat.size,
+        mode: PathStat::go_mode(stat.mode),
+        mtime: Timestamp::from_unix_nanos(stat.mtime).unwrap_or_default(),
+        link_target: stat.link_target,
+    }
+}

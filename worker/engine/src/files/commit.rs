@@ -1,0 +1,100 @@
+//! Reads a container's writable layer: lists its changes, or commits it as a new image.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use shoal_image::archive::{Change, Root, changes, write_layer};
+use shoal_image::{HistoryEntry, ImageConfig, ImageId, LayerChain, NewImage, Reference, timestamp_now};
+
+use super::access::Access;
+use super::view::Scope;
+use crate::threads::unbounded;
+use crate::{ContainerError, Engine};
+
+/// Describes the image that [`Engine::commit`] creates.
+#[derive(Debug)]
+pub struct CommitOptions {
+    /// The layers of the container's image.
+    pub base: LayerChain,
+    /// Includes the author and the comment. The engine adds the time and the history of the new layer.
+    pub config: ImageConfig,
+    pub name: Option<Reference>,
+    /// Pauses a running container while its files are read.
+    pub pause: bool,
+}
+
+impl Engine {
+    /// Lists how a container's root file system differs from its image.
+    pub async fn changes(&self, reference: &str) -> Result<BTreeMap<PathBuf, Change>, ContainerError> {
+        let (access, engine) = (self.open_files(reference, Scope::RootOnly).await?, self.clone());
+        unbounded(move || {
+            let (record, images) = (&access.record, &engine.inner.images);
+            let mut layers = images.layers(&images.inspect(&record.image_id)?.id)?;
+            layers.push(engine.inner.mountpoints.clone());
+            let image = Root::overlay(&layers, None);
+            let image = image.map_err(|error| ContainerError::file("mount the image of", &record.name, error))?;
+            changes(&engine.upper(&record.id), access.root(), &image).map_err(|error| access.archive_error(error))
+        })
+        .await
+    }
+
+    /// Creates an image from a container's image and its writable layer. The future must not be dropped, or the
+    /// container may stay paused.
+    pub async fn commit(&self, reference: &str, options: CommitOptions) -> Result<ImageId, ContainerError> {
+        let CommitOptions { base, mut config, name, pause } = options;
+        let (record, images) = (self.inspect(reference)?.record, &self.inner.images);
+        let (id, parent) = (record.id.as_str(), images.inspect(&record.image_id)?.id.clone());
+        let is_frozen = pause && {
+            let _lock = self.lock(id).await;
+            self.freeze(id).await?
+        };
+        let chain = self.commit_layer(id, &base).await;
+        if is_frozen {
+            self.thaw(id).await?;
+        }
+        config.created = Some(timestamp_now());
+        config.history.push(HistoryEntry {
+            created: config.created.clone(),
+            created_by: record.config.cmd.clone().unwrap_or_default().join(" "),
+            author: config.author.clone(),
+            comment: config.comment.clone(),
+            empty_layer: false,
+        });
+        let (comment, familiar) = (config.comment.clone(), name.as_ref().map(Reference::familiar).unwrap_or_default());
+        let image = NewImage { chain: chain?, config, parent: Some(parent), names: name.into_iter().collect() };
+        let image = images.create_image(image).await?;
+        let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", familiar)];
+        self.inner.publish_for(&record, "commit", attributes.map(|(key, value)| (key.to_owned(), value)).into());
+        Ok(image)
+    }
+
+    async fn commit_layer(&self, id: &str, base: &LayerChain) -> Result<LayerChain, ContainerError> {
+        let (access, upper) = (self.open_files(id, Scope::RootOnly).await?, self.upper(id));
+        let write = move |out: &mut dyn Write| {
+            write_layer(&upper, Some(access.root()), Cancellable { access: &access, out }).map(drop)
+        };
+        Ok(self.inner.images.commit_tar(base, write).await?)
+    }
+
+    fn upper(&self, id: &str) -> PathBuf {
+        self.inner.roots.dir(id).file("upper")
+    }
+}
+
+/// Fails once the request has been cancelled.
+struct Cancellable<'a, W> {
+    access: &'a Access,
+    out: W,
+}
+
+impl<W: Write> Write for Cancellable<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.access.check_cancelled()?;
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}

@@ -1,0 +1,199 @@
+//! Opens a container's files as detached mounts, which no other process sees and which cannot outlive the daemon.
+//!
+//! If the container has a process, the mounts are copies of those in its mount namespace, including its tmpfs mounts.
+//! Otherwise its overlay, volumes, bind mounts and images are mounted in a temporary namespace and copied from there.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, FileType};
+use rustix::mount::{MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_remount, move_mount, unmount};
+use shoal_fs::namespace::{in_namespace, in_private_namespace};
+use shoal_fs::overlay;
+use shoal_image::Rootfs;
+use shoal_image::archive::{Entry, EntryKind, ExtractOptions, Extractor, Root, Upper};
+
+use crate::engine::Inner;
+use crate::plan::ETC_FILES;
+use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    RootOnly,
+    WithMounts,
+}
+
+#[derive(Debug)]
+pub(super) struct View {
+    pub(super) root: Root,
+    pub(super) with_mounts: Option<Root>,
+}
+
+/// A mount of a container that has no process.
+#[derive(Debug)]
+struct ViewMount {
+    source: Source,
+    target: PathBuf,
+    writable: bool,
+}
+
+/// Containers control the content of volumes and images, so a subpath is resolved inside them.
+#[derive(Debug)]
+enum Source {
+    Host { path: PathBuf, recursive: bool },
+    Volume { data: PathBuf, subpath: PathBuf },
+    Image { layers: Vec<PathBuf>, subpath: PathBuf },
+}
+
+impl View {
+    /// Returns `None` if the container's process has exited but its state does not say so yet. Requires the lock.
+    pub(super) fn open(inner: &Inner, container: &ContainerView, scope: Scope) -> Result<Option<Self>, ContainerError> {
+        let record = &container.record;
+        if let RunState::Created { pid: pid @ 1.. } | RunState::Running { pid, .. } = container.state {
+            return Self::of_process(inner, record, pid);
+        }
+        let mut rootfs = inner.images.prepare_rootfs(&record.id, &inner.images.inspect(&record.image_id)?.id)?;
+        rootfs.lower.push(inner.mountpoints.clone());
+        let opened = match scope {
+            Scope::RootOnly => mount_root(&rootfs).map(|root| Self { root: root.into(), with_mounts: None }),
+            Scope::WithMounts => {
+                let mounts = view_mounts(inner, record)?;
+                in_private_namespace(|| Self::assemble(&rootfs, &mounts, record.read_only))
+            }
+        };
+        opened.map(Some).map_err(|error| open_error(record, error))
+    }
+
+    pub(super) fn covers(&self, scope: Scope) -> bool {
+        scope == Scope::RootOnly || self.with_mounts.is_some()
+    }
+
+    fn of_process(inner: &Inner, record: &ContainerRecord, pid: i32) -> Result<Option<Self>, ContainerError> {
+        let namespace = File::open(format!("/proc/{pid}/ns/mnt"));
+        // Checked after opening: until the keeper has reaped the process, its PID cannot belong to another one.
+        let live = inner.keeper.list()?.into_iter().find(|live| live.id.as_str() == record.id);
+        let is_live = live.is_some_and(|live| live.pid == Some(pid.cast_unsigned()));
+        let Some(namespace) = namespace.ok().filter(|_| is_live) else { return Ok(None) };
+        let copy = || {
+            let (root, with_mounts) = (copy_mount(CWD, "/", false)?, copy_mount(CWD, "/", true)?);
+            Ok(Self { root: root.into(), with_mounts: Some(with_mounts.into()) })
+        };
+        in_namespace(&namespace, copy).map(Some).map_err(|error| open_error(record, error))
+    }
+
+    /// Must run in a private namespace. Copies of the host's own mounts would propagate what is mounted on them.
+    fn assemble(rootfs: &Rootfs, mounts: &[ViewMount], read_only: bool) -> io::Result<Self> {
+        let at = &rootfs.merged;
+        let sources = mounts.iter().map(|mount| mount.open(at).map_err(|error| mount.explain(&error)));
+        let sources: Vec<OwnedFd> = sources.collect::<io::Result<_>>()?;
+        while_attached(mount_root(rootfs)?, at, |tree| {
+            let root = copy_mount(tree, "", false)?.into();
+            for (mount, source) in mounts.iter().zip(&sources) {
+                attach(source, tree, &mount.target).map_err(|error| mount.explain(&error))?;
+            }
+            if read_only {
+                mount_remount(at, MountFlags::BIND | MountFlags::RDONLY, "")?;
+            }
+            Ok(Self { root, with_mounts: Some(copy_mount(tree, "", true)?.into()) })
+        })
+    }
+}
+
+impl ViewMount {
+    /// Returns a detached mount. `empty` is an empty directory.
+    fn open(&self, empty: &Path) -> io::Result<OwnedFd> {
+        let mount = match &self.source {
+            Source::Host { path, recursive } => copy_mount(CWD, path, *recursive)?,
+            Source::Volume { data, subpath } => copy_mount(Root::open(data)?.handle(subpath)?, "", true)?,
+            Source::Image { layers, subpath } => {
+                // A single layer would be opened instead of mounted.
+                let image = overlay::mount(&[layers.as_slice(), &[empty.to_owned()]].concat(), None)?;
+                while_attached(image, empty, |image| copy_mount(image.handle(subpath)?, "", false))?
+            }
+        };
+        if !self.writable {
+            shoal_runtime::make_read_only(&mount)?;
+        }
+        Ok(mount)
+    }
+
+    fn explain(&self, error: &io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("failed to mount {}: {error}", self.target.display()))
+    }
+}
+
+/// The mounts whose content outlives the container's process, parents first.
+fn view_mounts(inner: &Inner, record: &ContainerRecord) -> Result<Vec<ViewMount>, ContainerError> {
+    let mut mounts = Vec::new();
+    for point in &record.mounts {
+        let source = match point.volume() {
+            Some(name) => {
+                let (data, subpath) = inner.volume_source(name, &point.source)?;
+                Source::Volume { data, subpath }
+            }
+            None if point.is_bind() => {
+                let recursive = !inner.bind_options(record, point).non_recursive;
+                Source::Host { path: point.source.clone(), recursive }
+            }
+            None => continue,
+        };
+        mounts.push(ViewMount { source, target: PathBuf::from(&point.target), writable: point.writable });
+    }
+    for image in inner.index.stored(&record.id).iter().flat_map(|stored| &stored.spec.image_mounts) {
+        let (layers, subpath) = (inner.hold_image(&record.id, image)?, image.subpath.clone().unwrap_or_default());
+        let source = Source::Image { layers, subpath: subpath.into() };
+        mounts.push(ViewMount { source, target: PathBuf::from(&image.target), writable: false });
+    }
+    for name in ETC_FILES {
+        let (path, target) = (inner.roots.dir(&record.id).exec.join(name), Path::new("/etc").join(name));
+        if path.exists() && mounts.iter().all(|mount| mount.target != target) {
+            let source = Source::Host { path, recursive: false };
+            mounts.push(ViewMount { source, target, writable: !record.read_only });
+        }
+    }
+    mounts.sort_by_key(|mount| mount.target.components().count());
+    Ok(mounts)
+}
+
+fn mount_root(rootfs: &Rootfs) -> io::Result<OwnedFd> {
+    overlay::mount(&rootfs.lower, Some(Upper { directory: &rootfs.upper, work: &rootfs.work, is_scratch: false }))
+}
+
+/// Attaches a detached mount while `work` runs. Before Linux 6.15, only attached mounts can be copied or mounted on.
+fn while_attached<T>(mount: OwnedFd, at: &Path, work: impl FnOnce(&Root) -> io::Result<T>) -> io::Result<T> {
+    move_mount(&mount, "", CWD, at, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+    let outcome = work(&Root::from(mount));
+    // The kernel destroys the namespace only some time after its thread has ended.
+    unmount(at, UnmountFlags::DETACH)?;
+    outcome
+}
+
+/// Mounts `source` on `target`, which is created if it is missing, as it would be by a start.
+fn attach(source: &OwnedFd, tree: &Root, target: &Path) -> io::Result<()> {
+    let target = tree.resolve(target)?;
+    if target.parent().is_none() {
+        return Err(io::Error::other("it is a symbolic link to /"));
+    }
+    if tree.handle(&target).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        let is_directory = FileType::from_raw_mode(rustix::fs::fstat(source)?.st_mode) == FileType::Directory;
+        let kind = if is_directory { EntryKind::Directory } else { EntryKind::File };
+        let entry = Entry::new(kind, target.as_os_str().as_encoded_bytes());
+        let created = Extractor::new(tree, Path::new("/"), ExtractOptions::default()).add(&entry, io::empty());
+        created.map_err(|error| io::Error::other(shoal_fs::chain(&error)))?;
+    }
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
+    Ok(move_mount(source, "", tree.handle(&target)?, "", flags)?)
+}
+
+/// Returns a detached bind mount of `path`, or of `directory` itself if the path is empty.
+fn copy_mount(directory: impl AsFd, path: impl AsRef<Path>, recursive: bool) -> io::Result<OwnedFd> {
+    let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
+    flags.set(OpenTreeFlags::AT_RECURSIVE, recursive);
+    Ok(rustix::mount::open_tree(directory, path.as_ref(), flags)?)
+}
+
+fn open_error(record: &ContainerRecord, error: io::Error) -> ContainerError {
+    ContainerError::file("open the files of container", &record.name, error)
+}
