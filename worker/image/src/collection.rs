@@ -1,4 +1,4 @@
-//! Deletes unused images that tasks pulled when the disk fills up.
+//! Deletes unused build cache, and unused images that tasks pulled, when the disk fills up.
 //!
 //! The caller decides when to run it and which images its tasks need. Invariant: an image is deleted only if its record
 //! says that tasks alone pulled it. A user's pull, load or tag clears that mark durably before it returns.
@@ -12,10 +12,11 @@ use std::{
 };
 
 use super::{
+    cache::CachePrune,
     digest::ImageId,
     error::ImageError,
     limits,
-    removal::{Pruned, Removed},
+    removal::{Pruned, RemovalPlan},
     store::{ImageStore, Inner},
 };
 
@@ -44,14 +45,15 @@ impl Claims {
 }
 
 impl ImageStore {
-    /// If the disk is at least `threshold_percent` full, deletes images that only tasks pulled, oldest first, until it
-    /// is a few points below that. Keeps images that a container uses or that `keep` names by reference or ID. A
+    /// If the disk is at least `threshold_percent` full, deletes unused build cache and then images that only tasks
+    /// pulled, oldest first, until it is a few points below that. Keeps images that a container uses or that `keep` names by reference or ID. A
     /// threshold of 0 disables collection.
     ///
     /// # Errors
     /// Fails if a disk operation fails.
     pub async fn collect_unused(&self, threshold_percent: u8, keep: Vec<String>) -> Result<Pruned, ImageError> {
-        self.blocking(move |inner| inner.collect_unused(threshold_percent, &keep, || inner.disk_usage_percent())).await
+        self.blocking(move |inner| inner.collect_unused(threshold_percent, &keep, || Ok(inner.disk_space()?.percent())))
+            .await
     }
 }
 
@@ -90,6 +92,10 @@ impl Inner {
         if threshold == 0 || !snapshot.unreadable.is_empty() || usage()? < u64::from(threshold) {
             return Ok(pruned);
         }
+        let target = u64::from(threshold.saturating_sub(limits::COLLECTION_MARGIN_PERCENT));
+        if self.shrink_build_cache(target)? && usage()? < target {
+            return Ok(pruned);
+        }
         let keep: BTreeSet<ImageId> = keep.iter().filter_map(|name| Some(snapshot.resolve(name).ok()?.0)).collect();
         let images = snapshot.images.values().map(|image| &image.stored);
         let mut candidates: Vec<_> = images.filter(|image| image.collectible && !keep.contains(&image.id)).collect();
@@ -101,37 +107,58 @@ impl Inner {
             // The record differs if the image was pulled again or claimed by a user meanwhile.
             let is_unchanged = writer.snapshot().images.get(&candidate.id).is_some_and(|now| now.stored == *candidate);
             if !is_unchanged
-                || uses.values().any(|used| *used == candidate.id)
+                || uses.values().any(|used| used.contains(&candidate.id))
                 || !self.claims.begin_deletion(&candidate.id)
             {
                 continue;
             }
             let before = writer.snapshot().layers_size();
             let names: Vec<_> = writer.snapshot().names_of(&candidate.id).cloned().collect();
-            writer.remove(&candidate.id)?;
+            let name = names.first().map(|name| name.familiar()).unwrap_or_default();
+            let removed = self.apply_removal(&mut writer, &candidate.id, &RemovalPlan { names, image: true })?;
             self.claims.lock().deleting = None;
-            pruned.removed.extend(names.iter().map(|name| Removed::Untagged(name.familiar())));
-            pruned.removed.push(Removed::Deleted(candidate.id.clone()));
             let bytes = before - writer.snapshot().layers_size();
             pruned.bytes += bytes;
             drop((uses, writer));
-            self.collect_garbage()?;
-            // This comes last because it needs free space.
-            self.index.write().write_names()?;
-            let name = names.first().map(|name| name.familiar()).unwrap_or_default();
+            self.finish_removal(&removed)?;
+            pruned.removed.extend(removed);
             tracing::info!(image = %candidate.id, name, bytes, "deleted an unused image because the disk is filling up");
-            if usage()? < u64::from(threshold.saturating_sub(limits::COLLECTION_MARGIN_PERCENT)) {
+            if usage()? < target {
                 break;
             }
         }
         Ok(pruned)
     }
 
-    /// Returns how full the store's filesystem is. Like `df`, it leaves out the blocks that are reserved for root.
-    fn disk_usage_percent(&self) -> Result<u64, ImageError> {
+    /// Prunes the build cache until the disk is less than `percent` full. Returns whether it pruned anything.
+    fn shrink_build_cache(&self, percent: u64) -> Result<bool, ImageError> {
+        let disk = self.disk_space()?;
+        let min_free_space = (disk.used.saturating_add(disk.free) / 100 * 101_u64.saturating_sub(percent)).max(1);
+        let pruned = self.prune_cache(CachePrune { min_free_space, ..CachePrune::default() }, |_| true)?;
+        if !pruned.is_empty() {
+            let bytes: u64 = pruned.iter().map(|entry| entry.reclaimable()).sum();
+            tracing::info!(entries = pruned.len(), bytes, "pruned the build cache because the disk is filling up");
+        }
+        Ok(!pruned.is_empty())
+    }
+
+    pub(super) fn disk_space(&self) -> Result<DiskSpace, ImageError> {
         let root = &self.paths.root;
         let disk = rustix::fs::statvfs(root).map_err(|error| ImageError::storage("measure", root, error.into()))?;
-        let used = disk.f_blocks.saturating_sub(disk.f_bfree);
-        Ok(used.saturating_mul(100).checked_div(used.saturating_add(disk.f_bavail)).unwrap_or(0))
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        Ok(DiskSpace { used: bytes(disk.f_blocks.saturating_sub(disk.f_bfree)), free: bytes(disk.f_bavail) })
+    }
+}
+
+/// The bytes of the store's filesystem. Like `df`, it leaves out the blocks that are reserved for root.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DiskSpace {
+    used: u64,
+    pub(super) free: u64,
+}
+
+impl DiskSpace {
+    fn percent(self) -> u64 {
+        self.used.saturating_mul(100).checked_div(self.used.saturating_add(self.free)).unwrap_or(0)
     }
 }

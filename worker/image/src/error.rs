@@ -73,6 +73,41 @@ pub enum ImageError {
         /// The registry's error message.
         detail: String,
     },
+    /// The registry refused a push.
+    #[error(
+        "push access denied, repository does not exist or may require authorization: {name}: {detail}; log in as a user who may write to it"
+    )]
+    PushDenied {
+        /// The familiar name of the repository.
+        name: String,
+        /// The registry's error message.
+        detail: String,
+    },
+    /// The repository to push has no local tags. Holds its familiar name.
+    #[error("An image does not exist locally with the tag: {0}")]
+    NothingToPush(String),
+    /// The repository to push has other local tags. Holds the familiar reference.
+    #[error("tag does not exist: {0}")]
+    NoSuchTag(String),
+    #[error("cannot push a digest reference: push a tag instead")]
+    PushDigest,
+    /// An image cannot be saved with its ID, because the store lacks the archive of one of its layers.
+    #[error(
+        "cannot save {name} with its ID: {reason}; pull or load it again, or use image {copy}, which has the same content and a new ID: 'docker tag {copy} NAME', then save NAME"
+    )]
+    NotReproducible {
+        name: String,
+        reason: String,
+        /// Short ID of the copy.
+        copy: String,
+    },
+    /// A download from a server other than a registry failed.
+    #[error("failed to GET {url}: {reason}")]
+    Download {
+        /// Without credentials and query.
+        url: String,
+        reason: String,
+    },
     #[error("unauthorized: registry {registry} rejected the credentials: {detail}")]
     Unauthorized {
         /// The registry's host.
@@ -160,7 +195,7 @@ pub enum ImageError {
         what: &'static str,
         reason: String,
     },
-    /// An archive given to load is malformed.
+    /// An archive given to load or import is malformed.
     #[error("invalid image archive: {0}")]
     Archive(String),
     /// A layer is malformed or has an entry that escapes its directory.
@@ -238,17 +273,23 @@ impl ImageError {
             | Self::Configuration { .. }
             | Self::AmbiguousId(_)
             | Self::TagIsDigest
+            | Self::PushDigest
             | Self::Archive(_) => ErrorKind::InvalidArgument,
-            Self::Unauthorized { .. } => ErrorKind::Unauthorized,
+            Self::Unauthorized { .. } | Self::PushDenied { .. } => ErrorKind::Unauthorized,
             Self::NoSuchImage(_)
+            | Self::NothingToPush(_)
+            | Self::NoSuchTag(_)
             | Self::ManifestUnknown(_)
             | Self::AccessDenied { .. }
             | Self::NoPlatform(_)
             | Self::PlatformMismatch { .. } => ErrorKind::NotFound,
-            Self::InUse { .. } | Self::NameInUse { .. } | Self::MultipleReferences(_) | Self::StillMounted(_) => {
-                ErrorKind::Conflict
-            }
+            Self::InUse { .. }
+            | Self::NameInUse { .. }
+            | Self::MultipleReferences(_)
+            | Self::StillMounted(_)
+            | Self::NotReproducible { .. } => ErrorKind::Conflict,
             Self::RateLimited { .. }
+            | Self::Download { .. }
             | Self::Certificate { .. }
             | Self::UnexpectedStatus { .. }
             | Self::Unreachable { .. }
@@ -276,8 +317,16 @@ impl ImageError {
         }
     }
 
+    /// Returns whether the registry's name did not resolve.
+    #[must_use]
+    pub fn is_unresolvable(&self) -> bool {
+        let Self::Unreachable { source, .. } = self else { return false };
+        let first: &(dyn std::error::Error + 'static) = &**source;
+        std::iter::successors(Some(first), |&error| error.source()).any(is_dns_failure)
+    }
+
     /// Wraps an I/O error. A full disk or exceeded quota becomes `DiskFull`.
-    pub(super) fn storage(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
+    pub fn storage(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
         let path = path.into();
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -290,6 +339,11 @@ impl ImageError {
     pub(super) fn malformed(what: &'static str, reason: impl Into<String>) -> Self {
         Self::Malformed { what, reason: reason.into() }
     }
+}
+
+/// The connector's message is the only indication of a failed DNS lookup.
+pub(super) fn is_dns_failure(error: &(dyn std::error::Error + 'static)) -> bool {
+    error.to_string().starts_with("dns error")
 }
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ impl Paths {
             paths.content().join("sha512"),
             paths.layers(),
             paths.images(),
+            paths.cache(),
             paths.ingest(),
         ] {
             create_private_directory(&directory, true)?;
@@ -70,6 +71,14 @@ impl Paths {
 
     pub(super) fn repositories(&self) -> PathBuf {
         self.root.join("repositories.json")
+    }
+
+    pub(super) fn build_cache(&self) -> PathBuf {
+        self.root.join("build-cache.json")
+    }
+
+    pub(super) fn cache(&self) -> PathBuf {
+        self.root.join("cache")
     }
 
     pub(super) fn ingest(&self) -> PathBuf {

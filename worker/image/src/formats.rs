@@ -2,8 +2,15 @@
 
 use shoal_format_tests::{Host, Json};
 
+use super::cache::{DirectoryRecord, StepsFile};
 use super::index::{RepositoriesFile, StoredImage};
 use super::layers::LayerFile;
+
+#[test]
+fn build_cache_records() {
+    Json.check_samples::<StepsFile>("image-build-cache");
+    Json.check_samples::<DirectoryRecord>("image-cache-directory");
+}
 
 #[test]
 fn image_records() {

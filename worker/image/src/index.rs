@@ -5,7 +5,7 @@
 //! content is removed last. After a crash, every image is therefore complete, and a name without an image is dropped.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs, io,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
@@ -16,10 +16,11 @@ use shoal_fs::chain;
 use shoal_fs::state_file::unreadable;
 
 use super::{
+    content::{LayerBlob, Referenced},
     digest::{Digest, ImageId},
     error::ImageError,
     files::{self, Paths},
-    layers,
+    layers::{self, LayerFile},
     record::{ConfigDocument, Descriptor, ImageRecord},
     reference::Reference,
 };
@@ -37,6 +38,8 @@ pub(super) struct StoredImage {
     /// Only tasks have pulled the image, so it may be deleted when it is unused.
     #[serde(default)]
     pub(super) collectible: bool,
+    #[serde(default)]
+    pub(super) parent: Option<ImageId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,9 +48,37 @@ pub(super) struct StoredLayer {
     pub(super) diff_id: Digest,
     /// Unpacked size in bytes.
     pub(super) size: u64,
+    /// `None` if a release that kept no archives stored the layer.
+    #[serde(default)]
+    pub(super) blob: Option<LayerBlob>,
 }
 
-/// Format version of `images/*.json` and `repositories.json`.
+impl StoredImage {
+    /// Returns the digests of the configuration and the manifest.
+    pub(super) fn documents(&self) -> impl Iterator<Item = Digest> {
+        self.manifest.iter().map(|manifest| manifest.digest.clone()).chain([self.id.0.clone()])
+    }
+}
+
+impl StoredLayer {
+    /// Returns the digests that a lease on the layer covers.
+    pub(super) fn digests(&self) -> impl Iterator<Item = Digest> {
+        self.blob.iter().map(|blob| blob.digest.clone()).chain([self.chain_id.clone()])
+    }
+
+    pub(super) fn add_references(&self, referenced: &mut Referenced) {
+        referenced.layers.insert(self.chain_id.clone());
+        referenced.blobs.extend(self.blob.iter().map(|blob| blob.digest.clone()));
+    }
+}
+
+impl From<LayerFile> for StoredLayer {
+    fn from(file: LayerFile) -> Self {
+        Self { chain_id: file.chain_id, diff_id: file.diff_id, size: file.size, blob: None }
+    }
+}
+
+/// Format version of `images/*.json`, `repositories.json` and `build-cache.json`.
 pub(super) const VERSION: u32 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,7 +91,7 @@ pub(super) struct RepositoriesFile {
 #[derive(Debug)]
 pub(super) struct Image {
     pub(super) stored: StoredImage,
-    document: ConfigDocument,
+    pub(super) document: ConfigDocument,
 }
 
 /// A point-in-time view of the index.
@@ -99,10 +130,11 @@ impl Snapshot {
 
     /// Like [`Self::resolve`], but also finds unreadable images.
     pub(super) fn resolve_any(&self, text: &str) -> Result<(ImageId, Option<Reference>), ImageError> {
-        let missing = || ImageError::NoSuchImage(text.into());
+        let missing =
+            || ImageError::NoSuchImage(Reference::parse(text).map_or_else(|_| text.into(), |name| name.familiar()));
         let hex = text.strip_prefix("sha256:").unwrap_or(text);
         if let Ok(id) = format!("sha256:{hex}").parse::<ImageId>() {
-            return self.contains(&id).then_some((id, None)).ok_or_else(missing);
+            return if self.contains(&id) { Ok((id, None)) } else { Err(ImageError::NoSuchImage(id.to_string())) };
         }
         if let Ok(reference) = Reference::parse(text)
             && let Some(id) = self.lookup(&reference)
@@ -130,10 +162,17 @@ impl Snapshot {
         self.names.iter().filter(move |(_, named)| *named == id).map(|(reference, _)| reference)
     }
 
+    /// Returns the tags of a reference's repository, with their images.
+    pub(super) fn tags_of(&self, repository: &Reference) -> Vec<(Reference, ImageId)> {
+        let tags = self.names.iter().filter(|(name, _)| name.digest().is_none() && name.name() == repository.name());
+        tags.map(|(name, id)| (name.clone(), id.clone())).collect()
+    }
+
     pub(super) fn record(&self, id: &ImageId) -> Option<ImageRecord> {
         let image = self.images.get(id)?;
         let (tagged, digested): (Vec<_>, Vec<_>) = self.names_of(id).partition(|name| name.digest().is_none());
         let mut record = image.record();
+        record.parent = image.stored.parent.clone().filter(|parent| self.contains(parent));
         record.repo_tags = tagged.into_iter().map(Reference::familiar).collect();
         record.repo_digests = digested.into_iter().map(Reference::familiar).collect();
         record.repo_tags.sort();
@@ -151,15 +190,24 @@ impl Snapshot {
         layers.map(|layer| (&layer.chain_id, layer.size)).collect::<BTreeMap<_, _>>().values().sum()
     }
 
-    /// Returns the digests of all blobs, and the chain IDs of all layers, that an image references.
-    pub(super) fn referenced_digests(&self) -> BTreeSet<Digest> {
-        let of_image = |image: &Arc<Image>| {
-            let stored = &image.stored;
-            let manifest = stored.manifest.iter().map(|manifest| manifest.digest.clone());
-            let layers = stored.layers.iter().map(|layer| layer.chain_id.clone());
-            manifest.chain([stored.id.0.clone()]).chain(layers).collect::<Vec<_>>()
-        };
-        self.images.values().flat_map(of_image).collect()
+    pub(super) fn referenced(&self) -> Referenced {
+        let mut referenced = Referenced::default();
+        for image in self.images.values() {
+            referenced.blobs.extend(image.stored.documents());
+            image.stored.layers.iter().for_each(|layer| layer.add_references(&mut referenced));
+        }
+        referenced
+    }
+
+    /// Returns each layer with this diff ID, with its image and its position there.
+    pub(super) fn layers_with<'a>(
+        &'a self,
+        diff_id: &'a Digest,
+    ) -> impl Iterator<Item = (&'a StoredImage, usize, &'a StoredLayer)> {
+        let images = self.images.values().map(|image| &image.stored);
+        let layers =
+            images.flat_map(|image| image.layers.iter().enumerate().map(move |(at, layer)| (image, at, layer)));
+        layers.filter(move |(_, _, layer)| layer.diff_id == *diff_id)
     }
 }
 
@@ -168,11 +216,12 @@ impl Image {
         Self { stored, document }
     }
 
-    /// Builds the image's record, without its names.
+    /// Builds the image's record, without its names and its parent.
     fn record(&self) -> ImageRecord {
         let document = self.document.clone();
         ImageRecord {
             id: self.stored.id.clone(),
+            parent: None,
             repo_tags: Vec::new(),
             repo_digests: Vec::new(),
             manifest: self.stored.manifest.clone(),
@@ -359,7 +408,7 @@ fn unreadable_message(id: &ImageId, error: &ImageError) -> String {
 }
 
 /// Checks the version first, because the other fields of a newer version may not parse.
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     #[derive(Deserialize)]
     struct Header {
         version: u32,

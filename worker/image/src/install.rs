@@ -1,4 +1,4 @@
-//! Installs layers and images from content on disk. Shared by pull and load.
+//! Installs layers and images from content on disk. Shared by pull, load, import and commit.
 //!
 //! Owns the lifecycle of an install job: disk work runs on blocking threads that stop when the job is cancelled, and a
 //! failed or dropped job leaves nothing behind. Callers supply the content.
@@ -10,15 +10,21 @@ use std::{
     sync::Arc,
 };
 
-use tokio::sync::oneshot;
+use shoal_fs::{Durability, state_file};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufWriter},
+    sync::oneshot,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
+    archive,
     config::PullOrigin,
-    digest::{Digest, ImageId},
+    content::{self, LayerBlob},
+    digest::{Algorithm, Digest, ImageId},
     error::ImageError,
     files::{self, TempPath},
-    index::{Image, StoredImage, StoredLayer, VERSION},
+    index::{Image, Snapshot, StoredImage, StoredLayer, VERSION},
     layers::{self, LayerFile},
     limits,
     record::{ConfigDocument, Descriptor},
@@ -51,19 +57,50 @@ pub(super) struct StagedImage {
     /// The manifest, for images that have one.
     pub(super) manifest: Option<(Descriptor, Vec<u8>)>,
     pub(super) names: Vec<Reference>,
-    pub(super) origin: PullOrigin,
+    pub(super) source: ImageSource,
 }
 
-/// Runs the disk operations of one pull or load job.
+/// Where an image comes from.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ImageSource {
+    /// If the store has the image, the registry's manifest and archives replace the stored ones.
+    Registry(PullOrigin),
+    /// It was loaded or made here. If the store has the image, only what that lacks is added.
+    Local { parent: Option<ImageId> },
+}
+
+/// Runs the disk operations of one job.
 #[derive(Debug, Clone)]
 pub(super) struct Installer {
     pub(super) store: ImageStore,
     threads: TaskTracker,
-    cancel: CancellationToken,
+    pub(super) cancel: CancellationToken,
 }
 
 /// Callback that receives unpack progress in compressed bytes.
 pub(super) type ProgressFn = Arc<dyn Fn(u64) + Send + Sync>;
+
+impl ImageStore {
+    /// Runs a job in its own task. Dropping the future cancels the job, which then cleans up.
+    pub(super) async fn run_job<T: Send + 'static, F: Future<Output = Result<T, ImageError>> + Send + 'static>(
+        &self,
+        job: impl FnOnce(Installer) -> F + Send + 'static,
+    ) -> Result<T, ImageError> {
+        let cancel = self.inner.stop.child_token();
+        let _guard = cancel.clone().drop_guard();
+        match self.inner.jobs.spawn(Installer::run(self.clone(), cancel, job)).await {
+            Ok(outcome) => outcome,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(ImageError::Cancelled),
+        }
+    }
+}
+
+impl StagedLayer {
+    pub(super) fn diff_id(&self) -> &Digest {
+        &self.unpacked.diff_id
+    }
+}
 
 impl Installer {
     /// Runs a job until it completes or is cancelled. If it fails, its leftovers are removed before this returns.
@@ -120,11 +157,75 @@ impl Installer {
         .await
     }
 
-    /// Unpacks a layer and verifies it against its diff ID.
+    /// Writes an upload to a temporary file.
+    pub(super) async fn receive(&self, mut upload: impl AsyncRead + Unpin) -> Result<Blob, ImageError> {
+        let (temp, file) = self.create("archive").await?;
+        let failed = |e| ImageError::storage("write", temp.path(), e);
+        let mut file = BufWriter::with_capacity(limits::WRITE_BUFFER_BYTES, file);
+        let (mut buffer, mut length) = (vec![0; limits::WRITE_BUFFER_BYTES], 0);
+        loop {
+            let count = upload.read(&mut buffer).await;
+            let count = count.map_err(|e| ImageError::Archive(format!("the upload was interrupted: {e}")))?;
+            if count == 0 {
+                break;
+            }
+            file.write_all(&buffer[..count]).await.map_err(failed)?;
+            length += count as u64;
+        }
+        file.flush().await.map_err(failed)?;
+        Ok(Blob::whole(temp, length))
+    }
+
+    /// Removes the compression from a whole file, if it has any.
+    pub(super) async fn decompress(&self, blob: Blob) -> Result<Blob, ImageError> {
+        let cancel = self.cancel.clone();
+        self.blocking(move |inner| {
+            if blob.compression()? == archive::Compression::Plain {
+                return Ok(blob);
+            }
+            let broken = |e: io::Error| ImageError::Archive(format!("it cannot be decompressed: {e}"));
+            let temp = TempPath::new(inner.paths.temp_path("archive"));
+            let failed = |e| ImageError::storage("write", temp.path(), e);
+            let mut stream = archive::decoder(open(&blob)?).map_err(broken)?;
+            let mut out = files::create_private(temp.path()).map_err(failed)?;
+            let (mut buffer, mut length) = (vec![0; limits::WRITE_BUFFER_BYTES], 0);
+            while !cancel.is_cancelled() {
+                let count = stream.read(&mut buffer).map_err(broken)?;
+                if count == 0 {
+                    return Ok(Blob::whole(temp, length));
+                }
+                length += count as u64;
+                if length > limits::LAYER_BYTES_MAX {
+                    let limit = format!("{} bytes", limits::LAYER_BYTES_MAX);
+                    return Err(ImageError::TooLarge { what: "archive", limit });
+                }
+                io::Write::write_all(&mut out, &buffer[..count]).map_err(failed)?;
+            }
+            Err(ImageError::Cancelled)
+        })
+        .await
+    }
+
+    /// Fails unless the file at `path` is an archive of the layer with this diff ID.
+    pub(super) async fn verify(&self, path: PathBuf, diff_id: &Digest) -> Result<(), ImageError> {
+        let (cancel, diff_id) = (self.cancel.clone(), diff_id.clone());
+        self.blocking(move |_| {
+            let stream = File::open(&path).map_err(|e| ImageError::storage("open", &path, e))?;
+            content::verify(ProgressReader { stream, read: 0, reported: 0, report: Arc::new(|_| ()), cancel }, &diff_id)
+        })
+        .await
+    }
+
+    /// Keeps a whole, verified file as a layer's archive. The caller holds a lease on its digest.
+    pub(super) async fn commit_blob(&self, blob: LayerBlob, file: Blob) -> Result<LayerBlob, ImageError> {
+        self.blocking(move |inner| blob.commit(&inner.paths, file.file.path()).map(|()| blob)).await
+    }
+
+    /// Unpacks a layer and verifies it against its diff ID, if that is known.
     pub(super) async fn unpack(
         &self,
         blob: Blob,
-        diff_id: Digest,
+        diff_id: Option<Digest>,
         report: ProgressFn,
     ) -> Result<StagedLayer, ImageError> {
         let cancel = self.cancel.clone();
@@ -134,15 +235,12 @@ impl Installer {
             fs::create_dir_all(&target).map_err(|e| ImageError::storage("create", &target, e))?;
             let source = ProgressReader { stream: open(&blob)?, read: 0, reported: 0, report, cancel: cancel.clone() };
             let unpack = || -> Result<Unpacked, ImageError> {
-                let stream = unpack::decoder(source).map_err(malformed_layer)?;
-                unpack::unpack(stream, &target, diff_id.algorithm())
+                let stream = archive::decoder(source).map_err(malformed_layer)?;
+                unpack::unpack(stream, &target, diff_id.as_ref().map_or(Algorithm::Sha256, Digest::algorithm))
             };
             let unpacked =
                 unpack().map_err(|error| if cancel.is_cancelled() { ImageError::Cancelled } else { error })?;
-            if unpacked.diff_id != diff_id {
-                let (expected, actual) = (diff_id.to_string(), unpacked.diff_id.to_string());
-                return Err(ImageError::DigestMismatch { what: "unpacked layer", expected, actual });
-            }
+            diff_id.map_or(Ok(()), |expected| content::check_diff_id(&expected, &unpacked.diff_id))?;
             Ok(StagedLayer { directory, unpacked })
         })
         .await
@@ -163,7 +261,7 @@ impl Installer {
             let Unpacked { diff_id, size, .. } = staged.unpacked;
             let file = LayerFile { chain_id: chain_id.clone(), diff_id, size };
             layers::commit(&inner.paths, staged.directory, &file)?;
-            Ok(StoredLayer { chain_id: file.chain_id, diff_id: file.diff_id, size })
+            Ok(file.into())
         })
         .await
     }
@@ -171,49 +269,35 @@ impl Installer {
     /// Returns the layer if it is in the store.
     pub(super) async fn find(&self, chain_id: &Digest) -> Result<Option<StoredLayer>, ImageError> {
         let chain_id = chain_id.clone();
-        self.blocking(move |inner| {
-            let found = layers::find(&inner.paths, &chain_id)?;
-            Ok(found.map(|file| StoredLayer { chain_id: file.chain_id, diff_id: file.diff_id, size: file.size }))
-        })
-        .await
+        self.blocking(move |inner| Ok(layers::find(&inner.paths, &chain_id)?.map(StoredLayer::from))).await
     }
 
-    /// Adds an image to the index under its names. Its layers must already be committed.
+    /// Adds an image to the index under its names. Its layers and their archives must already be committed.
     pub(super) async fn finish(&self, image: StagedImage) -> Result<ImageId, ImageError> {
         self.blocking(move |inner| {
             let id = ImageId(Digest::sha256(&image.config));
-            let write_blob = |digest: &Digest, bytes: &[u8]| {
-                let path = inner.paths.blob(digest);
-                if fs::read(&path).is_ok_and(|stored| stored == bytes) {
-                    Ok(())
-                } else {
-                    files::replace(&path, bytes, inner.paths.temp_path("blob"))
-                }
-            };
-            write_blob(&id.0, &image.config)?;
-            let mut manifest = None;
-            if let Some((descriptor, bytes)) = image.manifest {
-                write_blob(&descriptor.digest, &bytes)?;
-                manifest = Some(descriptor);
-            }
+            let manifest = image.manifest.as_ref().map(|(descriptor, bytes)| (&descriptor.digest, bytes));
+            let documents: Vec<_> = manifest.into_iter().chain([(&id.0, &image.config)]).collect();
+            // The caller's lease ends if the job is cancelled, but this thread runs to its end.
+            let layers = image.layers.iter().flat_map(StoredLayer::digests);
+            let _lease = inner.leases.take(documents.iter().map(|(digest, _)| Digest::clone(digest)).chain(layers));
             image.layers.iter().try_for_each(|layer| layers::check(&inner.paths, &layer.chain_id))?;
-            // Layers that an image already references are synced. One syncfs call covers all files of the new layers.
-            let known = inner.index.snapshot().referenced_digests();
-            if image.layers.iter().any(|layer| !known.contains(&layer.chain_id)) {
+            let is_synced = inner.is_synced(&image.layers);
+            for (digest, bytes) in documents {
+                let (path, temp) = (inner.paths.blob(digest), TempPath::new(inner.paths.temp_path("blob")));
+                if !fs::read(&path).is_ok_and(|stored| stored == *bytes) {
+                    // Another job may find the file and refer to it at once, so its content is always synced.
+                    let durability = if is_synced { Durability::Synced } else { Durability::ContentSynced };
+                    let written = state_file::replace_via(temp.path(), &path, bytes, durability);
+                    written.map_err(|e| ImageError::storage("write", path, e))?;
+                }
+            }
+            if !is_synced {
+                // One syncfs call covers all files of the new layers.
                 files::sync_filesystem(&inner.paths.layers())?;
             }
-            let last_tag_time = time::OffsetDateTime::now_utc().unix_timestamp();
             let mut writer = inner.index.write();
-            let was_collectible = writer.snapshot().images.get(&id).is_some_and(|known| known.stored.collectible);
-            let collectible = image.origin == PullOrigin::Task && (was_collectible || !writer.snapshot().contains(&id));
-            let stored = StoredImage {
-                version: VERSION,
-                id: id.clone(),
-                manifest,
-                layers: image.layers,
-                last_tag_time,
-                collectible,
-            };
+            let stored = inner.record_of(writer.snapshot(), &id, &image);
             writer.add(Image::new(stored, image.document), &image.names)?;
             inner.claim(&id);
             Ok(id)
@@ -222,21 +306,54 @@ impl Installer {
     }
 }
 
+impl Inner {
+    /// Returns the record to store for an image, which the store may already have.
+    fn record_of(&self, snapshot: &Snapshot, id: &ImageId, image: &StagedImage) -> StoredImage {
+        let known = snapshot.images.get(id).map(|known| &known.stored);
+        let mut stored = StoredImage {
+            version: VERSION,
+            id: id.clone(),
+            manifest: image.manifest.as_ref().map(|(descriptor, _)| descriptor.clone()),
+            layers: image.layers.clone(),
+            last_tag_time: time::OffsetDateTime::now_utc().unix_timestamp(),
+            collectible: image.source == ImageSource::Registry(PullOrigin::Task)
+                && known.map_or(!snapshot.contains(id), |known| known.collectible),
+            parent: known.and_then(|known| known.parent.clone()),
+        };
+        let ImageSource::Local { parent } = &image.source else { return stored };
+        stored.parent = stored.parent.or(parent.clone()).filter(|parent| parent != id);
+        let Some(known) = known else { return stored };
+        stored.manifest = known.manifest.clone().or(stored.manifest);
+        for (layer, known) in stored.layers.iter_mut().zip(&known.layers) {
+            layer.blob = known.blob.clone().filter(|blob| blob.is_present(&self.paths)).or(layer.blob.take());
+        }
+        if image.names.iter().all(|name| snapshot.names.get(name) == Some(id)) {
+            // An unchanged record is not written, so a fully cached build syncs nothing.
+            stored.last_tag_time = known.last_tag_time;
+        }
+        stored
+    }
+}
+
 impl Blob {
+    pub(super) fn compression(&self) -> Result<archive::Compression, ImageError> {
+        content::compression_of(open(self)?).map_err(|e| ImageError::storage("read", self.file.path(), e))
+    }
+
     /// Creates a blob that spans a whole file.
     pub(super) fn whole(file: TempPath, length: u64) -> Self {
         Self { file: Arc::new(file), offset: 0, length }
     }
 }
 
-pub(super) fn open(blob: &Blob) -> Result<impl Read + Send + use<>, ImageError> {
+pub(super) fn open(blob: &Blob) -> Result<io::Take<File>, ImageError> {
     let path = blob.file.path();
     let open = || -> io::Result<File> {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(blob.offset))?;
         Ok(file)
     };
-    Ok(open().map_err(|e| ImageError::storage("open", path, e))?.take(blob.length))
+    Ok(Read::take(open().map_err(|e| ImageError::storage("open", path, e))?, blob.length))
 }
 
 fn malformed_layer(error: io::Error) -> ImageError {

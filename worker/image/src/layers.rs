@@ -12,11 +12,13 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use shoal_fs::{Durability, state_file};
 
 use super::{
     digest::Digest,
     error::ImageError,
     files::{self, Paths, TempPath},
+    record::Descriptor,
 };
 
 /// `layer.json`.
@@ -71,6 +73,21 @@ pub(super) fn check(paths: &Paths, chain_id: &Digest) -> Result<(), ImageError> 
     let file = find(paths, chain_id)?;
     if file.is_some() && diff(paths, chain_id).is_dir() { Ok(()) } else { Err(missing()) }
 }
+
+/// Returns what the last push compressed the layer's tar to. It only saves work, so an unreadable file is ignored.
+pub(super) fn compressed(paths: &Paths, chain_id: &Digest) -> Option<Descriptor> {
+    serde_json::from_slice(&fs::read(directory(paths, chain_id).join(COMPRESSED)).ok()?).ok()
+}
+
+pub(super) fn remember_compressed(paths: &Paths, chain_id: &Digest, descriptor: &Descriptor) {
+    let (temp, path) = (TempPath::new(paths.temp_path("layer")), directory(paths, chain_id).join(COMPRESSED));
+    let bytes = serde_json::to_vec(descriptor).unwrap_or_default();
+    if let Err(error) = state_file::replace_via(temp.path(), &path, &bytes, Durability::Unsynced) {
+        tracing::warn!(path = %path.display(), %error, "failed to record a pushed layer; the next push uploads it again");
+    }
+}
+
+const COMPRESSED: &str = "compressed.json";
 
 /// Per-layer locks, so that two pulls that share a layer do not both download it.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! Leases protect content that a running pull or load needs but no image references yet.
+//! Leases protect content that a running operation needs, whether or not an image references it.
 //!
 //! Invariant: a layer or blob is removed only while the lease lock is held and its lease count is zero. An operation
 //! that takes its lease before looking content up never sees that content disappear.
@@ -26,6 +26,16 @@ impl Leases {
         }
         drop(counts);
         Lease { leases: self.clone(), digests }
+    }
+
+    /// Looks something up and leases the digests that `find` returns with it, before any collection can remove them.
+    pub(super) fn take_found<T>(&self, find: impl FnOnce() -> Option<(T, Vec<Digest>)>) -> Option<(T, Lease)> {
+        let mut counts = self.lock();
+        let (found, digests) = find()?;
+        for digest in &digests {
+            *counts.entry(digest.clone()).or_insert(0) += 1;
+        }
+        Some((found, Lease { leases: self.clone(), digests }))
     }
 
     /// Locks the lease table. No lease can start or end while the guard is held.

@@ -14,7 +14,7 @@ pub(super) const LAYERS_MAX: usize = 500;
 pub(super) const INDEX_ENTRIES_MAX: usize = 1000;
 /// Maximum indexes above a manifest. Real images have at most two.
 pub(super) const INDEX_DEPTH_MAX: usize = 4;
-/// Layers that one pull downloads and unpacks concurrently. Docker's default is also 3.
+/// Layers that one pull or push transfers concurrently. Docker's default for pulls is also 3.
 pub(super) const CONCURRENT_LAYERS_MAX: usize = 3;
 /// Maximum concurrent pulls. More would only compete for the same network and disk.
 pub(super) const CONCURRENT_PULLS_MAX: usize = 8;
@@ -29,6 +29,10 @@ pub(super) const BLOB_BYTES_MAX: u64 = 256 << 30;
 pub(super) const TAR_EXTENSION_BYTES_MAX: u64 = 1 << 20;
 /// Maximum components in a path. It exceeds any real tree but stops deep nesting from exhausting the unpacker.
 pub(super) const PATH_DEPTH_MAX: usize = 512;
+/// Maximum memory of an xz decoder, in KiB. `xz -9` needs 65 MiB, and zstd's limit is also 128 MiB.
+pub(super) const XZ_MEMORY_KIB_MAX: u32 = 128 << 10;
+/// Maximum attempts of a path lookup that the kernel abandons because a rename or mount raced with it.
+pub(super) const LOOKUP_ATTEMPTS_MAX: usize = 128;
 /// Maximum symbolic links in the path of a layer entry, as in Linux.
 pub(super) const SYMLINKS_MAX: usize = 40;
 /// Maximum entries in an archive passed to `load`.
@@ -75,3 +79,22 @@ pub(super) const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const PROGRESS_STEP_BYTES: u64 = 512 << 10;
 /// Size of the disk write buffer. Each download holds two, and the allocator may keep them afterwards.
 pub(super) const WRITE_BUFFER_BYTES: usize = 256 << 10;
+
+/// Maximum wait for a registry to take more of an upload or to confirm it. Moving a large blob in object storage is slow.
+pub(super) const UPLOAD_STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// Bytes that a push reads and compresses as one unit. Changing it changes the digests of compressed layers.
+pub(super) const UPLOAD_BLOCK_BYTES: u64 = 512 << 10;
+/// Blocks of one layer that are in memory or being compressed. With three layers at once, a push stays below 64 MiB.
+pub(super) const UPLOAD_BLOCKS_MAX: usize = 16;
+/// Repositories that a push tries to mount a layer from, or that are asked for a missing archive. Docker also tries 3.
+pub(super) const LAYER_SOURCES_MAX: usize = 3;
+/// Chunks of an archive that wait for the client of a save.
+pub(super) const SAVE_CHUNKS_MAX: usize = 4;
+/// Maximum tags that a pull of a whole repository lists. Pulling more would take days.
+pub(super) const TAGS_MAX: usize = 10_000;
+/// Build steps that the cache remembers. Every build that runs a step rewrites their file, at about 1 KiB each.
+pub(super) const CACHE_STEPS_MAX: usize = 5000;
+/// Maximum length of a cache entry's description. An instruction with a here-document can be a whole script.
+pub(super) const CACHE_DESCRIPTION_CHARS_MAX: usize = 300;
+/// How long the last use of a cache record may stay in memory only, so that a fully cached build need not sync.
+pub(super) const CACHE_USE_SAVE_DELAY: Duration = Duration::from_secs(600);

@@ -3,7 +3,9 @@
 //! Works on an index snapshot and does no I/O. As in Docker, values of one filter are ORed, while different filters and
 //! all labels are ANDed.
 
-use super::{error::ImageError, record::ImageRecord, reference::Reference, store::ImageStore};
+use std::collections::BTreeMap;
+
+use super::{digest::ImageId, error::ImageError, record::ImageRecord, reference::Reference, store::ImageStore};
 
 /// Which images to list; the default is all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,6 +48,21 @@ impl ImageStore {
         });
         records.sort_by(|a, b| (b.created_seconds(), &a.id).cmp(&(a.created_seconds(), &b.id)));
         Ok(records)
+    }
+
+    /// Returns for each image the unpacked bytes of its layers that another image has too.
+    #[must_use]
+    pub fn shared_sizes(&self) -> BTreeMap<ImageId, u64> {
+        let snapshot = self.snapshot();
+        let mut users = BTreeMap::new();
+        for layer in snapshot.images.values().flat_map(|image| &image.stored.layers) {
+            *users.entry(&layer.chain_id).or_insert(0) += 1;
+        }
+        let sizes = snapshot.images.iter().map(|(id, image)| {
+            let shared = image.stored.layers.iter().filter(|layer| users.get(&layer.chain_id) > Some(&1));
+            (id.clone(), shared.map(|layer| layer.size).sum())
+        });
+        sizes.collect()
     }
 }
 

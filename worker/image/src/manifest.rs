@@ -11,12 +11,11 @@ use serde::Deserialize;
 use super::{digest::Digest, error::ImageError, json::string_map, limits, platform::Platform, record::Descriptor};
 
 /// Accepted media types, in order of preference.
-pub(super) const MEDIA_TYPES: [&str; 4] = [
-    "application/vnd.oci.image.index.v1+json",
-    "application/vnd.docker.distribution.manifest.list.v2+json",
-    "application/vnd.oci.image.manifest.v1+json",
-    "application/vnd.docker.distribution.manifest.v2+json",
-];
+pub(super) const MEDIA_TYPES: [&str; 4] =
+    [OCI_INDEX, "application/vnd.docker.distribution.manifest.list.v2+json", OCI_MANIFEST, DOCKER_MANIFEST];
+pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub(super) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 
 /// The document that a tag or digest resolves to.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,4 +1,4 @@
-//! Pull progress messages, with Docker's wording.
+//! Progress messages of pull, push and load, with Docker's wording.
 //!
 //! Owns the messages and their broadcast to all listeners of a pull. The API layer owns their JSON form. Invariant: a
 //! slow listener never slows the pull and never loses a final message. Byte counters are coalesced; all other messages
@@ -10,7 +10,8 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::CancellationToken;
 
 use super::digest::Digest;
 
@@ -54,6 +55,27 @@ pub enum Status {
     Downloaded(String),
     /// The image was already up to date. Holds the familiar name.
     UpToDate(String),
+    /// The push started. Holds the repository's full name.
+    PushingTo(String),
+    /// The layer is queued for upload.
+    Preparing,
+    /// Bytes of the layer's archive that were read for upload.
+    Pushing(Counter),
+    Pushed,
+    /// The repository already has the layer.
+    LayerAlreadyExists,
+    /// The registry copied the layer from this repository.
+    MountedFrom(String),
+    /// A tag was pushed. The digest and size are its manifest's.
+    PushedTag {
+        tag: String,
+        digest: Digest,
+        size: u64,
+    },
+    /// Bytes of the layer's archive that were unpacked.
+    LoadingLayer(Counter),
+    /// Something that the user should know.
+    Note(String),
 }
 
 /// Progress in bytes.
@@ -69,7 +91,10 @@ impl Progress {
     #[must_use]
     pub fn counter(&self) -> Option<Counter> {
         match self.status {
-            Status::Downloading(counter) | Status::Extracting(counter) => Some(counter),
+            Status::Downloading(counter)
+            | Status::Extracting(counter)
+            | Status::Pushing(counter)
+            | Status::LoadingLayer(counter) => Some(counter),
             _ => None,
         }
     }
@@ -98,11 +123,20 @@ impl fmt::Display for Progress {
             Status::Digest(digest) => write!(f, "Digest: {digest}"),
             Status::Downloaded(name) => write!(f, "Status: Downloaded newer image for {name}"),
             Status::UpToDate(name) => write!(f, "Status: Image is up to date for {name}"),
+            Status::PushingTo(name) => write!(f, "The push refers to repository [{name}]"),
+            Status::Preparing => f.write_str("Preparing"),
+            Status::Pushing(_) => f.write_str("Pushing"),
+            Status::Pushed => f.write_str("Pushed"),
+            Status::LayerAlreadyExists => f.write_str("Layer already exists"),
+            Status::MountedFrom(repository) => write!(f, "Mounted from {repository}"),
+            Status::PushedTag { tag, digest, size } => write!(f, "{tag}: digest: {digest} size: {size}"),
+            Status::LoadingLayer(_) => f.write_str("Loading layer"),
+            Status::Note(text) => f.write_str(text),
         }
     }
 }
 
-/// Broadcasts a pull's progress to all listeners, including those that subscribe later.
+/// Broadcasts an operation's progress to all listeners, including those that subscribe later.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ProgressSender {
     shared: Arc<Mutex<Subscribers>>,
@@ -141,7 +175,32 @@ impl ProgressSender {
         }
     }
 
-    pub(super) fn listen(&self) -> Listener {
+    /// Runs `work` and forwards the messages to `out`, until all are sent or `out` is closed.
+    pub(super) async fn forward<T>(&self, out: Option<mpsc::Sender<Progress>>, work: impl Future<Output = T>) -> T {
+        let Some(out) = out else { return work.await };
+        let (listener, done) = (self.listen(), CancellationToken::new());
+        let work = async {
+            let outcome = work.await;
+            done.cancel();
+            outcome
+        };
+        let forward = async {
+            loop {
+                let message = tokio::select! {
+                    biased;
+                    message = listener.next() => Some(message),
+                    () = done.cancelled() => listener.next_ready(),
+                };
+                let Some(message) = message else { return };
+                if out.send(message).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::join!(work, forward).0
+    }
+
+    fn listen(&self) -> Listener {
         let mut subscribers = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let inbox =
             Arc::new(Inbox { queue: Mutex::new(subscribers.latest.iter().cloned().collect()), ..Inbox::default() });
@@ -170,14 +229,14 @@ impl Inbox {
 
 /// One listener of a pull.
 #[derive(Debug)]
-pub(super) struct Listener {
+struct Listener {
     sender: ProgressSender,
     inbox: Arc<Inbox>,
 }
 
 impl Listener {
     /// Waits for the next message. The stream never ends, so the caller races it against the pull's result.
-    pub(super) async fn next(&self) -> Progress {
+    async fn next(&self) -> Progress {
         loop {
             if let Some(message) = self.next_ready() {
                 return message;
@@ -187,7 +246,7 @@ impl Listener {
     }
 
     /// Returns the next queued message without waiting.
-    pub(super) fn next_ready(&self) -> Option<Progress> {
+    fn next_ready(&self) -> Option<Progress> {
         self.inbox.queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
     }
 }

@@ -9,23 +9,27 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 use tokio_util::sync::DropGuard;
 
 use super::{
     config::{PullOptions, PullOrigin, RegistryAuth},
+    content::LayerBlob,
     digest::{Digest, ImageId},
     error::ImageError,
     index::StoredLayer,
-    install::{Blob, Installer, StagedImage},
-    layers, limits,
+    install::{Blob, ImageSource, Installer, StagedImage, StagedLayer},
+    layers,
+    leases::Lease,
+    limits,
     manifest::{self, Document, Manifest},
     platform::Platform,
-    progress::{Counter, Listener, Progress, ProgressSender, Status},
+    progress::{Counter, Progress, ProgressSender, Status},
     record::{ConfigDocument, Descriptor, ImageRecord},
     reference::Reference,
     registry::{DownloadEvent, ManifestContent, Session},
     store::ImageStore,
+    writeback,
 };
 
 /// A pull's outcome.
@@ -86,12 +90,30 @@ impl ImageStore {
     ) -> Result<PulledImage, ImageError> {
         let running = self.join(PullKey { reference: reference.clone(), options });
         let mut outcome = running.outcome.clone();
-        if let Some(progress) = progress {
-            relay(running.progress.listen(), &mut outcome, &progress).await;
-        }
-        let outcome = outcome.wait_for(Option::is_some).await.map(|outcome| outcome.clone());
+        let finished = async { outcome.wait_for(Option::is_some).await.map(|outcome| outcome.clone()) };
+        let outcome = running.progress.forward(progress, finished).await;
         // While callers hold the task, it ends without an outcome only if the runtime shuts down.
         outcome.ok().flatten().unwrap_or(Err(ImageError::Cancelled))
+    }
+
+    /// Pulls every tag of the reference's repository, one after the other, and stops at the first that fails.
+    ///
+    /// # Errors
+    /// As for [`Self::pull`].
+    pub async fn pull_all_tags(
+        &self,
+        repository: &Reference,
+        options: PullOptions,
+        progress: Option<mpsc::Sender<Progress>>,
+    ) -> Result<(), ImageError> {
+        let tags = self.session(repository, options.auth.clone()).await.tags().await?;
+        if tags.is_empty() {
+            return Err(ImageError::ManifestUnknown(repository.familiar_name()));
+        }
+        for tag in tags {
+            self.pull(&repository.at_tag(&tag)?, options.clone(), progress.clone()).await?;
+        }
+        Ok(())
     }
 
     /// Checks credentials against the reference's registry.
@@ -136,26 +158,6 @@ impl ImageStore {
 impl Pulls {
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<PullKey, Weak<RunningPull>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Forwards progress until the pull has finished and the queue is empty, or the receiver is dropped.
-async fn relay(listener: Listener, outcome: &mut watch::Receiver<Outcome>, progress: &mpsc::Sender<Progress>) {
-    loop {
-        let message = tokio::select! {
-            biased;
-            message = listener.next() => message,
-            ended = outcome.wait_for(Option::is_some) => {
-                drop(ended);
-                match listener.next_ready() {
-                    Some(message) => message,
-                    None => return,
-                }
-            }
-        };
-        if progress.send(message).await.is_err() {
-            return;
-        }
     }
 }
 
@@ -216,7 +218,12 @@ impl Pull {
         let snapshot = self.installer.store.snapshot();
         let id = snapshot.names.get(&self.key.reference.at_digest(top.clone()))?;
         let is_named = self.key.reference.digest().is_some() || snapshot.names.get(&self.key.reference) == Some(id);
-        snapshot.record(id).filter(|_| is_named)
+        // A user's pull also fetches the layer archives that an earlier release did not keep.
+        let paths = &self.installer.store.inner.paths;
+        let has_archive = |layer: &StoredLayer| layer.blob.as_ref().is_some_and(|blob| blob.is_present(paths));
+        let is_complete = self.key.options.origin == PullOrigin::Task
+            || snapshot.images.get(id)?.stored.layers.iter().all(has_archive);
+        snapshot.record(id).filter(|_| is_named && is_complete)
     }
 
     /// Returns the ID of a local image if it satisfies this pull. A user's pull exempts it from collection.
@@ -249,6 +256,9 @@ impl Pull {
         } else {
             Status::Downloaded(name.clone())
         });
+        if !up_to_date || self.key.options.origin == PullOrigin::User {
+            self.installer.store.inner.emit_transfer("pull", &id, &self.key.reference);
+        }
         PulledImage { id, digest, name, up_to_date }
     }
 
@@ -300,14 +310,15 @@ impl Pull {
         let reference = &self.key.reference;
         let chain = layers::chain_ids(&resolved.document.rootfs.diff_ids);
         let id = ImageId(Digest::sha256(&resolved.config));
-        let leased = chain.iter().cloned().chain([id.0.clone(), resolved.manifest.digest.clone()]);
+        let leased = chain.iter().chain(resolved.layers.iter().map(|layer| &layer.digest)).cloned();
         // Take the lease before any lookup so that none of this content can be garbage-collected.
         let _lease = store.inner.leases.take(leased);
         let mut names = vec![reference.at_digest(resolved.top.clone())];
         if reference.digest().is_none() {
             names.push(reference.clone());
         }
-        let layers = self.layers(session, &resolved, &chain).await?;
+        let up_to_date = names.iter().all(|name| store.snapshot().names.get(name) == Some(&id));
+        let (layers, _leases): (Vec<_>, Vec<_>) = self.layers(session, &resolved, &chain).await?.into_iter().unzip();
         let manifest = resolved.manifest;
         let descriptor =
             Descriptor { media_type: manifest.media_type, digest: manifest.digest, size: manifest.bytes.len() as u64 };
@@ -317,10 +328,10 @@ impl Pull {
             layers,
             manifest: Some((descriptor, manifest.bytes.to_vec())),
             names,
-            origin: self.key.options.origin,
+            source: ImageSource::Registry(self.key.options.origin),
         };
         let id = self.installer.finish(staged).await?;
-        Ok(self.done(id, resolved.top, false))
+        Ok(self.done(id, resolved.top, up_to_date))
     }
 
     /// Downloads and unpacks all layers concurrently, then commits them from the bottom up.
@@ -329,7 +340,7 @@ impl Pull {
         session: &Session,
         resolved: &ResolvedImage,
         chain: &[Digest],
-    ) -> Result<Vec<StoredLayer>, ImageError> {
+    ) -> Result<Vec<(StoredLayer, Option<Lease>)>, ImageError> {
         let slots = Semaphore::new(limits::CONCURRENT_LAYERS_MAX);
         let mut below = None;
         let mut jobs = Vec::with_capacity(chain.len());
@@ -356,18 +367,20 @@ struct Layer<'a> {
 }
 
 impl Layer<'_> {
+    /// Returns the layer, and a lease on its archive if that is not the manifest's.
     async fn install(
         self,
         below: Option<oneshot::Receiver<()>>,
         done: oneshot::Sender<()>,
-    ) -> Result<StoredLayer, ImageError> {
+    ) -> Result<(StoredLayer, Option<Lease>), ImageError> {
         let installer = &self.pull.installer;
         let Some(chain_id) = self.chain.last() else { return Err(ImageError::Cancelled) };
         let _layer_lock = installer.store.inner.layer_locks.acquire(chain_id).await;
         let found = installer.find(chain_id).await?;
-        let staged = match &found {
-            Some(_) => None,
-            None => Some(self.fetch().await?),
+        let (blob, lease, staged) = match (&found, self.stored_blob(chain_id)) {
+            (Some(_), Some((blob, lease))) => (blob, Some(lease), None),
+            (Some(_), None) => (self.add_archive().await?, None, None),
+            (None, _) => (self.blob(), None, Some(self.fetch().await?)),
         };
         if let Some(below) = below {
             below.await.map_err(|_| ImageError::Cancelled)?;
@@ -380,11 +393,59 @@ impl Layer<'_> {
         self.report_status(status);
         // The top layer has no receiver.
         let _ = done.send(());
-        Ok(stored)
+        Ok((StoredLayer { blob: Some(blob), ..stored }, lease))
     }
 
-    async fn fetch(&self) -> Result<super::install::StagedLayer, ImageError> {
-        let _slot = match self.slots.try_acquire() {
+    fn blob(&self) -> LayerBlob {
+        LayerBlob { digest: self.descriptor.digest.clone(), size: self.descriptor.size, compress: false }
+    }
+
+    /// Returns the archive if an image already has it for this layer, or has the tar that a push compressed to it.
+    fn stored_blob(&self, chain_id: &Digest) -> Option<(LayerBlob, Lease)> {
+        let inner = &self.pull.installer.store.inner;
+        let wanted = self.blob();
+        if let Some((_, lease)) =
+            inner.known_blob(self.diff_id, |blob| (&blob.digest, blob.size) == (&wanted.digest, wanted.size))
+        {
+            return Some((wanted, lease));
+        }
+        layers::compressed(&inner.paths, chain_id).filter(|compressed| compressed.digest == wanted.digest)?;
+        inner.known_blob(self.diff_id, |blob| blob.compress)
+    }
+
+    /// Gets the archive of a layer that is already unpacked.
+    async fn add_archive(&self) -> Result<LayerBlob, ImageError> {
+        let (installer, blob) = (&self.pull.installer, self.blob());
+        let paths = &installer.store.inner.paths;
+        if blob.is_present(paths) {
+            return installer.verify(paths.blob(&blob.digest), self.diff_id).await.map(|()| blob);
+        }
+        let (file, _slot) = self.download().await?;
+        installer.verify(file.file.path().into(), self.diff_id).await?;
+        installer.commit_blob(blob, file).await
+    }
+
+    /// Downloads and unpacks the layer, and keeps its archive.
+    async fn fetch(&self) -> Result<StagedLayer, ImageError> {
+        let installer = &self.pull.installer;
+        let (file, _slot) = self.download().await?;
+        let (progress_sender, id) = (self.pull.progress.clone(), self.descriptor.digest.short().to_owned());
+        let (total, path) = (file.length, file.file.path().to_owned());
+        let report =
+            Arc::new(move |current| progress_sender.layer(&id, Status::Extracting(Counter { current, total })));
+        // The archive reaches the disk while it is unpacked, so it adds nothing to the sync at the end of the pull.
+        let write_back = installer.blocking(move |_| {
+            writeback::start(&path);
+            Ok(())
+        });
+        let (staged, ()) =
+            tokio::try_join!(installer.unpack(file.clone(), Some(self.diff_id.clone()), report), write_back)?;
+        installer.commit_blob(self.blob(), file).await?;
+        Ok(staged)
+    }
+
+    async fn download(&self) -> Result<(Blob, SemaphorePermit<'_>), ImageError> {
+        let slot = match self.slots.try_acquire() {
             Ok(slot) => slot,
             Err(_) => {
                 self.report_status(Status::Waiting);
@@ -403,10 +464,7 @@ impl Layer<'_> {
         };
         self.session.fetch(self.descriptor, file, temp.path(), &report).await?;
         self.report_status(Status::DownloadComplete);
-        let (progress_sender, id) = (self.pull.progress.clone(), self.descriptor.digest.short().to_owned());
-        let report =
-            Arc::new(move |current| progress_sender.layer(&id, Status::Extracting(Counter { current, total })));
-        installer.unpack(Blob::whole(temp, total), self.diff_id.clone(), report).await
+        Ok((Blob::whole(temp, total), slot))
     }
 
     fn report_status(&self, status: Status) {

@@ -19,6 +19,8 @@ use super::{
 pub struct ImageRecord {
     /// The digest of the configuration.
     pub id: ImageId,
+    /// The image that it was built or committed from on this host, while that exists.
+    pub parent: Option<ImageId>,
     /// Names with tags, familiar form, sorted.
     pub repo_tags: Vec<String>,
     /// Names with digests, familiar form, sorted.
@@ -181,13 +183,10 @@ pub(super) struct RootFs {
 impl ConfigDocument {
     /// Parses a configuration.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, ImageError> {
-        let malformed = |error: serde_json::Error| ImageError::malformed("image configuration", error.to_string());
-        let fields = "created author comment architecture os variant rootfs diff_ids history created_by empty_layer \
-                      config User Env Entrypoint Cmd WorkingDir StopSignal StopTimeout Shell OnBuild Healthcheck Test \
-                      Interval Timeout StartPeriod StartInterval Retries";
-        let mut json = serde_json::from_slice(bytes).map_err(malformed)?;
-        let maps = ["ExposedPorts", "Volumes", "Labels"];
-        shoal_runtime::json_keys::normalize(&mut json, &Vec::from_iter(fields.split(' ')), &maps);
+        Self::from_json(normalized_json(bytes)?)
+    }
+
+    pub(super) fn from_json(json: serde_json::Value) -> Result<Self, ImageError> {
         let mut document: Self = serde_json::from_value(json).map_err(malformed)?;
         if document.platform.os.is_empty() {
             document.platform.os = "linux".into();
@@ -198,6 +197,21 @@ impl ConfigDocument {
         }
         Ok(document)
     }
+}
+
+/// Parses a configuration and gives the known keys their usual case, because Go matches keys in any case.
+pub(super) fn normalized_json(bytes: &[u8]) -> Result<serde_json::Value, ImageError> {
+    let fields = "created author comment architecture os variant rootfs diff_ids history created_by empty_layer \
+                  config User Env Entrypoint Cmd WorkingDir StopSignal StopTimeout Shell OnBuild Healthcheck Test \
+                  Interval Timeout StartPeriod StartInterval Retries";
+    let mut json = serde_json::from_slice(bytes).map_err(malformed)?;
+    let maps = ["ExposedPorts", "Volumes", "Labels"];
+    shoal_runtime::json_keys::normalize(&mut json, &Vec::from_iter(fields.split(' ')), &maps);
+    Ok(json)
+}
+
+fn malformed(error: serde_json::Error) -> ImageError {
+    ImageError::malformed("image configuration", error.to_string())
 }
 
 /// Converts an RFC 3339 timestamp to Unix seconds. Returns 0, like Docker's zero time, if it is invalid.

@@ -53,6 +53,12 @@ impl Reference {
         Ok(Self { registry: registry.into(), repository, tag: parts.tag.map(str::to_owned), digest })
     }
 
+    /// Returns whether the text names a whole repository, because it has neither a tag nor a digest.
+    #[must_use]
+    pub fn is_repository(text: &str) -> bool {
+        Self::parse_without_default_tag(text).is_ok_and(|name| name.tag.is_none() && name.digest.is_none())
+    }
+
     /// The registry's name, `docker.io` or `host:port`.
     #[must_use]
     pub fn registry(&self) -> &str {

@@ -34,10 +34,8 @@ impl ImageStore {
     pub async fn remove(&self, image: &str, force: bool) -> Result<Vec<Removed>, ImageError> {
         let image = image.to_owned();
         self.blocking(move |inner| {
-            let mut writer = inner.index.write();
-            let removed = inner.remove(&mut writer, &image, force)?;
-            drop(writer);
-            inner.collect_garbage()?;
+            let removed = inner.remove(&mut inner.index.write(), &image, force)?;
+            inner.finish_removal(&removed)?;
             Ok(removed)
         })
         .await
@@ -54,7 +52,8 @@ pub struct Pruned {
 }
 
 impl ImageStore {
-    /// Removes every unused image that matches the predicate, with all its names.
+    /// Removes every unused image that matches the predicate, with all its names. A matching image that is in use
+    /// loses all but one of its tags.
     pub async fn prune(
         &self,
         should_remove: impl Fn(&ImageRecord) -> bool + Send + 'static,
@@ -64,29 +63,25 @@ impl ImageStore {
             let before = writer.snapshot().layers_size();
             // Hold the lock throughout so that no container starts using one of these images.
             let uses = inner.uses.lock();
-            let used: BTreeSet<&ImageId> = uses.values().collect();
+            let used: BTreeSet<&ImageId> = uses.values().flatten().collect();
             let records: Vec<ImageRecord> = writer.snapshot().records().collect();
             let mut removed = Vec::new();
-            for record in records.into_iter().filter(|record| !used.contains(&record.id) && should_remove(record)) {
-                let names: Vec<Reference> = writer.snapshot().names_of(&record.id).cloned().collect();
-                removed.extend(untag(&mut writer, &names)?);
-                writer.remove(&record.id)?;
-                removed.push(Removed::Deleted(record.id));
+            for ImageRecord { id, .. } in records.into_iter().filter(|record| should_remove(record)) {
+                let names: Vec<Reference> = writer.snapshot().names_of(&id).cloned().collect();
+                let removal = if used.contains(&id) {
+                    RemovalPlan { names: surplus_names(&names), image: false }
+                } else {
+                    RemovalPlan { names, image: true }
+                };
+                removed.extend(inner.apply_removal(&mut writer, &id, &removal)?);
             }
             let bytes = before - writer.snapshot().layers_size();
             drop((uses, writer));
-            inner.collect_garbage()?;
+            inner.finish_removal(&removed)?;
             Ok(Pruned { removed, bytes })
         })
         .await
     }
-}
-
-fn untag(writer: &mut Writer<'_>, names: &[Reference]) -> Result<Vec<Removed>, ImageError> {
-    if !names.is_empty() {
-        writer.remove_names(names)?;
-    }
-    Ok(names.iter().map(|name| Removed::Untagged(name.familiar())).collect())
 }
 
 impl Inner {
@@ -94,22 +89,52 @@ impl Inner {
         // Hold the lock throughout so that no container starts using the image.
         let uses = self.uses.lock();
         let (id, name) = writer.snapshot().resolve_any(text)?;
-        let user = uses.iter().filter(|(_, image)| **image == id).map(|(container, _)| container).min();
+        let user = uses.iter().filter(|(_, images)| images.contains(&id)).map(|(container, _)| container).min();
         let removal = plan(writer.snapshot(), &id, name.as_ref(), force, user.map(String::as_str))?;
-        let mut removed = untag(writer, &removal.names)?;
+        self.apply_removal(writer, &id, &removal)
+    }
+
+    /// Carries out a plan. Deleting an image needs no free space, and must be followed by [`Self::finish_removal`].
+    pub(super) fn apply_removal(
+        &self,
+        writer: &mut Writer<'_>,
+        id: &ImageId,
+        removal: &RemovalPlan,
+    ) -> Result<Vec<Removed>, ImageError> {
+        let mut removed: Vec<Removed> = removal.names.iter().map(|name| Removed::Untagged(name.familiar())).collect();
         if removal.image {
-            writer.remove(&id)?;
-            removed.push(Removed::Deleted(id));
+            writer.remove(id)?;
+            removed.push(Removed::Deleted(id.clone()));
+        } else if !removal.names.is_empty() {
+            writer.remove_names(&removal.names)?;
         }
+        self.emit_removed(id, &removed);
         Ok(removed)
+    }
+
+    /// Frees the content of deleted images, and only then rewrites the names, because that needs free space.
+    pub(super) fn finish_removal(&self, removed: &[Removed]) -> Result<(), ImageError> {
+        self.collect_garbage()?;
+        if !removed.iter().any(|effect| matches!(effect, Removed::Deleted(_))) {
+            return Ok(());
+        }
+        self.index.write().write_names()
     }
 }
 
 /// The names to remove, and whether to delete the image.
 #[derive(Debug, PartialEq, Eq)]
-struct RemovalPlan {
-    names: Vec<Reference>,
-    image: bool,
+pub(super) struct RemovalPlan {
+    pub(super) names: Vec<Reference>,
+    pub(super) image: bool,
+}
+
+/// Returns the names that pruning takes from an image in use. As in Docker, its last tag stays, with the digests of
+/// that repository.
+fn surplus_names(names: &[Reference]) -> Vec<Reference> {
+    let Some(kept) = names.iter().rfind(|name| name.digest().is_none()) else { return Vec::new() };
+    let is_kept = |name: &Reference| name == kept || (name.digest().is_some() && name.name() == kept.name());
+    names.iter().filter(|name| !is_kept(name)).cloned().collect()
 }
 
 /// Decides what to remove. `name` is the caller's reference, or `None` for an ID. `user` is a container that uses the
@@ -130,7 +155,12 @@ fn plan(
         // Digest references that a pull added alongside the tag do not count as other names.
         let only_digests = rest.iter().all(|other| other.digest().is_some() && other.name() == name.name());
         if !only_digests {
-            return Ok(RemovalPlan { names: vec![name], image: false });
+            // A repository's digests go with its last tag.
+            let siblings =
+                || rest.iter().filter(|other| other.name() == name.name()).map(|other| Reference::clone(other));
+            let is_last_tag = name.digest().is_none() && siblings().all(|other| other.digest().is_some());
+            let digests = siblings().filter(|_| is_last_tag);
+            return Ok(RemovalPlan { names: [name.clone()].into_iter().chain(digests).collect(), image: false });
         }
         if let (Some(container), false) = (user, force) {
             let (reference, container) = (name.familiar(), short(container));

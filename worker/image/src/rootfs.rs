@@ -1,11 +1,11 @@
 //! Directories for container root filesystems, and tracking of which images are in use.
 //!
 //! Creates and removes `upper`, `work` and `merged` under `container/<id>`; the runtime mounts them. The `image`
-//! symlink next to them records the container's image so that this survives a daemon restart. Other files in a
-//! container's directory belong to other modules and are left alone.
+//! symlink next to them records the container's image, and `image-<hex>` each image that it mounts, so that this
+//! survives a daemon restart. Other files in a container's directory belong to other modules and are left alone.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     fs::{self, DirBuilder},
     io,
     os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, symlink},
@@ -16,6 +16,7 @@ use std::{
 use shoal_fs::disk::directory_size;
 
 use super::{
+    chain::LayerChain,
     digest::ImageId,
     error::ImageError,
     files::{self, Paths},
@@ -35,25 +36,25 @@ pub struct Rootfs {
     pub merged: PathBuf,
 }
 
-/// Which container uses which image.
+/// The images that each container uses.
 #[derive(Debug, Default)]
 pub(super) struct ImageUsers {
-    by_container: Mutex<HashMap<String, ImageId>>,
+    by_container: Mutex<HashMap<String, BTreeSet<ImageId>>>,
 }
 
 impl ImageUsers {
     pub(super) fn open(paths: &Paths) -> Result<Self, ImageError> {
         let mut by_container = HashMap::new();
         for name in files::list_directory(&paths.containers)? {
-            let link = fs::read_link(paths.containers.join(&name).join(IMAGE_LINK));
-            if let Some(id) = link.ok().and_then(|target| target.to_str()?.parse().ok()) {
-                by_container.insert(name, id);
-            }
+            let entries = fs::read_dir(paths.containers.join(&name)).into_iter().flatten().flatten();
+            let links = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(IMAGE_LINK.as_bytes()));
+            let images = links.filter_map(|link| fs::read_link(link.path()).ok()?.to_str()?.parse().ok());
+            by_container.insert(name, images.collect());
         }
         Ok(Self { by_container: Mutex::new(by_container) })
     }
 
-    pub(super) fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, ImageId>> {
+    pub(super) fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, BTreeSet<ImageId>>> {
         self.by_container.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -66,24 +67,55 @@ impl ImageStore {
     /// Fails, leaving nothing behind, if the image does not exist, the ID is not a valid directory name or a disk
     /// operation fails.
     pub fn prepare_rootfs(&self, container: &str, image: &ImageId) -> Result<Rootfs, ImageError> {
-        check_container_id(container)?;
         let mut uses = self.inner.uses.lock();
         // Look up under the lock, so a concurrent removal either sees this container or has already finished.
-        let mut lower = self.layers(image)?;
-        if lower.is_empty() {
-            // overlayfs requires at least one lower directory.
-            lower.push(self.inner.paths.empty_layer());
-        }
+        let rootfs = self.create_rootfs(container, self.lower_dirs(image)?, Some(image))?;
+        uses.entry(container.into()).or_default().insert(image.clone());
+        Ok(rootfs)
+    }
+
+    /// Like [`Self::prepare_rootfs`], for layers that are not an image. The caller keeps the chain while it uses them.
+    pub fn prepare_rootfs_on(&self, container: &str, chain: &LayerChain) -> Result<Rootfs, ImageError> {
+        self.create_rootfs(container, chain.lower_dirs(), None)
+    }
+
+    /// Marks an image that a container mounts as in use until [`Self::remove_rootfs`], and returns its lower directories,
+    /// top first. Idempotent. Blocks briefly.
+    ///
+    /// # Errors
+    /// Fails if the image does not exist, the container has no root filesystem or a disk operation fails.
+    pub fn hold_image(&self, container: &str, image: &ImageId) -> Result<Vec<PathBuf>, ImageError> {
+        check_container_id(container)?;
+        let mut uses = self.inner.uses.lock();
+        let lower = self.lower_dirs(image)?;
+        let link = self.inner.paths.containers.join(container).join(mount_link(image));
+        link_image(&link, image).map_err(|error| ImageError::storage("create", link, error))?;
+        uses.entry(container.into()).or_default().insert(image.clone());
+        Ok(lower)
+    }
+
+    fn lower_dirs(&self, image: &ImageId) -> Result<Vec<PathBuf>, ImageError> {
+        let lower = self.layers(image)?;
+        // overlayfs requires at least one lower directory.
+        Ok(if lower.is_empty() { vec![self.inner.paths.empty_layer()] } else { lower })
+    }
+
+    fn create_rootfs(
+        &self,
+        container: &str,
+        lower: Vec<PathBuf>,
+        image: Option<&ImageId>,
+    ) -> Result<Rootfs, ImageError> {
+        check_container_id(container)?;
         let directory = self.inner.paths.containers.join(container);
         let existed = directory.exists();
-        let create = || create_directories(&directory, image);
-        if let Err(error) = create() {
+        let link = |()| image.map_or(Ok(()), |image| link_image(&directory.join(IMAGE_LINK), image));
+        if let Err(error) = create_directories(&directory).and_then(link) {
             if !existed {
                 files::discard(&directory);
             }
             return Err(ImageError::storage("create", directory, error));
         }
-        uses.insert(container.into(), image.clone());
         let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
         Ok(Rootfs { lower, upper, work, merged })
     }
@@ -116,6 +148,8 @@ impl ImageStore {
             ignore_not_found(fs::remove_dir_all(tree)).map_err(|e| ImageError::storage("remove", tree, e))?;
         }
         files::remove_file(&directory.join(IMAGE_LINK))?;
+        let images = self.inner.uses.lock().get(container).cloned().unwrap_or_default();
+        images.iter().try_for_each(|image| files::remove_file(&directory.join(mount_link(image))))?;
         self.inner.uses.lock().remove(container);
         match fs::remove_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
@@ -124,7 +158,11 @@ impl ImageStore {
     }
 }
 
-fn create_directories(directory: &Path, image: &ImageId) -> io::Result<()> {
+fn mount_link(image: &ImageId) -> String {
+    format!("{IMAGE_LINK}-{}", image.0.hex())
+}
+
+fn create_directories(directory: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     for name in DIRECTORIES {
         let path = directory.join(name);
@@ -137,14 +175,16 @@ fn create_directories(directory: &Path, image: &ImageId) -> io::Result<()> {
     // mode 0700 of a temporary directory, which would lock out every user but root.
     let upper = directory.join(DIRECTORIES[0]);
     chown(&upper, Some(0), Some(0))?;
-    fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))?;
-    let link = directory.join(IMAGE_LINK);
-    match symlink(image.as_str(), &link) {
+    fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))
+}
+
+fn link_image(link: &Path, image: &ImageId) -> io::Result<()> {
+    match symlink(image.as_str(), link) {
         // Replacing the link is not atomic, and without it nothing protects the image from being pruned.
-        Err(_) if fs::read_link(&link).is_ok_and(|target| target == Path::new(image.as_str())) => Ok(()),
+        Err(_) if fs::read_link(link).is_ok_and(|target| target == Path::new(image.as_str())) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            fs::remove_file(&link)?;
-            symlink(image.as_str(), &link)
+            fs::remove_file(link)?;
+            symlink(image.as_str(), link)
         }
         outcome => outcome,
     }

@@ -1,8 +1,9 @@
 //! The image store handle: opening, crash recovery and in-memory queries.
 //!
-//! Longer operations are in `pull`, `load`, `removal`, `collection` and `rootfs`.
+//! Longer operations, such as `pull`, `push` and `removal`, have modules of their own.
 
 use std::{
+    collections::BTreeSet,
     path::PathBuf,
     sync::{Arc, PoisonError, RwLock},
 };
@@ -10,15 +11,18 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
+    cache::{DirectoryUsers, StepCache},
     collection::Claims,
     config::{RegistryAuth, RegistryPolicy, RegistrySettings, StoreConfig},
+    content::{LayerBlob, Referenced},
     digest::{Digest, ImageId},
     distribution::DistributionCache,
     error::ImageError,
+    events::EventListener,
     files::{self, Paths},
-    index::{Index, Snapshot},
+    index::{Index, Snapshot, StoredLayer},
     layers,
-    leases::Leases,
+    leases::{Lease, Leases},
     proxy::Proxies,
     pull::Pulls,
     record::ImageRecord,
@@ -43,8 +47,11 @@ pub(super) struct Inner {
     pub(super) layer_locks: layers::LayerLocks,
     pub(super) pulls: Pulls,
     pub(super) lookups: DistributionCache,
-    registries: Arc<RegistryState>,
-    /// Running pulls and loads. `stop` cancels them all.
+    pub(super) steps: StepCache,
+    pub(super) directory_users: DirectoryUsers,
+    pub(super) events: EventListener,
+    pub(super) registries: Arc<RegistryState>,
+    /// Running operations that write to the store. `stop` cancels them all.
     pub(super) jobs: TaskTracker,
     pub(super) stop: CancellationToken,
     policy: RwLock<Arc<RegistryPolicy>>,
@@ -65,6 +72,9 @@ impl ImageStore {
         let index = Index::open(&paths)?;
         let uses = ImageUsers::open(&paths)?;
         let inner = Inner {
+            steps: StepCache::open(&paths),
+            directory_users: DirectoryUsers::default(),
+            events: EventListener::default(),
             paths,
             index,
             leases: Leases::default(),
@@ -98,11 +108,14 @@ impl ImageStore {
         self.policy().proxies.redacted()
     }
 
-    /// Cancels all pulls and loads and waits for their cleanup. Later ones are rejected.
+    /// Cancels all operations that write to the store, and waits for their cleanup. Later ones are rejected.
     pub async fn close(&self) {
         self.inner.stop.cancel();
         self.inner.jobs.close();
         self.inner.jobs.wait().await;
+        if let Err(error) = self.blocking(Inner::save_cache_uses).await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to save the build cache's last uses");
+        }
     }
 
     /// Returns the image with this name, ID or ID prefix.
@@ -155,7 +168,9 @@ impl ImageStore {
             let mut writer = inner.index.write();
             let (id, _) = writer.snapshot().resolve(&image)?;
             writer.exempt_from_collection(&id)?;
-            writer.add_names(&id, &[name])
+            writer.add_names(&id, std::slice::from_ref(&name))?;
+            inner.emit_tag(&id, &name);
+            Ok(())
         })
         .await
     }
@@ -169,7 +184,7 @@ impl ImageStore {
         Session::new(Arc::clone(&self.inner.registries), self.policy(), reference, auth).await
     }
 
-    fn policy(&self) -> Arc<RegistryPolicy> {
+    pub(super) fn policy(&self) -> Arc<RegistryPolicy> {
         Arc::clone(&self.inner.policy.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -188,20 +203,48 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Removes every layer and blob that no image references and no operation leases.
+    /// Returns whether records already refer to these layers and their archives, which means that they are synced.
+    pub(super) fn is_synced(&self, layers: &[StoredLayer]) -> bool {
+        let known = self.referenced();
+        layers.iter().all(|layer| {
+            known.layers.contains(&layer.chain_id) && layer.blob.iter().all(|blob| known.blobs.contains(&blob.digest))
+        })
+    }
+
+    /// Leases an archive that some image has for the layer with this diff ID, and that `accepts` accepts.
+    pub(super) fn known_blob(
+        &self,
+        diff_id: &Digest,
+        accepts: impl Fn(&LayerBlob) -> bool,
+    ) -> Option<(LayerBlob, Lease)> {
+        self.leases.take_found(|| {
+            let snapshot = self.index.snapshot();
+            let mut blobs = snapshot.layers_with(diff_id).filter_map(|(_, _, layer)| layer.blob.as_ref());
+            let blob = blobs.find(|blob| accepts(blob) && blob.is_present(&self.paths))?;
+            Some((blob.clone(), vec![blob.digest.clone()]))
+        })
+    }
+
+    fn referenced(&self) -> Referenced {
+        let mut referenced = self.index.snapshot().referenced();
+        self.steps.add_references(&mut referenced);
+        referenced
+    }
+
+    /// Removes every layer and blob that no record references and no operation leases.
     pub(super) fn collect_garbage(&self) -> Result<(), ImageError> {
         let writer = self.index.write();
         if !writer.snapshot().unreadable.is_empty() {
             // Any layer or blob may belong to an unreadable image.
             return Ok(());
         }
-        let needed = writer.snapshot().referenced_digests();
+        let needed = self.referenced();
         let mut trash = Vec::new();
         {
             // Hold the lease lock while moving content away so that no operation starts to depend on it.
             let leased = self.leases.lock();
-            let keep: Vec<&Digest> = needed.iter().chain(leased.keys()).collect();
-            let layers: std::collections::BTreeSet<String> = keep.iter().map(|id| layers::short_name(id)).collect();
+            let layers: BTreeSet<String> = needed.layers.iter().chain(leased.keys()).map(layers::short_name).collect();
+            let blobs: BTreeSet<&str> = needed.blobs.iter().chain(leased.keys()).map(Digest::as_str).collect();
             for name in files::list_directory(&self.paths.layers())? {
                 if !layers.contains(&name) {
                     trash.push(self.move_to_trash(self.paths.layers().join(name))?);
@@ -210,8 +253,7 @@ impl Inner {
             for algorithm in ["sha256", "sha512"] {
                 let directory = self.paths.content().join(algorithm);
                 for name in files::list_directory(&directory)? {
-                    if !keep.iter().any(|id| id.as_str().strip_prefix(algorithm).is_some_and(|rest| rest[1..] == name))
-                    {
+                    if !blobs.contains(format!("{algorithm}:{name}").as_str()) {
                         trash.push(self.move_to_trash(directory.join(name))?);
                     }
                 }
@@ -222,7 +264,7 @@ impl Inner {
         Ok(())
     }
 
-    fn move_to_trash(&self, path: PathBuf) -> Result<files::TempPath, ImageError> {
+    pub(super) fn move_to_trash(&self, path: PathBuf) -> Result<files::TempPath, ImageError> {
         let trash_path = self.paths.temp_path("trash");
         std::fs::rename(&path, &trash_path).map_err(|e| ImageError::storage("remove", path, e))?;
         Ok(files::TempPath::new(trash_path))

@@ -11,7 +11,8 @@ use serde::Deserialize;
 
 use super::{
     errors::{self, ErrorResponse},
-    transport::{self, Endpoint, FinalResponse, RegistryRequest, RequestError, Transport, authority_of},
+    transport::{self, Endpoint, FinalResponse, RegistryRequest, RequestError, Transport},
+    url::{authority_of, is_https, parse},
 };
 use crate::{config::RegistryAuth, error::ImageError, limits};
 
@@ -30,7 +31,7 @@ impl Authorization {
         Self::new(&format!("Bearer {token}"))
     }
 
-    fn basic(auth: &RegistryAuth) -> Option<Self> {
+    pub(super) fn basic(auth: &RegistryAuth) -> Option<Self> {
         Self::new(&format!("Basic {}", STANDARD.encode(format!("{}:{}", auth.username, auth.password))))
     }
 
@@ -85,6 +86,8 @@ pub(super) struct Authenticator<'a> {
     pub(super) endpoint: &'a Endpoint,
     /// Path of the repository.
     pub(super) repository: &'a str,
+    /// Scopes to request in addition to the challenge's.
+    pub(super) scopes: &'a [String],
     pub(super) auth: Option<&'a RegistryAuth>,
 }
 
@@ -102,11 +105,13 @@ impl Authenticator<'_> {
         let host = authority_of(&url).to_owned();
         let allows_plain =
             self.auth.is_none() || self.endpoint.insecure || self.transport.is_insecure(self.endpoint, &url);
-        if !transport::is_https(&url) && !allows_plain {
+        if !is_https(&url) && !allows_plain {
             return Err(self.protocol_error(format!("credentials are not sent to {realm:?}, which is not HTTPS")));
         }
         let own_scope = format!("repository:{}:pull", self.repository);
         let scope = if scope.is_empty() && !self.repository.is_empty() { own_scope.as_str() } else { scope };
+        let mut scopes: Vec<&str> = self.scopes.iter().map(String::as_str).collect();
+        scopes.extend(scope.split_whitespace().filter(|scope| !self.scopes.iter().any(|own| own == scope)));
         let refresh = self.auth.map(|auth| auth.identity_token.as_str()).filter(|token| !token.is_empty());
         let (url, request) = match refresh {
             Some(refresh) => {
@@ -114,16 +119,16 @@ impl Authenticator<'_> {
                     ("grant_type", "refresh_token"),
                     ("service", service),
                     ("client_id", "shoal"),
-                    ("scope", scope),
+                    ("scope", &scopes.join(" ")),
                     ("refresh_token", refresh),
                 ]);
                 let mut headers = HeaderMap::new();
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-                (url, RegistryRequest { method: Method::POST, headers, audience: None, form: Some(form) })
+                (url, RegistryRequest { method: Method::POST, headers, form: Some(form), ..RegistryRequest::default() })
             }
             None => {
-                let mut pairs = vec![("service", service), ("scope", scope)];
-                pairs.retain(|pair| *pair != ("scope", ""));
+                let mut pairs = vec![("service", service)];
+                pairs.extend(scopes.iter().map(|scope| ("scope", *scope)));
                 let mut headers = HeaderMap::new();
                 if let Some(auth) = self.user() {
                     pairs.push(("account", &auth.username));
@@ -155,7 +160,7 @@ impl Authenticator<'_> {
     }
 
     fn token_url(&self, text: &str) -> Result<Uri, RequestError> {
-        let url = transport::parse(text, &self.endpoint.authority);
+        let url = parse(text, &self.endpoint.authority);
         url.map_err(|_| self.protocol_error(format!("its token service {text:?} is not a URL")))
     }
 
@@ -220,7 +225,7 @@ fn parameters(text: &str) -> Vec<(String, String)> {
 }
 
 /// URL-encodes pairs for a query string or form body, skipping empty values.
-fn query(pairs: &[(&str, &str)]) -> String {
+pub(super) fn query(pairs: &[(&str, &str)]) -> String {
     let filled = pairs.iter().filter(|(_, value)| !value.is_empty());
     filled.map(|(key, value)| format!("{key}={}", escape(value))).collect::<Vec<_>>().join("&")
 }

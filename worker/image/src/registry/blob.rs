@@ -12,7 +12,8 @@ use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _, BufWriter};
 
 use super::{
     errors,
-    session::{Failure, Session, retry_delay},
+    retry::{Failure, retry_delay},
+    session::Session,
 };
 use crate::{
     digest::{Digest, Hasher},

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
-use http_body_util::Full;
+use http_body_util::combinators::UnsyncBoxBody;
 use hyper::{
     Uri,
     rt::{Read, ReadBufCursor, Write},
@@ -34,7 +34,8 @@ use crate::limits;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-pub(super) type HttpClient = Client<HttpsConnector<Connector>, Full<Bytes>>;
+pub(super) type RequestBody = UnsyncBoxBody<Bytes, io::Error>;
+pub(super) type HttpClient = Client<HttpsConnector<Connector>, RequestBody>;
 
 /// A proxy could not be reached, or refused the request.
 #[derive(Debug, thiserror::Error)]

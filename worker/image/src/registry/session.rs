@@ -1,10 +1,6 @@
 //! A registry session for one repository: its endpoints in order, their tokens, and retries.
 
-use std::{
-    net::IpAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{net::IpAddr, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use hyper::{
@@ -12,14 +8,15 @@ use hyper::{
     body::Incoming,
     header::{ACCEPT, CONTENT_TYPE, HeaderValue},
 };
-use rand::Rng as _;
 use tokio::sync::Mutex;
 
 use super::{
     auth::{Authenticator, Authorization, Challenge},
     errors::{self, ErrorResponse},
     rate_limit::Account,
+    retry::{Failure, Retry, retrying},
     transport::{self, Endpoint, FinalResponse, RegistryRequest, RegistryState, RequestError, Transport},
+    url::{is_https, is_same_server},
 };
 use crate::{
     config::{RegistryAuth, RegistryPolicy, host_of},
@@ -32,8 +29,10 @@ use crate::{
 /// A registry session for one repository.
 #[derive(Debug)]
 pub(crate) struct Session {
-    transport: Transport,
-    repository: String,
+    pub(super) transport: Transport,
+    pub(super) repository: String,
+    /// The access that tokens are requested for, in addition to what a challenge names.
+    pub(super) scopes: Vec<String>,
     familiar: String,
     auth: Option<RegistryAuth>,
     /// Mirrors first, the registry last.
@@ -54,52 +53,6 @@ pub(crate) struct ManifestContent {
     pub(crate) media_type: String,
     pub(crate) digest: Digest,
     pub(crate) bytes: Bytes,
-}
-
-/// Whether to retry after a failure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Retry {
-    Never,
-    /// Maximum total attempts, and the delay that the registry requested, if any.
-    UpTo(u32, Option<Duration>),
-}
-
-/// An error and its retry policy.
-#[derive(Debug)]
-pub(super) struct Failure {
-    pub(super) error: ImageError,
-    pub(super) retry: Retry,
-}
-
-impl Failure {
-    pub(super) fn permanent(error: ImageError) -> Self {
-        Self { error, retry: Retry::Never }
-    }
-
-    pub(super) fn corrupt(error: ImageError) -> Self {
-        Self { error, retry: Retry::UpTo(limits::CORRUPT_ATTEMPTS_MAX, None) }
-    }
-
-    pub(super) fn transient(error: ImageError) -> Self {
-        Self { error, retry: Retry::UpTo(limits::ATTEMPTS_MAX, None) }
-    }
-}
-
-impl From<ImageError> for RequestError {
-    fn from(error: ImageError) -> Self {
-        Self::other(error)
-    }
-}
-
-impl From<RequestError> for Failure {
-    fn from(failure: RequestError) -> Self {
-        let attempts = if failure.at_connect { limits::CONNECT_ATTEMPTS_MAX } else { limits::ATTEMPTS_MAX };
-        let is_transient = matches!(
-            failure.error,
-            ImageError::Unreachable { .. } | ImageError::Stalled { .. } | ImageError::RateLimited { .. }
-        ) || matches!(failure.error, ImageError::UnexpectedStatus { status, .. } if status >= 500);
-        Self { error: failure.error, retry: if is_transient { Retry::UpTo(attempts, None) } else { Retry::Never } }
-    }
 }
 
 impl Session {
@@ -124,14 +77,14 @@ impl Session {
             Mutex::new(initial_authorization.map(|authorization| Grant { authorization, audience: None })),
         ));
         let (repository, familiar) = (reference.repository().to_owned(), reference.familiar_name());
-        Self { transport: Transport::new(state, policy), repository, familiar, auth, endpoints }
+        Self { transport: Transport::new(state, policy), repository, scopes: Vec::new(), familiar, auth, endpoints }
     }
 
     /// Fetches the manifest or index for a tag or digest from the first endpoint that has it.
     pub(crate) async fn manifest(&self, reference: &Reference) -> Result<ManifestContent, ImageError> {
         let mut last = None;
         for endpoint_index in 0..self.endpoints.len() {
-            match self.retrying(|| self.manifest_at(endpoint_index, reference)).await {
+            match retrying(|| self.manifest_at(endpoint_index, reference)).await {
                 Ok(content) => return Ok(content),
                 Err(error) => self.record_error(endpoint_index, &error, &mut last),
             }
@@ -144,7 +97,7 @@ impl Session {
     pub(crate) async fn current_digest(&self, reference: &Reference) -> Result<Option<Digest>, ImageError> {
         let mut last = None;
         for endpoint_index in 0..self.endpoints.len() {
-            match self.retrying(|| self.request_manifest(endpoint_index, Method::HEAD, reference)).await {
+            match retrying(|| self.request_manifest(endpoint_index, Method::HEAD, reference)).await {
                 Ok(response) => return Ok(content_digest(response.headers())),
                 Err(ImageError::UnexpectedStatus { status: 405 | 501, .. }) => return Ok(None),
                 Err(error) => self.record_error(endpoint_index, &error, &mut last),
@@ -159,11 +112,9 @@ impl Session {
     /// Authenticates against the registry's `/v2/` endpoint, without a repository scope.
     pub(crate) async fn log_in(mut self) -> Result<(), ImageError> {
         self.repository.clear();
-        self.retrying(|| {
-            self.request(self.endpoints.len() - 1, (Method::GET, "/v2/".to_owned()), HeaderMap::new(), None)
-        })
-        .await
-        .map(drop)
+        retrying(|| self.request(self.endpoints.len() - 1, (Method::GET, "/v2/".to_owned()), HeaderMap::new(), None))
+            .await
+            .map(drop)
     }
 
     /// Requests a manifest, unless the endpoint is rate limiting. Every pull and lookup starts with a manifest, so this
@@ -240,7 +191,7 @@ impl Session {
         }
         let mut last = None;
         for endpoint_index in 0..self.endpoints.len() {
-            match self.retrying(|| self.small_blob_at(endpoint_index, what, digest)).await {
+            match retrying(|| self.small_blob_at(endpoint_index, what, digest)).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(error) => self.record_error(endpoint_index, &error, &mut last),
             }
@@ -292,7 +243,18 @@ impl Session {
         wanted: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
         let request = RegistryRequest { method, headers, ..RegistryRequest::default() };
-        let outcome = self.authorized_request(endpoint_index, &path, request, wanted).await;
+        self.send(endpoint_index, &path, request, wanted).await
+    }
+
+    /// Like [`Self::request`], for any request. If that has a location, `path` is only used in messages.
+    pub(super) async fn send(
+        &self,
+        endpoint_index: usize,
+        path: &str,
+        request: RegistryRequest,
+        wanted: Option<&str>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let outcome = self.authorized_request(endpoint_index, path, request, wanted).await;
         if let Err(Failure { error: ImageError::RateLimited { detail, .. }, retry: Retry::UpTo(_, retry_after) }) =
             &outcome
         {
@@ -311,7 +273,8 @@ impl Session {
     ) -> Result<Response<Incoming>, Failure> {
         let (endpoint, slot) = &self.endpoints[endpoint_index];
         let mut used = slot.lock().await.clone();
-        let mut answered = false;
+        // A server that the registry merely points to gets no credentials, whatever it asks for.
+        let mut answered = request.location.as_ref().is_some_and(|location| !location.is_on_registry());
         loop {
             if let Some(grant) = &used {
                 grant.authorization.apply(&mut request.headers);
@@ -359,7 +322,7 @@ impl Session {
         }
         if let Some(target) = &audience {
             let root = self.transport.send(endpoint, "/v2/", &RegistryRequest::default()).await?.redirected_to;
-            if !root.is_some_and(|root| transport::is_same_server(&root, target)) {
+            if !root.is_some_and(|root| is_same_server(&root, target)) {
                 return Err(transport::withheld_credentials(&endpoint.authority, target).into());
             }
         }
@@ -368,6 +331,7 @@ impl Session {
             transport: &self.transport,
             endpoint,
             repository: &self.repository,
+            scopes: &self.scopes,
             auth: self.auth.as_ref().filter(|_| is_trusted),
         };
         let authorization =
@@ -401,55 +365,15 @@ impl Session {
         };
         Failure { error, retry }
     }
-
-    /// Retries an operation while it fails with transient errors.
-    pub(super) async fn retrying<T, F: Future<Output = Result<T, Failure>>>(
-        &self,
-        operation: impl Fn() -> F,
-    ) -> Result<T, ImageError> {
-        let mut attempt = 1;
-        loop {
-            let failure = match operation().await {
-                Ok(value) => return Ok(value),
-                Err(failure) => failure,
-            };
-            match retry_delay(attempt, failure.retry) {
-                Some(pause) => {
-                    tracing::debug!(
-                        attempt,
-                        ?pause,
-                        error = &failure.error as &dyn std::error::Error,
-                        "retrying registry request"
-                    );
-                    tokio::time::sleep(pause).await;
-                }
-                None => return Err(failure.error),
-            }
-            attempt += 1;
-        }
-    }
 }
 
 /// Returns whether a registry that has moved to `url` still gets its credentials.
 fn shares_credentials(endpoint: &Endpoint, url: &Uri) -> bool {
-    endpoint.has_host_of(url) && (endpoint.insecure || transport::is_https(url))
+    endpoint.has_host_of(url) && (endpoint.insecure || is_https(url))
 }
 
 fn content_digest(headers: &HeaderMap) -> Option<Digest> {
     headers.get("docker-content-digest")?.to_str().ok()?.parse().ok()
-}
-
-/// Returns the delay after the given failed attempt, or `None` if no attempts remain.
-pub(super) fn retry_delay(attempt: u32, retry: Retry) -> Option<Duration> {
-    match retry {
-        Retry::UpTo(attempts, retry_after) if attempt < attempts => {
-            let doubled = limits::BACKOFF_FIRST.saturating_mul(1 << (attempt - 1).min(16)).min(limits::BACKOFF_MAX);
-            // Add jitter so that workers that failed together do not retry together.
-            let jittered = doubled.mul_f64(rand::rng().random_range(0.75..1.25));
-            Some(retry_after.map_or(jittered, |requested| requested.min(limits::RETRY_AFTER_MAX)))
-        }
-        _ => None,
-    }
 }
 
 async fn resolve_addresses(registry: &str) -> Vec<IpAddr> {

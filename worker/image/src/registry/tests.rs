@@ -11,7 +11,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{
     super::config::RegistryPolicy,
-    transport::{Endpoint, RegistryRequest, Transport, authority_of},
+    transport::{Endpoint, RegistryRequest, Transport},
+    url::authority_of,
 };
 
 /// Starts a server for `localhost` and returns its URL. `status` is the status line of every response, and may be

@@ -7,29 +7,35 @@ use std::{
     collections::HashMap,
     io,
     path::PathBuf,
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use http_body_util::Full;
+use futures_util::{TryStreamExt as _, stream::BoxStream};
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::{
     HeaderMap, Method, Request, Response, StatusCode, Uri,
-    body::Incoming,
+    body::{Frame, Incoming},
     header::{AUTHORIZATION, HeaderValue, LOCATION, PROXY_AUTHORIZATION, USER_AGENT},
 };
 use hyper_util::client::proxy::matcher::Intercept;
 use rustls::{ClientConfig, pki_types::CertificateDer};
-use tokio::{sync::OnceCell, task::spawn_blocking};
+use tokio::{
+    sync::{Notify, OnceCell},
+    task::spawn_blocking,
+};
 
 use super::{
     connector::{self, HttpClient, ProxyError},
     rate_limit::RateLimits,
     tls::{self, TlsSources},
+    url::{Route, authority_of, is_https, is_same_server, parse, protocol, resolve},
 };
 use crate::{
     config::{RegistryPolicy, host_of},
-    error::ImageError,
+    error::{ImageError, is_dns_failure},
     limits,
 };
 
@@ -46,6 +52,8 @@ pub(crate) struct RegistryState {
 pub(super) struct Transport {
     pub(super) state: Arc<RegistryState>,
     policy: Arc<RegistryPolicy>,
+    /// Treat no server as insecure, because none is a registry.
+    pub(super) verifies_all: bool,
     system_certificates: OnceCell<Arc<Vec<CertificateDer<'static>>>>,
     /// Clients by the endpoint's authority and the server's origin.
     clients: tokio::sync::Mutex<HashMap<(String, String), HttpClient>>,
@@ -81,7 +89,14 @@ pub(super) struct RegistryRequest {
     pub(super) audience: Option<Uri>,
     /// A form body. It contains credentials.
     pub(super) form: Option<String>,
+    /// The body of an upload.
+    pub(super) upload: Option<UploadBody>,
+    /// A URL that an earlier response named, to use in place of the path.
+    pub(super) location: Option<Route>,
 }
+
+/// Produces a body from its start, once for each time that the request is sent.
+pub(super) type UploadBody = Arc<dyn Fn() -> BoxStream<'static, io::Result<Bytes>> + Send + Sync>;
 
 /// The response at the end of any redirects.
 #[derive(Debug)]
@@ -109,7 +124,8 @@ impl RequestError {
 
 impl Transport {
     pub(super) fn new(state: Arc<RegistryState>, policy: Arc<RegistryPolicy>) -> Self {
-        Self { state, policy, system_certificates: OnceCell::new(), clients: tokio::sync::Mutex::default() }
+        let clients = tokio::sync::Mutex::default();
+        Self { state, policy, verifies_all: false, system_certificates: OnceCell::new(), clients }
     }
 
     /// Sends a request for `path`, which follows the endpoint's prefix, and follows redirects.
@@ -119,6 +135,9 @@ impl Transport {
         path: &str,
         request: &RegistryRequest,
     ) -> Result<FinalResponse, RequestError> {
+        if let Some(location) = &request.location {
+            return self.follow(endpoint, location.url.clone(), request).await;
+        }
         let authority = &endpoint.authority;
         let url = |scheme: &str| parse(&format!("{scheme}://{authority}{}{path}", endpoint.prefix), authority);
         match endpoint.scheme {
@@ -149,12 +168,13 @@ impl Transport {
         request: &RegistryRequest,
     ) -> Result<FinalResponse, RequestError> {
         let mut url = first.clone();
+        let origin = request.location.as_ref().map_or(&first, |location| &location.origin);
         for redirects in 0..=limits::REDIRECTS_MAX {
-            let is_audience = is_same_server(request.audience.as_ref().unwrap_or(&first), &url);
+            let is_audience = is_same_server(request.audience.as_ref().unwrap_or(origin), &url);
             if request.form.is_some() && !is_audience {
                 return Err(withheld_credentials(authority_of(&first), &url));
             }
-            let mut outgoing = Request::new(Full::new(Bytes::from(request.form.clone().unwrap_or_default())));
+            let mut outgoing = Request::new(request);
             *outgoing.method_mut() = request.method.clone();
             *outgoing.uri_mut() = url.clone();
             *outgoing.headers_mut() = request.headers.clone();
@@ -163,11 +183,12 @@ impl Transport {
             }
             // Another host's TLS failure must not make the caller repeat the request, with credentials, over plain HTTP.
             let response = self.exchange(endpoint, outgoing).await;
-            let response = response
+            let mut response = response
                 .map_err(|failure| RequestError { try_plain: failure.try_plain && redirects == 0, ..failure })?;
             let target = match response.headers().get(LOCATION) {
                 Some(target) if response.status().is_redirection() => target.to_str().unwrap_or_default(),
                 _ => {
+                    response.extensions_mut().insert(Route { origin: origin.clone(), url: url.clone() });
                     return Ok(FinalResponse {
                         response,
                         redirected_to: (!is_same_server(&first, &url)).then_some(url),
@@ -177,22 +198,23 @@ impl Transport {
             let next = parse(&resolve(&url, target), authority_of(&url))?;
             let is_downgrade = is_https(&url) && !is_https(&next);
             if is_downgrade && !self.is_insecure(endpoint, &url) && !self.is_insecure(endpoint, &next) {
-                return Err(protocol(authority_of(&url), "it redirects from HTTPS to plain HTTP"));
+                return Err(protocol(authority_of(&url), "it redirects from HTTPS to plain HTTP").into());
             }
             url = next;
         }
-        Err(protocol(authority_of(&url), "too many redirects"))
+        Err(protocol(authority_of(&url), "too many redirects").into())
     }
 
     /// Returns whether a URL needs no valid certificate. An insecure endpoint covers the other ports of its host.
     pub(super) fn is_insecure(&self, endpoint: &Endpoint, url: &Uri) -> bool {
-        (endpoint.insecure && endpoint.has_host_of(url)) || self.policy.is_insecure(authority_of(url), &[])
+        !self.verifies_all
+            && ((endpoint.insecure && endpoint.has_host_of(url)) || self.policy.is_insecure(authority_of(url), &[]))
     }
 
     async fn exchange(
         &self,
         endpoint: &Endpoint,
-        mut request: Request<Full<Bytes>>,
+        mut request: Request<&RegistryRequest>,
     ) -> Result<Response<Incoming>, RequestError> {
         let url = request.uri().clone();
         let proxy = self.policy.proxies.for_url(&url);
@@ -203,7 +225,7 @@ impl Transport {
         if let Some(credentials) = forwarder.as_ref().and_then(Intercept::basic_auth) {
             request.headers_mut().insert(PROXY_AUTHORIZATION, credentials.clone());
         }
-        match (tokio::time::timeout(limits::STALL_TIMEOUT, client.request(request)).await, forwarder) {
+        match (send_until_stalled(&client, request).await, forwarder) {
             (Ok(Ok(response)), Some(proxy)) if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
                 let error = ProxyError { proxy: proxy.uri().clone(), source: "proxy authorization required".into() };
                 Err(request_error(&url, error, true))
@@ -213,8 +235,8 @@ impl Transport {
                 let at_connect = error.is_connect();
                 Err(request_error(&url, error, at_connect))
             }
-            (Err(_), _) => {
-                let (registry, seconds) = (authority_of(&url).to_owned(), limits::STALL_TIMEOUT.as_secs());
+            (Err(waited), _) => {
+                let (registry, seconds) = (authority_of(&url).to_owned(), waited.as_secs());
                 let error = ImageError::Stalled { registry, action: "waiting for its response", seconds };
                 Err(RequestError::other(error))
             }
@@ -304,56 +326,36 @@ impl Endpoint {
     }
 }
 
-pub(super) fn authority_of(url: &Uri) -> &str {
-    url.authority().map_or("", |authority| authority.as_str())
-}
-
-pub(super) fn is_https(url: &Uri) -> bool {
-    url.scheme_str() == Some("https")
-}
-
-/// Returns whether `to` has the origin of `from`, or is its upgrade from HTTP to HTTPS on the default ports.
-pub(super) fn is_same_server(from: &Uri, to: &Uri) -> bool {
-    let service = |url: &Uri| (is_https(url), url.port_u16().unwrap_or(if is_https(url) { 443 } else { 80 }));
-    host_of(authority_of(from)).eq_ignore_ascii_case(host_of(authority_of(to)))
-        && (service(from) == service(to) || (service(from), service(to)) == ((false, 80), (true, 443)))
-}
-
-/// Parses an HTTP or HTTPS URL. One with a user name is rejected, because that could pass for its host.
-pub(super) fn parse(text: &str, registry: &str) -> Result<Uri, RequestError> {
-    let is_valid = |url: &Uri| {
-        let authority = authority_of(url);
-        matches!(url.scheme_str(), Some("http" | "https")) && !host_of(authority).is_empty() && !authority.contains('@')
-    };
-    let url = text.parse::<Uri>().ok().filter(is_valid);
-    url.ok_or_else(|| protocol(registry, &format!("{text:?} is not a valid HTTP or HTTPS URL")))
-}
-
-/// Resolves a Location header against the request URL.
-fn resolve(base: &Uri, target: &str) -> String {
-    let scheme = base.scheme_str().unwrap_or("https");
-    let target = target.split('#').next().unwrap_or_default();
-    if target.split(['/', '?']).next().is_some_and(|first| first.ends_with(':')) {
-        return target.into();
+/// Sends a request. Returns the time waited if the server neither takes more of the body nor responds.
+async fn send_until_stalled(
+    client: &HttpClient,
+    request: Request<&RegistryRequest>,
+) -> Result<Result<Response<Incoming>, hyper_util::client::legacy::Error>, Duration> {
+    let limit = if request.body().upload.is_some() { limits::UPLOAD_STALL_TIMEOUT } else { limits::STALL_TIMEOUT };
+    let activity = Arc::new(Notify::new());
+    let sent = Arc::clone(&activity);
+    let request = request.map(|request| match &request.upload {
+        Some(open) => StreamBody::new(open().inspect_ok(move |_| sent.notify_one()).map_ok(Frame::data)).boxed_unsync(),
+        None => {
+            let form = Full::new(Bytes::from(request.form.clone().unwrap_or_default()));
+            form.map_err(|never| match never {}).boxed_unsync()
+        }
+    });
+    let mut response = pin!(client.request(request));
+    loop {
+        tokio::select! {
+            outcome = &mut response => return Ok(outcome),
+            () = activity.notified() => {}
+            () = tokio::time::sleep(limit) => return Err(limit),
+        }
     }
-    if let Some(rest) = target.strip_prefix("//") {
-        return format!("{scheme}://{rest}");
-    }
-    if target.starts_with('/') {
-        return format!("{scheme}://{}{target}", authority_of(base));
-    }
-    let directory = base.path().rsplit_once('/').map_or("", |(directory, _)| directory);
-    format!("{scheme}://{}{directory}/{target}", authority_of(base))
-}
-
-fn protocol(registry: &str, reason: &str) -> RequestError {
-    RequestError::other(ImageError::Protocol { registry: registry.into(), reason: reason.into() })
 }
 
 /// Returns the error for a redirect to a server that needs credentials.
 pub(super) fn withheld_credentials(registry: &str, target: &Uri) -> RequestError {
     let host = authority_of(target);
-    protocol(registry, &format!("it redirects to {host}, which needs credentials; they are not sent across a redirect"))
+    let reason = format!("it redirects to {host}, which needs credentials; they are not sent across a redirect");
+    protocol(registry, &reason).into()
 }
 
 fn request_error(url: &Uri, error: impl std::error::Error + Send + Sync + 'static, at_connect: bool) -> RequestError {
@@ -390,8 +392,7 @@ fn is_network_failure(error: &(dyn std::error::Error + 'static)) -> bool {
                 return true;
             }
         }
-        // The connector's message is the only indication of a failed DNS lookup.
-        if error.to_string().starts_with("dns error") {
+        if is_dns_failure(error) {
             return true;
         }
         source = error.source();
@@ -411,34 +412,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_stay_with_their_origin() {
-        let same = |from: &str, to: &str| is_same_server(&from.parse().unwrap(), &to.parse().unwrap());
-        assert!(same("https://r.test/a", "https://R.test:443/b") && same("http://r.test/", "https://r.test/"));
-        for other in ["http://r.test/", "http://r.test:443/", "https://r.test:1/", "https://cdn.r.test/"] {
-            assert!(!same("https://r.test/", other), "{other}");
-        }
-        assert!(parse("https://localhost:1@other.test/", "r.test").is_err());
-    }
-
-    #[test]
     fn plain_http_is_tried_when_it_uses_another_port() {
         let refused = |url: &str| {
             request_error(&url.parse().unwrap(), io::Error::from(io::ErrorKind::ConnectionRefused), true).try_plain
         };
         assert!(refused("https://r.test/") && !refused("https://r.test:5000/"));
-    }
-
-    #[test]
-    fn redirect_targets_resolve() {
-        let base: Uri = "https://r.example:5000/v2/a/blobs/x?y=1".parse().unwrap();
-        for (target, expected) in [
-            ("https://cdn.example/z?q#f", "https://cdn.example/z?q"),
-            ("//cdn.example/z", "https://cdn.example/z"),
-            ("/z?q", "https://r.example:5000/z?q"),
-            ("/z?service=https://r.example", "https://r.example:5000/z?service=https://r.example"),
-            ("z", "https://r.example:5000/v2/a/blobs/z"),
-        ] {
-            assert_eq!(resolve(&base, target), expected);
-        }
     }
 }

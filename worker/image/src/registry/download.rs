@@ -1,0 +1,168 @@
+//! Downloads a URL to a file through the proxies and CAs that registries use, for `ADD` and `import`.
+//!
+//! The server is no registry, so its certificate is always verified, and it gets only the credentials in the URL.
+
+use std::{path::Path, sync::Arc};
+
+use http_body_util::BodyExt as _;
+use hyper::{
+    HeaderMap, Uri,
+    body::Incoming,
+    header::{CONTENT_DISPOSITION, CONTENT_TYPE, LAST_MODIFIED},
+};
+use time::{OffsetDateTime, format_description::well_known::Rfc2822};
+use tokio::io::{AsyncWriteExt as _, BufWriter};
+
+use super::{
+    auth::Authorization,
+    retry::{Failure, retrying},
+    transport::{Endpoint, RegistryRequest, Scheme, Transport},
+    url::{self, authority_of},
+};
+use crate::{
+    config::RegistryAuth,
+    digest::{Algorithm, Digest, Hasher},
+    error::ImageError,
+    files, limits,
+    store::ImageStore,
+};
+
+/// A downloaded file, and what the server said about it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Downloaded {
+    pub digest: Digest,
+    pub size: u64,
+    /// Unix seconds.
+    pub last_modified: Option<i64>,
+    /// The name from Content-Disposition, without any directory.
+    pub file_name: Option<String>,
+    pub content_type: String,
+}
+
+struct Download<'a> {
+    transport: Transport,
+    endpoint: Endpoint,
+    url: Uri,
+    request: RegistryRequest,
+    to: &'a Path,
+}
+
+impl ImageStore {
+    /// Downloads an HTTP or HTTPS URL to the file `to`, which gets mode 0600. The caller removes it after a failure.
+    ///
+    /// # Errors
+    /// Fails if the URL is malformed, the server fails or is unreachable, or a disk operation fails.
+    pub async fn download(&self, url: &str, to: &Path) -> Result<Downloaded, ImageError> {
+        let (text, auth) = split_credentials(url.split('#').next().unwrap_or_default());
+        let url = url::parse(&text, "").map_err(|_| failed(&text, "it is not a valid HTTP or HTTPS URL"))?;
+        let mut transport = Transport::new(Arc::clone(&self.inner.registries), self.policy());
+        transport.verifies_all = true;
+        let endpoint = Endpoint {
+            authority: authority_of(&url).to_owned(),
+            prefix: String::new(),
+            scheme: Scheme::Https,
+            insecure: false,
+            is_mirror: false,
+        };
+        let mut request = RegistryRequest::default();
+        if let Some(authorization) = auth.as_ref().and_then(Authorization::basic) {
+            authorization.apply(&mut request.headers);
+        }
+        let download = Download { transport, endpoint, url, request, to };
+        retrying(|| download.attempt()).await.map_err(|error| match error {
+            ImageError::Unreachable { source, .. } => failed(&text, &shoal_fs::chain(&*source)),
+            ImageError::Protocol { reason, .. } => failed(&text, &reason),
+            ImageError::Stalled { seconds, .. } => failed(&text, &format!("the server sent nothing for {seconds} s")),
+            error => error,
+        })
+    }
+}
+
+impl Download<'_> {
+    async fn attempt(&self) -> Result<Downloaded, Failure> {
+        let (head, body) =
+            self.transport.follow(&self.endpoint, self.url.clone(), &self.request).await?.response.into_parts();
+        if !head.status.is_success() {
+            let error = self.failed(&format!("the server returned status {}", head.status));
+            return Err(if head.status.is_server_error() {
+                Failure::transient(error)
+            } else {
+                Failure::permanent(error)
+            });
+        }
+        let (digest, size) = self.receive(body).await?;
+        let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        Ok(Downloaded {
+            digest,
+            size,
+            last_modified: OffsetDateTime::parse(text(LAST_MODIFIED), &Rfc2822)
+                .ok()
+                .map(OffsetDateTime::unix_timestamp),
+            file_name: file_name(&head.headers),
+            content_type: text(CONTENT_TYPE).to_owned(),
+        })
+    }
+
+    async fn receive(&self, mut body: Incoming) -> Result<(Digest, u64), Failure> {
+        let unwritable = |error| Failure::permanent(ImageError::storage("write", self.to, error));
+        // The file is created on this task, so that none appears after the download is cancelled.
+        files::remove_file(self.to).map_err(Failure::permanent)?;
+        let file = tokio::fs::File::from(files::create_private(self.to).map_err(unwritable)?);
+        let mut file = BufWriter::with_capacity(limits::WRITE_BUFFER_BYTES, file);
+        let (mut hasher, mut size) = (Hasher::new(Algorithm::Sha256), 0);
+        loop {
+            let frame = tokio::time::timeout(limits::STALL_TIMEOUT, body.frame()).await;
+            let frame = frame.map_err(|_| Failure::transient(self.failed("the server stopped sending")))?;
+            let Some(frame) = frame else { break };
+            let frame = frame.map_err(|error| Failure::transient(self.failed(&shoal_fs::chain(&error))))?;
+            let Ok(bytes) = frame.into_data() else { continue };
+            size += bytes.len() as u64;
+            if size > limits::BLOB_BYTES_MAX {
+                let limit = format!("{} bytes", limits::BLOB_BYTES_MAX);
+                return Err(Failure::permanent(ImageError::TooLarge { what: "download", limit }));
+            }
+            hasher.update(&bytes);
+            file.write_all(&bytes).await.map_err(unwritable)?;
+        }
+        file.flush().await.map_err(unwritable)?;
+        Ok((hasher.finish(), size))
+    }
+
+    fn failed(&self, reason: &str) -> ImageError {
+        failed(&self.url.to_string(), reason)
+    }
+}
+
+/// The query is left out of the message, because it often holds a signature.
+fn failed(url: &str, reason: &str) -> ImageError {
+    ImageError::Download { url: url.split('?').next().unwrap_or_default().to_owned(), reason: reason.to_owned() }
+}
+
+/// Separates `user:password@` from a URL.
+fn split_credentials(url: &str) -> (String, Option<RegistryAuth>) {
+    let split = || {
+        let (scheme, rest) = url.split_once("://")?;
+        let at = rest.split(['/', '?']).next()?.rfind('@')?;
+        let (user, password) = rest[..at].split_once(':').unwrap_or((&rest[..at], ""));
+        Some((format!("{scheme}://{}", &rest[at + 1..]), Some(RegistryAuth::basic(unescape(user), unescape(password)))))
+    };
+    split().unwrap_or_else(|| (url.to_owned(), None))
+}
+
+fn unescape(text: &str) -> String {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        let escaped = part.split_at_checked(2).and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
+        let (byte, rest) = escaped.unwrap_or((b'%', part));
+        bytes.push(byte);
+        bytes.extend(rest.as_bytes());
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn file_name(headers: &HeaderMap) -> Option<String> {
+    let mut parameters = headers.get(CONTENT_DISPOSITION)?.to_str().ok()?.split(';');
+    let name = parameters.find_map(|parameter| parameter.trim().strip_prefix("filename="))?.trim_matches('"');
+    Some(Path::new(name).file_name()?.to_str()?.to_owned())
+}

@@ -1,0 +1,93 @@
+//! Which failures of a registry request are retried, how often, and after what delay.
+
+use std::time::Duration;
+
+use rand::Rng as _;
+
+use super::transport::RequestError;
+use crate::{error::ImageError, limits};
+
+/// Whether to retry after a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Retry {
+    Never,
+    /// Maximum total attempts, and the delay that the registry requested, if any.
+    UpTo(u32, Option<Duration>),
+}
+
+/// An error and its retry policy.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) error: ImageError,
+    pub(super) retry: Retry,
+}
+
+impl Failure {
+    pub(super) fn permanent(error: ImageError) -> Self {
+        Self { error, retry: Retry::Never }
+    }
+
+    pub(super) fn corrupt(error: ImageError) -> Self {
+        Self { error, retry: Retry::UpTo(limits::CORRUPT_ATTEMPTS_MAX, None) }
+    }
+
+    pub(super) fn transient(error: ImageError) -> Self {
+        Self { error, retry: Retry::UpTo(limits::ATTEMPTS_MAX, None) }
+    }
+}
+
+impl From<ImageError> for RequestError {
+    fn from(error: ImageError) -> Self {
+        Self::other(error)
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(failure: RequestError) -> Self {
+        let attempts = if failure.at_connect { limits::CONNECT_ATTEMPTS_MAX } else { limits::ATTEMPTS_MAX };
+        let is_transient = matches!(
+            failure.error,
+            ImageError::Unreachable { .. } | ImageError::Stalled { .. } | ImageError::RateLimited { .. }
+        ) || matches!(failure.error, ImageError::UnexpectedStatus { status, .. } if status >= 500);
+        Self { error: failure.error, retry: if is_transient { Retry::UpTo(attempts, None) } else { Retry::Never } }
+    }
+}
+
+/// Retries an operation while it fails with transient errors.
+pub(super) async fn retrying<T, F: Future<Output = Result<T, Failure>>>(
+    operation: impl Fn() -> F,
+) -> Result<T, ImageError> {
+    let mut attempt = 1;
+    loop {
+        let failure = match operation().await {
+            Ok(value) => return Ok(value),
+            Err(failure) => failure,
+        };
+        match retry_delay(attempt, failure.retry) {
+            Some(pause) => {
+                tracing::debug!(
+                    attempt,
+                    ?pause,
+                    error = &failure.error as &dyn std::error::Error,
+                    "retrying registry request"
+                );
+                tokio::time::sleep(pause).await;
+            }
+            None => return Err(failure.error),
+        }
+        attempt += 1;
+    }
+}
+
+/// Returns the delay after the given failed attempt, or `None` if no attempts remain.
+pub(super) fn retry_delay(attempt: u32, retry: Retry) -> Option<Duration> {
+    match retry {
+        Retry::UpTo(attempts, retry_after) if attempt < attempts => {
+            let doubled = limits::BACKOFF_FIRST.saturating_mul(1 << (attempt - 1).min(16)).min(limits::BACKOFF_MAX);
+            // Add jitter so that workers that failed together do not retry together.
+            let jittered = doubled.mul_f64(rand::rng().random_range(0.75..1.25));
+            Some(retry_after.map_or(jittered, |requested| requested.min(limits::RETRY_AFTER_MAX)))
+        }
+        _ => None,
+    }
+}
