@@ -84,9 +84,8 @@ impl LifecycleBackend for Daemon {
             }
             Err(error) => Err(ContainerError::InvalidRequest(error.to_string())),
         };
-        let mut unenforced = engine.update(&id, change).await.map_err(container_error)?;
-        unenforced.retain(|warning| !warnings.contains(warning));
-        Ok([warnings, unenforced].concat())
+        engine.update(&id, change).await.map_err(container_error)?;
+        Ok(warnings)
     }
 
     async fn rename_container(&self, id: &str, name: &str) -> Result<(), ApiError> {

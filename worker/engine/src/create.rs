@@ -153,7 +153,7 @@ impl Inner {
         self.delete_process(id)?;
         self.health.remove(id);
         let dir = self.roots.dir(id);
-        let mut planned = self.plan(id, stored, sandbox, self.host_resources(id, &stored.spec)?)?;
+        let mut planned = self.plan(id, stored, sandbox, self.host_resources(&stored.spec)?)?;
         planned.spec.resources.block_devices = crate::volumes::block_devices(&stored.spec, &planned.record);
         write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults.dns)?;
         mount_files(&dir.memory_files(), &stored.spec.files)?;

@@ -233,6 +233,7 @@ impl Inner {
     fn load(&self) -> Result<(), ContainerError> {
         let mut live: HashMap<String, ContainerState> =
             self.keeper.list()?.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect();
+        self.remove_build_steps(&mut live)?;
         let mut ids = names_in(&self.roots.parents())?;
         ids.extend(live.keys().cloned());
         for id in ids {

@@ -17,6 +17,7 @@
 //! - A container whose files cannot be parsed is left untouched.
 
 mod attach;
+mod build_steps;
 mod create;
 mod engine;
 mod environment;
@@ -52,10 +53,11 @@ mod unreadable;
 mod update;
 mod volumes;
 
+pub use build_steps::{BuildStep, StepNetwork};
 pub use engine::{Engine, EngineParts, Notification};
 pub use error::ContainerError;
 pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};
-pub use files::{ArchiveStream, CommitLayer, CopyOptions, PathStat};
+pub use files::{ArchiveStream, CommitOptions, CopyOptions, PathStat};
 pub use health::{Health, HealthResult, HealthStatus};
 pub use held::{KEEPER_DIRECTORY, held_api_socket};
 pub use lifecycle::WaitFor;

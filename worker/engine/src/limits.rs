@@ -25,7 +25,7 @@ pub(crate) const RESTART_DELAY_RESET: Duration = Duration::from_secs(10);
 /// ends the wait of containers that depend on each other.
 pub(crate) const DEPENDENCY_WAIT: Duration = RESTART_DELAY_MAX.saturating_mul(2);
 /// How long after a stop's timeout the keeper sends SIGKILL, in case the daemon has exited and cannot.
-pub(crate) const KEEPER_KILL_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const KEEPER_KILL_DELAY: Duration = Duration::from_secs(1);
 /// Seconds between the stop signal and SIGKILL if the spec sets no timeout, as in Docker.
 pub(crate) const STOP_TIMEOUT_SECONDS: u64 = 10;
 /// How long to wait for the exit after SIGKILL. It is immediate unless the process is blocked on disk I/O.
@@ -75,3 +75,10 @@ pub(crate) const LOG_SINK_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const LOG_SINK_RETRY: Duration = Duration::from_secs(1);
 /// How often the log cursor is saved. After a crash, lines from at most this period are sent twice.
 pub(crate) const LOG_CURSOR_INTERVAL: Duration = Duration::from_secs(1);
+/// Docker's minimum memory limit. A process cannot start in less.
+pub(crate) const MEMORY_BYTES_MIN: u64 = 6 << 20;
+/// Files that are examined in a directory of devices, such as `/dev` for a privileged container. Large hosts have a few
+/// thousand, and all nodes must fit into one message to the keeper.
+pub(crate) const DEVICE_DIRECTORY_ENTRIES_MAX: usize = 30_000;
+/// The size of a CDI specification file. NVIDIA's have a few hundred KiB on the largest hosts.
+pub(crate) const CDI_SPEC_BYTES_MAX: u64 = 8 << 20;

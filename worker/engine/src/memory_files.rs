@@ -55,6 +55,7 @@ pub(crate) fn file_mounts(dir: &Path, files: &[MemoryFile]) -> Vec<runtime::Moun
             writable_below: false,
             recursive: false,
             propagation: runtime::Propagation::Rprivate,
+            flags: runtime::BindFlags::default(),
         }),
     };
     files.iter().enumerate().map(bind).collect()

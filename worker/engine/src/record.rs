@@ -81,9 +81,6 @@ pub struct ContainerOptions {
     pub shm_size: Option<u64>,
     pub host_cgroup_namespace: bool,
     pub shareable_ipc: bool,
-    /// The writable layer has always been mounted without overlayfs's `metacopy` and `redirect_dir`. Containers from
-    /// before format version 4 keep the kernel's defaults, because their files may depend on those features.
-    pub plain_layer: bool,
 }
 
 impl ContainerOptions {

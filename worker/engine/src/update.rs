@@ -11,23 +11,23 @@ use crate::{ContainerError, ContainerSpec, Engine, RestartPolicy};
 
 impl Engine {
     /// Replaces the spec with the one that `change` derives from it, which may differ only in resource limits and the
-    /// restart policy. They take effect immediately. Returns a warning for each limit that the host cannot enforce.
+    /// restart policy. They take effect immediately.
     pub async fn update(
         &self,
         reference: &str,
         change: impl FnOnce(&ContainerSpec) -> Result<ContainerSpec, ContainerError>,
-    ) -> Result<Vec<String>, ContainerError> {
+    ) -> Result<(), ContainerError> {
         let id = self.resolve(reference)?;
         let _lock = self.lock(&id).await;
         let current = self.inner.index.stored(&id).ok_or_else(|| ContainerError::NotFound(id.clone()))?;
         let (container, spec) = (id.clone(), change(&current.spec)?);
         let never_restarts = spec.restart_policy == RestartPolicy::No;
-        let warnings = self.blocking(move |inner| inner.update(&container, current, spec)).await?;
+        self.blocking(move |inner| inner.update(&container, current, spec)).await?;
         if never_restarts {
             self.cancel_restart(&id).await?;
         }
         self.inner.publish(&id, "update", BTreeMap::new());
-        Ok(warnings)
+        Ok(())
     }
 
     /// Removes the link that a container knows as `alias`.
@@ -43,11 +43,11 @@ impl Engine {
 }
 
 impl Inner {
-    fn update(&self, id: &str, current: Arc<StoredSpec>, spec: ContainerSpec) -> Result<Vec<String>, ContainerError> {
+    fn update(&self, id: &str, current: Arc<StoredSpec>, spec: ContainerSpec) -> Result<(), ContainerError> {
         let (mut updated, resources) = (StoredSpec::clone(&current), spec.resources.clone());
         updated.spec = spec;
         let applied = self.update_resources(id, &updated.spec);
-        let saved = applied.and_then(|warnings| updated.save(&self.roots.dir(id).file(SPEC_FILE)).map(|()| warnings));
+        let saved = applied.and_then(|_| updated.save(&self.roots.dir(id).file(SPEC_FILE)));
         // Some limits may be in force although the update failed.
         if saved.is_err()
             && let Err(error) = self.update_resources(id, &current.spec)
@@ -55,9 +55,8 @@ impl Inner {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(container = id, error, "failed to restore the resource limits after a failed update");
         }
-        let warnings = saved?;
+        saved?;
         self.index.set_stored(id, updated);
-        self.update_record(id, |record| record.resources = resources)?;
-        Ok(warnings)
+        self.update_record(id, |record| record.resources = resources)
     }
 }

@@ -296,9 +296,10 @@ async fn uploads_stream_and_a_rejected_upload_gets_a_response() {
     garbage.resize(9 << 20, 0);
     let response =
         wire::send(&server.socket, "POST /images/load", &["Content-Type: application/x-tar"], &garbage).await;
-    assert_eq!(response.error(), (400, "the archive is not a tar file".into()));
+    assert!(response.text().contains(r#""error":"the archive is not a tar file""#));
 
-    let response = wire::send(&server.socket, "POST /build", &["Content-Type: application/x-tar"], &garbage).await;
+    let response =
+        wire::send(&server.socket, "POST /plugins/create", &["Content-Type: application/x-tar"], &garbage).await;
     assert_eq!(response.error().0, 501);
 }
 
