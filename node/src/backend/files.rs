@@ -9,12 +9,11 @@ use futures_util::{StreamExt, TryStreamExt};
 use shoal_api::types::{FilesystemChange, PathStat, Timestamp};
 use shoal_api::{ApiError, CommitRequest, ExtractQuery, FilesBackend};
 use shoal_engine::{CommitOptions, CopyOptions};
-use shoal_image::Reference;
 use shoal_image::archive::Change;
 
 use super::Daemon;
 use super::containers::container_error;
-use super::images::image_error;
+use super::images::{image_error, new_name};
 use crate::convert;
 
 #[async_trait]
@@ -60,7 +59,7 @@ impl FilesBackend for Daemon {
     }
 
     async fn commit_container(&self, request: CommitRequest) -> Result<String, ApiError> {
-        let (engine, name) = (self.worker.containers(), image_name(&request.repository, &request.tag)?);
+        let (engine, name) = (self.worker.containers(), new_name(&request.repository, &request.tag)?);
         let record = engine.inspect(&request.container).map_err(container_error)?.record;
         let parent = self.images().inspect(&record.image_id).map_err(|error| image_error(&error))?.id.clone();
         let (base, mut config) = self.images().open_image(&parent).await.map_err(|error| image_error(&error))?;
@@ -74,18 +73,6 @@ impl FilesBackend for Daemon {
         let options = CommitOptions { base, config, name, pause: request.pause };
         Ok(engine.commit(&record.id, options).await.map_err(container_error)?.to_string())
     }
-}
-
-fn image_name(repository: &str, tag: &str) -> Result<Option<Reference>, ApiError> {
-    if repository.is_empty() {
-        return Ok(None);
-    }
-    let name = Reference::parse(repository).map_err(invalid)?;
-    if name.digest().is_some() {
-        return Err(ApiError::invalid_parameter(format!("cannot import digest reference {repository:?}: use a tag")));
-    }
-    let tag = if tag.is_empty() { name.tag().unwrap_or("latest") } else { tag };
-    name.at_tag(tag).map(Some).map_err(invalid)
 }
 
 fn invalid(error: impl std::error::Error + 'static) -> ApiError {

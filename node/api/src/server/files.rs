@@ -11,7 +11,7 @@ use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
 
 use super::app::App;
-use super::images::upload;
+use super::image_transfer::upload;
 use super::params::Params;
 use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
