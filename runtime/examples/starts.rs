@@ -70,7 +70,7 @@ impl Bench {
             upper: base.join("upper"),
             work: base.join("work"),
         };
-        let rootfs = RootFs { layers, mountpoint: base.join("merged"), read_only: false };
+        let rootfs = RootFs::new(layers, base.join("merged"));
         let process = ProcessSpec::new(vec![command.to_owned()]);
         let mut spec = ContainerSpec::new(ContainerId::new(id).unwrap(), rootfs, process);
         spec.resources.memory = Some(64 << 20);

@@ -21,6 +21,8 @@ pub enum Failure {
         /// The request as a past participle, such as "started" or "attached to".
         request: String,
     },
+    #[error("container {id} is paused; unpause it first")]
+    Paused { id: ContainerId },
     /// The exec process does not exist or has exited.
     #[error("exec {exec} is not running")]
     ExecNotFound { exec: String },
@@ -109,6 +111,7 @@ pub enum Stage {
     Mount,
     Device,
     Terminal,
+    Hook,
     Mask,
     Sysctl,
     Hostname,
@@ -134,6 +137,7 @@ impl Stage {
             Self::Mount => "mounting",
             Self::Device => "creating the devices",
             Self::Terminal => "creating the terminal",
+            Self::Hook => "running the hooks",
             Self::Mask => "masking a path",
             Self::Sysctl => "setting a sysctl",
             Self::Hostname => "setting the host name",

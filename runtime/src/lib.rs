@@ -17,9 +17,13 @@ pub mod json_keys;
 pub mod keeper;
 pub mod limits;
 mod plan;
+pub mod quota;
 pub mod seccomp;
 pub mod signal;
 pub mod spec;
 pub mod state;
 mod sys;
 mod wire;
+
+pub use init_process::resolve_user;
+pub use sys::make_read_only;

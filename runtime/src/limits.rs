@@ -65,3 +65,9 @@ pub const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 pub const PROGRAM_HEADER_BYTES_MAX: u64 = 4096;
 /// Maximum length of a chain of script interpreters and the ELF loader. This is the kernel's limit.
 pub const INTERPRETERS_MAX: usize = 5;
+/// How long a pause waits for the container's processes to stop. Only one that is stuck in the kernel takes longer.
+pub const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a hook without a timeout of its own may run. It is below `CALL_TIMEOUT`, so the caller learns the reason.
+pub const HOOK_TIMEOUT: Duration = Duration::from_secs(45);
+/// Bytes of a failed hook's output that go into the error message.
+pub const HOOK_OUTPUT_BYTES_MAX: u64 = 1024;

@@ -65,6 +65,9 @@ pub struct ContainerState {
     pub created_at: Timestamp,
     /// Whether the container has a terminal, in which case its output is a single raw stream.
     pub terminal: bool,
+    /// Whether the container is running and frozen.
+    #[serde(default)]
+    pub paused: bool,
 }
 
 /// A container record in the keeper's state directory that cannot be read or parsed.

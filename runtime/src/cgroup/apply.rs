@@ -1,4 +1,4 @@
-//! Executes cgroup plans. This is the only code that writes under the cgroup mounts, and it makes no decisions.
+//! Executes cgroup plans. It makes no decisions.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
-use crate::cgroup::devices::{DEVICE_RULES, program};
+use crate::cgroup::devices::program;
 use crate::cgroup::usage::member_pids;
 use crate::cgroup::{CgroupLocation, Step};
 use crate::signal::Signal;
@@ -38,10 +38,37 @@ pub(crate) fn apply<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(),
         };
         match (outcome, step) {
             (Ok(()), _) | (Err(_), Step::Write { optional: true, .. }) => {}
-            (Err(source), _) => return Err(CgroupError { what: step.to_string(), source }),
+            (Err(source), _) => return Err(CgroupError { what: describe(step), source }),
         }
     }
     Ok(())
+}
+
+/// Like `apply`, but after a failure it writes the previous values back. That is possible for all files that hold a
+/// single value.
+pub(crate) fn apply_or_revert(steps: &[Step]) -> Result<(), CgroupError> {
+    let mut previous = Vec::new();
+    for step in steps {
+        if let Step::Write { file, .. } = step {
+            previous.extend(fs::read_to_string(file).map(|value| (file, value)));
+        }
+        if let Err(error) = apply([step]) {
+            // In reverse order, each write restores a state that the kernel has accepted before.
+            previous.iter().rev().for_each(|(file, value)| drop(write(file, value)));
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// Describes a failed step, with the usual cause if the kernel's error would not reveal it.
+fn describe(step: &Step) -> String {
+    match step {
+        Step::Write { file, .. } if file.ends_with("cpu.rt_runtime_us") => {
+            format!("{step} (the parent cgroup needs enough real-time budget; see shoald's --cpu-rt-runtime)")
+        }
+        _ => step.to_string(),
+    }
 }
 
 fn do_step(step: &Step) -> io::Result<()> {
@@ -52,10 +79,13 @@ fn do_step(step: &Step) -> io::Result<()> {
         },
         Step::InheritCpuset(path) => inherit_cpuset(path),
         Step::Write { file, value, .. } => write(file, value),
-        Step::DeviceProgram(path, extra_devices) => {
-            let rules: Vec<_> = DEVICE_RULES.iter().copied().chain(extra_devices.iter().map(Into::into)).collect();
+        Step::WriteAny(writes) => {
+            let outcomes = writes.iter().map(|(file, value)| write(file, value));
+            outcomes.reduce(io::Result::or).unwrap_or(Ok(()))
+        }
+        Step::DeviceProgram(path, rules) => {
             let directory = File::open(path)?;
-            sys::attach_device_program(directory, sys::load_device_program(&program(&rules))?)
+            sys::attach_device_program(directory, sys::load_device_program(&program(rules))?)
         }
     }
 }
@@ -70,7 +100,7 @@ fn inherit_cpuset(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn write(file: &Path, value: &str) -> io::Result<()> {
+pub(super) fn write(file: &Path, value: &str) -> io::Result<()> {
     // cgroup files take a value in a single write and must never be created.
     OpenOptions::new().write(true).open(file)?.write_all(value.as_bytes())
 }

@@ -1,54 +1,48 @@
 //! The device allowlist, as text rules for cgroup v1 and as an eBPF program for v2.
 
-use std::fmt;
+use crate::spec::DeviceKind::{Block, Character};
+use crate::spec::{BlockDevice, DeviceAccess, DeviceKind, DeviceRule, Resources};
 
-use crate::spec::BlockDevice;
-
-/// A device or device range and the allowed access.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DeviceRule {
-    /// `c`haracter, `b`lock or `a`ny.
-    pub(crate) kind: char,
-    /// `None` matches any number.
-    pub(crate) major: Option<u32>,
-    pub(crate) minor: Option<u32>,
-    /// Any combination of `r`, `w` and `m` (mknod).
-    pub(crate) access: &'static str,
+const fn rule(kind: DeviceKind, major: Option<u32>, minor: Option<u32>, access: DeviceAccess) -> DeviceRule {
+    DeviceRule { kind: Some(kind), major, minor, access }
 }
 
-impl fmt::Display for DeviceRule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let number = |number: Option<u32>| number.map_or_else(|| "*".to_owned(), |number| number.to_string());
-        write!(f, "{} {}:{} {}", self.kind, number(self.major), number(self.minor), self.access)
-    }
-}
-
-impl From<&BlockDevice> for DeviceRule {
-    fn from(device: &BlockDevice) -> Self {
-        rule('b', Some(device.major), Some(device.minor), if device.writable { "rw" } else { "r" })
-    }
-}
-
-const fn rule(kind: char, major: Option<u32>, minor: Option<u32>, access: &'static str) -> DeviceRule {
-    DeviceRule { kind, major, minor, access }
-}
+const MKNOD_ONLY: DeviceAccess = DeviceAccess { read: false, write: false, mknod: true };
 
 /// Docker's default rules: any device node may be created, but only a few may be opened (null, zero, full, random,
 /// urandom, tty, console, ptmx, pts, tun).
-pub(crate) const DEVICE_RULES: &[DeviceRule] = &[
-    rule('c', None, None, "m"),
-    rule('b', None, None, "m"),
-    rule('c', Some(1), Some(3), "rwm"),
-    rule('c', Some(1), Some(5), "rwm"),
-    rule('c', Some(1), Some(7), "rwm"),
-    rule('c', Some(1), Some(8), "rwm"),
-    rule('c', Some(1), Some(9), "rwm"),
-    rule('c', Some(5), Some(0), "rwm"),
-    rule('c', Some(5), Some(1), "rwm"),
-    rule('c', Some(5), Some(2), "rwm"),
-    rule('c', Some(136), None, "rwm"),
-    rule('c', Some(10), Some(200), "rwm"),
+pub(super) const DEVICE_RULES: &[DeviceRule] = &[
+    rule(Character, None, None, MKNOD_ONLY),
+    rule(Block, None, None, MKNOD_ONLY),
+    rule(Character, Some(1), Some(3), DeviceAccess::ALL),
+    rule(Character, Some(1), Some(5), DeviceAccess::ALL),
+    rule(Character, Some(1), Some(7), DeviceAccess::ALL),
+    rule(Character, Some(1), Some(8), DeviceAccess::ALL),
+    rule(Character, Some(1), Some(9), DeviceAccess::ALL),
+    rule(Character, Some(5), Some(0), DeviceAccess::ALL),
+    rule(Character, Some(5), Some(1), DeviceAccess::ALL),
+    rule(Character, Some(5), Some(2), DeviceAccess::ALL),
+    rule(Character, Some(136), None, DeviceAccess::ALL),
+    rule(Character, Some(10), Some(200), DeviceAccess::ALL),
 ];
+
+/// Returns a container's rules in addition to the default ones, or `None` if it may use every device. Each rule has a
+/// kind, because cgroup v1 takes any rule without one as permission for everything.
+pub(super) fn extra_rules(resources: &Resources) -> Option<Vec<DeviceRule>> {
+    if resources.device_rules.contains(&DeviceRule::ALL) {
+        return None;
+    }
+    let of_block_device = |device: &BlockDevice| {
+        let access = DeviceAccess { read: true, write: device.writable, mknod: false };
+        rule(Block, Some(device.major), Some(device.minor), access)
+    };
+    let mut rules: Vec<DeviceRule> = resources.block_devices.iter().map(of_block_device).collect();
+    for requested in &resources.device_rules {
+        let kinds = [Character, Block].into_iter().filter(|kind| requested.kind.is_none_or(|wanted| wanted == *kind));
+        rules.extend(kinds.map(|kind| DeviceRule { kind: Some(kind), ..*requested }));
+    }
+    Some(rules)
+}
 
 /// Builds the v2 eBPF program. It allows an access that a single rule fully covers and denies all others.
 pub(crate) fn program(rules: &[DeviceRule]) -> Vec<u64> {
@@ -70,14 +64,8 @@ pub(crate) fn program(rules: &[DeviceRule]) -> Vec<u64> {
 
 /// Emits instructions that return 1 if the rule allows the access and fall through otherwise.
 fn block(rule: &DeviceRule) -> Vec<u64> {
-    let kind = match rule.kind {
-        'b' => Some(1),
-        'c' => Some(2),
-        _ => None,
-    };
-    let access = rule.access.chars().fold(0, |bits, c| {
-        bits | [('m', 1), ('r', 2), ('w', 4)].iter().find(|(k, _)| *k == c).map_or(0, |(_, bit)| *bit)
-    });
+    let kind = rule.kind.map(|kind| if kind == Block { 1 } else { 2 });
+    let access = i32::from(rule.access.mknod) | i32::from(rule.access.read) << 1 | i32::from(rule.access.write) << 2;
     // A failed test jumps past the block. The offset is known only after all tests are collected.
     let mut tests: Vec<(u8, u8, i32)> = Vec::new();
     if let Some(kind) = kind {
@@ -161,6 +149,17 @@ mod tests {
         assert!(!allowed(&code, CHAR, READ, 1, 1), "/dev/mem");
         assert!(allowed(&code, CHAR, READ | WRITE, 136, 77), "a terminal");
         assert!(!allowed(&code, CHAR, WRITE, 5, 3));
+    }
+
+    #[test]
+    fn a_rule_for_any_kind_keeps_its_numbers_and_access() {
+        let rules =
+            |text: &str| extra_rules(&Resources { device_rules: vec![text.parse().unwrap()], ..Default::default() });
+        let both = rules("a 7:* r").unwrap();
+        assert_eq!(both.iter().map(ToString::to_string).collect::<Vec<_>>(), ["c 7:* r", "b 7:* r"]);
+        let code = program(&both);
+        assert!(allowed(&code, 1, 2, 7, 3) && !allowed(&code, 1, 4, 7, 3) && !allowed(&code, 1, 2, 8, 3));
+        assert_eq!(rules("a *:* rwm"), None);
     }
 
     #[test]

@@ -77,10 +77,18 @@ impl Hierarchy {
         }
     }
 
+    /// Returns whether the root of a hierarchy has this file, which shows that the kernel has an optional feature.
+    pub(crate) fn has_file(&self, name: &str) -> bool {
+        match self {
+            Self::V1(trees) => trees.iter().any(|tree| tree.mount.join(name).exists()),
+            Self::V2 { mount, .. } => mount.join(name).exists(),
+        }
+    }
+
     /// Returns whether the memory controller can also limit swap.
     pub(crate) fn accounts_swap(&self) -> bool {
         match self {
-            Self::V1(trees) => trees.iter().any(|tree| tree.mount.join("memory.memsw.limit_in_bytes").exists()),
+            Self::V1(_) => self.has_file("memory.memsw.limit_in_bytes"),
             Self::V2 { mount, .. } => {
                 // The root has no limit files, so ask one of its children. Without any, assume the kernel's default.
                 let mut children = fs::read_dir(mount).into_iter().flatten().flatten().map(|entry| entry.path());

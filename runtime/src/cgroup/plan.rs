@@ -1,4 +1,4 @@
-//! Converts a container's resource limits to an ordered list of cgroup directories and writes. No I/O: the host's
+//! Converts a container's resource limits and device rules to an ordered list of cgroup directories and writes. No I/O: the host's
 //! hierarchy is an argument. All limits are set before the process joins the cgroup, and therefore before it runs.
 
 use std::fmt;
@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::cgroup::devices::{DEVICE_RULES, DeviceRule};
+use crate::cgroup::devices::{DEVICE_RULES, extra_rules};
+use crate::cgroup::resources::{Writes, check, invalid};
 use crate::cgroup::{Controllers, Hierarchy};
 use crate::failure::Failure;
-use crate::spec::{BlockDevice, Resources};
+use crate::spec::{DeviceRule, Resources};
 
 /// The steps to set up one cgroup, in order: its ancestors, its own directories, then its limits. The process joins
 /// afterwards.
@@ -45,8 +46,10 @@ pub(crate) enum Step {
     /// Writes a value. An optional write may fail, for example without swap accounting or if a controller is not
     /// delegated.
     Write { file: PathBuf, value: String, optional: bool },
-    /// Attaches the v2 device filter, which also allows the given block devices.
-    DeviceProgram(PathBuf, Vec<BlockDevice>),
+    /// Writes each value to its file. At least one write must succeed.
+    WriteAny(Vec<(PathBuf, String)>),
+    /// Attaches the v2 device filter.
+    DeviceProgram(PathBuf, Vec<DeviceRule>),
 }
 
 impl CgroupPlan {
@@ -65,6 +68,20 @@ impl CgroupPlan {
                 v2(mount, &V2_CONTROLLERS.iter().copied().filter(known).collect::<Vec<_>>(), path, resources)
             }
         })
+    }
+
+    /// Plans the writes that give the existing cgroup `path` the limits that `resources` sets.
+    ///
+    /// # Errors
+    /// Fails if a limit is invalid or the host lacks its controller.
+    pub(crate) fn update(host: &Hierarchy, path: &str, resources: &Resources) -> Result<Vec<Step>, Failure> {
+        match host {
+            Hierarchy::V1(trees) => check(host, resources).map(|()| v1_limits(trees, path, resources, true)),
+            Hierarchy::V2 { .. } => {
+                let (parent, name) = path.rsplit_once('/').unwrap_or_default();
+                Ok(Self::new(host, &format!("{parent}/"), name, resources)?.limits)
+            }
+        }
     }
 
     /// Returns the steps in order.
@@ -111,50 +128,37 @@ fn v1(trees: &[Controllers], parent: &str, path: String, resources: &Resources) 
     for tree in trees.iter().filter(|tree| tree.names.iter().any(|name| name == "devices")) {
         own.extend(v1_devices(&below(tree, &path)));
     }
-    let mut limits = Vec::new();
-    for tree in trees {
-        for name in &tree.names {
-            limits.extend(v1_limits(name, &below(tree, &path), resources));
-        }
+    let mut limits = v1_limits(trees, &path, resources, false);
+    for tree in trees.iter().filter(|tree| tree.names.iter().any(|name| name == "devices")) {
+        let directory = below(tree, &path);
+        let mut writes = Writes::new(&directory);
+        extra_rules(resources)
+            .unwrap_or(vec![DeviceRule::ALL])
+            .iter()
+            .for_each(|rule| writes.set("devices.allow", Some(rule)));
+        limits.extend(writes.steps);
     }
     let location = CgroupLocation::new(&Hierarchy::V1(trees.to_vec()), &path);
     CgroupPlan { ancestors, own, limits, location }
 }
 
-fn v1_limits(controller: &str, directory: &Path, resources: &Resources) -> Vec<Step> {
-    let write = |file: &str, value: String| Step::Write { file: directory.join(file), value, optional: false };
+fn v1_limits(trees: &[Controllers], path: &str, resources: &Resources, update: bool) -> Vec<Step> {
     let mut steps = Vec::new();
-    let mut add = |file: &str, value: Option<String>| steps.extend(value.map(|value| write(file, value)));
-    match controller {
-        "memory" => {
-            // A new cgroup has no memory+swap limit, so set the smaller memory limit first.
-            add("memory.limit_in_bytes", resources.memory.map(text));
-            add("memory.soft_limit_in_bytes", resources.memory_reservation.map(text));
-            if let Some(value) = memory_and_swap(resources) {
-                let file = directory.join("memory.memsw.limit_in_bytes");
-                let optional = resources.memory_swap.is_none();
-                steps.push(Step::Write { file, value: text(value), optional });
-            }
-            if let Some(value) = resources.memory_swappiness {
-                let file = directory.join("memory.swappiness");
-                steps.push(Step::Write { file, value: text(value), optional: true });
+    for tree in trees {
+        let below = |path: &str| tree.mount.join(path.trim_start_matches('/'));
+        let realtime = &resources.realtime;
+        if realtime.runtime.is_some() && tree.names.iter().any(|name| name == "cpu") {
+            for ancestor in prefixes(parent_of(path)).iter().map(|ancestor| below(ancestor)) {
+                let mut writes = Writes::new(&ancestor);
+                writes.set("cpu.rt_period_us", realtime.parent_period);
+                writes.set("cpu.rt_runtime_us", realtime.parent_runtime);
+                steps.extend(writes.steps);
             }
         }
-        "cpu" => {
-            let quota = cpu_quota(resources);
-            add("cpu.shares", resources.cpu_shares.map(text));
-            add("cpu.cfs_period_us", quota.map(|(_, period)| text(period)));
-            add("cpu.cfs_quota_us", quota.map(|(quota, _)| text(quota)));
-        }
-        "cpuset" => {
-            add("cpuset.cpus", resources.cpuset_cpus.clone());
-            add("cpuset.mems", resources.cpuset_mems.clone());
-        }
-        "devices" => {
-            resources.block_devices.iter().for_each(|it| add("devices.allow", Some(DeviceRule::from(it).to_string())))
-        }
-        "pids" => add("pids.max", pids(resources)),
-        _ => {}
+        let directory = below(path);
+        let mut writes = Writes::new(&directory);
+        tree.names.iter().for_each(|name| writes.v1_limits(name, resources, update));
+        steps.extend(writes.steps);
     }
     steps
 }
@@ -179,38 +183,17 @@ fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -
         })
     };
     let mut ancestors: Vec<Step> = enable_controllers(mount).collect();
-    for ancestor in prefixes(Path::new(&path).parent().and_then(Path::to_str).unwrap_or("/")) {
+    for ancestor in prefixes(parent_of(&path)) {
         let ancestor = below(&ancestor);
         ancestors.push(Step::MakeDirectory(ancestor.clone()));
         ancestors.extend(enable_controllers(&ancestor));
     }
-    let mut limits = Vec::new();
-    let mut add = |file: &str, value: Option<String>| {
-        limits.extend(value.map(|value| Step::Write { file: directory.join(file), value, optional: false }));
-    };
-    add("memory.max", resources.memory.map(text));
-    add("memory.low", resources.memory_reservation.filter(|_| controllers.contains(&"memory")).map(text));
-    add("cpu.weight", resources.cpu_shares.map(|shares| text(weight(shares))));
-    add(
-        "cpu.max",
-        cpu_quota(resources).map(
-            |(quota, period)| {
-                if quota < 0 { format!("max {period}") } else { format!("{quota} {period}") }
-            },
-        ),
-    );
-    add("cpuset.cpus", resources.cpuset_cpus.clone());
-    add("cpuset.mems", resources.cpuset_mems.clone());
-    add("pids.max", pids(resources).filter(|_| controllers.contains(&"pids")));
-    if let (Some(both), Some(memory)) = (memory_and_swap(resources), resources.memory) {
-        let value = u64::try_from(both).map_or_else(|_| "max".to_owned(), |both| text(both.saturating_sub(memory)));
-        let optional = resources.memory_swap.is_none();
-        limits.push(Step::Write { file: directory.join("memory.swap.max"), value, optional });
-    }
-    let own = vec![
-        Step::MakeDirectory(directory.clone()),
-        Step::DeviceProgram(directory.clone(), resources.block_devices.clone()),
-    ];
+    let mut limits = Writes::new(&directory);
+    limits.v2_limits(controllers, resources);
+    let limits = limits.steps;
+    let rules = extra_rules(resources).map(|extra| [DEVICE_RULES, &extra].concat());
+    let mut own = vec![Step::MakeDirectory(directory.clone())];
+    own.extend(rules.map(|rules| Step::DeviceProgram(directory.clone(), rules)));
     CgroupPlan {
         ancestors,
         own,
@@ -232,49 +215,8 @@ fn prefixes(path: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns the memory+swap limit. As in Docker, it defaults to twice the memory limit, and -1 means unlimited.
-fn memory_and_swap(resources: &Resources) -> Option<i64> {
-    let memory = i64::try_from(resources.memory?).ok()?;
-    match resources.memory_swap {
-        Some(swap) if swap != 0 => Some(swap),
-        _ => Some(memory.saturating_mul(2)),
-    }
-}
-
-/// Returns the CFS quota and period in microseconds.
-fn cpu_quota(resources: &Resources) -> Option<(i64, u64)> {
-    let period = resources.cpu_period.filter(|period| *period != 0).unwrap_or(CPU_PERIOD_US);
-    if let Some(quota) = resources.cpu_quota.filter(|quota| *quota != 0) {
-        return Some((quota, period));
-    }
-    match resources.nano_cpus.filter(|cpus| *cpus != 0) {
-        // The kernel rejects a quota below one millisecond.
-        Some(cpus) => {
-            let quota = u128::from(cpus) * u128::from(period) / 1_000_000_000;
-            Some((i64::try_from(quota).unwrap_or(i64::MAX).max(1000), period))
-        }
-        None => resources.cpu_period.filter(|period| *period != 0).map(|period| (-1, period)),
-    }
-}
-
-/// Returns the CPU limit in thousandths of a CPU, which is at least 1, or `None` if there is no limit.
-pub(crate) fn milli_cpus(resources: &Resources) -> Option<u32> {
-    let (quota, period) = cpu_quota(resources)?;
-    u32::try_from((u64::try_from(quota).ok()?.saturating_mul(1000) / period).max(1)).ok()
-}
-
-fn pids(resources: &Resources) -> Option<String> {
-    resources.pids.map(|pids| if pids > 0 { text(pids) } else { "max".to_owned() })
-}
-
-/// Converts v1 shares (2 to 262144, default 1024) to a v2 weight (1 to 10000, default 100). It uses the linear mapping
-/// that runc and systemd long used, so proportions are kept when a host moves to v2.
-fn weight(shares: u64) -> u64 {
-    1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
-}
-
-fn text(value: impl fmt::Display) -> String {
-    value.to_string()
+fn parent_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
 fn checked_parent(parent: &str) -> Result<&str, Failure> {
@@ -284,55 +226,6 @@ fn checked_parent(parent: &str) -> Result<&str, Failure> {
         return Ok(parent.trim_end_matches('/')).map(|trimmed| if trimmed.is_empty() { "/" } else { trimmed });
     }
     Err(invalid("cgroup_parent", parent, "use an absolute path without . or .."))
-}
-
-fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
-    let wanted = [
-        ("memory", "resources.memory", resources.memory.map(text)),
-        ("cpu", "resources.nano_cpus", resources.nano_cpus.map(text)),
-        ("cpu", "resources.cpu_quota", resources.cpu_quota.map(text)),
-        ("cpu", "resources.cpu_shares", resources.cpu_shares.map(text)),
-        ("cpuset", "resources.cpuset_cpus", resources.cpuset_cpus.clone()),
-        ("cpuset", "resources.cpuset_mems", resources.cpuset_mems.clone()),
-        ("pids", "resources.pids", resources.pids.filter(|pids| *pids > 0).map(text)),
-    ];
-    for (controller, field, value) in wanted {
-        if let Some(value) = value.filter(|_| !host.has(controller)) {
-            let remedy =
-                format!("this host's kernel has no {controller} controller; remove the limit or enable the controller");
-            return Err(invalid(field, &value, &remedy));
-        }
-    }
-    if let Some(memory) = resources.memory.filter(|memory| *memory < MEMORY_MIN) {
-        return Err(invalid("resources.memory", &text(memory), "use at least 6 MiB (6291456)"));
-    }
-    match (resources.memory, resources.memory_swap) {
-        (None, Some(swap)) if swap != 0 => {
-            return Err(invalid("resources.memory_swap", &text(swap), "set resources.memory too"));
-        }
-        (Some(memory), Some(swap)) if swap > 0 && u64::try_from(swap).is_ok_and(|swap| swap < memory) => {
-            return Err(invalid(
-                "resources.memory_swap",
-                &text(swap),
-                "it includes memory, so use at least resources.memory",
-            ));
-        }
-        (_, Some(swap)) if swap < -1 => {
-            return Err(invalid("resources.memory_swap", &text(swap), "use a size in bytes, or -1 for no limit"));
-        }
-        _ => {}
-    }
-    if let Some(shares) = resources.cpu_shares.filter(|shares| !(2..=262_144).contains(shares)) {
-        return Err(invalid("resources.cpu_shares", &text(shares), "use a value from 2 to 262144"));
-    }
-    if let Some(period) = resources.cpu_period.filter(|period| *period != 0 && !(1000..=1_000_000).contains(period)) {
-        return Err(invalid("resources.cpu_period", &text(period), "use a value from 1000 to 1000000 microseconds"));
-    }
-    Ok(())
-}
-
-fn invalid(field: &str, value: &str, remedy: &str) -> Failure {
-    Failure::Invalid { field: field.to_owned(), value: value.to_owned(), remedy: remedy.to_owned() }
 }
 
 impl fmt::Display for CgroupPlan {
@@ -349,15 +242,16 @@ impl fmt::Display for Step {
             Self::Write { file, value, optional } => {
                 write!(f, "write {value:?} {}{}", file.display(), if *optional { " (optional)" } else { "" })
             }
+            Self::WriteAny(writes) => {
+                let writes: Vec<String> =
+                    writes.iter().map(|(file, value)| format!("{value:?} {}", file.display())).collect();
+                write!(f, "write {}", writes.join(" or "))
+            }
             Self::DeviceProgram(path, _) => write!(f, "attach devices {}", path.display()),
         }
     }
 }
 
-/// The kernel's own default period.
-const CPU_PERIOD_US: u64 = 100_000;
-/// Docker's minimum memory limit. A process cannot run in less.
-const MEMORY_MIN: u64 = 6 << 20;
 const V2_CONTROLLERS: &[&str] = &["cpu", "cpuset", "io", "memory", "pids"];
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::apparmor;
 use crate::client::connection::{Connection, Inbox, Reply, unexpected};
+use crate::client::control::too_old;
 use crate::client::results::{Attachment, Created, ExecHandle, KeeperInfo, Stdio};
 use crate::client::{Events, KeeperError, KeeperOptions, Takeover, mount_namespace};
 use crate::failure::Failure;
@@ -265,6 +266,7 @@ impl Keeper {
     }
 
     fn create_container(&self, spec: &ContainerSpec, start: bool) -> Result<Created, KeeperError> {
+        self.check_options(spec)?;
         let spec = Box::new(ContainerSpec { apparmor: self.prepare_apparmor(&spec.apparmor)?, ..spec.clone() });
         match self.call(&Request::Create { spec, start })?.response {
             Response::Created { pid } => Ok(Created { pid }),
@@ -276,12 +278,8 @@ impl Keeper {
     fn prepare_apparmor(&self, profile: &AppArmorProfile) -> Result<AppArmorProfile, KeeperError> {
         let Some(name) = profile.name(HostSupport::get().apparmor) else { return Ok(AppArmorProfile::Unconfined) };
         // An older keeper, left by a failed takeover, would ignore the profile.
-        if *profile != AppArmorProfile::Default && self.shared.connection()?.handshake()?.format_version < 3 {
-            return Err(KeeperError::Rejected(Failure::Invalid {
-                field: "AppArmor profile".to_owned(),
-                value: name.to_owned(),
-                remedy: "the running keeper is too old to apply it; restart shoald to upgrade the keeper".to_owned(),
-            }));
+        if *profile != AppArmorProfile::Default && self.format_version()? < 3 {
+            return Err(too_old("AppArmor profile", name));
         }
         if name == AppArmorProfile::DEFAULT_NAME {
             apparmor::load_default_profile().map_err(Failure::Start)?;
@@ -289,7 +287,11 @@ impl Keeper {
         Ok(profile.clone())
     }
 
-    fn call_expecting_done(&self, request: &Request) -> Result<(), KeeperError> {
+    pub(super) fn format_version(&self) -> Result<u32, KeeperError> {
+        Ok(self.shared.connection()?.handshake()?.format_version)
+    }
+
+    pub(super) fn call_expecting_done(&self, request: &Request) -> Result<(), KeeperError> {
         match self.call(request)?.response {
             Response::Done => Ok(()),
             other => Err(unexpected(&other)),

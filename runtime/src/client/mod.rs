@@ -5,6 +5,7 @@
 //! with `Keeper::launch`, and sends subscribers `Event::Lagged` because they may have missed events.
 
 mod connection;
+mod control;
 mod error;
 mod events;
 mod fd_store;

@@ -1,5 +1,7 @@
 //! The resource limits and security modules that this host can enforce.
 
+use std::mem::take;
+use std::path::Path;
 use std::sync::OnceLock;
 
 use crate::apparmor;
@@ -14,10 +16,16 @@ pub struct HostSupport {
     pub memory: bool,
     /// The memory controller also accounts for swap.
     pub swap: bool,
+    pub memory_swappiness: bool,
+    pub oom_kill_disable: bool,
     /// CPU quotas and shares.
     pub cpu: bool,
+    pub cpu_realtime: bool,
     pub cpuset: bool,
     pub pids: bool,
+    pub blkio_weight: bool,
+    /// Limits on bytes and operations per second.
+    pub blkio_throttle: bool,
     /// AppArmor is enabled and `apparmor_parser` is installed, so containers get the default profile.
     pub apparmor: bool,
 }
@@ -31,13 +39,21 @@ impl HostSupport {
     }
 
     pub(super) fn of(cgroups: &Hierarchy) -> Self {
+        let is_v2 = matches!(cgroups, Hierarchy::V2 { .. });
+        // The weight files of iocost and BFQ exist only below the root, so look for other signs of them.
+        let has_v2_weights = || cgroups.has_file("io.cost.qos") || Path::new("/sys/module/bfq").exists();
         Self {
-            cgroup_version: if matches!(cgroups, Hierarchy::V2 { .. }) { 2 } else { 1 },
+            cgroup_version: if is_v2 { 2 } else { 1 },
             memory: cgroups.has("memory"),
             swap: cgroups.accounts_swap(),
+            memory_swappiness: !is_v2 && cgroups.has("memory"),
+            oom_kill_disable: !is_v2 && cgroups.has("memory"),
             cpu: cgroups.has("cpu"),
+            cpu_realtime: cgroups.has_file("cpu.rt_runtime_us"),
             cpuset: cgroups.has("cpuset"),
             pids: cgroups.has("pids"),
+            blkio_weight: (cgroups.has("io") && has_v2_weights()) || cgroups.has_file("blkio.bfq.io_service_bytes"),
+            blkio_throttle: cgroups.has("io") || cgroups.has_file("blkio.throttle.read_bps_device"),
             apparmor: apparmor::is_enabled() && apparmor::parser().is_some(),
         }
     }
@@ -47,10 +63,48 @@ impl HostSupport {
         self.missing().chain(self.missing_parser()).map(Feature::warning).collect()
     }
 
-    /// Removes the limits that this host cannot enforce, as Docker does, and returns a warning for each kind. A memory
+    /// Removes the limits that this host cannot enforce, as Docker does, and returns Docker's warning for each kind. A memory
     /// reservation gets no warning, because scheduling still honours it.
     pub fn discard_unsupported(&self, resources: &mut Resources) -> Vec<String> {
-        self.missing().filter(|feature| (feature.discard)(resources)).map(Feature::warning).collect()
+        let discarded = self.missing().filter(|feature| (feature.discard)(resources));
+        let mut warnings: Vec<String> =
+            discarded.map(|feature| format!("{} To enforce it, {}.", feature.discarded, feature.fix)).collect();
+        // Many hosts lack these, so they are reported only to those who ask for them.
+        let (blkio, throttle) = (&mut resources.blkio, self.blkio_throttle);
+        let optional = [
+            (
+                !self.memory_swappiness && resources.memory_swappiness.take().is_some(),
+                ("memory swappiness capabilities", "Memory swappiness"),
+            ),
+            (!self.blkio_weight && blkio.weight.take().is_some(), ("Block I/O weight", "Weight")),
+            (
+                !self.blkio_weight && !take(&mut blkio.weight_devices).is_empty(),
+                ("Block I/O weight_device", "Weight-device"),
+            ),
+            (
+                !throttle && !take(&mut blkio.read_bps).is_empty(),
+                ("BPS Block I/O read limit", "Block I/O BPS read limit"),
+            ),
+            (
+                !throttle && !take(&mut blkio.write_bps).is_empty(),
+                ("BPS Block I/O write limit", "Block I/O BPS write limit"),
+            ),
+            (
+                !throttle && !take(&mut blkio.read_iops).is_empty(),
+                ("IOPS Block read limit", "Block I/O IOPS read limit"),
+            ),
+            (
+                !throttle && !take(&mut blkio.write_iops).is_empty(),
+                ("IOPS Block write limit", "Block I/O IOPS write limit"),
+            ),
+        ];
+        warnings.extend(optional.into_iter().filter(|(discarded, _)| *discarded).map(|(_, (feature, setting))| {
+            format!("Your kernel does not support {feature} or the cgroup is not mounted. {setting} discarded.")
+        }));
+        if !self.oom_kill_disable && take(&mut resources.oom_kill_disable) {
+            warnings.push("Your kernel does not support OomKillDisable. OomKillDisable discarded.".to_owned());
+        }
+        warnings
     }
 
     pub(super) fn missing_parser(&self) -> Option<&'static Feature> {
@@ -70,6 +124,8 @@ impl HostSupport {
 pub(super) struct Feature {
     pub(super) consequence: &'static str,
     pub(super) fix: &'static str,
+    /// Docker's warning for a container whose limit is discarded.
+    discarded: &'static str,
     /// Removes the settings that need the feature, and returns whether there was a limit among them.
     discard: fn(&mut Resources) -> bool,
 }
@@ -83,6 +139,7 @@ impl Feature {
 static MEMORY: Feature = Feature {
     consequence: "memory limits are not enforced, because this host has no memory cgroup controller",
     fix: "add cgroup_enable=memory to the kernel command line, remove cgroup_disable=memory from it, and reboot",
+    discarded: "Your kernel does not support memory limit capabilities or the cgroup is not mounted. Limitation discarded.",
     discard: |resources| {
         (resources.memory_swap, resources.memory_swappiness, resources.memory_reservation) = (None, None, None);
         resources.memory.take().is_some()
@@ -92,12 +149,15 @@ static MEMORY: Feature = Feature {
 static SWAP: Feature = Feature {
     consequence: "swap limits are not enforced, because this host's kernel does not account for swap",
     fix: "add swapaccount=1 to the kernel command line and reboot",
+    discarded: "Your kernel does not support swap limit capabilities or the cgroup is not mounted. Memory limited without \
+                swap.",
     discard: |resources| resources.memory_swap.take() != Some(-1) && resources.memory.is_some(),
 };
 
 static CPU: Feature = Feature {
     consequence: "CPU limits and shares are not enforced, because this host has no cpu cgroup controller",
     fix: "boot a kernel with CONFIG_CFS_BANDWIDTH and without cgroup_disable=cpu",
+    discarded: "Your kernel does not support CPU CFS scheduler. CPU period/quota discarded.",
     discard: |resources| {
         resources.cpu_period = None;
         resources.nano_cpus.take().is_some()
@@ -109,18 +169,21 @@ static CPU: Feature = Feature {
 static CPUSET: Feature = Feature {
     consequence: "CPU sets are not enforced, because this host has no cpuset cgroup controller",
     fix: "boot a kernel with CONFIG_CPUSETS and without cgroup_disable=cpuset",
+    discarded: "Your kernel does not support cpuset or the cgroup is not mounted. Cpuset discarded.",
     discard: |resources| resources.cpuset_cpus.take().is_some() | resources.cpuset_mems.take().is_some(),
 };
 
 static PIDS: Feature = Feature {
     consequence: "process limits are not enforced, because this host has no pids cgroup controller",
     fix: "boot a kernel with CONFIG_CGROUP_PIDS and without cgroup_disable=pids",
+    discarded: "Your kernel does not support PIDs limit capabilities or the cgroup is not mounted. PIDs limit discarded.",
     discard: |resources| resources.pids.take().is_some_and(|pids| pids > 0),
 };
 
 static APPARMOR_PARSER: Feature = Feature {
     consequence: "containers run without an AppArmor profile, because apparmor_parser is missing",
     fix: "install the apparmor package and restart shoald",
+    discarded: "",
     discard: |_| false,
 };
 
@@ -163,8 +226,23 @@ mod tests {
     fn without_swap_accounting_the_memory_limit_stays() {
         let support = HostSupport { swap: false, ..HostSupport::of(&v2("cpuset cpu memory pids")) };
         let mut resources = limited();
-        assert_eq!(support.discard_unsupported(&mut resources), [SWAP.warning()]);
+        let warnings = support.discard_unsupported(&mut resources);
+        assert!(matches!(&warnings[..], [only] if only.starts_with(SWAP.discarded)), "{warnings:?}");
         assert_eq!(resources, Resources { memory_swap: None, ..limited() });
+    }
+
+    #[test]
+    fn optional_limits_are_discarded_with_dockers_warnings() {
+        let host = v2("cpuset cpu memory pids");
+        let support = HostSupport { swap: true, ..HostSupport::of(&host) };
+        let mut resources = Resources { memory_swappiness: Some(0), oom_kill_disable: true, ..limited() };
+        resources.blkio.weight = Some(100);
+        resources.blkio.write_iops.push(crate::spec::DeviceValue { major: 8, minor: 0, value: 5 });
+        CgroupPlan::new(&host, "/shoal", "c", &resources).unwrap_err();
+        let warnings = support.discard_unsupported(&mut resources);
+        assert_eq!((warnings.len(), resources), (4, limited()));
+        let weight = "Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded.";
+        assert_eq!(warnings[1], weight);
     }
 
     #[test]

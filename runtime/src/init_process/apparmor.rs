@@ -20,11 +20,12 @@ impl PendingChange {
 }
 
 /// Makes the next exec enter the plan's profile, or returns a change to apply before that exec.
-/// Must run while `/proc` is still the host's.
-pub(super) fn prepare(process: &ProcessPlan, init: bool) -> Result<Option<PendingChange>, StartFailure> {
+/// `has_helpers` says that the process runs the minimal init or hooks. Must run while `/proc` is still the host's.
+pub(super) fn prepare(process: &ProcessPlan, has_helpers: bool) -> Result<Option<PendingChange>, StartFailure> {
     let Some(profile) = &process.apparmor else { return Ok(None) };
-    // The minimal init never execs, and an exec that changes the profile clears the parent-death signal.
-    let immediate = init || process.ends_with_keeper;
+    // The minimal init never execs, hooks would inherit a pending change, and an exec that changes the profile clears
+    // the parent-death signal.
+    let immediate = has_helpers || process.ends_with_keeper;
     let path = format!("/proc/thread-self/attr/apparmor/{}", if immediate { "current" } else { "exec" });
     let attribute = File::options().write(true).open(&path).at(Stage::AppArmor, || path.clone())?;
     if immediate {

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cgroup::CgroupLocation;
 use crate::failure::StartFailure;
-use crate::plan::{ExecPlan, StartPlan};
+use crate::plan::{ExecPlan, HookPlan, StartPlan};
+use crate::spec::HookStage;
 use crate::wire::{Decoder, Frame, Kind, receive, send_all};
 
 /// The work assigned to a child.
@@ -20,15 +21,24 @@ pub(crate) struct ChildTask {
     pub(crate) stdio: [bool; 3],
 }
 
-/// Either creates a container or starts an exec process in one.
+/// Creates a container, starts an exec process in one, or runs its hooks on the host.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Work {
-    Start {
-        plan: Box<StartPlan>,
-        entry: CgroupEntry,
-    },
+    /// After the streams come a pidfd for each of the plan's joins and, if it has hooks, the socket to their runner.
+    Start { plan: Box<StartPlan>, entry: CgroupEntry },
     /// The last descriptor is the container's pidfd.
     Join(Box<ExecPlan>),
+    /// For the hooks of a container that is being created, the socket to its init process is attached.
+    Hooks(Box<HookRun>),
+}
+
+/// Hooks to run on the host.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct HookRun {
+    pub(crate) plan: HookPlan,
+    pub(crate) stages: Vec<HookStage>,
+    /// The host PID of the container's init process.
+    pub(crate) pid: u32,
 }
 
 /// How the child joins its cgroup.

@@ -17,7 +17,8 @@ use crate::init_process::apparmor::PendingChange;
 use crate::init_process::channel::{Channel, ChildTask, FromChild, ToChild, Work};
 use crate::init_process::failure::{AtStage, cgroup_failure, stage_failure};
 use crate::init_process::stdio::Streams;
-use crate::init_process::{apparmor, command, credentials, init, join, start};
+use crate::init_process::{apparmor, command, credentials, hooks, init, join, start};
+use crate::spec::HookStage;
 use crate::sys::{self, SingleThread};
 
 /// The temporary cgroup in which a pre-forked child waits. It is later renamed to the container's.
@@ -77,16 +78,19 @@ fn run(
         }
         _ => {}
     }
-    let profile_change = match &work {
-        Work::Start { plan, .. } => apparmor::prepare(&plan.process, plan.init)?,
-        Work::Join(plan) => apparmor::prepare(&plan.process, false)?,
-    };
-    let prepared = match work {
-        Work::Start { plan, entry } => start::start(single, *plan, entry)?,
+    let (profile_change, prepared) = match work {
+        Work::Start { plan, entry } => {
+            let change = apparmor::prepare(&plan.process, plan.init || plan.hooks.is_some())?;
+            (change, start::start(single, *plan, entry, descriptors)?)
+        }
         Work::Join(plan) => {
             let pidfd =
                 descriptors.next().ok_or_else(|| stage_failure(Stage::Protocol, "the task has no pidfd attached"))?;
-            join::join(single, *plan, &pidfd)?
+            (apparmor::prepare(&plan.process, false)?, join::join(single, *plan, &pidfd)?)
+        }
+        Work::Hooks(work) => {
+            hooks::run_on_host(&work, descriptors.next());
+            sys::exit_now(0)
         }
     };
     let master = prepared.terminal.as_ref().map(|terminal| terminal.master().as_fd());
@@ -105,7 +109,7 @@ fn drop_privileges_and_exec(
     streams: &Streams,
     profile_change: Option<PendingChange>,
 ) -> Result<Never, StartFailure> {
-    let PreparedProcess { mut process, identity, terminal, init } = prepared;
+    let PreparedProcess { mut process, identity, terminal, init, hooks } = prepared;
     streams.install(terminal, &identity)?;
     umask(Mode::from_raw_mode(UMASK));
     if init {
@@ -125,6 +129,9 @@ fn drop_privileges_and_exec(
         // Set this after changing the user, because the kernel clears it on a credential change.
         set_parent_process_death_signal(Some(Signal::KILL))
             .at(Stage::Execute, || "setting the parent-death signal".to_owned())?;
+    }
+    if let Some(plan) = &hooks {
+        hooks::run(plan, &[HookStage::StartContainer], std::process::id())?;
     }
     report(channel, &FromChild::Executing)?;
     sys::close_on_exec_from(FIRST_DESCRIPTOR).at(Stage::Execute, || "closing descriptors".to_owned())?;

@@ -33,5 +33,5 @@ pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Re
         .open(Path::new(&process.cwd), OFlags::PATH | OFlags::DIRECTORY)
         .at(Stage::WorkingDirectory, || process.cwd.clone())?;
     enter_directory(cwd, &process)?;
-    Ok(PreparedProcess { process, identity, terminal, init: false })
+    Ok(PreparedProcess { process, identity, terminal, init: false, hooks: None })
 }

@@ -5,14 +5,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, fstat, major, minor, openat};
-use rustix::mount::{OpenTreeFlags, open_tree};
 
 use super::mounts::is_proc;
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::failure::{AtStage, stage_failure};
-use crate::init_process::mounts::{attach, new_mount};
+use crate::init_process::mounts::{attach, clone_mount, new_mount};
 use crate::init_process::root::Root;
-use crate::sys::{self, MountAttributes};
+use crate::sys;
 
 /// Makes paths read-only. Missing paths are skipped.
 pub(super) fn read_only(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
@@ -21,8 +20,7 @@ pub(super) fn read_only(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailu
         let Some(target) = open_if_exists(root, path)? else { continue };
         let mount = clone_mount(&target, true).at(Stage::Mask, detail)?;
         // A cloned mount keeps its source's flags; this adds read-only.
-        let change = MountAttributes { set: sys::ATTR_RDONLY, recursive: true, ..MountAttributes::default() };
-        sys::set_attributes(&mount, change).at(Stage::Mask, detail)?;
+        sys::make_read_only(&mount).at(Stage::Mask, detail)?;
         attach(&mount, &target).at(Stage::Mask, detail)?;
     }
     Ok(())
@@ -76,12 +74,6 @@ fn host_null() -> Result<OwnedFd, StartFailure> {
         return Err(stage_failure(Stage::Mask, "the host's /dev/null is not the null device"));
     }
     Ok(null)
-}
-
-fn clone_mount(target: impl AsFd, recursive: bool) -> io::Result<OwnedFd> {
-    let below = if recursive { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
-    Ok(open_tree(target, "", flags | below)?)
 }
 
 /// Fails when a descriptor is not on a procfs.

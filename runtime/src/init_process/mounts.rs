@@ -1,14 +1,13 @@
 //! Mounts under the container's root. Each mount is attached to a descriptor of its target.
 
-use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::{FileType, Mode, OFlags, fstat, fstatfs, mkdirat, openat, symlinkat};
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string,
-    fsmount, fsopen, move_mount,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, fsconfig_create, fsconfig_set_flag,
+    fsconfig_set_string, fsmount, fsopen, move_mount, open_tree,
 };
 
 use crate::failure::{Stage, StartFailure};
@@ -25,21 +24,21 @@ pub(super) struct Devices(pub(super) OwnedFd);
 
 /// Performs all mounts in order. Returns the new `/dev`, if one was created.
 pub(super) fn mount_all(root: &Root, plan: &StartPlan, sources: BindSources) -> Result<Option<Devices>, StartFailure> {
-    let mut binds = VecDeque::from(sources.binds);
+    let mut binds = sources.binds;
     let mut cgroups = Some(sources.cgroups);
     let mut devices = None;
     for planned in &plan.mounts {
         match &planned.kind {
-            PlannedKind::Bind(_) => {
+            PlannedKind::Bind(_) | PlannedKind::JoinedShm | PlannedKind::Overlay(_) => {
                 let source = binds
-                    .pop_front()
+                    .remove(&planned.target)
                     .ok_or_else(|| stage_failure(Stage::Protocol, "a planned bind mount has no source"))?;
                 bind(root, planned, &source)?;
             }
-            PlannedKind::Cgroups => mount_cgroups(root, planned, plan, cgroups.take().unwrap_or_default())?,
+            PlannedKind::Cgroups { .. } => mount_cgroups(root, planned, plan, cgroups.take().unwrap_or_default())?,
             PlannedKind::Devices => {
                 let mount = mount_virtual_filesystem(root, planned)?;
-                devices::populate(&mount)?;
+                devices::populate(&mount, &plan.devices)?;
                 devices = Some(Devices(mount));
             }
             _ => drop(mount_virtual_filesystem(root, planned)?),
@@ -52,6 +51,13 @@ pub(super) fn mount_all(root: &Root, plan: &StartPlan, sources: BindSources) -> 
 pub(super) fn attach(mount: impl AsFd, target: impl AsFd) -> io::Result<()> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     Ok(move_mount(mount, "", target, "", flags)?)
+}
+
+/// Creates a detached bind mount of a file or directory in this mount namespace.
+pub(super) fn clone_mount(target: impl AsFd, recursive: bool) -> io::Result<OwnedFd> {
+    let below = if recursive { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
+    Ok(open_tree(target, "", flags | below)?)
 }
 
 /// Creates a detached mount of a new filesystem.
@@ -75,7 +81,7 @@ fn mount_virtual_filesystem(root: &Root, planned: &PlannedMount) -> Result<Owned
     let hardened = sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;
     let mount = match &planned.kind {
         PlannedKind::Proc => new_mount("proc", &[], hardened),
-        PlannedKind::Sysfs => new_mount("sysfs", &[], hardened | sys::ATTR_RDONLY),
+        PlannedKind::Sysfs { writable } => new_mount("sysfs", &[], hardened | read_only_unless(*writable)),
         PlannedKind::Devices => new_mount(
             "tmpfs",
             &[("mode", Some("755")), ("size", Some("65536k"))],
@@ -91,7 +97,9 @@ fn mount_virtual_filesystem(root: &Root, planned: &PlannedMount) -> Result<Owned
             let options: Vec<_> = tmpfs.options.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
             new_mount("tmpfs", &options, tmpfs.attributes)
         }
-        PlannedKind::Cgroups | PlannedKind::Bind(_) => Err(io::ErrorKind::Unsupported.into()),
+        PlannedKind::Cgroups { .. } | PlannedKind::Bind(_) | PlannedKind::JoinedShm | PlannedKind::Overlay(_) => {
+            Err(io::ErrorKind::Unsupported.into())
+        }
     }
     .at(Stage::Mount, detail)?;
     let target = match &planned.kind {
@@ -109,7 +117,11 @@ fn bind(root: &Root, planned: &PlannedMount, source: &OwnedFd) -> Result<(), Sta
     let detail = || format!("bind on {}", planned.target.display());
     let is_directory = FileType::from_raw_mode(fstat(source).at(Stage::Mount, detail)?.st_mode).is_dir();
     let target = if is_directory { root.directory(&planned.target) } else { root.file(&planned.target) };
-    let target = target.at(Stage::Mount, detail)?;
+    let mut target = target.at(Stage::Mount, detail)?;
+    if !is_directory && is_proc(&target).at(Stage::Mount, detail)? {
+        // If the target is a symlink into /proc, as `/etc/mtab` is, the mount covers the link itself.
+        target = root.open(&planned.target, OFlags::PATH | OFlags::NOFOLLOW).at(Stage::Mount, detail)?;
+    }
     check_target(&planned.target, &target)?;
     attach(source, &target).at(Stage::Mount, detail)
 }
@@ -154,8 +166,14 @@ fn mount_cgroups(
             symlinkat(name, &tmpfs, single).at(Stage::Mount, detail)?;
         }
     }
-    let read_only = MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() };
-    sys::set_attributes(&tmpfs, read_only).at(Stage::Mount, detail)
+    let writable = planned.kind == PlannedKind::Cgroups { writable: true };
+    let change = MountAttributes { set: read_only_unless(writable), ..MountAttributes::default() };
+    sys::set_attributes(&tmpfs, change).at(Stage::Mount, detail)
+}
+
+/// Returns the mount attribute for a mount that is `writable` or not.
+pub(super) fn read_only_unless(writable: bool) -> u64 {
+    if writable { 0 } else { sys::ATTR_RDONLY }
 }
 
 /// Returns whether a descriptor is on a filesystem with this magic number.

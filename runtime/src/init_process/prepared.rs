@@ -2,7 +2,7 @@
 
 use crate::init_process::console::Terminal;
 use crate::init_process::user::ResolvedUser;
-use crate::plan::ProcessPlan;
+use crate::plan::{HookPlan, ProcessPlan};
 
 /// A process that is inside the container and ready to exec the command.
 pub(super) struct PreparedProcess {
@@ -11,4 +11,5 @@ pub(super) struct PreparedProcess {
     pub(super) terminal: Option<Terminal>,
     /// The process stays as PID 1 and runs the command as its child.
     pub(super) init: bool,
+    pub(super) hooks: Option<HookPlan>,
 }

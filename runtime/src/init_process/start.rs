@@ -1,6 +1,6 @@
 //! Sets up a container's init process, from the host's namespaces to its own root.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::OFlags;
@@ -16,27 +16,40 @@ use crate::init_process::failure::{AtStage, cgroup_failure, stage_failure};
 use crate::init_process::mounts::Devices;
 use crate::init_process::prepared::PreparedProcess;
 use crate::init_process::root::Root;
-use crate::init_process::{credentials, masked_paths, mounts, rootfs, user};
+use crate::init_process::{credentials, devices, hooks, masked_paths, mounts, rootfs, user};
 use crate::plan::{ProcessPlan, StartPlan};
 use crate::sys::{self, SingleThread};
 
-/// Creates the container's environment for this process.
+/// Creates the container's environment for this process. `descriptors` are those that `Work::Start` describes.
 pub(super) fn start(
     single: &SingleThread,
     plan: StartPlan,
     entry: CgroupEntry,
+    mut descriptors: impl Iterator<Item = OwnedFd>,
 ) -> Result<PreparedProcess, StartFailure> {
+    let joins: Vec<(i32, OwnedFd)> = plan.joins.iter().map(|(flag, _)| *flag).zip(&mut descriptors).collect();
+    let hook_runner = descriptors.next();
+    if joins.len() != plan.joins.len() || hook_runner.is_some() != plan.hooks.is_some() {
+        return Err(stage_failure(Stage::Protocol, "the task is missing a descriptor"));
+    }
     enter_cgroup(&plan, entry)?;
     credentials::set_oom_score_adj(&plan.process)?;
     // Open the sources in the host's mount namespace so that their submounts stay in the host's peer groups.
-    let sources = BindSources::open(&plan)?;
-    enter_namespaces(single, &plan)?;
+    let mut sources = BindSources::open(single, &plan, &joins)?;
+    enter_namespaces(single, &plan, joins)?;
+    sources.open_overlays(&plan)?;
     let root = rootfs::mount(&plan.rootfs)?;
-    let devices = mounts::mount_all(&root, &plan, sources)?;
+    let dev = mounts::mount_all(&root, &plan, sources)?;
     set_host_and_domain_name(&plan)?;
     sysctls(&root, &plan)?;
     let identity = user::resolve(&root, &plan.process)?;
-    let terminal = terminal(&root, &plan.process, devices.as_ref())?;
+    let terminal = terminal(&root, &plan.process, dev.as_ref())?;
+    devices::create(&root, &plan.devices, &identity)?;
+    if let Some((hooks, runner)) = plan.hooks.as_ref().zip(hook_runner) {
+        // Hooks expect the root as their working directory, and need it writable.
+        fchdir(&root).at(Stage::Rootfs, || "entering the root".to_owned())?;
+        hooks::create(hooks, runner)?;
+    }
     let cwd = root.directory(Path::new(&plan.process.cwd)).at(Stage::WorkingDirectory, || plan.process.cwd.clone())?;
     masked_paths::read_only(&root, &plan.readonly)?;
     masked_paths::mask(&root, &plan.masked)?;
@@ -45,7 +58,7 @@ pub(super) fn start(
     }
     change_root(&root)?;
     enter_directory(&cwd, &plan.process)?;
-    Ok(PreparedProcess { process: plan.process, identity, terminal, init: plan.init })
+    Ok(PreparedProcess { process: plan.process, identity, terminal, init: plan.init, hooks: plan.hooks })
 }
 
 fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure> {
@@ -60,9 +73,12 @@ fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure
     .map_err(|error| cgroup_failure(&error))
 }
 
-/// Enters the remaining namespaces; the PID, IPC and UTS namespaces were created by clone. The cgroup namespace is
+/// Enters the remaining namespaces; new PID, IPC and UTS namespaces were created by clone. The cgroup namespace is
 /// created here because its root is its creator's current cgroup.
-fn enter_namespaces(single: &SingleThread, plan: &StartPlan) -> Result<(), StartFailure> {
+fn enter_namespaces(single: &SingleThread, plan: &StartPlan, joins: Vec<(i32, OwnedFd)>) -> Result<(), StartFailure> {
+    for (flag, pidfd) in joins {
+        sys::join_namespaces(single, pidfd, flag).at(Stage::Namespace, || "those of another container".to_owned())?;
+    }
     if let Some(path) = &plan.network {
         let file = std::fs::File::open(path).at(Stage::Namespace, || format!("network {}", path.display()))?;
         sys::join_namespaces(single, &file, libc::CLONE_NEWNET)

@@ -31,6 +31,14 @@ pub(super) fn resolve(root: &Root, process: &ProcessPlan) -> Result<ResolvedUser
         .map_err(|why| stage_failure(Stage::User, why))
 }
 
+/// Returns the UID and GID of `USER[:GROUP]`, given the content of a container's passwd and group files.
+///
+/// # Errors
+/// Fails with a message for the user if a name has no entry.
+pub fn resolve_user(user: &str, passwd: &str, group: &str) -> Result<(u32, u32), String> {
+    resolve_in(user, &[], passwd, group).map(|resolved| (resolved.uid, resolved.gid))
+}
+
 /// Reads a passwd or group file. A missing file is treated as empty.
 fn read(root: &Root, path: &str) -> Result<String, StartFailure> {
     let file = match root.open(Path::new(path), OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY) {

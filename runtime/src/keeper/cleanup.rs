@@ -41,6 +41,8 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
 
     let signalled = Instant::now();
     running.iter().for_each(|process| process.signal(process.stop_signal));
+    // A cgroup that stays frozen is reported when it cannot be removed.
+    cgroups.iter().for_each(|location| drop(cgroup::thaw(location)));
     running.sort_by_key(|process| process.grace);
     for process in &running {
         wait_until(signalled + process.grace, || process.has_exited());

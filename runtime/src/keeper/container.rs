@@ -31,6 +31,8 @@ pub(super) struct Container {
     pub(super) oom_kills: u64,
     /// Delete requests that are waiting for the removal to finish.
     pub(super) deleting: Vec<ReplyTo>,
+    /// Pause requests that are waiting for the processes to stop, with their arrival times.
+    pub(super) pausing: Vec<(ReplyTo, Instant)>,
     pub(super) cgroup: CgroupRemoval,
 }
 
@@ -119,6 +121,7 @@ impl Container {
             stops: 0,
             oom_kills: 0,
             deleting: Vec::new(),
+            pausing: Vec::new(),
             cgroup: CgroupRemoval::Pending,
         }
     }

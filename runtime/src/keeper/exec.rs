@@ -1,25 +1,27 @@
 //! Exec processes in running containers. Their streams go directly to the client. The keeper starts and reaps them, and
 //! keeps a terminal master only to resize it.
 
-use std::fs::File;
-use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+use std::{fs, io};
 
 use rustix::pipe::{PipeFlags, pipe_with};
 
+use crate::cgroup::CgroupLocation;
 use crate::failure::{Failure, Stage, StartFailure};
 use crate::init_process::{ChildTask, FromChild, ToChild, Work};
 use crate::keeper::attach::set_size;
 use crate::keeper::clients::ReplyTo;
 use crate::keeper::container::WatchedFd;
 use crate::keeper::poll::{Serial, Source, Token};
+use crate::keeper::record::Record;
 use crate::keeper::run::Keeper;
 use crate::keeper::spawn::{Child, ControlSocket, SpawnOptions, kill_and_reap, spawn};
 use crate::keeper::start::system_failure;
 use crate::limits::EXECS_MAX;
 use crate::plan::{ExecPlan, StartPlan};
 use crate::signal::Signal;
-use crate::spec::{ContainerId, ExecSpec};
+use crate::spec::{ContainerId, ContainerSpec, ExecSpec};
 use crate::state::{Event, ExecId, Termination};
 use crate::sys::{self, WaitStatus};
 use crate::wire::{Response, Streams};
@@ -82,17 +84,19 @@ impl Keeper {
             return Err(Failure::Full { what: format!("exec processes of {id}"), held });
         }
         let container = self.containers.get(&serial).ok_or_else(|| Failure::NotFound { id: id.clone() })?;
-        if !container.is_running() {
-            return Err(container.wrong_status("joined"));
+        let pidfd = self.pidfd_to_join(id)?;
+        if self.is_paused(container) {
+            return Err(Failure::Paused { id: id.clone() });
         }
-        let cgroup = self.host.locate(&container.record.cgroup);
         let container_spec = self.records.read_spec(id).map_err(system_failure("read the container's spec"))?;
+        let cgroup = self.exec_cgroup(&container.record, &container_spec);
         let capabilities = spec.capabilities.unwrap_or(container_spec.process.capabilities);
         let filter = self.seccomp_cache.compile(&container_spec, capabilities.bounding, &self.host.facts)?;
         let process = StartPlan::new(&container_spec, &self.host.facts, filter)?.process.for_exec(spec)?;
         let plan = ExecPlan { cgroup, process };
         let pipes = Pipes::create(spec).map_err(system_failure("create a pipe"))?;
-        let (child, pidfd) = self.spawn_inside(serial).map_err(|error| {
+        let options = SpawnOptions { pid_namespace: Some(pidfd.as_fd()), ..SpawnOptions::default() };
+        let child = spawn(&self.single, &options).map_err(|error| {
             let detail = "clone3 in the container's PID namespace".to_owned();
             Failure::Start(StartFailure { stage: Stage::Clone, errno: error.raw_os_error().unwrap_or(0), detail })
         })?;
@@ -141,20 +145,16 @@ impl Keeper {
         Ok((exit, control))
     }
 
-    /// Spawns a child in the container's PID namespace by temporarily joining that namespace for children. Also returns
-    /// a duplicate of the init process's pidfd.
-    fn spawn_inside(&mut self, serial: Serial) -> io::Result<(Child, OwnedFd)> {
-        let container = self.containers.get(&serial).ok_or(io::ErrorKind::NotFound)?;
-        let process = container.process.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        let pidfd = process.descriptor.try_clone()?;
-        if container.record.host_pids {
-            return Ok((spawn(&self.single, &SpawnOptions::default())?, pidfd));
+    /// Returns the cgroup for a container's exec processes. A v2 cgroup whose children have controllers cannot hold
+    /// processes, so a container that manages its own cgroups is joined where its init process is.
+    fn exec_cgroup(&self, record: &Record, spec: &ContainerSpec) -> CgroupLocation {
+        let own = self.host.locate(&record.cgroup);
+        if !(own.v2 && spec.writable_cgroups) {
+            return own;
         }
-        let own = File::open("/proc/self/ns/pid")?;
-        sys::join_namespaces(&self.single, &pidfd, libc::CLONE_NEWPID)?;
-        let child = spawn(&self.single, &SpawnOptions::default());
-        sys::join_namespaces(&self.single, &own, libc::CLONE_NEWPID)?;
-        Ok((child?, pidfd))
+        let memberships = fs::read_to_string(format!("/proc/{}/cgroup", record.pid)).unwrap_or_default();
+        let of_init = memberships.lines().find_map(|line| line.strip_prefix("0::"));
+        of_init.filter(|path| Path::new(path).starts_with(&record.cgroup)).map_or(own, |path| self.host.locate(path))
     }
 
     /// Handles a message or EOF on an exec child's control socket.

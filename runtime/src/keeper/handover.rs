@@ -17,6 +17,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,7 @@ use crate::keeper::run::Keeper;
 use crate::keeper::spawn::ControlSocket;
 use crate::keeper::start::system_failure;
 use crate::keeper::timers::TimerKind;
+use crate::limits::HOOK_TIMEOUT;
 use crate::spec::ContainerId;
 use crate::sys;
 
@@ -102,8 +104,8 @@ fn file(directory: &Path) -> PathBuf {
     directory.join("handover.json")
 }
 
-/// An exec process or pre-forked child that the previous program forked. It must be reaped, because a container's init
-/// process cannot finish exiting while a zombie remains in its PID namespace.
+/// A hook runner, or an exec process or pre-forked child that the previous program forked. It must be reaped, because a
+/// container's init process cannot finish exiting while a zombie remains in its PID namespace.
 #[derive(Debug)]
 pub(super) struct InheritedChild {
     process: WatchedFd,
@@ -213,7 +215,8 @@ impl Keeper {
         Ok(())
     }
 
-    fn inherit_child(&mut self, child: &ChildHandover) -> io::Result<()> {
+    /// Reaps a child when it exits, without reporting that.
+    pub(super) fn inherit_child(&mut self, child: &ChildHandover) -> io::Result<()> {
         let terminal = child.terminal.map(sys::inherit_descriptor).transpose()?;
         let pid = Pid::from_raw(child.pid.cast_signed()).ok_or(io::ErrorKind::InvalidData)?;
         let descriptor = pidfd_open(pid, PidfdFlags::empty())?;
@@ -221,6 +224,15 @@ impl Keeper {
         self.inherited_children
             .insert(child.pid, InheritedChild { process: WatchedFd { descriptor, token }, terminal });
         Ok(())
+    }
+
+    /// Lets the hook runners finish before the keeper exits, because they are in its cgroup.
+    pub(super) fn wait_for_inherited_children(&self) {
+        let limit = Timespec { tv_sec: HOOK_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
+        for child in self.inherited_children.values() {
+            // One that remains is reported when the cgroup cannot be removed.
+            let _exited = poll(&mut [PollFd::new(&child.process.descriptor, PollFlags::IN)], Some(&limit));
+        }
     }
 
     /// Reaps an inherited child that has exited.

@@ -15,7 +15,7 @@ use crate::keeper::timers::TimerKind;
 use crate::limits::CGROUP_REMOVAL_MAX;
 use crate::seccomp::KernelVersion;
 use crate::signal::Signal;
-use crate::spec::ContainerId;
+use crate::spec::{ContainerId, HookStage};
 use crate::state::{Event, ExitStatus, Termination, Timestamp};
 use crate::sys::{self, SignalError, WaitStatus};
 
@@ -44,20 +44,23 @@ impl Keeper {
         }
     }
 
-    /// Sends a signal to the init process.
+    /// Sends a signal to the init process. SIGKILL also thaws the container.
     pub(super) fn signal(&mut self, id: &ContainerId, signal: Signal) -> Result<(), Failure> {
         let serial = self.find(id)?;
-        let Some(container) = self.containers.get(&serial) else { return Ok(()) };
-        let process = container.process.as_ref().filter(|_| container.is_running());
-        let process = process.ok_or_else(|| container.wrong_status("signalled"))?;
-        match sys::send_signal(&process.descriptor, signal) {
-            Ok(()) => Ok(()),
-            Err(SignalError::Exited) => Err(container.wrong_status("signalled")),
-            Err(SignalError::Other(error)) => Err(system_failure("send the signal")(error)),
-        }
+        self.with_container(serial, |keeper, container| {
+            let process = container.process.as_ref().filter(|_| container.is_running());
+            let process = process.ok_or_else(|| container.wrong_status("signalled"))?;
+            match sys::send_signal(&process.descriptor, signal) {
+                Ok(()) if signal == Signal::KILL => keeper.thaw(container),
+                Ok(()) => Ok(()),
+                Err(SignalError::Exited) => Err(container.wrong_status("signalled")),
+                Err(SignalError::Other(error)) => Err(system_failure("send the signal")(error)),
+            }
+        })
+        .unwrap_or(Ok(()))
     }
 
-    /// Sends the stop signal and starts the grace period timer.
+    /// Sends the stop signal, thaws the container and starts the grace period timer.
     pub(super) fn stop(
         &mut self,
         id: &ContainerId,
@@ -80,7 +83,7 @@ impl Keeper {
             if let Some(grace) = grace_ms {
                 keeper.timers.add(Duration::from_millis(grace), TimerKind::Kill(serial, container.stops));
             }
-            Ok(())
+            keeper.thaw(container)
         })
         .unwrap_or(Ok(()))
     }
@@ -97,19 +100,19 @@ impl Keeper {
     }
 
     /// Kills all of a container's processes.
-    pub(super) fn kill(&self, container: &Container) -> Result<(), Failure> {
+    pub(super) fn kill(&mut self, container: &mut Container) -> Result<(), Failure> {
         let Some(process) = &container.process else { return Ok(()) };
         let outcome = sys::send_signal(&process.descriptor, Signal::KILL);
         if container.record.host_pids {
             self.kill_members(container);
         }
         match outcome {
-            Ok(()) | Err(SignalError::Exited) => Ok(()),
+            Ok(()) | Err(SignalError::Exited) => self.thaw(container),
             Err(SignalError::Other(error)) => Err(system_failure("kill the init process")(error)),
         }
     }
 
-    /// Kills all processes in the cgroup. In the host's PID namespace they do not exit with the init process.
+    /// Kills all processes in the cgroup. In a shared PID namespace they do not exit with the init process.
     fn kill_members(&self, container: &Container) {
         let location = self.host.locate(&container.record.cgroup);
         if let Err(error) = cgroup::kill(&location) {
@@ -228,6 +231,7 @@ impl Keeper {
         if container.record.host_pids {
             self.kill_members(container);
         }
+        self.start_hooks(&container.record, HookStage::Poststop);
         let (mut termination, mut failed) = (termination, None);
         match std::mem::replace(&mut container.phase, Phase::Exited) {
             Phase::Failing { reply, termination: None } => {

@@ -82,7 +82,7 @@ impl Keeper {
         let prefork_cgroup = PreforkCgroup { steps: plan.own, location: plan.location };
         let child = spawn(
             &self.single,
-            &SpawnOptions { flags: PREFORK_NAMESPACES, cgroup: None, prefork_cgroup: Some(&prefork_cgroup) },
+            &SpawnOptions { flags: PREFORK_NAMESPACES, prefork_cgroup: Some(&prefork_cgroup), ..Default::default() },
         )?;
         let token = self.poller.watch(&child.control, Source::Prefork(key))?;
         self.prefork.children.push(PreforkedChild {

@@ -33,7 +33,7 @@ pub(super) struct Record {
     pub(super) started_at: Option<Timestamp>,
     pub(super) exit: Option<ExitStatus>,
     pub(super) terminal: bool,
-    /// The container uses the host's PID namespace, so killing its init process does not kill the others.
+    /// The container shares the host's or another container's PID namespace, so killing its init process does not kill the others.
     pub(super) host_pids: bool,
     /// The container has a memory limit and can be OOM-killed.
     pub(super) memory_limited: bool,
@@ -49,11 +49,13 @@ pub(super) struct Record {
     /// The CPU limit in thousandths of a CPU, which also bounds the keeper's work on the container's output.
     #[serde(default)]
     pub(super) milli_cpus: Option<u32>,
+    #[serde(default)]
+    pub(super) has_hooks: bool,
 }
 
 impl Record {
     /// Returns the state as reported to clients.
-    pub(super) fn state(&self) -> ContainerState {
+    pub(super) fn state(&self, paused: bool) -> ContainerState {
         let status = match (&self.exit, self.started_at) {
             (Some(exit), _) => ContainerStatus::Exited(exit.clone()),
             (None, Some(started_at)) => ContainerStatus::Running { started_at },
@@ -65,6 +67,7 @@ impl Record {
             status,
             created_at: self.created_at,
             terminal: self.terminal,
+            paused,
         }
     }
 }
@@ -79,6 +82,8 @@ enum Line<S> {
     Made { start_ticks: u64 },
     /// Its command may be executed from now on.
     Started { at: Timestamp },
+    /// Its resource limits were changed. The spec in the first line keeps the original ones.
+    Updated { memory_limited: bool, milli_cpus: Option<u32> },
     /// The container exited.
     Ended { status: ExitStatus },
 }
@@ -118,6 +123,12 @@ impl Records {
     /// Records that the command may be executed.
     pub(super) fn mark_started(&self, id: &ContainerId, at: Timestamp) -> io::Result<()> {
         append_line(self.reopen(id)?, &Line::<()>::Started { at })
+    }
+
+    /// Records the fields that depend on the resource limits.
+    pub(super) fn mark_updated(&self, record: &Record) -> io::Result<()> {
+        let line = Line::<()>::Updated { memory_limited: record.memory_limited, milli_cpus: record.milli_cpus };
+        append_line(self.reopen(&record.id)?, &line)
     }
 
     /// Records the exit status.
@@ -204,6 +215,9 @@ fn replay(text: &str) -> io::Result<Record> {
             Line::Begun { .. } => return Err(io::Error::other("a container begins twice")),
             Line::Made { start_ticks } => record.start_ticks = Some(start_ticks),
             Line::Started { at } => record.started_at = Some(at),
+            Line::Updated { memory_limited, milli_cpus } => {
+                (record.memory_limited, record.milli_cpus) = (memory_limited, milli_cpus);
+            }
             Line::Ended { status } => {
                 record.started_at = status.started_at;
                 record.exit = Some(status);
@@ -283,11 +297,12 @@ mod tests {
             leased: false,
             stop_timeout_s: None,
             milli_cpus: None,
+            has_hooks: false,
         }
     }
 
     fn spec(id: &str) -> ContainerSpec {
-        let rootfs = RootFs { layers: Layers::Directory("/r".into()), mountpoint: "/m".into(), read_only: false };
+        let rootfs = RootFs::new(Layers::Directory("/r".into()), "/m".into());
         ContainerSpec::new(ContainerId::new(id).unwrap(), rootfs, ProcessSpec::new(vec!["x".into()]))
     }
 
@@ -300,6 +315,8 @@ mod tests {
         records.begin(&record("a.state"), &spec("a.state")).unwrap();
         records.mark_created(&first.id, 9).unwrap();
         records.mark_started(&first.id, Timestamp(5)).unwrap();
+        first.milli_cpus = Some(500);
+        records.mark_updated(&first).unwrap();
         fs::write(directory.path().join("torn.state"), b"{\"begun\":{\"record").unwrap();
         let mut file = OpenOptions::new().append(true).open(directory.path().join("a.state")).unwrap();
         file.write_all(b"{\"ended\":{\"sta").unwrap();

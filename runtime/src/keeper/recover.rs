@@ -14,7 +14,7 @@ use crate::keeper::record::{Record, open_process};
 use crate::keeper::run::Keeper;
 use crate::keeper::start::system_failure;
 use crate::signal::Signal;
-use crate::spec::ContainerId;
+use crate::spec::{ContainerId, HookStage};
 use crate::state::{ExitStatus, Termination, Timestamp};
 use crate::{cgroup, sys};
 
@@ -133,6 +133,7 @@ impl Keeper {
             eprintln!("failed to record the exit of {}: {error}", record.id);
         }
         record.exit = Some(status);
+        self.start_hooks(&record, HookStage::Poststop);
         Container::new(record, Phase::Exited, None)
     }
 }

@@ -16,70 +16,51 @@ use crate::wire::{Request, Response, Welcome};
 impl Keeper {
     /// Handles one client request.
     pub(super) fn handle_request(&mut self, reply: ReplyTo, request: Request, descriptors: Vec<OwnedFd>) {
-        match request {
+        let outcome = match request {
+            Request::Signal { id, signal } => self.signal(&id, signal),
+            Request::Stop { id, signal, grace_ms } => self.stop(&id, signal, grace_ms),
+            Request::Unpause { id } => self.unpause(&id),
+            Request::Update { id, resources } => self.update(&id, &resources),
+            Request::HoldLease { until_ms } => {
+                self.hold_lease(Duration::from_millis(until_ms));
+                Ok(())
+            }
+            Request::ExecResize { exec, rows, columns } => self.exec_resize(&exec, rows, columns),
+            Request::ExecSignal { exec, signal } => self.exec_signal(&exec, signal),
+            Request::CloseStdin { id } => self.close_stdin(&id),
+            Request::Resize { id, rows, columns } => self.resize(&id, rows, columns),
+            Request::Restore { id } => self.restore_terminal(&id, descriptors.into_iter().next()),
+            Request::HandOver { arguments } => Err(self.hand_over_to(descriptors.first(), arguments)),
+            // The remaining requests send their own responses, some of them later.
             Request::Hello => {
                 let version = env!("CARGO_PKG_VERSION").to_owned();
                 let welcome = Welcome { pid: std::process::id(), version, format_version: format::VERSION };
                 self.send_response(reply, &Response::Welcome(welcome), Vec::new());
-                self.send_all_backup_fds(reply);
+                return self.send_all_backup_fds(reply);
             }
-            Request::Create { spec, start } => self.create(reply, &spec, start),
-            Request::Start { id } => self.start(reply, &id),
-            Request::Signal { id, signal } => {
-                let outcome = self.signal(&id, signal);
-                self.send_result(reply, outcome);
-            }
-            Request::Stop { id, signal, grace_ms } => {
-                let outcome = self.stop(&id, signal, grace_ms);
-                self.send_result(reply, outcome);
-            }
-            Request::HoldLease { until_ms } => {
-                self.hold_lease(Duration::from_millis(until_ms));
-                self.send_done(reply);
-            }
-            Request::Delete { id } => self.delete(reply, &id),
+            Request::Create { spec, start } => return self.create(reply, &spec, start),
+            Request::Start { id } => return self.start(reply, &id),
+            Request::Pause { id } => return self.pause(reply, &id),
+            Request::Delete { id } => return self.delete(reply, &id),
             Request::List => {
                 let containers = self.list();
-                self.send_response(reply, &Response::List { containers }, Vec::new());
+                return self.send_response(reply, &Response::List { containers }, Vec::new());
             }
-            Request::Exec { id, spec } => self.exec(reply, &id, &spec),
-            Request::ExecResize { exec, rows, columns } => {
-                let outcome = self.exec_resize(&exec, rows, columns);
-                self.send_result(reply, outcome);
-            }
-            Request::ExecSignal { exec, signal } => {
-                let outcome = self.exec_signal(&exec, signal);
-                self.send_result(reply, outcome);
-            }
-            Request::Attach { id, stdin } => self.attach(reply, &id, stdin),
-            Request::CloseStdin { id } => {
-                let outcome = self.close_stdin(&id);
-                self.send_result(reply, outcome);
-            }
-            Request::Resize { id, rows, columns } => {
-                let outcome = self.resize(&id, rows, columns);
-                self.send_result(reply, outcome);
-            }
+            Request::Exec { id, spec } => return self.exec(reply, &id, &spec),
+            Request::Attach { id, stdin } => return self.attach(reply, &id, stdin),
             Request::Stats { id } => match self.stats(&id) {
-                Ok(stats) => self.send_response(reply, &Response::Stats(Box::new(stats)), Vec::new()),
-                Err(failure) => self.send_failure(reply, failure),
+                Ok(stats) => return self.send_response(reply, &Response::Stats(Box::new(stats)), Vec::new()),
+                Err(failure) => Err(failure),
             },
-            Request::Restore { id } => {
-                let outcome = self.restore_terminal(&id, descriptors.into_iter().next());
-                self.send_result(reply, outcome);
-            }
-            Request::Hold { id, name } => self.hold(reply, &id, name, descriptors.into_iter().next()),
-            Request::Held { id } => self.send_held(reply, &id),
-            Request::Shutdown => self.shut_down(reply),
-            Request::HandOver { arguments } => {
-                let failure = self.hand_over_to(descriptors.first(), arguments);
-                self.send_failure(reply, failure);
-            }
+            Request::Hold { id, name } => return self.hold(reply, &id, name, descriptors.into_iter().next()),
+            Request::Held { id } => return self.send_held(reply, &id),
+            Request::Shutdown => return self.shut_down(reply),
             Request::UnreadableRecords => {
                 let records = self.unreadable_records().cloned().collect();
-                self.send_response(reply, &Response::UnreadableRecords { records }, Vec::new());
+                return self.send_response(reply, &Response::UnreadableRecords { records }, Vec::new());
             }
-        }
+        };
+        self.send_result(reply, outcome);
     }
 
     fn shut_down(&mut self, reply: ReplyTo) {
@@ -108,7 +89,7 @@ impl Keeper {
                     Phase::Building { .. } | Phase::Discarding { .. } | Phase::Failing { termination: None, .. }
                 )
             })
-            .map(|container| container.record.state())
+            .map(|container| container.record.state(self.is_paused(container)))
             .chain(self.unreadable_running())
             .collect()
     }

@@ -113,6 +113,7 @@ impl Keeper {
                 self.handle_timer(due);
             }
         }
+        self.wait_for_inherited_children();
         self.close();
         Ok(())
     }
@@ -136,6 +137,7 @@ impl Keeper {
     fn handle_timer(&mut self, due: TimerKind) {
         match due {
             TimerKind::Kill(serial, stop) => self.grace_period_expired(serial, stop),
+            TimerKind::Freeze(serial) => self.continue_pause(serial),
             TimerKind::ExitUnknown(serial) => self.exit_unknown(serial),
             TimerKind::RemoveCgroup(serial) => self.try_remove_cgroup(serial),
             TimerKind::ResumeOutput(serial) => self.resume_output(serial),

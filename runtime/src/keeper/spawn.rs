@@ -1,5 +1,6 @@
 //! Spawns the keeper's children and owns the keeper's end of their control sockets.
 
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -28,12 +29,24 @@ pub(super) struct SpawnOptions<'a> {
     pub(super) flags: i32,
     /// On v2, the cgroup to clone the child into.
     pub(super) cgroup: Option<BorrowedFd<'a>>,
+    /// A pidfd of the process in whose PID namespace the child is created.
+    pub(super) pid_namespace: Option<BorrowedFd<'a>>,
     /// If set, the child waits for its task in this cgroup.
     pub(super) prefork_cgroup: Option<&'a PreforkCgroup>,
 }
 
 /// Spawns a child that waits for a task.
 pub(super) fn spawn(single: &SingleThread, options: &SpawnOptions<'_>) -> io::Result<Child> {
+    let Some(pidfd) = options.pid_namespace else { return clone_child(single, options) };
+    // Joining a PID namespace affects only the children that are created afterwards.
+    let own = File::open("/proc/self/ns/pid")?;
+    sys::join_namespaces(single, pidfd, libc::CLONE_NEWPID)?;
+    let child = clone_child(single, options);
+    sys::join_namespaces(single, &own, libc::CLONE_NEWPID)?;
+    child
+}
+
+fn clone_child(single: &SingleThread, options: &SpawnOptions<'_>) -> io::Result<Child> {
     let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     match sys::clone_process(single, options.flags as u64, options.cgroup)? {
         Cloned::Child => child_main(single, theirs, options.prefork_cgroup),

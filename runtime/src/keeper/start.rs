@@ -17,7 +17,7 @@ use crate::keeper::run::Keeper;
 use crate::keeper::spawn::{Child, SpawnOptions, kill_and_reap, spawn};
 use crate::limits::CONTAINERS_MAX;
 use crate::plan::StartPlan;
-use crate::spec::{ContainerSpec, Namespace};
+use crate::spec::{ContainerId, ContainerSpec, HookStage, Namespace};
 use crate::state::{Event, Timestamp};
 use crate::wire::Response;
 
@@ -27,6 +27,15 @@ struct Pipes {
     stdin: Option<Fifo>,
     stdout: Option<Fifo>,
     stderr: Option<Fifo>,
+}
+
+/// What a new child is sent.
+struct StartTask {
+    plan: StartPlan,
+    entry: CgroupEntry,
+    pipes: Pipes,
+    /// A pidfd for each of the plan's joins.
+    joined: Vec<OwnedFd>,
 }
 
 impl Keeper {
@@ -54,6 +63,7 @@ impl Keeper {
             // The keeper's own cgroup and its ancestors already exist.
             plan.cgroup.ancestors.clear();
         }
+        let joined = plan.joins.iter().map(|(_, id)| self.pidfd_to_join(id)).collect::<Result<_, _>>()?;
         let log = spec.log.as_ref().map(Log::open).transpose().map_err(system_failure("open the log"))?;
         let prepared = self.create_stdio_pipes(spec).and_then(|pipes| {
             let (child, entry) = self.child_for(&plan)?;
@@ -77,7 +87,7 @@ impl Keeper {
         container.streams.log = log;
         self.next_serial += 1;
         let serial = self.next_serial;
-        let outcome = self.send_start_task(serial, &mut container, child, (pipes, plan, entry));
+        let outcome = self.send_start_task(serial, &mut container, child, StartTask { plan, entry, pipes, joined });
         self.serials.insert(id.clone(), serial);
         self.containers.insert(serial, container);
         self.building += 1;
@@ -86,6 +96,14 @@ impl Keeper {
             self.with_container(serial, |keeper, container| keeper.fail_start(container, failure));
         }
         Ok(())
+    }
+
+    /// Returns a pidfd of a running container's init process.
+    pub(super) fn pidfd_to_join(&self, id: &ContainerId) -> Result<OwnedFd, Failure> {
+        let container = self.containers.get(&self.find(id)?).ok_or_else(|| Failure::NotFound { id: id.clone() })?;
+        let process = container.process.as_ref().filter(|_| container.is_running());
+        let process = process.ok_or_else(|| container.wrong_status("joined"))?;
+        process.descriptor.try_clone().map_err(system_failure("duplicate a pidfd"))
     }
 
     fn create_stdio_pipes(&self, spec: &ContainerSpec) -> Result<Pipes, Failure> {
@@ -120,11 +138,12 @@ impl Keeper {
                 detail: "clone3".to_owned(),
             })
         };
+        let pid_namespace = plan.join_pid.as_ref().map(|id| self.pidfd_to_join(id)).transpose()?;
+        let options =
+            SpawnOptions { flags, pid_namespace: pid_namespace.as_ref().map(AsFd::as_fd), ..Default::default() };
         let location = &plan.cgroup.location;
         if !location.v2 {
-            let child =
-                spawn(&self.single, &SpawnOptions { flags, ..SpawnOptions::default() }).map_err(clone_failure)?;
-            return Ok((child, CgroupEntry::Move));
+            return Ok((spawn(&self.single, &options).map_err(clone_failure)?, CgroupEntry::Move));
         }
         let cgroup_created = cgroup::apply(plan.cgroup.steps()).map_err(|error| {
             Failure::Start(StartFailure {
@@ -137,7 +156,7 @@ impl Keeper {
             let directory = location.directories.first().map(|(path, _)| File::open(path)).transpose();
             let directory = directory.map_err(system_failure("open the cgroup"))?;
             let cgroup = directory.as_ref().map(AsFd::as_fd);
-            spawn(&self.single, &SpawnOptions { flags, cgroup, prefork_cgroup: None }).map_err(clone_failure)
+            spawn(&self.single, &SpawnOptions { cgroup, ..options }).map_err(clone_failure)
         });
         if spawned.is_err() {
             cgroup::remove_empty(location);
@@ -155,7 +174,7 @@ impl Keeper {
             started_at: None,
             exit: None,
             terminal: spec.process.terminal,
-            host_pids: spec.namespaces.pid == Namespace::Host,
+            host_pids: spec.namespaces.pid != Namespace::New,
             memory_limited: spec.resources.memory.is_some(),
             cgroup: plan.cgroup.location.path.clone(),
             stop_signal: spec.stop_signal,
@@ -163,6 +182,7 @@ impl Keeper {
             leased: spec.leased,
             stop_timeout_s: spec.stop_timeout_s,
             milli_cpus: cgroup::milli_cpus(&spec.resources),
+            has_hooks: spec.hooks.is_some(),
         }
     }
 
@@ -171,15 +191,17 @@ impl Keeper {
         serial: Serial,
         container: &mut Container,
         child: Child,
-        (pipes, plan, entry): (Pipes, StartPlan, CgroupEntry),
+        StartTask { plan, entry, pipes, joined }: StartTask,
     ) -> io::Result<()> {
         let token = self.poller.watch(&child.pidfd, Source::Exit(serial))?;
         container.process = Some(WatchedFd { descriptor: child.pidfd, token });
         let token = self.poller.watch(&child.control, Source::Control(serial))?;
         let (control, _) = container.control.insert((child.control, token));
+        let hook_runner = plan.hooks.clone().map(|hooks| self.start_creation_hooks(hooks, child.pid)).transpose()?;
         let ends = [&pipes.stdin, &pipes.stdout, &pipes.stderr];
         let task = ChildTask { work: Work::Start { plan: Box::new(plan), entry }, stdio: ends.map(Option::is_some) };
-        let descriptors: Vec<BorrowedFd<'_>> = ends.into_iter().flatten().map(|pipe| pipe.container.as_fd()).collect();
+        let streams = ends.into_iter().flatten().map(|pipe| &pipe.container);
+        let descriptors: Vec<BorrowedFd<'_>> = streams.chain(&joined).chain(&hook_runner).map(AsFd::as_fd).collect();
         control.send(&ToChild::Task(Box::new(task)), &descriptors)?;
         container.streams.stdin = pipes.stdin.map(|pipe| pipe.keeper);
         for (pipe, stream) in [(pipes.stdout, Stream::Stdout), (pipes.stderr, Stream::Stderr)] {
@@ -289,6 +311,7 @@ impl Keeper {
                 let (id, pid) = (container.record.id.clone(), container.record.pid);
                 let at = container.record.started_at.unwrap_or(container.record.created_at);
                 self.broadcast(&Event::Started { id, pid, at });
+                self.start_hooks(&container.record, HookStage::Poststart);
                 if fresh {
                     self.send_response(reply, &Response::Created { pid }, Vec::new());
                 } else {

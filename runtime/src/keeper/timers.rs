@@ -11,6 +11,8 @@ use crate::keeper::poll::Serial;
 pub(super) enum TimerKind {
     /// A stop's grace period has expired. The number distinguishes this stop from later ones.
     Kill(Serial, u64),
+    /// Checks whether a container that is being paused is frozen.
+    Freeze(Serial),
     /// A recovered process has exited, and its exit status has not become available.
     ExitUnknown(Serial),
     /// Retries removing the container's cgroup.

@@ -39,7 +39,7 @@ impl Keeper {
             let modified = record.path.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
             let at = Timestamp(i64::try_from(modified.as_nanos()).ok()?);
             let status = ContainerStatus::Running { started_at: at };
-            Some(ContainerState { id, pid: Some(pid), status, created_at: at, terminal: false })
+            Some(ContainerState { id, pid: Some(pid), status, created_at: at, terminal: false, paused: false })
         })
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Planning is pure, and the code that executes a plan makes no decisions.
 
+mod hooks;
 mod mounts;
 mod path;
 mod process;
@@ -10,6 +11,7 @@ mod seccomp_cache;
 mod start;
 mod sysctl;
 
+pub(crate) use hooks::HookPlan;
 pub(crate) use mounts::{PlannedKind, PlannedMount};
 pub(crate) use process::{ExecPlan, ProcessPlan};
 pub(crate) use seccomp_cache::SeccompCache;

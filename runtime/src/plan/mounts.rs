@@ -1,5 +1,6 @@
 //! Plans a container's mounts and their order. The spec's mounts are added to the default ones or replace them.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::path::{Target, normalize_target};
 use crate::failure::Failure;
 use crate::plan::path::{is_below, require_absolute};
-use crate::spec::{BindMount, ContainerSpec, Mount, MountKind, Namespace, TmpfsMount};
+use crate::spec::{BindMount, ContainerSpec, DeviceNode, Mount, MountKind, Namespace, OverlayMount, TmpfsMount};
 use crate::sys;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,16 +20,23 @@ pub(crate) struct PlannedMount {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PlannedKind {
     Proc,
-    Sysfs,
+    Sysfs {
+        writable: bool,
+    },
     /// A small tmpfs with the device nodes and links that programs expect.
     Devices,
     /// A private devpts instance.
     Terminals,
     MessageQueues,
-    /// The container's own cgroup directories, read-only.
-    Cgroups,
+    /// The container's own cgroup directories.
+    Cgroups {
+        writable: bool,
+    },
+    /// The `/dev/shm` of the container whose IPC namespace this one joins.
+    JoinedShm,
     Tmpfs(PlannedTmpfs),
     Bind(BindMount),
+    Overlay(OverlayMount),
 }
 
 /// A tmpfs: mount attributes (`sys::ATTR_*`) and the file system's own options.
@@ -59,25 +67,50 @@ pub(super) fn plan_mounts(spec: &ContainerSpec) -> Result<Vec<PlannedMount>, Fai
 /// Returns the mounts that every container gets by default.
 fn default_mounts(spec: &ContainerSpec) -> Vec<PlannedMount> {
     let mount = |target: &str, kind| PlannedMount { target: PathBuf::from(target), kind };
-    let host_ipc = spec.namespaces.ipc == Namespace::Host;
-    let shared = |source: &str| PlannedKind::Bind(BindMount::new(source, false));
-    let shm = PlannedKind::Tmpfs(PlannedTmpfs {
+    let own_shm = PlannedKind::Tmpfs(PlannedTmpfs {
         attributes: sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC,
         options: vec![
             ("mode".to_owned(), Some("1777".to_owned())),
             ("size".to_owned(), Some(spec.shm_size.to_string())),
         ],
     });
-    vec![
+    let shm = match spec.namespaces.ipc {
+        Namespace::New => (spec.shm_size > 0).then_some(own_shm),
+        Namespace::Host => Some(PlannedKind::Bind(BindMount::new("/dev/shm", false))),
+        Namespace::Container(_) => Some(PlannedKind::JoinedShm),
+    };
+    let mut mounts = vec![
         mount("/proc", PlannedKind::Proc),
         mount("/dev", PlannedKind::Devices),
         mount("/dev/pts", PlannedKind::Terminals),
-        mount("/sys", PlannedKind::Sysfs),
-        mount("/sys/fs/cgroup", PlannedKind::Cgroups),
+        mount("/sys", PlannedKind::Sysfs { writable: spec.writable_sysfs }),
+        mount("/sys/fs/cgroup", PlannedKind::Cgroups { writable: spec.writable_cgroups }),
         // An mqueue mount shows the queues of the mounting process's IPC namespace, which may be the host's.
         mount("/dev/mqueue", PlannedKind::MessageQueues),
-        mount("/dev/shm", if host_ipc { shared("/dev/shm") } else { shm }),
-    ]
+    ];
+    mounts.extend(shm.map(|kind| mount("/dev/shm", kind)));
+    mounts
+}
+
+/// Returns the device nodes to create, one for each path. A bind mount shows the host's files, so none is created there.
+pub(super) fn plan_devices(spec: &ContainerSpec, mounts: &[PlannedMount]) -> Result<Vec<DeviceNode>, Failure> {
+    let mut nodes = BTreeMap::new();
+    for node in &spec.devices {
+        let path = normalize_target(&node.path)
+            .ok_or_else(|| invalid("devices.path", &node.path, "use an absolute path in the container other than /"))?;
+        if !mounts.iter().any(|mount| matches!(mount.kind, PlannedKind::Bind(_)) && path.starts_with(&mount.target)) {
+            nodes.insert(path.clone(), DeviceNode { path, ..node.clone() });
+        }
+    }
+    Ok(nodes.into_values().collect())
+}
+
+/// Validates the lower directories of an overlay.
+pub(super) fn check_layers(field: &str, lower: &[PathBuf]) -> Result<(), Failure> {
+    if lower.is_empty() {
+        return Err(invalid(field, Path::new("[]"), "specify at least one layer"));
+    }
+    lower.iter().try_for_each(|path| require_absolute(field, path).map(drop))
 }
 
 fn plan_mount(mount: &Mount) -> Result<PlannedMount, Failure> {
@@ -89,6 +122,10 @@ fn plan_mount(mount: &Mount) -> Result<PlannedMount, Failure> {
             PlannedKind::Bind(BindMount { source: require_absolute("mounts.source", &bind.source)?, ..bind.clone() })
         }
         MountKind::Tmpfs(tmpfs) => PlannedKind::Tmpfs(plan_tmpfs(tmpfs)?),
+        MountKind::Overlay(overlay) => {
+            check_layers("mounts.lower", &overlay.lower)?;
+            PlannedKind::Overlay(overlay.clone())
+        }
     };
     Ok(PlannedMount { target: clean, kind })
 }

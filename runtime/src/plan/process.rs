@@ -55,7 +55,7 @@ pub(super) fn plan_process(process: &ProcessSpec, seccomp: Option<Vec<u64>>) -> 
         rlimits: process.rlimits.clone(),
         oom_score_adj: process.oom_score_adj.unwrap_or(0),
         terminal: process.terminal,
-        terminal_size: None,
+        terminal_size: process.terminal_size,
         seccomp,
         apparmor: None,
         ends_with_keeper: false,

@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::path::require_absolute;
 use crate::cgroup::{CgroupPlan, Hierarchy};
 use crate::failure::Failure;
-use crate::plan::PlannedMount;
-use crate::plan::mounts::plan_mounts;
+use crate::plan::mounts::{check_layers, plan_devices, plan_mounts};
 use crate::plan::process::{ProcessPlan, plan_process};
 use crate::plan::sysctl::check_sysctl;
+use crate::plan::{HookPlan, PlannedMount};
 use crate::seccomp::{Arch, KernelVersion};
-use crate::spec::{AppArmorProfile, ContainerSpec, Layers, Namespace, NetworkNamespace, RootFs};
+use crate::spec::{
+    AppArmorProfile, ContainerId, ContainerSpec, DeviceNode, Layers, Namespace, Namespaces, NetworkNamespace, RootFs,
+};
 
 /// The properties of the host that plans depend on.
 #[derive(Debug, Clone)]
@@ -38,10 +40,16 @@ pub(crate) struct StartPlan {
     pub(crate) new_ipc: bool,
     pub(crate) new_uts: bool,
     pub(crate) new_cgroup: bool,
-    /// The network namespace to join, or `None` for the host's.
+    /// The running container in whose PID namespace the process is created.
+    pub(crate) join_pid: Option<ContainerId>,
+    /// The other namespaces of running containers to join, as `CLONE_NEW*` flags.
+    pub(crate) joins: Vec<(i32, ContainerId)>,
+    /// The path of the network namespace to join.
     pub(crate) network: Option<PathBuf>,
     pub(crate) rootfs: RootFs,
     pub(crate) mounts: Vec<PlannedMount>,
+    pub(crate) devices: Vec<DeviceNode>,
+    pub(crate) hooks: Option<HookPlan>,
     pub(crate) masked: Vec<PathBuf>,
     pub(crate) readonly: Vec<PathBuf>,
     /// Pairs of a path relative to `/proc/sys` and a value.
@@ -62,14 +70,15 @@ impl StartPlan {
         let parent = spec.cgroup_parent.as_deref().unwrap_or(&host.cgroup_parent);
         let cgroup = CgroupPlan::new(&host.cgroups, parent, spec.id.as_str(), &spec.resources)?;
         let namespaces = &spec.namespaces;
-        let is_new = |namespace: Namespace| namespace == Namespace::New;
+        let is_new = |namespace: &Namespace| *namespace == Namespace::New;
         let network = match &namespaces.network {
-            NetworkNamespace::Host => None,
+            NetworkNamespace::Host | NetworkNamespace::Container(_) => None,
             NetworkNamespace::Path(path) => Some(require_absolute("namespaces.network", path)?),
         };
+        let has_network = namespaces.network != NetworkNamespace::Host;
         let mut sysctls = Vec::new();
         for (name, value) in &spec.sysctls {
-            sysctls.push((check_sysctl(name, value, network.is_some(), namespaces)?, value.clone()));
+            sysctls.push((check_sysctl(name, value, has_network, namespaces)?, value.clone()));
         }
         let masked =
             spec.masked_paths.iter().map(|path| require_absolute("masked_paths", path)).collect::<Result<_, _>>()?;
@@ -78,20 +87,25 @@ impl StartPlan {
             .iter()
             .map(|path| require_absolute("readonly_paths", path))
             .collect::<Result<_, _>>()?;
+        let mounts = plan_mounts(spec)?;
         Ok(Self {
             cgroup,
-            new_pid: is_new(namespaces.pid),
-            new_ipc: is_new(namespaces.ipc),
-            new_uts: is_new(namespaces.uts),
-            new_cgroup: is_new(namespaces.cgroup),
+            new_pid: is_new(&namespaces.pid),
+            new_ipc: is_new(&namespaces.ipc),
+            new_uts: is_new(&namespaces.uts),
+            new_cgroup: is_new(&namespaces.cgroup),
+            join_pid: joined(&namespaces.pid),
+            joins: joins(namespaces),
             network,
             rootfs: check_rootfs(&spec.rootfs)?,
-            mounts: plan_mounts(spec)?,
+            devices: plan_devices(spec, &mounts)?,
+            mounts,
+            hooks: HookPlan::new(spec)?,
             masked,
             readonly,
             sysctls,
-            hostname: check_uts_name("hostname", spec.hostname.as_deref(), namespaces.uts)?,
-            domainname: check_uts_name("domainname", spec.domainname.as_deref(), namespaces.uts)?,
+            hostname: check_uts_name("hostname", spec.hostname.as_deref(), &namespaces.uts)?,
+            domainname: check_uts_name("domainname", spec.domainname.as_deref(), &namespaces.uts)?,
             process: ProcessPlan {
                 apparmor: check_apparmor(&spec.apparmor, host.apparmor)?,
                 ends_with_keeper: spec.leased,
@@ -102,29 +116,38 @@ impl StartPlan {
     }
 }
 
-fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
-    let layers = match &rootfs.layers {
-        Layers::Directory(path) => Layers::Directory(require_absolute("rootfs.layers.directory", path)?),
-        Layers::Overlay { lower, upper, work } => {
-            if lower.is_empty() {
-                return Err(Failure::Invalid {
-                    field: "rootfs.layers.overlay.lower".to_owned(),
-                    value: "[]".to_owned(),
-                    remedy: "specify at least one layer".to_owned(),
-                });
-            }
-            Layers::Overlay {
-                lower: lower
-                    .iter()
-                    .map(|path| require_absolute("rootfs.layers.overlay.lower", path))
-                    .collect::<Result<_, _>>()?,
-                upper: require_absolute("rootfs.layers.overlay.upper", upper)?,
-                work: require_absolute("rootfs.layers.overlay.work", work)?,
-            }
-        }
+fn joined(namespace: &Namespace) -> Option<ContainerId> {
+    match namespace {
+        Namespace::Container(id) => Some(id.clone()),
+        Namespace::New | Namespace::Host => None,
+    }
+}
+
+fn joins(namespaces: &Namespaces) -> Vec<(i32, ContainerId)> {
+    let network = match &namespaces.network {
+        NetworkNamespace::Container(id) => Some(id.clone()),
+        NetworkNamespace::Host | NetworkNamespace::Path(_) => None,
     };
-    let mountpoint = require_absolute("rootfs.mountpoint", &rootfs.mountpoint)?;
-    Ok(RootFs { layers, mountpoint, read_only: rootfs.read_only })
+    let all = [
+        (libc::CLONE_NEWNET, network),
+        (libc::CLONE_NEWIPC, joined(&namespaces.ipc)),
+        (libc::CLONE_NEWUTS, joined(&namespaces.uts)),
+        (libc::CLONE_NEWCGROUP, joined(&namespaces.cgroup)),
+    ];
+    all.into_iter().filter_map(|(flag, id)| Some((flag, id?))).collect()
+}
+
+fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
+    match &rootfs.layers {
+        Layers::Directory(path) => drop(require_absolute("rootfs.layers.directory", path)?),
+        Layers::Overlay { lower, upper, work } => {
+            check_layers("rootfs.layers.overlay.lower", lower)?;
+            require_absolute("rootfs.layers.overlay.upper", upper)?;
+            require_absolute("rootfs.layers.overlay.work", work)?;
+        }
+    }
+    require_absolute("rootfs.mountpoint", &rootfs.mountpoint)?;
+    Ok(rootfs.clone())
 }
 
 fn check_apparmor(profile: &AppArmorProfile, enabled: bool) -> Result<Option<String>, Failure> {
@@ -139,14 +162,14 @@ fn check_apparmor(profile: &AppArmorProfile, enabled: bool) -> Result<Option<Str
     Err(Failure::Invalid { field: "AppArmor profile".to_owned(), value: name.to_owned(), remedy: remedy.to_owned() })
 }
 
-fn check_uts_name(field: &str, name: Option<&str>, uts: Namespace) -> Result<Option<String>, Failure> {
+fn check_uts_name(field: &str, name: Option<&str>, uts: &Namespace) -> Result<Option<String>, Failure> {
     let reject = |value: &str, remedy: &str| {
         Err(Failure::Invalid { field: field.to_owned(), value: value.to_owned(), remedy: remedy.to_owned() })
     };
     match name {
         None | Some("") => Ok(None),
-        Some(name) if uts == Namespace::Host => {
-            reject(name, "it cannot be set when the container shares the host's UTS namespace; omit it")
+        Some(name) if *uts != Namespace::New => {
+            reject(name, "it cannot be set when the container does not have its own UTS namespace; omit it")
         }
         Some(name) if name.len() > HOST_NAME_BYTES_MAX || name.contains('\0') => reject(name, "use at most 64 bytes"),
         Some(name) => Ok(Some(name.to_owned())),
@@ -158,15 +181,26 @@ impl fmt::Display for StartPlan {
         write!(f, "{}", self.cgroup)?;
         let flags = [("pid", self.new_pid), ("ipc", self.new_ipc), ("uts", self.new_uts), ("cgroup", self.new_cgroup)];
         for (name, new) in flags {
-            writeln!(f, "namespace {name} {}", if new { "new" } else { "host" })?;
+            writeln!(f, "namespace {name} {}", if new { "new" } else { "shared" })?;
         }
         match &self.network {
             Some(path) => writeln!(f, "namespace network {}", path.display())?,
-            None => writeln!(f, "namespace network host")?,
+            None => writeln!(f, "namespace network shared")?,
+        }
+        for (flag, id) in self
+            .join_pid
+            .iter()
+            .map(|id| (&libc::CLONE_NEWPID, id))
+            .chain(self.joins.iter().map(|(flag, id)| (flag, id)))
+        {
+            writeln!(f, "join namespace {flag:#x} of {id}")?;
         }
         writeln!(f, "root {:?} on {}", self.rootfs.layers, self.rootfs.mountpoint.display())?;
         for mount in &self.mounts {
             writeln!(f, "mount {}: {:?}", mount.target.display(), mount.kind)?;
+        }
+        for node in &self.devices {
+            writeln!(f, "device {} {:?} {}:{}", node.path.display(), node.kind, node.major, node.minor)?;
         }
         for (name, value) in &self.sysctls {
             writeln!(f, "sysctl {name} = {value:?}")?;

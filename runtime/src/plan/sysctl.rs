@@ -41,7 +41,7 @@ pub(super) fn check_sysctl(
             if own_ipc {
                 Ok(path)
             } else {
-                reject("the container shares the host's IPC namespace")
+                reject("the container does not have its own IPC namespace")
             }
         }
         _ => reject("this sysctl is not namespaced; set it on the host"),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::defaults;
 use crate::seccomp::SeccompProfile;
 use crate::signal::Signal;
-use crate::spec::{AppArmorProfile, LogSpec, Mount, ProcessSpec, Resources, RootFs};
+use crate::spec::{AppArmorProfile, DeviceNode, Hooks, LogSpec, Mount, ProcessSpec, Resources, RootFs};
 
 /// Everything needed to create a container. No field refers to state that only `shoald` has.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -28,7 +28,17 @@ pub struct ContainerSpec {
     /// target replaces the default. `resolv.conf`, `hosts` and `hostname` are ordinary file bind mounts.
     #[serde(default)]
     pub mounts: Vec<Mount>,
-    /// Size of `/dev/shm` in bytes.
+    /// Device nodes in addition to the default ones. A later node replaces an earlier or default one at the same path.
+    /// Nodes at or below the target of a bind mount are not created.
+    #[serde(default)]
+    pub devices: Vec<DeviceNode>,
+    /// Mounts `/sys` writable.
+    #[serde(default)]
+    pub writable_sysfs: bool,
+    /// Mounts the container's cgroups writable.
+    #[serde(default)]
+    pub writable_cgroups: bool,
+    /// Size of `/dev/shm` in bytes, or zero to have none. A shared IPC namespace comes with its own `/dev/shm`.
     #[serde(default = "defaults::shm_size")]
     pub shm_size: u64,
     /// Sysctl values by name, such as `net.core.somaxconn`. Only sysctls of namespaces that the container does not
@@ -72,6 +82,8 @@ pub struct ContainerSpec {
     /// exits.
     #[serde(default)]
     pub leased: bool,
+    #[serde(default)]
+    pub hooks: Option<Hooks>,
 }
 
 impl ContainerSpec {
@@ -84,6 +96,9 @@ impl ContainerSpec {
             hostname: None,
             domainname: None,
             mounts: Vec::new(),
+            devices: Vec::new(),
+            writable_sysfs: false,
+            writable_cgroups: false,
             shm_size: defaults::shm_size(),
             sysctls: BTreeMap::new(),
             masked_paths: defaults::masked_paths(),
@@ -98,6 +113,7 @@ impl ContainerSpec {
             stop_signal: defaults::stop_signal(),
             stop_timeout_s: None,
             leased: false,
+            hooks: None,
         }
     }
 }
@@ -120,8 +136,8 @@ pub struct Namespaces {
     pub cgroup: Namespace,
 }
 
-/// Whether a namespace is private to the container or shared with the host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// Whether a namespace is private to the container or shared.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Namespace {
     /// Created for this container.
@@ -129,6 +145,8 @@ pub enum Namespace {
     New,
     /// Shared with the host.
     Host,
+    /// That of another container, which must be running.
+    Container(ContainerId),
 }
 
 /// The container's network namespace.
@@ -140,6 +158,8 @@ pub enum NetworkNamespace {
     Host,
     /// A network namespace that is bind-mounted at this path on the host.
     Path(PathBuf),
+    /// That of another container, which must be running.
+    Container(ContainerId),
 }
 
 /// A container ID: 1 to 128 characters from `[a-zA-Z0-9_.-]`, starting with a letter or digit.

@@ -4,7 +4,9 @@
 
 mod apparmor;
 mod container;
+mod device;
 mod exec;
+mod hooks;
 mod log;
 mod mount;
 mod process;
@@ -13,9 +15,11 @@ mod rootfs;
 
 pub use apparmor::AppArmorProfile;
 pub use container::{ContainerId, ContainerIdError, ContainerSpec, Namespace, Namespaces, NetworkNamespace};
+pub use device::{DeviceAccess, DeviceKind, DeviceNode, DeviceRule, DeviceRuleError};
 pub use exec::ExecSpec;
+pub use hooks::{Hook, HookStage, Hooks};
 pub use log::LogSpec;
-pub use mount::{BindMount, Mount, MountKind, Propagation, TmpfsMount};
+pub use mount::{BindFlags, BindMount, Mount, MountKind, OverlayMount, Propagation, TmpfsMount};
 pub use process::{ProcessSpec, Rlimit, RlimitKind};
-pub use resources::{BlockDevice, Resources};
+pub use resources::{Blkio, BlockDevice, DeviceValue, Realtime, Resources};
 pub use rootfs::{Layers, RootFs};

@@ -18,6 +18,20 @@ pub enum MountKind {
     /// A file or directory on the host. Volumes are also bind mounts.
     Bind(BindMount),
     Tmpfs(TmpfsMount),
+    Overlay(OverlayMount),
+}
+
+/// The merged files of image layers. The layers are never modified.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OverlayMount {
+    /// The unpacked layers, topmost first; at least one.
+    pub lower: Vec<PathBuf>,
+    /// Mounts only this file or directory. Symlinks are resolved inside the layers.
+    #[serde(default)]
+    pub subpath: Option<PathBuf>,
+    /// Allows writes, which are held in memory and discarded when the container exits.
+    #[serde(default)]
+    pub writable: bool,
 }
 
 /// A bind mount of a file or directory on the host.
@@ -36,6 +50,17 @@ pub struct BindMount {
     /// Whether later mounts under the source or the target appear on the other side.
     #[serde(default)]
     pub propagation: Propagation,
+    #[serde(default)]
+    pub flags: BindFlags,
+}
+
+/// Restrictions that a bind mount has in addition to those of its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BindFlags {
+    pub nosuid: bool,
+    pub nodev: bool,
+    pub noexec: bool,
 }
 
 /// Mount propagation, with Docker's names. The mount's `recursive` flag determines whether submounts are included.
@@ -74,6 +99,7 @@ impl BindMount {
             writable_below: false,
             recursive: true,
             propagation: Propagation::Rprivate,
+            flags: BindFlags::default(),
         }
     }
 }

@@ -38,6 +38,9 @@ pub struct ProcessSpec {
     /// Allocates a pseudo-terminal for stdin, stdout and stderr.
     #[serde(default)]
     pub terminal: bool,
+    /// The initial terminal size as `(rows, columns)`.
+    #[serde(default)]
+    pub terminal_size: Option<(u16, u16)>,
     /// Keeps stdin open for `attach`; otherwise it is `/dev/null`.
     #[serde(default)]
     pub open_stdin: bool,
@@ -57,6 +60,7 @@ impl ProcessSpec {
             rlimits: Vec::new(),
             oom_score_adj: None,
             terminal: false,
+            terminal_size: None,
             open_stdin: false,
         }
     }

@@ -6,11 +6,13 @@ mod mount;
 mod probe;
 mod process;
 mod ptrace;
+mod quota;
 mod seccomp;
 mod single_thread;
 mod terminal;
 
 pub(crate) use bpf::{attach_device_program, load_device_program};
+pub use mount::make_read_only;
 pub(crate) use mount::{
     ATTR_ATIME_MODE, ATTR_NOATIME, ATTR_NODEV, ATTR_NODIRATIME, ATTR_NOEXEC, ATTR_NOSUID, ATTR_RDONLY,
     ATTR_STRICTATIME, MountAttributes, Propagate, set_attributes,
@@ -23,6 +25,7 @@ pub(crate) use process::{
     set_domain_name, set_host_name, try_reap, unshare_namespaces, wait_for_signal,
 };
 pub(crate) use ptrace::{Registers, Tracee};
+pub(crate) use quota::{enforces_project_quotas, limit_project, project_files, project_of, set_project};
 pub(crate) use seccomp::{Instruction, install_filter};
 pub(crate) use single_thread::SingleThread;
 pub(crate) use terminal::{open_peer, unlock_peer};

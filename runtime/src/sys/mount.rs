@@ -35,6 +35,11 @@ pub(crate) enum Propagate {
     Shared = 1 << 20,
 }
 
+/// Makes a mount and its submounts read-only. The descriptor must refer to the root of the mount.
+pub fn make_read_only(mount: impl AsFd) -> io::Result<()> {
+    set_attributes(mount, MountAttributes { set: ATTR_RDONLY, recursive: true, ..MountAttributes::default() })
+}
+
 /// Applies `attributes` with mount_setattr(2). The descriptor must refer to the root of the mount.
 pub(crate) fn set_attributes(mount: impl AsFd, attributes: MountAttributes) -> io::Result<()> {
     #[repr(C)]

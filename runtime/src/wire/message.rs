@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::signal::Signal;
-use crate::spec::{ContainerId, ContainerSpec, ExecSpec};
+use crate::spec::{ContainerId, ContainerSpec, ExecSpec, Resources};
 use crate::state::{ContainerState, ExecId, Stats, UnreadableRecord};
 
 /// Incremented for every change that an older peer would misinterpret.
@@ -95,6 +95,19 @@ pub(crate) enum Request {
     /// Requests duplicates of a container's held descriptors. Unknown before version 3.
     Held {
         id: ContainerId,
+    },
+    /// Unknown before version 4.
+    Pause {
+        id: ContainerId,
+    },
+    /// Unknown before version 4.
+    Unpause {
+        id: ContainerId,
+    },
+    /// Changes the limits that `resources` sets. Unknown before version 4.
+    Update {
+        id: ContainerId,
+        resources: Box<Resources>,
     },
 }
 

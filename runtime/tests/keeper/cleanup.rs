@@ -30,6 +30,7 @@ fn cleanup_stops_only_its_own_containers_and_keeper() {
     let mut stubborn = fixture.container("stubborn", &["/bin/sleep", "1000"]);
     stubborn.stop_timeout_s = Some(0);
     keeper.run(&stubborn).unwrap();
+    keeper.pause(&stubborn.id).unwrap();
     keeper.create(&fixture.shell("created", "true")).unwrap();
     drop(keeper);
 

@@ -64,15 +64,9 @@ impl Fixture {
         }
         // An earlier container with the same ID may have left a log.
         let _fresh = fs::remove_file(base.join("log"));
-        let rootfs = RootFs {
-            layers: Layers::Overlay {
-                lower: vec![root_file_system().to_owned()],
-                upper: base.join("upper"),
-                work: base.join("work"),
-            },
-            mountpoint: base.join("merged"),
-            read_only: false,
-        };
+        let lower = vec![root_file_system().to_owned()];
+        let layers = Layers::Overlay { lower, upper: base.join("upper"), work: base.join("work") };
+        let rootfs = RootFs::new(layers, base.join("merged"));
         let mut process = ProcessSpec::new(args.iter().map(|arg| (*arg).to_owned()).collect());
         process.env = vec!["PATH=/bin".to_owned()];
         let mut spec = ContainerSpec::new(ContainerId::new(id).unwrap(), rootfs, process);

@@ -1,8 +1,9 @@
-//! What a container's program finds when it starts: its interpreter, its ABI and its open-file limit.
+//! What a container's program finds when it starts: its interpreter, its ABI, its terminal and its open-file limit.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use rustix::fs::{Mode, OFlags};
 use rustix::process::{Resource, getrlimit};
 
 use crate::fixture::Fixture;
@@ -30,6 +31,18 @@ fn the_path_search_continues_after_a_missing_interpreter() {
     fs::write(&script, "#!/bin/bash\n").unwrap();
     fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
     assert_eq!(fixture.run_to_exit(&spec).code(), 0);
+}
+
+#[test]
+fn the_terminal_starts_with_the_requested_size() {
+    let fixture = Fixture::new();
+    let mut spec = fixture.container("c", &["/bin/sleep", "1000"]);
+    (spec.process.terminal, spec.process.terminal_size) = (true, Some((33, 111)));
+    let pid = fixture.keeper.run(&spec).unwrap().pid;
+    let terminal =
+        rustix::fs::open(format!("/proc/{pid}/fd/0"), OFlags::RDONLY | OFlags::NOCTTY, Mode::empty()).unwrap();
+    let size = rustix::termios::tcgetwinsize(terminal).unwrap();
+    assert_eq!((size.ws_row, size.ws_col), (33, 111));
 }
 
 #[test]

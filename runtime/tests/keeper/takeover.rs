@@ -18,6 +18,7 @@ use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::{ContainerId, ContainerSpec, ExecSpec};
 use shoal_runtime::state::Termination;
 
+use crate::control::{is_paused, start_paused};
 use crate::fixture::Fixture;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_shoal-runtime");
@@ -88,6 +89,16 @@ fn held_descriptors_survive_a_takeover() {
     assert_eq!(std::io::read_to_string(&mut reader).unwrap(), "pipe");
 }
 
+#[test]
+fn a_container_stays_paused_during_a_takeover() {
+    let fixture = start_keeper(Path::new(PROGRAM));
+    let id = start_paused(&fixture, "paused");
+    upgrade(&fixture, &fixture.path("shoal-runtime-next"), Method::Launch);
+    assert!(is_paused(&fixture, &id));
+    fixture.keeper.stop(&id, None, None).unwrap();
+    assert_eq!(fixture.wait(&id).termination, Termination::Code(7));
+}
+
 fn containers_survive(old: &Path, method: Method) {
     let fixture = start_keeper(old);
     let counter =
@@ -114,7 +125,7 @@ fn containers_survive(old: &Path, method: Method) {
     exits.join().unwrap();
     upgrade(&fixture, &fixture.path("shoal-runtime-next"), Method::Launch);
     assert_eq!(launch(&fixture, &fixture.path("shoal-runtime-next")), Takeover::NotNeeded);
-    assert_eq!(fs::read_to_string(fixture.path("run/format-version")).unwrap(), "3\n");
+    assert_eq!(fs::read_to_string(fixture.path("run/format-version")).unwrap(), "4\n");
 
     assert_eq!(pids(&fixture), pids_before);
     assert_eq!(fixture.wait(&before.id).termination, Termination::Code(4));
@@ -176,8 +187,8 @@ fn failures_change_nothing(old: &Path) {
     assert_fails(Path::new("/bin/false"), "/bin/false failed");
 
     let version = fixture.path("run/format-version");
-    fs::write(&version, "4\n").unwrap();
-    assert_fails(&new, &format!("{}: the state has format version 4", version.display()));
+    fs::write(&version, "5\n").unwrap();
+    assert_fails(&new, &format!("{}: the state has format version 5", version.display()));
     fs::remove_file(version).unwrap();
 
     let record = fixture.path("run/dialog.state");

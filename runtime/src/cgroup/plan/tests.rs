@@ -1,6 +1,8 @@
 //! Golden tests of the plan on v1 and v2 hosts, and of rejected limits.
 
 use super::*;
+use crate::cgroup::milli_cpus;
+use crate::spec::{Blkio, DeviceValue, Realtime};
 
 fn v1_host() -> Hierarchy {
     let tree = |names: &str| Controllers {
@@ -146,4 +148,86 @@ fn cpu_limit_is_the_quota_over_the_period() {
     assert_eq!(limit(None, Some(150_000)), Some(1500));
     assert_eq!(limit(None, Some(-1)), None);
     assert_eq!(limit(None, None), None);
+}
+
+fn blkio() -> Blkio {
+    let disk = |value| vec![DeviceValue { major: 8, minor: 16, value }];
+    Blkio {
+        weight: Some(1000),
+        weight_devices: disk(10),
+        read_bps: disk(4096),
+        write_iops: disk(0),
+        ..Blkio::default()
+    }
+}
+
+/// Returns the steps with paths relative to the cgroup mounts.
+fn lines(steps: &[Step]) -> Vec<String> {
+    steps.iter().map(|step| step.to_string().replace("/sys/fs/cgroup/", "")).collect()
+}
+
+#[test]
+fn v1_has_block_io_realtime_oom_and_device_settings() {
+    let tree = |name: &str| Controllers { mount: format!("/sys/fs/cgroup/{name}").into(), names: vec![name.into()] };
+    let host = Hierarchy::V1(["blkio", "cpu", "devices", "memory"].map(tree).to_vec());
+    let resources = Resources {
+        blkio: blkio(),
+        realtime: Realtime { period: Some(1000), runtime: Some(50), parent_period: None, parent_runtime: Some(90_000) },
+        oom_kill_disable: true,
+        device_rules: vec!["c 189:* rw".parse().unwrap()],
+        ..Resources::default()
+    };
+    assert_eq!(
+        lines(&CgroupPlan::new(&host, "/a/b", "c", &resources).unwrap().limits),
+        [
+            r#"write "1000" blkio/a/b/c/blkio.bfq.weight"#,
+            r#"write "8:16 10" blkio/a/b/c/blkio.bfq.weight_device"#,
+            r#"write "8:16 4096" blkio/a/b/c/blkio.throttle.read_bps_device"#,
+            r#"write "8:16 0" blkio/a/b/c/blkio.throttle.write_iops_device"#,
+            r#"write "90000" cpu/a/cpu.rt_runtime_us"#,
+            r#"write "90000" cpu/a/b/cpu.rt_runtime_us"#,
+            r#"write "1000" cpu/a/b/c/cpu.rt_period_us"#,
+            r#"write "50" cpu/a/b/c/cpu.rt_runtime_us"#,
+            r#"write "1" memory/a/b/c/memory.oom_control"#,
+            r#"write "c 189:* rw" devices/a/b/c/devices.allow"#,
+        ]
+    );
+}
+
+#[test]
+fn v2_has_block_io_limits_and_refuses_what_only_v1_has() {
+    let host = Hierarchy::V2 { mount: "/sys/fs/cgroup".into(), controllers: ["io".to_owned()].into() };
+    let resources = Resources { blkio: blkio(), ..Resources::default() };
+    assert_eq!(
+        lines(&CgroupPlan::update(&host, "/c", &resources).unwrap()),
+        [
+            r#"write "1000" c/io.bfq.weight or "10000" c/io.weight"#,
+            r#"write "8:16 10" c/io.bfq.weight or "8:16 1" c/io.weight"#,
+            r#"write "8:16 rbps=4096" c/io.max"#,
+            r#"write "8:16 wiops=max" c/io.max"#,
+        ]
+    );
+    CgroupPlan::update(&v2_host(), "/c", &resources).unwrap_err();
+    CgroupPlan::update(&host, "/c", &Resources { oom_kill_disable: true, ..resources }).unwrap_err();
+}
+
+#[test]
+fn allowing_all_devices_lifts_the_filter() {
+    let resources = Resources { device_rules: vec![DeviceRule::ALL], ..Resources::default() };
+    let plan = |host| CgroupPlan::new(&host, "/", "c", &resources).unwrap();
+    assert_eq!(lines(&plan(v1_host()).limits), [r#"write "a *:* rwm" devices/c/devices.allow"#]);
+    assert_eq!(lines(&plan(v2_host()).own), ["mkdir c"]);
+}
+
+#[test]
+fn a_v1_update_can_raise_or_lower_the_memory_limit() {
+    let resources = Resources { memory: Some(8 << 20), memory_swap: Some(-1), ..Resources::default() };
+    assert_eq!(
+        lines(&CgroupPlan::update(&v1_host(), "/c", &resources).unwrap()),
+        [
+            r#"write "-1" memory/c/memory.memsw.limit_in_bytes (optional)"#,
+            r#"write "8388608" memory/c/memory.limit_in_bytes"#,
+            r#"write "-1" memory/c/memory.memsw.limit_in_bytes"#,
+        ]
+    );
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::cgroup::Controllers;
-use crate::spec::{BindMount, ContainerId, ExecSpec, Mount, MountKind, Namespaces, ProcessSpec, TmpfsMount};
+use crate::spec::{BindMount, DeviceKind, ExecSpec, Mount, MountKind, ProcessSpec, TmpfsMount};
 
 fn host() -> HostFacts {
     let tree = Controllers { mount: "/sys/fs/cgroup/pids".into(), names: vec!["pids".into()] };
@@ -20,7 +20,7 @@ fn host() -> HostFacts {
 
 fn spec() -> ContainerSpec {
     let layers = Layers::Overlay { lower: vec!["/l2".into(), "/l1".into()], upper: "/u".into(), work: "/w".into() };
-    let rootfs = RootFs { layers, mountpoint: "/m".into(), read_only: true };
+    let rootfs = RootFs { read_only: true, ..RootFs::new(layers, "/m".into()) };
     let mut spec = ContainerSpec::new(ContainerId::new("c1").unwrap(), rootfs, ProcessSpec::new(vec!["web".into()]));
     spec.masked_paths = vec!["/proc/kcore".into()];
     spec.readonly_paths = vec!["/proc/sys".into()];
@@ -61,11 +61,11 @@ root Overlay { lower: ["/l2", "/l1"], upper: "/u", work: "/w" } on /m
 mount /proc: Proc
 mount /dev: Devices
 mount /dev/pts: Terminals
-mount /sys: Sysfs
-mount /sys/fs/cgroup: Cgroups
+mount /sys: Sysfs { writable: false }
+mount /sys/fs/cgroup: Cgroups { writable: false }
 mount /dev/mqueue: MessageQueues
-mount /data: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate })
-mount /data/deep: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate })
+mount /data: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate, flags: BindFlags { nosuid: false, nodev: false, noexec: false } })
+mount /data/deep: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate, flags: BindFlags { nosuid: false, nodev: false, noexec: false } })
 mount /dev/shm: Tmpfs(PlannedTmpfs { attributes: 6, options: [("mode", Some("755")), ("size", Some("4096")), ("uid", Some("5"))] })
 sysctl net/core/somaxconn = "9"
 read-only /proc/sys
@@ -89,6 +89,38 @@ fn mount_replaces_default_mounts_at_and_under_its_target() {
     let plan = StartPlan::new(&spec, &host(), None).unwrap();
     let targets: Vec<_> = plan.mounts.iter().map(|mount| mount.target.to_str().unwrap()).collect();
     assert_eq!(targets, ["/proc", "/sys", "/sys/fs/cgroup", "/dev"]);
+}
+
+#[test]
+fn the_last_device_at_a_path_is_created_unless_it_is_in_a_bind_mount() {
+    let node = |path: &str, minor| DeviceNode {
+        path: path.into(),
+        kind: DeviceKind::Character,
+        major: 1,
+        minor,
+        mode: 0o666,
+        uid: None,
+        gid: None,
+    };
+    let mut spec = spec();
+    spec.mounts = vec![bind("/dev/bus")];
+    spec.devices = vec![node("/dev/a", 3), node("/dev/bus/usb", 3), node("/dev//a/", 5)];
+    assert_eq!(StartPlan::new(&spec, &host(), None).unwrap().devices, [node("/dev/a", 5)]);
+    spec.devices.push(node("dev/b", 3));
+    assert_eq!(rejected_field(&spec), "devices.path");
+}
+
+#[test]
+fn shared_memory_follows_the_ipc_namespace() {
+    let other = ContainerId::new("other").unwrap();
+    let plan = |ipc, shm_size| {
+        let spec = ContainerSpec { namespaces: Namespaces { ipc, ..Namespaces::default() }, shm_size, ..spec() };
+        let plan = StartPlan::new(&spec, &host(), None).unwrap();
+        (plan.joins, plan.mounts.into_iter().find(|mount| mount.target.ends_with("shm")).map(|mount| mount.kind))
+    };
+    assert_eq!(plan(Namespace::New, 0), (vec![], None));
+    let joined = plan(Namespace::Container(other.clone()), 1);
+    assert_eq!(joined, (vec![(libc::CLONE_NEWIPC, other)], Some(crate::plan::PlannedKind::JoinedShm)));
 }
 
 #[test]

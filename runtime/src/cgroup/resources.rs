@@ -1,0 +1,227 @@
+//! Validates a container's resource limits and converts them to writes to its cgroup's files. No I/O.
+
+use std::fmt;
+use std::path::Path;
+
+use crate::cgroup::{Hierarchy, Step};
+use crate::failure::Failure;
+use crate::spec::{Blkio, DeviceValue, Realtime, Resources};
+
+/// The writes to one cgroup directory, in order. A value of `None` writes nothing.
+pub(super) struct Writes<'a> {
+    directory: &'a Path,
+    pub(super) steps: Vec<Step>,
+}
+
+impl<'a> Writes<'a> {
+    pub(super) fn new(directory: &'a Path) -> Self {
+        Self { directory, steps: Vec::new() }
+    }
+
+    pub(super) fn set(&mut self, file: &str, value: Option<impl fmt::Display>) {
+        self.push(file, value, false);
+    }
+
+    fn push(&mut self, file: &str, value: Option<impl fmt::Display>, optional: bool) {
+        self.steps.extend(value.map(|value| Step::Write {
+            file: self.directory.join(file),
+            value: text(value),
+            optional,
+        }));
+    }
+
+    /// Adds the limits of a v1 controller.
+    ///
+    /// The kernel keeps memory below memory+swap, and the real-time runtime below its period. Which one of a pair must
+    /// change first depends on the current values, so an `update` tries the second one both before and after the first.
+    pub(super) fn v1_limits(&mut self, controller: &str, resources: &Resources, update: bool) {
+        match controller {
+            "memory" => {
+                let both = memory_and_swap(resources);
+                self.push("memory.memsw.limit_in_bytes", both.filter(|_| update), true);
+                self.set("memory.limit_in_bytes", resources.memory);
+                self.set("memory.soft_limit_in_bytes", resources.memory_reservation);
+                self.push("memory.memsw.limit_in_bytes", both, resources.memory_swap.is_none());
+                self.push("memory.swappiness", resources.memory_swappiness, true);
+                self.set("memory.oom_control", resources.oom_kill_disable.then_some(1));
+            }
+            "cpu" => {
+                let (quota, realtime) = (cpu_quota(resources), &resources.realtime);
+                self.set("cpu.shares", resources.cpu_shares);
+                self.set("cpu.cfs_period_us", quota.map(|(_, period)| period));
+                self.set("cpu.cfs_quota_us", quota.map(|(quota, _)| quota));
+                self.push("cpu.rt_runtime_us", realtime.runtime.filter(|_| update), true);
+                self.set("cpu.rt_period_us", realtime.period);
+                self.set("cpu.rt_runtime_us", realtime.runtime);
+            }
+            "cpuset" => {
+                self.set("cpuset.cpus", resources.cpuset_cpus.as_ref());
+                self.set("cpuset.mems", resources.cpuset_mems.as_ref());
+            }
+            "blkio" => {
+                self.set("blkio.bfq.weight", resources.blkio.weight);
+                for device in &resources.blkio.weight_devices {
+                    self.set("blkio.bfq.weight_device", Some(for_device(device, device.value)));
+                }
+                for (name, _, device) in throttles(&resources.blkio) {
+                    self.set(&format!("blkio.throttle.{name}_device"), Some(for_device(device, device.value)));
+                }
+            }
+            "pids" => self.set("pids.max", pids(resources)),
+            _ => {}
+        }
+    }
+
+    /// Adds the limits of a v2 cgroup that has `controllers`.
+    pub(super) fn v2_limits(&mut self, controllers: &[&str], resources: &Resources) {
+        self.set("memory.max", resources.memory);
+        self.set("memory.low", resources.memory_reservation.filter(|_| controllers.contains(&"memory")));
+        self.set("cpu.weight", resources.cpu_shares.map(weight));
+        let cpu_max = |(quota, period)| if quota < 0 { format!("max {period}") } else { format!("{quota} {period}") };
+        self.set("cpu.max", cpu_quota(resources).map(cpu_max));
+        self.set("cpuset.cpus", resources.cpuset_cpus.as_ref());
+        self.set("cpuset.mems", resources.cpuset_mems.as_ref());
+        self.set("pids.max", pids(resources).filter(|_| controllers.contains(&"pids")));
+        if let (Some(both), Some(memory)) = (memory_and_swap(resources), resources.memory) {
+            let value = u64::try_from(both).map_or_else(|_| "max".to_owned(), |both| text(both.saturating_sub(memory)));
+            self.push("memory.swap.max", Some(value), resources.memory_swap.is_none());
+        }
+        let blkio = &resources.blkio;
+        let weights = blkio.weight_devices.iter().map(|device| (for_device(device, ""), device.value));
+        for (prefix, weight) in blkio.weight.map(|weight| (String::new(), weight.into())).into_iter().chain(weights) {
+            // A disk obeys the BFQ scheduler's weight or iocost's, whose range is 1 to 10000.
+            let scaled = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
+            let write = |(file, weight)| (self.directory.join(file), format!("{prefix}{weight}"));
+            self.steps.push(Step::WriteAny([("io.bfq.weight", weight), ("io.weight", scaled)].map(write).into()));
+        }
+        for (_, key, device) in throttles(blkio) {
+            let limit = if device.value == 0 { "max".to_owned() } else { text(device.value) };
+            self.set("io.max", Some(for_device(device, format!("{key}={limit}"))));
+        }
+    }
+}
+
+/// Returns each block I/O limit with its v1 name and its v2 key.
+fn throttles(blkio: &Blkio) -> impl Iterator<Item = (&'static str, &'static str, &DeviceValue)> {
+    let lists = [
+        ("read_bps", "rbps", &blkio.read_bps),
+        ("write_bps", "wbps", &blkio.write_bps),
+        ("read_iops", "riops", &blkio.read_iops),
+        ("write_iops", "wiops", &blkio.write_iops),
+    ];
+    lists.into_iter().flat_map(|(name, key, devices)| devices.iter().map(move |device| (name, key, device)))
+}
+
+fn for_device(device: &DeviceValue, value: impl fmt::Display) -> String {
+    format!("{}:{} {value}", device.major, device.minor)
+}
+
+/// Returns the memory+swap limit. As in Docker, it defaults to twice the memory limit, and -1 means unlimited.
+fn memory_and_swap(resources: &Resources) -> Option<i64> {
+    let memory = i64::try_from(resources.memory?).ok()?;
+    match resources.memory_swap {
+        Some(swap) if swap != 0 => Some(swap),
+        _ => Some(memory.saturating_mul(2)),
+    }
+}
+
+/// Returns the CFS quota and period in microseconds.
+fn cpu_quota(resources: &Resources) -> Option<(i64, u64)> {
+    let period = resources.cpu_period.filter(|period| *period != 0).unwrap_or(CPU_PERIOD_US);
+    if let Some(quota) = resources.cpu_quota.filter(|quota| *quota != 0) {
+        return Some((quota, period));
+    }
+    match resources.nano_cpus.filter(|cpus| *cpus != 0) {
+        // The kernel rejects a quota below one millisecond.
+        Some(cpus) => {
+            let quota = u128::from(cpus) * u128::from(period) / 1_000_000_000;
+            Some((i64::try_from(quota).unwrap_or(i64::MAX).max(1000), period))
+        }
+        None => resources.cpu_period.filter(|period| *period != 0).map(|period| (-1, period)),
+    }
+}
+
+/// Returns the CPU limit in thousandths of a CPU, which is at least 1, or `None` if there is no limit.
+pub(crate) fn milli_cpus(resources: &Resources) -> Option<u32> {
+    let (quota, period) = cpu_quota(resources)?;
+    u32::try_from((u64::try_from(quota).ok()?.saturating_mul(1000) / period).max(1)).ok()
+}
+
+fn pids(resources: &Resources) -> Option<String> {
+    resources.pids.map(|pids| if pids > 0 { text(pids) } else { "max".to_owned() })
+}
+
+/// Converts v1 shares (2 to 262144, default 1024) to a v2 weight (1 to 10000, default 100). It uses the linear mapping
+/// that runc and systemd long used, so proportions are kept when a host moves to v2.
+fn weight(shares: u64) -> u64 {
+    1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
+}
+
+fn text(value: impl fmt::Display) -> String {
+    value.to_string()
+}
+
+/// Fails if a limit is invalid or the host lacks its controller.
+pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
+    let (is_v2, blkio) = (matches!(host, Hierarchy::V2 { .. }), &resources.blkio);
+    let wanted = [
+        ("memory", "resources.memory", resources.memory.map(text)),
+        ("cpu", "resources.nano_cpus", resources.nano_cpus.map(text)),
+        ("cpu", "resources.cpu_quota", resources.cpu_quota.map(text)),
+        ("cpu", "resources.cpu_shares", resources.cpu_shares.map(text)),
+        ("cpuset", "resources.cpuset_cpus", resources.cpuset_cpus.clone()),
+        ("cpuset", "resources.cpuset_mems", resources.cpuset_mems.clone()),
+        ("pids", "resources.pids", resources.pids.filter(|pids| *pids > 0).map(text)),
+        (
+            if is_v2 { "io" } else { "blkio" },
+            "resources.blkio",
+            (*blkio != Blkio::default()).then(|| format!("{blkio:?}")),
+        ),
+    ];
+    if is_v2 && (resources.oom_kill_disable || resources.realtime != Realtime::default()) {
+        let field = if resources.oom_kill_disable { "resources.oom_kill_disable" } else { "resources.realtime" };
+        return Err(invalid(field, "set", "cgroup v2 has no such setting; remove it"));
+    }
+    for (controller, field, value) in wanted {
+        if let Some(value) = value.filter(|_| !host.has(controller)) {
+            let remedy =
+                format!("this host's kernel has no {controller} controller; remove the limit or enable the controller");
+            return Err(invalid(field, &value, &remedy));
+        }
+    }
+    if let Some(memory) = resources.memory.filter(|memory| *memory < MEMORY_MIN) {
+        return Err(invalid("resources.memory", &text(memory), "use at least 6 MiB (6291456)"));
+    }
+    match (resources.memory, resources.memory_swap) {
+        (None, Some(swap)) if swap != 0 => {
+            return Err(invalid("resources.memory_swap", &text(swap), "set resources.memory too"));
+        }
+        (Some(memory), Some(swap)) if swap > 0 && u64::try_from(swap).is_ok_and(|swap| swap < memory) => {
+            return Err(invalid(
+                "resources.memory_swap",
+                &text(swap),
+                "it includes memory, so use at least resources.memory",
+            ));
+        }
+        (_, Some(swap)) if swap < -1 => {
+            return Err(invalid("resources.memory_swap", &text(swap), "use a size in bytes, or -1 for no limit"));
+        }
+        _ => {}
+    }
+    if let Some(shares) = resources.cpu_shares.filter(|shares| !(2..=262_144).contains(shares)) {
+        return Err(invalid("resources.cpu_shares", &text(shares), "use a value from 2 to 262144"));
+    }
+    if let Some(period) = resources.cpu_period.filter(|period| *period != 0 && !(1000..=1_000_000).contains(period)) {
+        return Err(invalid("resources.cpu_period", &text(period), "use a value from 1000 to 1000000 microseconds"));
+    }
+    Ok(())
+}
+
+pub(super) fn invalid(field: &str, value: &str, remedy: &str) -> Failure {
+    Failure::Invalid { field: field.to_owned(), value: value.to_owned(), remedy: remedy.to_owned() }
+}
+
+/// The kernel's own default period.
+const CPU_PERIOD_US: u64 = 100_000;
+/// Docker's minimum memory limit. A process cannot run in less.
+const MEMORY_MIN: u64 = 6 << 20;

@@ -1,0 +1,100 @@
+//! Runs OCI hooks.
+//!
+//! The container's init process runs those that belong in its namespaces. The others run in a *hook runner*, a separate
+//! child of the keeper that stays on the host. While the container is being created, the two are connected by a socket:
+//! the init process sends one byte when its mounts exist, and the runner answers with the outcome.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitStatus};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{MemfdFlags, Mode, memfd_create};
+use rustix::process::{Pid, PidfdFlags, pidfd_open, umask};
+
+use crate::failure::{Stage, StartFailure};
+use crate::init_process::channel::HookRun;
+use crate::init_process::failure::{AtStage, stage_failure};
+use crate::limits::{GRACE_MAX, HOOK_OUTPUT_BYTES_MAX, HOOK_TIMEOUT};
+use crate::plan::HookPlan;
+use crate::spec::{Hook, HookStage};
+
+/// Runs the hooks that precede pivot_root, in the init process. `runner` is its socket to the hook runner.
+pub(super) fn create(plan: &HookPlan, runner: OwnedFd) -> Result<(), StartFailure> {
+    let path = plan.config_path();
+    // The configuration includes the environment, which may hold credentials.
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
+    file.and_then(|mut file| file.write_all(plan.config.as_bytes())).at(Stage::Hook, || path.display().to_string())?;
+    let wait = |mut runner: File| -> io::Result<Result<(), StartFailure>> {
+        runner.write_all(&[0])?;
+        Ok(serde_json::from_str(&io::read_to_string(runner)?)?)
+    };
+    wait(runner.into()).at(Stage::Hook, || "waiting for the hooks on the host".to_owned())??;
+    run(plan, &[HookStage::CreateContainer], std::process::id())
+}
+
+/// Does the work of a hook runner. With a socket to the init process, it waits for that first and reports to it.
+pub(super) fn run_on_host(work: &HookRun, init: Option<OwnedFd>) {
+    let Some(mut init) = init.map(File::from) else {
+        // The failure of one of these hooks must not keep the others from running.
+        for failure in work.plan.of(&work.stages).filter_map(|hook| run_hook(&work.plan, hook, work.pid).err()) {
+            eprintln!("{failure}");
+        }
+        return;
+    };
+    // If the socket fails, the init process has exited, and the keeper reports why.
+    if init.read_exact(&mut [0]).is_ok() {
+        let _gone = serde_json::to_writer(init, &run(&work.plan, &work.stages, work.pid));
+    }
+}
+
+/// Runs the hooks of `stages` in this process's namespaces, and stops at the first failure.
+pub(super) fn run(plan: &HookPlan, stages: &[HookStage], pid: u32) -> Result<(), StartFailure> {
+    plan.of(stages).try_for_each(|hook| run_hook(plan, hook, pid))
+}
+
+fn run_hook(plan: &HookPlan, hook: &Hook, pid: u32) -> Result<(), StartFailure> {
+    let name = || format!("{:?} hook {}", hook.stage, hook.path.display());
+    let (status, output) = execute(hook, &plan.state(hook.stage, pid)).at(Stage::Hook, name)?;
+    let problem = match status {
+        Some(status) if status.success() => return Ok(()),
+        Some(status) => format!("failed ({status})"),
+        None => "timed out".to_owned(),
+    };
+    Err(stage_failure(Stage::Hook, format!("the {} {problem}; its output: {:?}", name(), output.trim())))
+}
+
+/// Returns the hook's exit status, or `None` if it timed out, and the beginning of its output.
+fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)> {
+    // Unlike pipes, files never block the hook, and need not be closed by the processes that it leaves behind.
+    let memory_file = || memfd_create("hook", MemfdFlags::CLOEXEC).map(File::from);
+    let (mut input, mut output) = (memory_file()?, memory_file()?);
+    input.write_all(state.as_bytes())?;
+    input.rewind()?;
+    let mut command = Command::new(&hook.path);
+    if let Some((name, arguments)) = hook.args.split_first() {
+        command.arg0(name).args(arguments);
+    }
+    command.env_clear().envs(hook.env.iter().filter_map(|pair| pair.split_once('=')));
+    command.stdin(input).stdout(output.try_clone()?).stderr(output.try_clone()?);
+    // This process has no umask while it sets up a container.
+    let own_umask = umask(Mode::from_raw_mode(0o022));
+    let spawned = command.spawn();
+    umask(own_umask);
+    let mut child = spawned?;
+    let pidfd = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
+    let seconds = hook.timeout_s.unwrap_or(HOOK_TIMEOUT.as_secs()).min(GRACE_MAX.as_secs());
+    let timeout = Timespec { tv_sec: seconds.cast_signed(), tv_nsec: 0 };
+    let has_exited = poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&timeout))? > 0;
+    if !has_exited {
+        child.kill()?;
+    }
+    let status = child.wait()?;
+    let mut text = Vec::new();
+    output.rewind()?;
+    output.take(HOOK_OUTPUT_BYTES_MAX).read_to_end(&mut text)?;
+    Ok((has_exited.then_some(status), String::from_utf8_lossy(&text).into_owned()))
+}

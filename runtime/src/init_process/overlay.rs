@@ -1,0 +1,125 @@
+//! Mounts overlay file systems: a container's root, and the layers of an overlay mount.
+
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags, mkdirat, open};
+use rustix::io::Errno;
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, UnmountFlags, fsconfig_create, fsconfig_set_flag,
+    fsconfig_set_string, fsmount, fsopen, unmount,
+};
+
+use crate::init_process::mounts::{attach, clone_mount, new_mount};
+use crate::init_process::root::{DIRECTORY_MODE, Root};
+use crate::spec::OverlayMount;
+use crate::sys;
+
+/// The directories and options of an overlay file system.
+pub(super) struct Overlay<'a> {
+    /// Topmost first.
+    pub(super) lower: &'a [PathBuf],
+    pub(super) upper: &'a Path,
+    pub(super) work: &'a Path,
+    pub(super) options: &'a [(&'a str, Option<&'a str>)],
+}
+
+impl Overlay<'_> {
+    /// Mounts the file system on `mountpoint` and returns its root.
+    pub(super) fn mount(&self, mountpoint: &Path) -> io::Result<OwnedFd> {
+        let mount = match self.detached() {
+            // `lowerdir+` needs a recent kernel, so fall back to mount(2).
+            Err(Errno::INVAL | Errno::NOSYS) => return self.legacy(mountpoint),
+            outcome => outcome?,
+        };
+        attach(&mount, open_directory(mountpoint)?)?;
+        Ok(mount)
+    }
+
+    fn detached(&self) -> rustix::io::Result<OwnedFd> {
+        // Before Linux 6.5, each failed attempt would also write an error to the kernel's log.
+        let names = nix::sys::utsname::uname().map_err(|_| Errno::NOSYS)?;
+        let release = names.release().to_string_lossy();
+        if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 5]) {
+            return Err(Errno::NOSYS);
+        }
+        let fs = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
+        fsconfig_set_string(&fs, "source", "overlay")?;
+        // fsconfig rejects strings over 255 bytes, so pass long paths as descriptors. They stay open until the mount
+        // exists.
+        let mut held = Vec::new();
+        let mut set = |key: &str, path: &Path| -> rustix::io::Result<()> {
+            if path.as_os_str().len() < FSCONFIG_BYTES_MAX {
+                return fsconfig_set_string(&fs, key, path);
+            }
+            let directory = open_directory(path)?;
+            let name = descriptor_name(&directory);
+            held.push(directory);
+            fsconfig_set_string(&fs, key, name)
+        };
+        for layer in self.lower {
+            set("lowerdir+", layer)?;
+        }
+        set("upperdir", self.upper)?;
+        set("workdir", self.work)?;
+        for (name, value) in self.options {
+            match value {
+                Some(value) => fsconfig_set_string(&fs, *name, *value)?,
+                None => fsconfig_set_flag(&fs, *name)?,
+            }
+        }
+        fsconfig_create(&fs)?;
+        fsmount(&fs, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())
+    }
+
+    fn legacy(&self, mountpoint: &Path) -> io::Result<OwnedFd> {
+        // Mount options must fit in one page. Descriptor paths are short enough for overlayfs's maximum number of layers
+        // and contain no colons or commas.
+        let mut held = Vec::new();
+        let mut short = |path: &Path| -> io::Result<String> {
+            held.push(open_directory(path)?);
+            Ok(held.last().map(descriptor_name).unwrap_or_default())
+        };
+        let layers = self.lower.iter().map(|layer| short(layer)).collect::<io::Result<Vec<_>>>()?.join(":");
+        let mut options =
+            vec![format!("lowerdir={layers},upperdir={},workdir={}", short(self.upper)?, short(self.work)?)];
+        options.extend(self.options.iter().map(|(name, value)| match value {
+            Some(value) => format!("{name}={value}"),
+            None => (*name).to_owned(),
+        }));
+        let options = std::ffi::CString::new(options.join(","))?;
+        rustix::mount::mount("overlay", mountpoint, "overlay", MountFlags::empty(), Some(options.as_c_str()))?;
+        Ok(open_directory(mountpoint)?)
+    }
+}
+
+/// Returns a detached mount of the layers, or of the subpath in them. It is assembled on `scratch`, a directory that is
+/// free again afterwards. Must run in the container's mount namespace.
+pub(super) fn open_layers(mount: &OverlayMount, scratch: &Path) -> io::Result<OwnedFd> {
+    // Even a read-only mount gets an upper directory, because overlayfs would otherwise need two layers.
+    let tmpfs = new_mount("tmpfs", &[], 0)?;
+    attach(&tmpfs, open_directory(scratch)?)?;
+    let names = ["upper", "work", "merged"];
+    names.iter().try_for_each(|name| mkdirat(&tmpfs, *name, DIRECTORY_MODE))?;
+    let [upper, work, merged] = names.map(|name| scratch.join(name));
+    let overlay = Overlay { lower: &mount.lower, upper: &upper, work: &work, options: &[] };
+    let root = Root::new(overlay.mount(&merged)?);
+    let detached = clone_mount(root.open(mount.subpath.as_deref().unwrap_or(Path::new("/")), OFlags::PATH)?, false)?;
+    unmount(scratch, UnmountFlags::DETACH)?;
+    if !mount.writable {
+        sys::make_read_only(&detached)?;
+    }
+    Ok(detached)
+}
+
+pub(super) fn open_directory(path: &Path) -> rustix::io::Result<OwnedFd> {
+    open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+}
+
+fn descriptor_name(descriptor: &OwnedFd) -> String {
+    format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd())
+}
+
+/// The kernel's limit for an fsconfig string, including the trailing NUL.
+const FSCONFIG_BYTES_MAX: usize = 256;

@@ -1,0 +1,101 @@
+//! Changes the cgroup of a live container: pauses and unpauses it, and updates its resource limits.
+
+use std::time::{Duration, Instant};
+
+use crate::cgroup::{self, CgroupPlan};
+use crate::failure::Failure;
+use crate::keeper::clients::ReplyTo;
+use crate::keeper::container::Container;
+use crate::keeper::poll::Serial;
+use crate::keeper::run::Keeper;
+use crate::keeper::start::system_failure;
+use crate::keeper::timers::TimerKind;
+use crate::limits::FREEZE_TIMEOUT;
+use crate::spec::{ContainerId, Resources};
+
+impl Keeper {
+    /// Freezes a running container. Responds once all of its processes have stopped.
+    pub(super) fn pause(&mut self, reply: ReplyTo, id: &ContainerId) {
+        match self.find(id) {
+            Err(failure) => self.send_failure(reply, failure),
+            Ok(serial) => {
+                self.with_container(serial, |_, container| container.pausing.push((reply, Instant::now())));
+                self.continue_pause(serial);
+            }
+        }
+    }
+
+    /// Responds to the pending pause requests if the container is frozen, and otherwise tries again later.
+    pub(super) fn continue_pause(&mut self, serial: Serial) {
+        self.with_container(serial, |keeper, container| {
+            let Some((_, since)) = container.pausing.first() else { return };
+            let location = keeper.host.locate(&container.record.cgroup);
+            let failure = match container.is_running().then(|| cgroup::freeze(&location)) {
+                Some(Ok(true)) => return keeper.finish_pause(container, &Ok(())),
+                Some(Ok(false)) if since.elapsed() < FREEZE_TIMEOUT => {
+                    return keeper.timers.add(FREEZE_POLL, TimerKind::Freeze(serial));
+                }
+                Some(Ok(false)) => system_failure("freeze the container")(rustix::io::Errno::TIMEDOUT.into()),
+                Some(Err(error)) => system_failure("freeze the container")(error),
+                None => container.wrong_status("paused"),
+            };
+            keeper.finish_pause(container, &Err(failure));
+            if let Err(failure) = keeper.thaw(container) {
+                eprintln!("{}: {failure}", container.record.id);
+            }
+        });
+    }
+
+    fn finish_pause(&mut self, container: &mut Container, outcome: &Result<(), Failure>) {
+        for (reply, _) in std::mem::take(&mut container.pausing) {
+            self.send_result(reply, outcome.clone());
+        }
+    }
+
+    pub(super) fn unpause(&mut self, id: &ContainerId) -> Result<(), Failure> {
+        let serial = self.find(id)?;
+        let unpause = |keeper: &mut Self, container: &mut Container| {
+            if container.is_running() { keeper.thaw(container) } else { Err(container.wrong_status("unpaused")) }
+        };
+        self.with_container(serial, unpause).unwrap_or(Ok(()))
+    }
+
+    /// Thaws a container and cancels a pause that is in progress. On cgroup v1, even SIGKILL waits for this.
+    pub(super) fn thaw(&mut self, container: &mut Container) -> Result<(), Failure> {
+        if !container.pausing.is_empty() {
+            let cancelled = system_failure("freeze the container")(rustix::io::Errno::CANCELED.into());
+            self.finish_pause(container, &Err(cancelled));
+        }
+        cgroup::thaw(&self.host.locate(&container.record.cgroup)).map_err(system_failure("thaw the container"))
+    }
+
+    pub(super) fn is_paused(&self, container: &Container) -> bool {
+        container.is_running() && cgroup::is_frozen(&self.host.locate(&container.record.cgroup))
+    }
+
+    /// Applies the limits that `resources` sets to a container that has not exited.
+    pub(super) fn update(&mut self, id: &ContainerId, resources: &Resources) -> Result<(), Failure> {
+        let serial = self.find(id)?;
+        self.with_container(serial, |keeper, container| keeper.update_container(container, resources)).unwrap_or(Ok(()))
+    }
+
+    fn update_container(&self, container: &mut Container, resources: &Resources) -> Result<(), Failure> {
+        if container.process.is_none() {
+            return Err(container.wrong_status("updated"));
+        }
+        let record = &mut container.record;
+        let steps = CgroupPlan::update(&self.host.facts.cgroups, &record.cgroup, resources)?;
+        cgroup::apply_or_revert(&steps).map_err(|error| system_failure(&error.what)(error.source))?;
+        if resources.memory.is_some() && !record.memory_limited {
+            self.oom.watch(&self.host.locate(&record.cgroup)).map_err(system_failure("watch for OOM kills"))?;
+            record.memory_limited = true;
+        }
+        if resources.nano_cpus.is_some() || resources.cpu_quota.is_some() {
+            record.milli_cpus = cgroup::milli_cpus(resources);
+        }
+        self.records.mark_updated(record).map_err(system_failure("record the update"))
+    }
+}
+
+/// Delay between checks of a cgroup that is being frozen. Its processes usually stop within a scheduler tick.
+const FREEZE_POLL: Duration = Duration::from_millis(2);

@@ -1,0 +1,34 @@
+//! Limits the size of a container's writable layer with a project quota.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use crate::sys;
+
+/// Limits an overlay's upper and work directories to `bytes` in total. The first call must find them empty. Idempotent.
+///
+/// # Errors
+/// Fails with [`io::ErrorKind::Unsupported`] if their file system does not enforce project quotas.
+pub fn limit_overlay(upper: &Path, work: &Path, bytes: u64) -> io::Result<()> {
+    let (upper, work) = (File::open(upper)?, File::open(work)?);
+    if !sys::enforces_project_quotas(&upper) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    let mut project = sys::project_of(&upper)?;
+    if !(FIRST_PROJECT..2 * FIRST_PROJECT).contains(&project) {
+        // Starting from the inode number keeps concurrent calls apart without a lock.
+        project = FIRST_PROJECT + upper.metadata()?.ino() as u32 % FIRST_PROJECT;
+        while sys::project_files(&upper, project)? > 0 {
+            project = FIRST_PROJECT + (project + 1) % FIRST_PROJECT;
+        }
+    }
+    sys::set_project(&upper, project)?;
+    // overlayfs renames files from the work directory, which is not possible between projects.
+    sys::set_project(&work, project)?;
+    sys::limit_project(&upper, project, bytes)
+}
+
+/// Far above the numbers that operators and Docker assign.
+const FIRST_PROJECT: u32 = 1 << 30;
