@@ -2,24 +2,34 @@
 
 use shoal_runtime::defaults::PATH;
 
-/// Starts with `PATH`, `HOSTNAME` and, with a terminal, `TERM`. Then applies the image's entries and the spec's:
-/// `NAME=value` sets a variable and `NAME` unsets it.
-pub(crate) fn environment(image: &[String], spec: &[String], hostname: &str, tty: bool) -> Vec<String> {
-    let mut merged = vec![format!("PATH={PATH}"), format!("HOSTNAME={hostname}")];
+/// Returns Docker's `Config.Env`: the spec's entries as they are, then those of the image that it does not name.
+pub(crate) fn configured(image: &[String], spec: &[String]) -> Vec<String> {
+    let is_inherited = |entry: &&String| !spec.iter().any(|own| name_of(own) == name_of(entry));
+    spec.iter().chain(image.iter().filter(is_inherited)).cloned().collect()
+}
+
+/// Returns the process's environment: `PATH`, `HOSTNAME` and, with a terminal, `TERM`, changed by `entries`.
+pub(crate) fn environment(entries: &[String], hostname: &str, tty: bool) -> Vec<String> {
+    let mut variables = vec![format!("PATH={PATH}"), format!("HOSTNAME={hostname}")];
     if tty {
-        merged.push("TERM=xterm".to_owned());
+        variables.push("TERM=xterm".to_owned());
     }
-    for entry in image.iter().chain(spec) {
+    apply(&mut variables, entries);
+    variables
+}
+
+/// Applies entries in order: `NAME=value` sets a variable and `NAME` unsets it.
+pub(crate) fn apply(variables: &mut Vec<String>, entries: &[String]) {
+    for entry in entries {
         let name = name_of(entry);
-        let position = merged.iter().position(|known| name_of(known) == name);
+        let position = variables.iter().position(|known| name_of(known) == name);
         match (entry.contains('='), position) {
-            (true, Some(position)) => entry.clone_into(&mut merged[position]),
-            (true, None) => merged.push(entry.clone()),
-            (false, Some(position)) => drop(merged.remove(position)),
+            (true, Some(position)) => entry.clone_into(&mut variables[position]),
+            (true, None) => variables.push(entry.clone()),
+            (false, Some(position)) => drop(variables.remove(position)),
             (false, None) => {}
         }
     }
-    merged
 }
 
 fn name_of(entry: &str) -> &str {
@@ -30,15 +40,12 @@ fn name_of(entry: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn merge(image: &[&str], spec: &[&str], tty: bool) -> Vec<String> {
-        let own = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-        environment(&own(image), &own(spec), "web", tty)
-    }
-
     #[test]
     fn the_spec_overrides_the_image_and_the_defaults() {
-        let merged = merge(&["PATH=/bin", "A=image", "B=b", "EMPTY="], &["A=spec", "B", "C=a=b", "NONE"], false);
-        assert_eq!(merged, ["PATH=/bin", "HOSTNAME=web", "A=spec", "EMPTY=", "C=a=b"]);
-        assert_eq!(merge(&[], &[], true)[2], "TERM=xterm");
+        let image = ["PATH=/bin", "A=image", "B=b", "EMPTY="].map(str::to_owned);
+        let entries = configured(&image, &["A=spec", "B", "C=a=b", "NONE"].map(str::to_owned));
+        assert_eq!(entries, ["A=spec", "B", "C=a=b", "NONE", "PATH=/bin", "EMPTY="]);
+        assert_eq!(environment(&entries, "web", false), ["PATH=/bin", "HOSTNAME=web", "A=spec", "C=a=b", "EMPTY="]);
+        assert_eq!(environment(&["HOSTNAME".into()], "web", true)[1..], ["TERM=xterm"]);
     }
 }

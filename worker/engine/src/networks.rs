@@ -55,9 +55,9 @@ impl Engine {
         self.mount_volumes(id, &stored).await
     }
 
-    /// Creates the container's endpoint. Returns `None` if it uses the host's network.
+    /// Creates the container's endpoint. Returns `None` if it uses the host's network or another container's.
     pub(crate) async fn open_sandbox(&self, id: &str, spec: &ContainerSpec) -> Result<Option<Sandbox>, ContainerError> {
-        if spec.network_mode == "host" {
+        if !spec.has_endpoint() {
             return Ok(None);
         }
         let nameservers = spec.dns.nameservers.iter().filter_map(|text| text.parse().ok()).collect();
@@ -111,6 +111,10 @@ impl Engine {
             )),
             "none" => Err(ContainerError::FixedNetworkMode(
                 "container cannot be connected to multiple networks with one of the networks in private (none) mode",
+            )),
+            _ if spec.network_container().is_some() => Err(ContainerError::FixedNetworkMode(
+                "container sharing network namespace with another container or host cannot be connected to any other \
+                 network",
             )),
             _ => Ok(spec),
         }

@@ -1,15 +1,33 @@
-//! Turns a spec and an image into the runtime's container description and the record. This module does no I/O;
-//! `create` and `mounts` prepare the directories and volumes that it refers to.
+//! Turns a spec and an image into the runtime's container description and the record. Planning does no I/O:
+//! `create` and `mounts` prepare the directories and volumes that the plan refers to, and [`host`] looks up the devices
+//! and the other containers.
+
+mod cdi;
+mod devices;
+mod gpus;
+mod host;
+mod resources;
+mod storage;
 
 use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use shoal_image::{ImageRecord, Rootfs};
-use shoal_proto::model::{DnsConfig, LogDriver, Resources, SHORT_ID, Timestamp, Ulimit};
+use shoal_proto::model::{DnsConfig, LogDriver, SHORT_ID, Timestamp, Ulimit};
+use shoal_runtime::defaults::SHM_SIZE;
 use shoal_runtime::host::HostSupport;
 use shoal_runtime::seccomp::SeccompProfile;
 use shoal_runtime::spec as runtime;
 
+pub use self::cdi::CDI_SPEC_DIRS;
+use self::cdi::DeviceEdits;
+pub(crate) use self::devices::check_devices;
+pub(crate) use self::host::{HostResources, online};
+pub(crate) use self::resources::check_cpusets;
+pub use self::resources::resource_warnings;
+use self::resources::{cgroup_parent, plan_resources};
+pub(crate) use self::storage::limit_rootfs;
 use crate::engine::runtime_id;
 use crate::health::check_command;
 use crate::limits::STOP_TIMEOUT_SECONDS;
@@ -20,7 +38,8 @@ use crate::process::{merge, process, seccomp, stop_signal};
 use crate::record::ContainerDir;
 use crate::stored::StoredSpec;
 use crate::{
-    ContainerError, ContainerOptions, ContainerRecord, ContainerSpec, LogSettings, NetworkSettings, Owner, Sandbox,
+    ContainerError, ContainerOptions, ContainerRecord, ContainerSpec, IpcMode, LogSettings, NetworkSettings, Owner,
+    Sandbox,
 };
 
 /// The files in `/etc` that are generated for each container.
@@ -37,6 +56,20 @@ pub struct ContainerDefaults {
     pub cgroup_parent: Option<String>,
     /// Each list that is not empty replaces the one in the host's resolv.conf.
     pub dns: DnsConfig,
+    /// The addresses that `host-gateway` stands for, instead of the gateway's.
+    pub host_gateway_ips: Vec<IpAddr>,
+    /// The size of `/dev/shm` in bytes.
+    pub shm_size: Option<u64>,
+    /// Applies only to containers with an owner. Other specs state their IPC mode.
+    pub shareable_ipc: bool,
+    /// Applies only to containers with an owner. Other specs state their cgroup namespace.
+    pub host_cgroup_namespace: bool,
+    /// The real-time period of the parent cgroups, in microseconds.
+    pub cpu_realtime_period: Option<u64>,
+    /// The real-time budget of the parent cgroups, in microseconds per period. Their containers share it.
+    pub cpu_realtime_runtime: Option<u64>,
+    /// The directories of CDI specifications. A later one takes precedence.
+    pub cdi_spec_dirs: Vec<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -46,7 +79,8 @@ pub(crate) struct PlanInput<'a> {
     pub(crate) image: &'a ImageRecord,
     pub(crate) rootfs: Rootfs,
     pub(crate) mounts: Vec<Mounted>,
-    /// `None` for the host's network.
+    pub(crate) host: HostResources,
+    /// `None` for the host's network or another container's.
     pub(crate) sandbox: Option<&'a Sandbox>,
     pub(crate) dir: &'a ContainerDir,
     pub(crate) defaults: &'a ContainerDefaults,
@@ -67,18 +101,29 @@ pub(crate) struct ContainerPlan {
 pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError> {
     let spec = &input.stored.spec;
     let hostname = hostname(&input)?;
-    let config = merge(&input.image.config, spec, &hostname);
-    let mut process = process(&config, spec, &input.defaults.ulimits)?;
+    let config = merge(&input.image.config, spec);
+    let mut process = process(&config, spec, &hostname, &input.defaults.ulimits)?;
     process.no_new_privileges |= input.defaults.no_new_privileges && !spec.allow_new_privileges;
     check_command(spec)?;
+    check_devices(spec)?;
     let command = process.args.clone();
     let mut container =
         runtime::ContainerSpec::new(runtime_id(input.id)?, rootfs(&input.rootfs, spec.read_only), process);
     container.hostname = (!spec.host_namespaces.uts).then(|| hostname.clone());
     container.stop_signal = stop_signal(&config, spec)?;
-    configure(&mut container, &input)?;
     let host = HostSupport::get();
-    let warnings = host.discard_unsupported(&mut container.resources);
+    let (resources, warnings) = plan_resources(spec, input.defaults, &input.host.block_devices, host)?;
+    container.resources = resources;
+    container.namespaces = namespaces(&input, host)?;
+    confine(&mut container, spec, input.defaults)?;
+    configure(&mut container, &input)?;
+    let options = ContainerOptions {
+        shm_size: Some(shm_size(&input)),
+        host_cgroup_namespace: container.namespaces.cgroup == runtime::Namespace::Host,
+        shareable_ipc: spec.ipc_mode == IpcMode::Shareable || (spec.owner.is_some() && input.defaults.shareable_ipc),
+        ..ContainerOptions::of(spec, container.apparmor.name(host.apparmor))
+    };
+    add_devices(&mut container, input.host.devices, spec, input.dir);
     let mut record = ContainerRecord {
         id: input.id.to_owned(),
         name: spec.name.clone(),
@@ -99,7 +144,7 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         read_only: spec.read_only,
         resources: spec.resources.clone(),
         capabilities: (spec.capability_add.clone(), spec.capability_drop.clone()),
-        options: ContainerOptions::of(spec, container.apparmor.name(host.apparmor)),
+        options,
         mounts: input.mounts.into_iter().map(|mounted| mounted.point).collect(),
         network: network_settings(spec, input.sandbox),
         log: LogSettings::default(),
@@ -110,45 +155,83 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     Ok(ContainerPlan { spec: container, record, warnings })
 }
 
-/// Applies the settings that do not depend on the image.
+fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Namespaces, ContainerError> {
+    let (spec, shared) = (&input.stored.spec, input.stored.spec.host_namespaces);
+    let namespace = |of_host, container: Option<&String>| match container {
+        Some(id) => runtime_id(id).map(runtime::Namespace::Container),
+        None => Ok(if of_host { runtime::Namespace::Host } else { runtime::Namespace::New }),
+    };
+    let ipc_container = match &spec.ipc_mode {
+        IpcMode::Container(id) => Some(id),
+        _ => None,
+    };
+    // As in Docker, privileged containers default to the host's cgroup namespace on cgroup v1.
+    let defaults_to_host = input.defaults.host_cgroup_namespace || (spec.privileged && host.cgroup_version == 1);
+    Ok(runtime::Namespaces {
+        network: match (spec.network_container(), input.sandbox) {
+            (Some(id), _) => runtime::NetworkNamespace::Container(runtime_id(id)?),
+            (None, Some(sandbox)) => runtime::NetworkNamespace::Path(sandbox.namespace.clone()),
+            (None, None) => runtime::NetworkNamespace::Host,
+        },
+        pid: namespace(shared.pid, spec.pid_container.as_ref())?,
+        ipc: namespace(shared.ipc, ipc_container)?,
+        uts: namespace(shared.uts, None)?,
+        cgroup: namespace(shared.cgroup || (spec.owner.is_some() && defaults_to_host), None)?,
+    })
+}
+
+/// Applies the security settings. Privileged mode lifts the defaults, but not what the spec asks for.
+fn confine(
+    container: &mut runtime::ContainerSpec,
+    spec: &ContainerSpec,
+    defaults: &ContainerDefaults,
+) -> Result<(), ContainerError> {
+    container.seccomp = seccomp(spec)?.unwrap_or_else(|| defaults.seccomp_profile.clone());
+    container.apparmor = match &spec.apparmor_profile {
+        Some(name) => runtime::AppArmorProfile::from_name(name),
+        None if spec.privileged || spec.privileges.apparmor_unconfined => runtime::AppArmorProfile::Unconfined,
+        None => runtime::AppArmorProfile::Default,
+    };
+    container.writable_sysfs = spec.privileged;
+    container.writable_cgroups = spec.writable_cgroups.unwrap_or(spec.privileged);
+    let lists =
+        [(&mut container.masked_paths, &spec.masked_paths), (&mut container.readonly_paths, &spec.readonly_paths)];
+    for (paths, requested) in lists {
+        if requested.is_some() || spec.privileged {
+            *paths = requested.iter().flatten().map(PathBuf::from).collect();
+        }
+    }
+    Ok(())
+}
+
+/// Applies the devices. It must come last, because the spec's own mounts take precedence over theirs.
+fn add_devices(
+    container: &mut runtime::ContainerSpec,
+    mut edits: DeviceEdits,
+    spec: &ContainerSpec,
+    dir: &ContainerDir,
+) {
+    (container.devices, container.resources.device_rules) = (edits.nodes, edits.rules);
+    crate::environment::apply(&mut container.process.env, &edits.env);
+    container.process.additional_groups.extend(edits.groups.iter().map(u32::to_string));
+    edits.mounts.retain(|mount| !container.mounts.iter().any(|own| own.target == mount.target));
+    container.mounts.extend(edits.mounts);
+    if !edits.hooks.is_empty() {
+        let (bundle, annotations) = (dir.exec.clone(), spec.annotations.clone());
+        container.hooks = Some(runtime::Hooks { bundle, annotations, hooks: edits.hooks });
+    }
+}
+
+/// Applies the mounts and the remaining settings that do not depend on the image.
 fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> Result<(), ContainerError> {
     let (spec, defaults) = (&input.stored.spec, input.defaults);
-    container.domainname.clone_from(&spec.domainname);
+    let joined = input.host.network.as_ref().filter(|_| !spec.host_namespaces.uts);
+    container.domainname = spec.domainname.clone().or_else(|| joined?.domainname.clone());
     container.init = spec.init.unwrap_or(false);
     container.leased = spec.leased;
     container.sysctls.clone_from(&spec.sysctls);
-    container.seccomp = seccomp(spec)?.unwrap_or_else(|| defaults.seccomp_profile.clone());
-    container.cgroup_parent = spec.cgroup_parent.clone().or_else(|| defaults.cgroup_parent.clone());
-    container.apparmor = match &spec.apparmor_profile {
-        Some(name) => runtime::AppArmorProfile::from_name(name),
-        None if spec.privileges.apparmor_unconfined => runtime::AppArmorProfile::Unconfined,
-        None => runtime::AppArmorProfile::Default,
-    };
-    container.resources = runtime::Resources {
-        cpu_shares: spec.cpu.shares,
-        cpu_quota: spec.cpu.quota,
-        cpu_period: spec.cpu.period,
-        cpuset_cpus: spec.cpu.cpuset_cpus.clone(),
-        cpuset_mems: spec.cpu.cpuset_mems.clone(),
-        ..resources(&spec.resources)?
-    };
-
-    let namespace = |shared| if shared { runtime::Namespace::Host } else { runtime::Namespace::New };
-    container.namespaces.pid = namespace(spec.host_namespaces.pid);
-    container.namespaces.ipc = namespace(spec.host_namespaces.ipc);
-    container.namespaces.uts = namespace(spec.host_namespaces.uts);
-    container.namespaces.cgroup = namespace(spec.host_namespaces.cgroup);
-    if let Some(sandbox) = input.sandbox {
-        container.namespaces.network = runtime::NetworkNamespace::Path(sandbox.namespace.clone());
-    }
-
-    container.shm_size = spec.shm_size.unwrap_or(container.shm_size);
-    if let Some(paths) = &spec.masked_paths {
-        container.masked_paths = paths.iter().map(PathBuf::from).collect();
-    }
-    if let Some(paths) = &spec.readonly_paths {
-        container.readonly_paths = paths.iter().map(PathBuf::from).collect();
-    }
+    container.cgroup_parent = cgroup_parent(spec.cgroup_parent.as_deref(), defaults.cgroup_parent.as_deref())?;
+    container.shm_size = if spec.ipc_mode == IpcMode::None { 0 } else { shm_size(input) };
     container.mounts = etc_mounts(input);
     container.mounts.extend(input.mounts.iter().map(|mounted| mounted.mount.clone()));
     container.mounts.extend(file_mounts(&input.dir.memory_files(), &spec.files));
@@ -160,17 +243,24 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
     Ok(())
 }
 
-/// The spec's host name. Without one: the host's if the container shares its network or UTS namespace, else the short ID.
+/// The spec's host name. Without one: that of the host or the container whose UTS or network namespace this one shares,
+/// else the short ID.
 fn hostname(input: &PlanInput<'_>) -> Result<String, ContainerError> {
     let (host, shares_uts) = (input.host_name, input.stored.spec.host_namespaces.uts);
+    let is_on_host_network = input.sandbox.is_none() && input.stored.spec.network_container().is_none();
     match &input.stored.spec.hostname {
         Some(name) if shares_uts && name != host => {
-            Err(ContainerError::invalid("Hostname", name, "it conflicts with HostConfig.UTSMode host; leave it out"))
+            let message = format!("conflicting options: hostname and the UTS mode: leave out the hostname {name:?}");
+            Err(ContainerError::InvalidRequest(message))
         }
         Some(name) => Ok(name.clone()),
-        None if (shares_uts || input.sandbox.is_none()) && !host.is_empty() => Ok(host.to_owned()),
-        None => Ok(input.id[..SHORT_ID].to_owned()),
+        None if (shares_uts || is_on_host_network) && !host.is_empty() => Ok(host.to_owned()),
+        None => Ok(input.host.network.as_ref().map_or(&input.id[..SHORT_ID], |joined| &joined.hostname).to_owned()),
     }
+}
+
+fn shm_size(input: &PlanInput<'_>) -> u64 {
+    input.stored.spec.shm_size.or(input.defaults.shm_size).filter(|size| *size > 0).unwrap_or(SHM_SIZE)
 }
 
 fn rootfs(rootfs: &Rootfs, read_only: bool) -> runtime::RootFs {
@@ -179,7 +269,7 @@ fn rootfs(rootfs: &Rootfs, read_only: bool) -> runtime::RootFs {
         upper: rootfs.upper.clone(),
         work: rootfs.work.clone(),
     };
-    runtime::RootFs { layers, mountpoint: rootfs.merged.clone(), read_only }
+    runtime::RootFs { read_only, ..runtime::RootFs::new(layers, rootfs.merged.clone()) }
 }
 
 fn log_driver(spec: &ContainerSpec, defaults: &ContainerDefaults) -> Option<LogDriver> {
@@ -207,15 +297,10 @@ fn etc_mounts(input: &PlanInput<'_>) -> Vec<runtime::Mount> {
     let targets: Vec<&Path> =
         mounts.chain(input.stored.spec.files.iter().map(|file| &file.path)).map(Path::new).collect();
     let is_mounted = |target: &str| targets.contains(&Path::new(target));
+    let directory = input.host.network.as_ref().map_or(&input.dir.exec, |joined| &joined.etc_files);
     let file = |name: &str| runtime::Mount {
         target: PathBuf::from(format!("/etc/{name}")),
-        kind: runtime::MountKind::Bind(runtime::BindMount {
-            source: input.dir.exec.join(name),
-            read_only: input.stored.spec.read_only,
-            writable_below: false,
-            recursive: true,
-            propagation: runtime::Propagation::Rprivate,
-        }),
+        kind: runtime::MountKind::Bind(runtime::BindMount::new(directory.join(name), input.stored.spec.read_only)),
     };
     ETC_FILES.iter().filter(|name| !is_mounted(&format!("/etc/{name}"))).map(|name| file(name)).collect()
 }
@@ -226,50 +311,53 @@ fn network_settings(spec: &ContainerSpec, sandbox: Option<&Sandbox>) -> NetworkS
     NetworkSettings { mode: spec.network_mode.clone(), interfaces, ports, bindings, namespace }
 }
 
-fn resources(requested: &Resources) -> Result<runtime::Resources, ContainerError> {
-    let positive = |field: &str, value: i64| match u64::try_from(value) {
-        Ok(0) => Ok(None),
-        Ok(value) => Ok(Some(value)),
-        Err(_) => Err(ContainerError::invalid(field, value.to_string(), "use a positive number, or zero for no limit")),
-    };
-    let memory = positive("memory limit", requested.limits.memory_bytes)?;
-    // Docker's default is as much swap as memory.
-    let memory_swap = memory.map(|memory| match requested.swap_bytes {
-        None => i64::try_from(memory.saturating_mul(2)).unwrap_or(i64::MAX),
-        Some(-1) => -1,
-        Some(swap) => i64::try_from(memory).unwrap_or(i64::MAX).saturating_add(swap),
-    });
-    Ok(runtime::Resources {
-        memory,
-        memory_swap,
-        // -1 keeps the host's setting.
-        memory_swappiness: requested.memory_swappiness.and_then(|value| u64::try_from(value).ok()),
-        memory_reservation: positive("memory reservation", requested.reservations.memory_bytes)?,
-        nano_cpus: positive("CPU limit", requested.limits.nano_cpus)?,
-        pids: (requested.limits.pids > 0).then_some(requested.limits.pids),
-        ..runtime::Resources::default()
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn container() -> runtime::ContainerSpec {
+        let rootfs = runtime::RootFs::new(runtime::Layers::Directory("/r".into()), "/m".into());
+        runtime::ContainerSpec::new(runtime_id("c").unwrap(), rootfs, runtime::ProcessSpec::new(vec!["x".into()]))
+    }
+
+    fn confined(spec: &ContainerSpec) -> runtime::ContainerSpec {
+        let mut container = container();
+        confine(&mut container, spec, &ContainerDefaults::default()).unwrap();
+        container
+    }
+
     #[test]
-    fn resource_limits_are_converted_for_the_runtime() {
-        let mut requested = Resources::default();
-        assert_eq!(resources(&requested).unwrap(), runtime::Resources::default());
-        requested.limits.memory_bytes = 64 << 20;
-        assert_eq!(resources(&requested).unwrap().memory_swap, Some(128 << 20));
-        requested.swap_bytes = Some(1 << 20);
-        assert_eq!(resources(&requested).unwrap().memory_swap, Some(65 << 20));
-        requested.swap_bytes = Some(-1);
-        assert_eq!(resources(&requested).unwrap().memory_swap, Some(-1));
-        for (swappiness, written) in [(None, None), (Some(-1), None), (Some(0), Some(0))] {
-            requested.memory_swappiness = swappiness;
-            assert_eq!(resources(&requested).unwrap().memory_swappiness, written);
-        }
-        requested.limits.nano_cpus = -1;
-        assert!(resources(&requested).unwrap_err().to_string().contains("CPU limit '-1'"));
+    fn privileged_mode_lifts_the_defaults_but_not_explicit_options() {
+        assert_eq!(confined(&ContainerSpec::default()), container());
+        let mut spec = ContainerSpec { privileged: true, ..ContainerSpec::default() };
+        let lifted = confined(&spec);
+        assert_eq!(
+            (lifted.seccomp, lifted.apparmor),
+            (SeccompProfile::Unconfined, runtime::AppArmorProfile::Unconfined)
+        );
+        assert!(lifted.masked_paths.is_empty() && lifted.readonly_paths.is_empty());
+        assert!(lifted.writable_sysfs && lifted.writable_cgroups);
+        spec.privileges.seccomp_profile = Some("builtin".into());
+        spec.apparmor_profile = Some("web".into());
+        (spec.masked_paths, spec.writable_cgroups) = (Some(vec!["/a".into()]), Some(false));
+        let kept = confined(&spec);
+        assert_eq!((kept.seccomp, kept.apparmor.name(true)), (SeccompProfile::Default, Some("web")));
+        assert_eq!((kept.masked_paths, kept.writable_cgroups), (vec![PathBuf::from("/a")], false));
+    }
+
+    #[test]
+    fn devices_override_variables_but_not_mounts() {
+        let bind = |source: &str, target: &str| runtime::Mount {
+            target: target.into(),
+            kind: runtime::MountKind::Bind(runtime::BindMount::new(source, true)),
+        };
+        let mut container = container();
+        (container.mounts, container.process.env) = (vec![bind("/own", "/a/")], vec!["A=own".into()]);
+        let mounts = vec![bind("/device", "/a"), bind("/device", "/b")];
+        let edits = DeviceEdits { mounts, env: vec!["A=device".into()], ..DeviceEdits::default() };
+        let dir = ContainerDir { data: "/data".into(), exec: "/exec".into() };
+        add_devices(&mut container, edits, &ContainerSpec::default(), &dir);
+        assert_eq!(container.mounts, [bind("/own", "/a"), bind("/device", "/b")]);
+        assert_eq!((container.process.env, container.hooks), (vec!["A=device".to_owned()], None));
     }
 }

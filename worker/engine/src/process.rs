@@ -10,14 +10,15 @@ use shoal_runtime::seccomp::SeccompProfile;
 use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::{ProcessSpec, Rlimit, RlimitKind};
 
-use crate::environment::environment;
+use crate::environment::{configured, environment};
 use crate::health::check_command;
+use crate::plan::check_devices;
 use crate::{ContainerError, ContainerSpec};
 
 /// Overrides the image's configuration with the spec. Inspect shows the result.
-pub(crate) fn merge(image: &ContainerConfig, spec: &ContainerSpec, hostname: &str) -> ContainerConfig {
+pub(crate) fn merge(image: &ContainerConfig, spec: &ContainerSpec) -> ContainerConfig {
     let mut merged = image.clone();
-    merged.env = environment(&image.env, &spec.env, hostname, spec.tty);
+    merged.env = configured(&image.env, &spec.env);
     if !spec.entrypoint.is_empty() {
         merged.entrypoint = Some(spec.entrypoint.clone());
         // The image's arguments were meant for its own entrypoint.
@@ -46,6 +47,9 @@ pub(crate) fn merge(image: &ContainerConfig, spec: &ContainerSpec, hostname: &st
     }
     if !spec.shell.is_empty() {
         merged.shell = Some(spec.shell.clone());
+    }
+    if !spec.on_build.is_empty() {
+        merged.on_build = Some(spec.on_build.clone());
     }
     for port in &spec.exposed_ports {
         if !merged.exposed_ports.contains(port) {
@@ -78,6 +82,7 @@ fn merge_health(mut image: Healthcheck, requested: &HealthCheck) -> Healthcheck 
 pub(crate) fn process(
     merged: &ContainerConfig,
     spec: &ContainerSpec,
+    hostname: &str,
     default_ulimits: &[Ulimit],
 ) -> Result<ProcessSpec, ContainerError> {
     let words = merged.entrypoint.iter().flatten().chain(merged.cmd.iter().flatten());
@@ -90,7 +95,7 @@ pub(crate) fn process(
         return Err(ContainerError::NoCommand(spec.image.clone()));
     }
     let mut process = ProcessSpec::new(args);
-    process.env.clone_from(&merged.env);
+    process.env = environment(&merged.env, hostname, spec.tty);
     if !merged.working_dir.is_empty() {
         check_directory(&merged.working_dir)?;
         process.cwd.clone_from(&merged.working_dir);
@@ -102,6 +107,7 @@ pub(crate) fn process(
     process.rlimits = rlimits(&spec.ulimits, default_ulimits)?;
     process.oom_score_adj = (spec.oom_score_adj != 0).then_some(spec.oom_score_adj);
     process.terminal = spec.tty;
+    process.terminal_size = spec.console_size;
     process.open_stdin = spec.open_stdin;
     Ok(process)
 }
@@ -113,7 +119,7 @@ pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
     let limits = spec.ulimits.iter().map(|ulimit| rlimit_kind(ulimit).err());
     let directory = spec.working_dir.as_deref().and_then(|directory| check_directory(directory).err());
     let others = [capabilities(spec).err(), signal, directory, seccomp(spec).err(), check_command(spec).err()];
-    others.into_iter().chain(limits).flatten().collect()
+    others.into_iter().chain([check_devices(spec).err()]).chain(limits).flatten().collect()
 }
 
 fn check_directory(directory: &str) -> Result<(), ContainerError> {
@@ -124,16 +130,21 @@ fn check_directory(directory: &str) -> Result<(), ContainerError> {
     }
 }
 
+/// The capabilities of a privileged process: all that the daemon itself has.
+pub(crate) fn all_capabilities() -> Capabilities {
+    let permitted = rustix::thread::capabilities(None).map_or(u64::MAX, |sets| sets.permitted.bits());
+    Capabilities::same(CapabilitySet::from_bits(permitted))
+}
+
 fn capabilities(spec: &ContainerSpec) -> Result<Capabilities, ContainerError> {
     let mut dropped = spec.capability_drop.clone();
     if spec.capability_add.iter().any(|name| name.eq_ignore_ascii_case("ALL")) {
-        // `ALL` means the capabilities that the daemon itself has.
-        let permitted = rustix::thread::capabilities(None).map_or(u64::MAX, |sets| sets.permitted.bits());
-        dropped.extend(CapabilitySet::from_bits(!permitted).names());
+        dropped.extend(CapabilitySet::ALL.without(all_capabilities().permitted).names());
     }
-    Capabilities::adjusted(&spec.capability_add, &dropped).map_err(|error| {
+    let adjusted = Capabilities::adjusted(&spec.capability_add, &dropped).map_err(|error| {
         ContainerError::invalid("capability", &error.value, "use a name such as CAP_NET_ADMIN, or ALL")
-    })
+    })?;
+    Ok(if spec.privileged { all_capabilities() } else { adjusted })
 }
 
 /// As in Docker, an invalid signal is an error only in the spec. The user cannot repair the image.
@@ -148,17 +159,19 @@ pub(crate) fn stop_signal(merged: &ContainerConfig, spec: &ContainerSpec) -> Res
 
 /// Accepts a name or a number.
 pub(crate) fn parse_signal(text: &str) -> Result<Signal, ContainerError> {
-    Signal::parse(text)
-        .map_err(|_| ContainerError::invalid("stop signal", text, "use a name or number such as SIGTERM or 15"))
+    Signal::parse(text).map_err(|_| {
+        let text = text.escape_debug();
+        ContainerError::InvalidRequest(format!("invalid signal: {text}: use a name or number such as SIGTERM or 15"))
+    })
 }
 
-/// The spec's own seccomp profile; `None` if the daemon's default applies.
+/// The spec's own seccomp profile; `None` if the daemon's default applies. A privileged container has no default.
 pub(crate) fn seccomp(spec: &ContainerSpec) -> Result<Option<SeccompProfile>, ContainerError> {
     if spec.privileges.seccomp_unconfined {
         return Ok(Some(SeccompProfile::Unconfined));
     }
     match spec.privileges.seccomp_profile.as_deref() {
-        None => Ok(None),
+        None => Ok(spec.privileged.then_some(SeccompProfile::Unconfined)),
         Some("builtin") => Ok(Some(SeccompProfile::Default)),
         Some(json) => SeccompProfile::parse(json).map(Some).map_err(|error| {
             let prefix: String = json.chars().take(40).collect();
@@ -209,7 +222,7 @@ mod tests {
     }
 
     fn args(spec: &ContainerSpec) -> Vec<String> {
-        process(&merge(&image(), spec, "h"), spec, &[]).unwrap().args
+        process(&merge(&image(), spec), spec, "h", &[]).unwrap().args
     }
 
     #[test]
@@ -228,13 +241,13 @@ mod tests {
         let error_for = |change: &dyn Fn(&mut ContainerSpec)| {
             let mut spec = ContainerSpec::default();
             change(&mut spec);
-            process(&merge(&image(), &spec, "h"), &spec, &[]).unwrap_err().to_string()
+            process(&merge(&image(), &spec), &spec, "h", &[]).unwrap_err().to_string()
         };
         assert!(error_for(&|spec| spec.capability_add = words(&["CAP_FLY"])).contains("'CAP_FLY'"));
         assert!(error_for(&|spec| spec.ulimits = vec![ulimit("wings", 1, 1)]).contains("'wings'"));
         assert!(error_for(&|spec| spec.ulimits = vec![ulimit("nofile", 2, 1)]).contains("nofile=2:1"));
         assert!(error_for(&|spec| spec.working_dir = Some("srv".into())).contains("'srv'"));
-        let empty = process(&ContainerConfig::default(), &ContainerSpec::default(), &[]);
+        let empty = process(&ContainerConfig::default(), &ContainerSpec::default(), "h", &[]);
         assert!(matches!(empty, Err(ContainerError::NoCommand(_))));
     }
 
@@ -242,7 +255,7 @@ mod tests {
     fn defaults_apply_to_unset_fields() {
         let ulimit = |name: &str, soft| Ulimit { name: name.into(), soft, hard: -1 };
         let spec = ContainerSpec { ulimits: vec![ulimit("nofile", 5)], ..ContainerSpec::default() };
-        let process = process(&merge(&image(), &spec, "h"), &spec, &[ulimit("nofile", 9), ulimit("core", 0)]).unwrap();
+        let process = process(&merge(&image(), &spec), &spec, "h", &[ulimit("nofile", 9), ulimit("core", 0)]).unwrap();
         let soft: Vec<_> = process.rlimits.iter().map(|limit| (limit.kind.name(), limit.soft, limit.hard)).collect();
         assert_eq!(soft, [("nofile", 5, u64::MAX), ("core", 0, u64::MAX)]);
         assert_eq!((process.cwd.as_str(), process.user.as_str()), ("/srv", "1000"));
@@ -252,18 +265,18 @@ mod tests {
     fn an_empty_entrypoint_is_no_entrypoint() {
         let cleared = ContainerSpec { entrypoint: words(&[""]), ..ContainerSpec::default() };
         assert_eq!(args(&ContainerSpec { cmd: words(&["a"]), ..cleared.clone() }), ["a"]);
-        let error = process(&merge(&image(), &cleared, "h"), &cleared, &[]).unwrap_err();
+        let error = process(&merge(&image(), &cleared), &cleared, "h", &[]).unwrap_err();
         assert!(error.to_string().contains("no command specified"), "{error}");
         let (image, spec) = (ContainerConfig { entrypoint: Some(words(&[""])), ..image() }, ContainerSpec::default());
-        assert_eq!(process(&merge(&image, &spec, "h"), &spec, &[]).unwrap().args, ["image"]);
+        assert_eq!(process(&merge(&image, &spec), &spec, "h", &[]).unwrap().args, ["image"]);
     }
 
     #[test]
     fn odd_values_are_tolerated_in_an_image_and_refused_in_a_spec() {
         let image = ContainerConfig { working_dir: "srv".into(), stop_signal: "SIGNONE".into(), ..image() };
         let spec = ContainerSpec::default();
-        let merged = merge(&image, &spec, "h");
-        assert_eq!(process(&merged, &spec, &[]).unwrap().cwd, "/srv");
+        let merged = merge(&image, &spec);
+        assert_eq!(process(&merged, &spec, "h", &[]).unwrap().cwd, "/srv");
         assert_eq!(stop_signal(&merged, &spec).unwrap(), Signal::TERM);
         let health_check = Some(HealthCheck { test: words(&["curl", "localhost"]), ..HealthCheck::default() });
         let spec = ContainerSpec { stop_signal: Some("SIGNONE".into()), health_check, ..spec };

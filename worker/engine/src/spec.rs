@@ -17,6 +17,7 @@ use shoal_proto::model::{
 
 use crate::ContainerError;
 use crate::limits::PORTS_MAX;
+use crate::plan::{check_cpusets, online};
 
 /// Describes a container. A field that is empty or `None` falls back to the image, and then to the daemon's default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -75,8 +76,6 @@ pub struct ContainerSpec {
     pub privileged: bool,
     /// Mounts `/sys/fs/cgroup` writable. Defaults to `privileged`.
     pub writable_cgroups: Option<bool>,
-    /// `HostConfig.SecurityOpt`, for inspect. Other fields hold what it means.
-    pub security_opt: Vec<String>,
     /// Overrides the daemon's `no-new-privileges` default.
     pub allow_new_privileges: bool,
     /// An AppArmor profile that the operator has loaded. It overrides `privileges`.
@@ -104,10 +103,8 @@ pub struct ContainerSpec {
     pub oom_kill_disable: bool,
     pub ulimits: Vec<Ulimit>,
     pub oom_score_adj: i32,
-    /// A cgroup path, or the name of a systemd slice.
+    /// An absolute cgroup path, a path below the daemon's cgroup parent, or the name of a systemd slice.
     pub cgroup_parent: Option<String>,
-    /// `HostConfig.Cgroup`, for inspect. As in Docker, it has no effect.
-    pub cgroup: Option<String>,
 
     pub devices: Vec<DeviceMapping>,
     /// Additional devices that the container may use, such as `c 189:* rwm`.
@@ -126,6 +123,8 @@ pub struct ContainerSpec {
     pub volumes: Vec<String>,
     /// `CONTAINER[:ro|rw]`: the containers whose volumes and bind mounts this one also mounts.
     pub volumes_from: Vec<String>,
+    /// The mounts that `volumes_from` named when the container was created.
+    pub inherited_mounts: Vec<Mount>,
     pub image_mounts: Vec<ImageMount>,
     /// Options of the writable layer.
     pub storage_opt: Labels,
@@ -154,6 +153,10 @@ pub struct ContainerSpec {
     #[serde(rename = "hosts")]
     pub extra_hosts: Vec<String>,
     pub dns: DnsConfig,
+
+    /// Fields of the create request that only inspect shows, by Docker's names. The engine stores them unread.
+    #[serde(skip_serializing_if = "serde_json::Value::is_null")]
+    pub inspect_only: serde_json::Value,
 
     /// Set by a client that supervises the container itself. The engine derives the container's ID from this key,
     /// records it, and includes it in [notifications](crate::Notification).
@@ -321,7 +324,21 @@ impl ContainerSpec {
         self.network_mode.strip_prefix("container:")
     }
 
-    /// Checks the name, the number of ports and the restart policy. Planning checks the rest.
+    /// Whether the container has a network namespace of its own.
+    pub(crate) fn has_endpoint(&self) -> bool {
+        self.network_mode != "host" && self.network_container().is_none()
+    }
+
+    /// The containers whose namespaces this one joins. They must be running when it starts.
+    pub(crate) fn joined_containers(&self) -> impl Iterator<Item = &str> {
+        let ipc = match &self.ipc_mode {
+            IpcMode::Container(id) => Some(id.as_str()),
+            _ => None,
+        };
+        [self.network_container(), self.pid_container.as_deref(), ipc].into_iter().flatten()
+    }
+
+    /// Checks the name, the number of ports, the restart policy and the CPU sets. Planning checks the rest.
     pub(crate) fn check(&self) -> Result<(), ContainerError> {
         check_name(&self.name)?;
         if self.ports.len() > PORTS_MAX {
@@ -329,11 +346,10 @@ impl ContainerSpec {
             return Err(ContainerError::invalid("published ports", self.ports.len().to_string(), remedy));
         }
         if self.auto_remove && self.restart_policy != RestartPolicy::No {
-            let (policy, remedy) =
-                (format!("{:?}", self.restart_policy), "can't create 'AutoRemove' container with restart policy");
-            return Err(ContainerError::invalid("HostConfig.RestartPolicy", policy, remedy));
+            let message = "can't create 'AutoRemove' container with restart policy: use only one of them";
+            return Err(ContainerError::InvalidRequest(message.to_owned()));
         }
-        Ok(())
+        check_cpusets(self, online)
     }
 }
 
@@ -344,6 +360,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), ContainerError> {
     if is_valid {
         return Ok(());
     }
+    let name = name.escape_debug();
     let message = format!("Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed");
-    Err(ContainerError::invalid("container name", name, message))
+    Err(ContainerError::InvalidRequest(message))
 }

@@ -1,0 +1,390 @@
+//! The Container Device Interface: reads the specification files that vendors install, and collects the edits that the
+//! requested devices make to a container.
+//!
+//! The files are read for each request, because they change when hardware or drivers do. A file with an unknown field is
+//! refused as a whole, so that no device is given without a part of its description.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use shoal_runtime::spec as runtime;
+
+use super::devices::{describe, node_like, parse_access};
+use super::gpus::device_names;
+use crate::limits::CDI_SPEC_BYTES_MAX;
+use crate::{ContainerError, DeviceRequest, Engine};
+
+/// The default directories of CDI specifications. A later one takes precedence.
+pub const CDI_SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+
+impl Engine {
+    /// Returns the qualified names of the host's CDI devices. Blocks while it reads the specifications.
+    #[must_use]
+    pub fn cdi_devices(&self) -> Vec<String> {
+        Registry::load(&self.inner.defaults.cdi_spec_dirs).devices.into_keys().collect()
+    }
+}
+
+/// What devices add to a container.
+#[derive(Debug, Default)]
+pub(super) struct DeviceEdits {
+    pub(super) nodes: Vec<runtime::DeviceNode>,
+    pub(super) rules: Vec<runtime::DeviceRule>,
+    /// `NAME=value` pairs, which override the container's.
+    pub(super) env: Vec<String>,
+    /// At most one for each target.
+    pub(super) mounts: Vec<runtime::Mount>,
+    pub(super) hooks: Vec<runtime::Hook>,
+    pub(super) groups: Vec<u32>,
+}
+
+/// Adds the edits of the requested devices, as the specifications in `directories` describe them.
+pub(super) fn inject(
+    requests: &[DeviceRequest],
+    directories: &[PathBuf],
+    edits: &mut DeviceEdits,
+) -> Result<(), ContainerError> {
+    if requests.is_empty() {
+        return Ok(());
+    }
+    let registry = Registry::load(directories);
+    let known: Vec<&str> = registry.devices.keys().map(String::as_str).collect();
+    let mut inject = || {
+        let names = requests.iter().map(|request| device_names(request, &known)).collect::<Result<Vec<_>, _>>();
+        let names = names.map_err(|error| error.to_string())?.concat();
+        registry.apply(&names, edits).map_err(|problem| format!("CDI device injection failed: {problem}"))
+    };
+    // A file that was skipped is the likely reason why a device is missing.
+    inject().map_err(|error| ContainerError::InvalidRequest([&[error][..], &registry.problems].concat().join("; ")))
+}
+
+/// The specifications of a host.
+#[derive(Default)]
+struct Registry {
+    /// Each file's path and the edits that all of its devices need.
+    files: Vec<(PathBuf, Edits)>,
+    /// By qualified name: the index in `files` and the device's own edits.
+    devices: BTreeMap<String, (usize, Edits)>,
+    /// Why files or devices were left out.
+    problems: Vec<String>,
+}
+
+impl Registry {
+    fn load(directories: &[PathBuf]) -> Self {
+        let mut registry = Self::default();
+        for directory in directories {
+            match fs::read_dir(directory) {
+                Ok(entries) => registry.add_directory(entries.flatten().map(|entry| entry.path()).collect()),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => registry.problems.push(format!("cannot list {}: {error}", directory.display())),
+            }
+        }
+        registry
+    }
+
+    fn add_directory(&mut self, paths: BTreeSet<PathBuf>) {
+        let mut seen = BTreeSet::new();
+        for path in
+            paths.into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "json" || kind == "yaml"))
+        {
+            let spec = match read_spec(&path) {
+                Ok(spec) => spec,
+                Err(error) => {
+                    self.problems.push(format!("cannot read {}: {error}", path.display()));
+                    continue;
+                }
+            };
+            for device in spec.devices {
+                let name = format!("{}={}", spec.kind, device.name);
+                if seen.insert(name.clone()) {
+                    self.devices.insert(name, (self.files.len(), device.container_edits));
+                } else if let Some((other, _)) = self.devices.remove(&name) {
+                    let other = self.files.get(other).map_or(&path, |(other, _)| other);
+                    self.problems.push(format!("{} and {} both define {name}", other.display(), path.display()));
+                }
+            }
+            self.files.push((path, spec.container_edits));
+        }
+    }
+
+    fn apply(&self, names: &[String], all: &mut DeviceEdits) -> Result<(), String> {
+        let missing = names.iter().filter(|name| !self.devices.contains_key(*name));
+        let missing: Vec<String> = missing.map(|name| name.escape_debug().to_string()).collect();
+        if !missing.is_empty() {
+            return Err(format!("unresolvable CDI devices {}: `docker info` lists the known ones", missing.join(", ")));
+        }
+        let (mut applied_files, mut applied_devices) = (BTreeSet::new(), BTreeSet::new());
+        for (file, own) in
+            names.iter().filter(|name| applied_devices.insert(*name)).filter_map(|name| self.devices.get(name))
+        {
+            let (path, shared) = &self.files[*file];
+            for edits in applied_files.insert(file).then_some(shared).into_iter().chain([own]) {
+                edits.apply(all).map_err(|problem| format!("{}: {problem}", path.display()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read_spec(path: &Path) -> io::Result<Spec> {
+    let text = io::read_to_string(File::open(path)?.take(CDI_SPEC_BYTES_MAX + 1))?;
+    if text.len() as u64 > CDI_SPEC_BYTES_MAX {
+        return Err(io::Error::other(format!("it is larger than {CDI_SPEC_BYTES_MAX} bytes")));
+    }
+    if path.extension().is_some_and(|kind| kind == "json") {
+        return Ok(serde_json::from_str(&text)?);
+    }
+    // File modes are written as `0666`.
+    let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
+    serde_saphyr::from_str_with_options(&text, options).map_err(|error| io::Error::other(error.to_string()))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Spec {
+    #[serde(rename = "cdiVersion")]
+    _version: IgnoredAny,
+    #[serde(rename = "annotations", default)]
+    _annotations: IgnoredAny,
+    /// `VENDOR/CLASS`.
+    kind: String,
+    devices: Vec<Device>,
+    #[serde(default)]
+    container_edits: Edits,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Device {
+    name: String,
+    #[serde(rename = "annotations", default)]
+    _annotations: IgnoredAny,
+    container_edits: Edits,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+struct Edits {
+    env: Vec<String>,
+    device_nodes: Vec<Node>,
+    mounts: Vec<Mount>,
+    hooks: Vec<Hook>,
+    additional_gids: Vec<u32>,
+    intel_rdt: Option<IgnoredAny>,
+    net_devices: Vec<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Node {
+    path: PathBuf,
+    host_path: Option<PathBuf>,
+    r#type: Option<String>,
+    #[serde(default)]
+    major: u32,
+    #[serde(default)]
+    minor: u32,
+    file_mode: Option<u32>,
+    #[serde(default)]
+    permissions: String,
+    uid: Option<u32>,
+    gid: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Mount {
+    host_path: PathBuf,
+    container_path: PathBuf,
+    r#type: Option<String>,
+    #[serde(default)]
+    options: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Hook {
+    hook_name: runtime::HookStage,
+    path: PathBuf,
+    #[serde(default)]
+    args: Vec<String>,
+    #[serde(default)]
+    env: Vec<String>,
+    timeout: Option<u64>,
+}
+
+impl Edits {
+    fn apply(&self, all: &mut DeviceEdits) -> Result<(), String> {
+        if self.intel_rdt.is_some() || !self.net_devices.is_empty() {
+            return Err("intelRdt and netDevices are not supported".to_owned());
+        }
+        if let Some(entry) = self.env.iter().find(|entry| entry.find('=').is_none_or(|at| at == 0)) {
+            return Err(format!("invalid environment variable {entry:?}: use NAME=value"));
+        }
+        all.env.extend_from_slice(&self.env);
+        all.groups.extend(self.additional_gids.iter().filter(|gid| **gid != 0));
+        for requested in &self.device_nodes {
+            let node = requested.resolve()?;
+            all.rules.push(node.rule(parse_access(&requested.permissions).map_err(|error| error.to_string())?));
+            all.nodes.push(node);
+        }
+        for mount in &self.mounts {
+            all.mounts.retain(|earlier| earlier.target != mount.container_path);
+            all.mounts.push(runtime::Mount { target: mount.container_path.clone(), kind: mount.kind()? });
+        }
+        all.hooks.extend(self.hooks.iter().map(|hook| runtime::Hook {
+            stage: hook.hook_name,
+            path: hook.path.clone(),
+            args: hook.args.clone(),
+            env: hook.env.clone(),
+            timeout_s: hook.timeout.filter(|seconds| *seconds > 0),
+        }));
+        Ok(())
+    }
+}
+
+impl Node {
+    /// Fills in what the specification leaves out from the host's node, which need not exist if nothing is left out.
+    fn resolve(&self) -> Result<runtime::DeviceNode, String> {
+        let kind = match self.r#type.as_deref() {
+            None => None,
+            Some("c" | "u") => Some(runtime::DeviceKind::Character),
+            Some("b") => Some(runtime::DeviceKind::Block),
+            Some(other) => return Err(format!("the device type {other:?} is not supported: use c or b")),
+        };
+        let (source, path) = (self.host_path.as_ref().unwrap_or(&self.path), self.path.clone());
+        let on_host = fs::metadata(source).map_err(|error| describe(&error));
+        let on_host = on_host.and_then(|found| node_like(&found, path.clone()).ok_or("not a device node".to_owned()));
+        let mode = self.file_mode.or(on_host.as_ref().ok().map(|node| node.mode)).unwrap_or(0o666);
+        let (kind, major, minor) = match (kind, on_host) {
+            (Some(kind), _) if self.major != 0 => (kind, self.major, self.minor),
+            (_, Err(problem)) => return Err(format!("failed to stat CDI host device {source:?}: {problem}")),
+            (Some(kind), Ok(node)) if kind != node.kind => return Err(format!("{source:?} is not of the given type")),
+            (_, Ok(node)) if self.major != 0 => (node.kind, self.major, self.minor),
+            (_, Ok(node)) => (node.kind, node.major, node.minor),
+        };
+        Ok(runtime::DeviceNode { path, kind, major, minor, mode, uid: self.uid, gid: self.gid })
+    }
+}
+
+impl Mount {
+    fn kind(&self) -> Result<runtime::MountKind, String> {
+        match self.r#type.as_deref() {
+            None | Some("" | "none" | "bind") => self.bind().map(runtime::MountKind::Bind),
+            Some("tmpfs") => Ok(runtime::MountKind::Tmpfs(runtime::TmpfsMount {
+                options: self.options.clone(),
+                ..Default::default()
+            })),
+            Some(other) => Err(format!("the mount type {other:?} is not supported: use bind or tmpfs")),
+        }
+    }
+
+    fn bind(&self) -> Result<runtime::BindMount, String> {
+        let mut bind = runtime::BindMount { recursive: false, ..runtime::BindMount::new(&self.host_path, false) };
+        for option in &self.options {
+            match option.as_str() {
+                "bind" | "rbind" => bind.recursive |= option == "rbind",
+                "ro" | "rro" | "rw" => bind.read_only = option != "rw",
+                "nosuid" | "suid" => bind.flags.nosuid = option == "nosuid",
+                "nodev" | "dev" => bind.flags.nodev = option == "nodev",
+                "noexec" | "exec" => bind.flags.noexec = option == "noexec",
+                _ => {
+                    let propagation = serde_json::from_value(option.as_str().into());
+                    bind.propagation =
+                        propagation.map_err(|_| format!("the mount option {option:?} is not supported"))?;
+                }
+            }
+        }
+        Ok(bind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const YAML: &str = r#"---
+cdiVersion: 0.7.0
+kind: nvidia.com/gpu
+annotations: {source: test}
+devices:
+  - name: "0"
+    containerEdits:
+      deviceNodes: [{path: /dev/gpu0, hostPath: /dev/zero, permissions: r}]
+  - name: 1
+    containerEdits:
+      deviceNodes: [{path: /dev/gpu1, type: c, major: 195, minor: 1, fileMode: 0640, gid: 44}]
+      additionalGids: [0, 44]
+containerEdits:
+  env: [GPU=yes]
+  mounts: [{hostPath: /lib/gpu.so, containerPath: /lib/gpu.so, options: [ro, nosuid, rbind, rslave]}]
+  hooks: [{hookName: createContainer, path: /bin/hook, args: [hook, links]}]
+"#;
+
+    /// Injects devices from `files`, whose names start with the directory `a` or the later `b`.
+    fn inject_from(files: &[(&str, &str)], names: &[&str]) -> Result<DeviceEdits, String> {
+        let root = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let device_ids = names.iter().map(|name| (*name).to_owned()).collect();
+        let request = DeviceRequest { driver: "cdi".into(), device_ids, ..DeviceRequest::default() };
+        let mut edits = DeviceEdits::default();
+        inject(&[request], &["a", "b"].map(|name| root.path().join(name)), &mut edits)
+            .map_err(|error| error.to_string())?;
+        Ok(edits)
+    }
+
+    fn json(edits: &str) -> String {
+        format!(
+            r#"{{"cdiVersion": "1.1.0", "kind": "x.org/y", "devices": [{{"name": "z", "containerEdits": {edits}}}]}}"#
+        )
+    }
+
+    #[test]
+    fn a_files_shared_edits_apply_once() {
+        let names = ["nvidia.com/gpu=0", "nvidia.com/gpu=1", "nvidia.com/gpu=0"];
+        let edits = inject_from(&[("a/gpu.yaml", YAML), ("a/notes.txt", "x")], &names).unwrap();
+        assert_eq!(edits.rules.iter().map(ToString::to_string).collect::<Vec<_>>(), ["c 1:5 r", "c 195:1 rwm"]);
+        let nodes: Vec<_> = edits.nodes.iter().map(|node| (node.path.to_str().unwrap(), node.mode, node.gid)).collect();
+        assert_eq!(nodes, [("/dev/gpu0", 0o666, None), ("/dev/gpu1", 0o640, Some(44))]);
+        assert_eq!((edits.env, edits.groups), (vec!["GPU=yes".to_owned()], vec![44]));
+        assert!(matches!(&edits.hooks[..], [hook] if hook.stage == runtime::HookStage::CreateContainer));
+        let mut bind = runtime::BindMount::new("/lib/gpu.so", true);
+        (bind.flags.nosuid, bind.propagation) = (true, runtime::Propagation::Rslave);
+        assert_eq!(
+            edits.mounts,
+            [runtime::Mount { target: "/lib/gpu.so".into(), kind: runtime::MountKind::Bind(bind) }]
+        );
+    }
+
+    #[test]
+    fn a_later_directory_wins_and_a_conflict_within_one_hides_the_device() {
+        let [first, second] = [r#"{"env": ["A=1"]}"#, r#"{"env": ["A=2"]}"#].map(json);
+        assert_eq!(inject_from(&[("a/1.json", &first), ("b/2.json", &second)], &["x.org/y=z"]).unwrap().env, ["A=2"]);
+        let error = inject_from(&[("a/1.json", &first), ("a/2.json", &second)], &["x.org/y=z"]).unwrap_err();
+        assert!(error.starts_with("CDI device injection failed: unresolvable CDI devices x.org/y=z"), "{error}");
+        assert!(error.ends_with("2.json both define x.org/y=z"), "{error}");
+    }
+
+    #[test]
+    fn what_cannot_be_applied_is_refused_with_its_file() {
+        for (edits, expected) in [
+            (r#"{"future": 1}"#, "unknown field `future`"),
+            (r#"{"intelRdt": {"closID": "a"}}"#, "intelRdt"),
+            (r#"{"env": ["A"]}"#, "invalid environment variable"),
+            (r#"{"deviceNodes": [{"path": "/no/such"}]}"#, "no such file or directory"),
+            (r#"{"deviceNodes": [{"path": "/dev/null", "type": "b"}]}"#, "not of the given type"),
+            (r#"{"mounts": [{"hostPath": "/a", "containerPath": "/a", "options": ["idmap"]}]}"#, "idmap"),
+        ] {
+            let error = inject_from(&[("a/bad.json", &json(edits))], &["x.org/y=z"]).unwrap_err();
+            assert!(error.contains("bad.json") && error.contains(expected), "{error}");
+        }
+    }
+}

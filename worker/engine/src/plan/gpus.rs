@@ -1,0 +1,121 @@
+//! Turns Docker's device requests, including those of `--gpus`, into the names of CDI devices. No I/O.
+
+use crate::{ContainerError, DeviceRequest};
+
+/// A vendor of GPUs.
+struct Vendor {
+    /// Its names as a request's driver.
+    drivers: &'static [&'static str],
+    /// The CDI kind of its GPUs.
+    kind: &'static str,
+    /// The capabilities that select it if a request names no driver.
+    capabilities: &'static [&'static str],
+}
+
+const VENDORS: [Vendor; 2] = [
+    Vendor {
+        drivers: &["nvidia", "nvidia.cdi"],
+        kind: "nvidia.com/gpu",
+        capabilities: &["gpu", "nvidia", "compute", "compat32", "graphics", "utility", "video", "display"],
+    },
+    Vendor { drivers: &["amd"], kind: "amd.com/gpu", capabilities: &["gpu", "amd"] },
+];
+
+/// Checks what does not depend on the host's devices.
+pub(super) fn check_request(request: &DeviceRequest) -> Result<(), ContainerError> {
+    let is_cdi = request.driver == "cdi";
+    let message = if is_cdi && request.count != 0 {
+        format!("unexpected count in CDI device request: remove the count {} and name the devices", request.count)
+    } else if let Some(option) = request.options.keys().next() {
+        format!("unexpected options in CDI device request: remove {option:?}")
+    } else if request.count != 0 && !request.device_ids.is_empty() {
+        "cannot set both Count and DeviceIDs on device request".to_owned()
+    } else if let Some(name) = request.device_ids.iter().find(|name| is_cdi && !is_qualified(name)) {
+        format!("invalid CDI device name {name:?}: use VENDOR/CLASS=NAME, such as nvidia.com/gpu=0")
+    } else {
+        return Ok(());
+    };
+    Err(ContainerError::InvalidRequest(message))
+}
+
+fn is_qualified(name: &str) -> bool {
+    name.split_once('=').is_some_and(|(kind, device)| kind.contains('/') && !device.is_empty())
+}
+
+/// Returns the qualified CDI names that a request stands for. `known` holds those of the host's devices.
+pub(super) fn device_names(request: &DeviceRequest, known: &[&str]) -> Result<Vec<String>, ContainerError> {
+    if request.driver == "cdi" {
+        return Ok(request.device_ids.clone());
+    }
+    let is_selected = |vendor: &&Vendor| {
+        let has_all = |wanted: &Vec<String>| wanted.iter().all(|name| vendor.capabilities.contains(&name.as_str()));
+        vendor.drivers.contains(&request.driver.as_str())
+            || (request.driver.is_empty() && request.capabilities.iter().any(has_all))
+    };
+    let of_kind = |kind: &str| -> Vec<String> {
+        let is_of_kind = |name: &&&str| name.split_once('=').is_some_and(|(found, _)| found == kind);
+        known.iter().filter(is_of_kind).map(|name| (*name).to_owned()).collect()
+    };
+    let mut candidates = VENDORS.iter().filter(is_selected).map(|vendor| (vendor.kind, of_kind(vendor.kind)));
+    let (kind, gpus) = candidates.find(|(_, gpus)| !gpus.is_empty()).ok_or_else(|| no_driver(request))?;
+    let qualify = |id: &str| if id.contains('=') { id.to_owned() } else { format!("{kind}={id}") };
+    Ok(match usize::try_from(request.count) {
+        Ok(0) => request.device_ids.iter().map(|id| qualify(id)).collect(),
+        // One name too many is enough for the error that the host has fewer GPUs.
+        Ok(count) => (0..count.min(gpus.len() + 1)).map(|index| qualify(&index.to_string())).collect(),
+        Err(_) if gpus.contains(&qualify("all")) => vec![qualify("all")],
+        Err(_) => gpus,
+    })
+}
+
+fn no_driver(request: &DeviceRequest) -> ContainerError {
+    let lists: Vec<String> = request.capabilities.iter().map(|list| format!("[{}]", list.join(" "))).collect();
+    ContainerError::InvalidRequest(format!(
+        "could not select device driver {:?} with capabilities: [{}]: no CDI specification on this host describes such \
+         a GPU; create one with `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml` or `amd-ctk cdi generate`",
+        request.driver,
+        lists.join(" ").escape_debug(),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KNOWN: [&str; 4] = ["amd.com/gpu=0", "nvidia.com/gpu=0", "nvidia.com/gpu=1", "nvidia.com/gpu=all"];
+
+    fn gpus(count: i64, ids: &[&str]) -> DeviceRequest {
+        let device_ids = ids.iter().map(|id| (*id).to_owned()).collect();
+        DeviceRequest { count, device_ids, capabilities: vec![vec!["gpu".into()]], ..DeviceRequest::default() }
+    }
+
+    #[test]
+    fn gpus_are_selected_by_count_or_id() {
+        let names = |request: DeviceRequest| device_names(&request, &KNOWN).unwrap();
+        assert_eq!(names(gpus(-1, &[])), ["nvidia.com/gpu=all"]);
+        assert_eq!(names(gpus(2, &[])), ["nvidia.com/gpu=0", "nvidia.com/gpu=1"]);
+        assert_eq!(names(gpus(0, &["GPU-a", "x.org/y=1"])), ["nvidia.com/gpu=GPU-a", "x.org/y=1"]);
+        assert_eq!(names(gpus(i64::MAX, &[])).len(), 4);
+        assert_eq!(names(DeviceRequest { driver: "amd".into(), ..gpus(-1, &[]) }), ["amd.com/gpu=0"]);
+        assert_eq!(device_names(&gpus(1, &[]), &KNOWN[..1]).unwrap(), ["amd.com/gpu=0"]);
+    }
+
+    #[test]
+    fn a_request_that_no_gpu_fits_gets_dockers_error() {
+        let error = device_names(&gpus(-1, &[]), &["example.com/device=a"]).unwrap_err().to_string();
+        assert!(
+            error.starts_with(r#"could not select device driver "" with capabilities: [[gpu]]: no CDI"#),
+            "{error}"
+        );
+        device_names(&DeviceRequest { capabilities: vec![vec!["tpu".into()]], ..gpus(1, &[]) }, &KNOWN).unwrap_err();
+    }
+
+    #[test]
+    fn contradictory_requests_are_refused() {
+        let cdi = |request| DeviceRequest { driver: "cdi".into(), ..request };
+        check_request(&cdi(gpus(0, &["a.org/b=c"]))).unwrap();
+        for request in [gpus(1, &["0"]), cdi(gpus(1, &[])), cdi(gpus(0, &["gpu0"]))] {
+            check_request(&request).unwrap_err();
+        }
+    }
+}
