@@ -1,5 +1,7 @@
 //! Tests of the builder through the real buildx and Compose. `tests/run.sh` installs them and runs these tests.
 
+#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test panics if its setup fails")]
+
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -150,7 +152,7 @@ fn options_reach_the_steps(project: &Project) {
         "options/Other",
         "FROM base\nARG WORD\nCOPY . /context\nCOPY --from=extra file /extra\n\
          RUN --mount=type=secret,id=token --mount=type=secret,id=absent \
-         (echo $WORD; cat /extra /run/secrets/token; ulimit -n; ls /context; grep -c -e db -e outside /etc/hosts) > /out\n",
+         (echo $WORD; cat /extra /run/secrets/token; ulimit -n; ls /context; grep -c -e store -e outside /etc/hosts) > /out\n",
     );
     project.write("options/Other.dockerignore", "*\n!kept\n");
     project.write("options/.dockerignore", "kept\n");
@@ -159,7 +161,7 @@ fn options_reach_the_steps(project: &Project) {
     project.ok(
         "TOKEN='hidden\n' docker build -t options -f options/Other --build-arg WORD=word --label a=b --ulimit nofile=77 \
          --secret id=token,env=TOKEN --build-context extra=extra --build-context base=docker-image://$SHELL_IMAGE \
-         --add-host db=192.0.2.1 --add-host outside=host-gateway --provenance=false --load options",
+         --add-host store=192.0.2.1 --add-host outside=host-gateway --provenance=false --load options",
     );
     assert_eq!(project.ok("docker run --rm options cat /out"), "word\nextra\nhidden\n77\nkept\n2");
     assert_eq!(project.ok("docker inspect -f {{.Config.Labels.a}} options"), "b");
@@ -210,7 +212,7 @@ fn errors_show_the_line_and_the_output(project: &Project) {
     for (script, expected) in [
         ("docker build -f Missing .", "failed to read dockerfile: open Missing"),
         ("docker build --check piped", "--check"),
-        ("docker build --annotation a=b piped", "annotation"),
+        ("docker build --load --annotation a=b piped", "annotation"),
         ("docker build --build-arg BUILDKIT_SYNTAX=registry.invalid/frontend piped", "registry.invalid/frontend"),
         ("docker buildx bake -f linked.json b", "another target or service as a build context"),
     ] {

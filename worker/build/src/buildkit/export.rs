@@ -18,11 +18,11 @@ use tonic::Streaming;
 use tonic::metadata::MetadataMap;
 
 use super::client::Client;
-use super::file_sync::blocking;
 use super::limits::{CHUNK_BYTES, QUEUE_LENGTH};
 use super::listing::to_stat;
 use super::wire::session::packet::Kind;
 use super::wire::session::{Chunk, Packet};
+use crate::host::blocking;
 use crate::{BuildError, ErrorKind};
 
 /// Sends the files as a tar archive. `output` is the position among the client's outputs.
@@ -101,13 +101,14 @@ fn for_each_entry(root: &Root, mut visit: impl FnMut(Found) -> Result<(), BuildE
 
 /// Returns the paths, by ID.
 fn send_listing(root: &Root, packets: &mpsc::Sender<Packet>) -> Result<Vec<PathBuf>, BuildError> {
-    let send = |stat| packets.blocking_send(Packet { kind: Kind::Stat.into(), stat, ..Packet::default() });
+    let send =
+        |stat| packets.blocking_send(Packet { kind: Kind::Stat.into(), stat, ..Packet::default() }).map_err(failed);
     let mut paths = Vec::new();
     for_each_entry(root, |found| {
         paths.push(OsStr::from_bytes(&found.entry.path).into());
-        send(Some(to_stat(found.entry.clone()))).map_err(failed)
+        send(Some(to_stat(found.entry)))
     })?;
-    send(None).map_err(failed)?;
+    send(None)?;
     Ok(paths)
 }
 

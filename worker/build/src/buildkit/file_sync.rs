@@ -20,7 +20,8 @@ use super::progress::Vertex;
 use super::wire::session::Packet;
 use super::wire::session::packet::Kind;
 use crate::context::{Context, ContextEntry};
-use crate::error::{BuildError, ErrorKind};
+use crate::error::BuildError;
+use crate::host::blocking;
 use crate::spool::SpoolFile;
 
 const ACTION: &str = "transfer files from the client";
@@ -106,13 +107,6 @@ fn expect(kind: Kind, next: Option<Result<Packet, Status>>) -> Result<Packet, Bu
 
 fn protocol_error(reason: &str) -> BuildError {
     BuildError::invalid(format!("failed to {ACTION}: {reason}"))
-}
-
-/// Runs `work` on a thread that may block.
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, BuildError> + Send + 'static,
-) -> Result<T, BuildError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| BuildError::new(ErrorKind::System, error.to_string()))?
 }
 
 /// A directory whose files are all in the pack.

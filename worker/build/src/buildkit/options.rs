@@ -99,6 +99,11 @@ impl Options {
                 self.request.container.hostname = Some(value.clone());
                 &mut self.request.args
             }
+            // buildx copies it from the environment, so refusing it would break builds that do not depend on it.
+            ("build-arg", "SOURCE_DATE_EPOCH") => {
+                self.warnings.push(format!("{name} is only a build argument in Shoal: it changes no timestamps"));
+                &mut self.request.args
+            }
             ("build-arg", _) => &mut self.request.args,
             ("label", _) => &mut self.request.labels,
             ("local-sessionid", _) => &mut self.sources.session_ids,

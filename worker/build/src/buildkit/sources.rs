@@ -9,12 +9,13 @@ use shoal_proto::model::SensitiveBytes;
 use shoal_syntax::dockerignore;
 
 use super::client::{Client, call_error};
-use super::file_sync::{STORE, Transfer, blocking};
+use super::file_sync::{STORE, Transfer};
 use super::limits::DOCKERIGNORE_BYTES_MAX;
 use super::mirror::{Mirrors, reserve};
 use super::options::SourceOptions;
 use super::progress::{Progress, Vertex};
 use super::rendezvous::Rendezvous;
+use crate::host::blocking;
 use crate::limits::DOCKERFILE_BYTES_MAX;
 use crate::{BuildError, Builder, Context, ErrorKind, Session};
 
