@@ -12,7 +12,7 @@ use crate::exec::{ExecInput, Output, Terminal};
 use crate::{ContainerError, ContainerView, Engine, ExecOutput, ExecStreams, RunState};
 
 impl Engine {
-    /// Returns whether the container has a terminal, and its streams from now on. They are empty unless `stream` is set.
+    /// Returns whether the container has a terminal, and its streams from now on. Without `stream`, they are empty.
     ///
     /// If the container is not running, its process is created first, so that no output is missed. If that fails, the
     /// streams are empty: clients attach before they start a container, and the start reports the same failure.

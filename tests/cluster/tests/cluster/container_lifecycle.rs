@@ -118,7 +118,7 @@ fn a_pause_and_an_update_outlast_the_daemon() {
         ("start app", "paused container"),
         ("exec app true", "Container app is paused, unpause the container before exec"),
         ("rm app", r#"cannot remove container "app": container is paused and must be unpaused first"#),
-        ("update --memory 32m --memory-swap 16m app", "emory"),
+        ("update --memory 32m --memory-swap 16m app", "Minimum memoryswap limit should be larger than memory limit"),
     ] {
         fixture.assert_refused(line, message);
     }
