@@ -1,8 +1,8 @@
 //! API backend for local images and registries.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
-use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{
     self, AuthConfig, DistributionInspect, Filters, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary,
@@ -14,87 +14,43 @@ use shoal_image::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::io::StreamReader;
 
 use super::Daemon;
 use crate::limits::PROGRESS_MESSAGES;
 
-type Messages = BoxStream<'static, Result<ProgressMessage, ApiError>>;
+pub(super) type Messages = BoxStream<'static, Result<ProgressMessage, ApiError>>;
 
 #[async_trait]
 impl ImageBackend for Daemon {
     async fn pull_image(&self, request: PullRequest) -> Result<Messages, ApiError> {
-        let reference = parse(&request.reference())?;
-        let platform = match request.platform.as_str() {
-            "" => None,
-            text => Some(text.parse().map_err(|error| ApiError::invalid_parameter(chain(&error)))?),
-        };
+        let name = request.reference();
+        let (reference, images) = (parse(&name)?, self.images().clone());
+        if reference.familiar_name() == "scratch" {
+            return Err(ApiError::forbidden("'scratch' is a reserved name"));
+        }
+        let platform = parse_platform(&request.platform)?;
         let options = PullOptions { auth: registry_auth(request.auth), platform, origin: image::PullOrigin::User };
-        let (out, messages) = mpsc::channel(PROGRESS_MESSAGES);
-        let (progress, mut progress_rx) = mpsc::channel(PROGRESS_MESSAGES);
-        let images = self.images().clone();
-        // Wait for the first progress message. An error before it becomes the HTTP status of the request.
-        let pull = async move { images.pull(&reference, options, Some(progress)).await };
-        let mut pull = Box::pin(pull);
-        let first = tokio::select! {
-            biased;
-            Some(message) = progress_rx.recv() => Some(message),
-            outcome = &mut pull => match outcome {
-                Ok(_) => None,
-                Err(error) => return Err(image_error(&error)),
-            },
-        };
-        let relay = async move {
-            let mut ended = first.is_none();
-            let mut waiting = first;
-            loop {
-                if let Some(message) = waiting.take()
-                    && out.send(Ok(progress_message(&message))).await.is_err()
-                {
-                    return;
-                }
-                if ended && progress_rx.is_empty() {
-                    return;
-                }
-                tokio::select! {
-                    biased;
-                    message = progress_rx.recv() => waiting = message,
-                    outcome = &mut pull, if !ended => {
-                        ended = true;
-                        if let Err(error) = outcome {
-                            drop(out.send(Err(image_error(&error))).await);
-                            return;
-                        }
-                    }
-                    () = out.closed() => return,
-                }
+        Ok(with_progress(move |progress| async move {
+            if Reference::is_repository(&name) {
+                images.pull_all_tags(&reference, options, Some(progress)).await?;
+            } else {
+                images.pull(&reference, options, Some(progress)).await?;
             }
-        };
-        Ok(super::with_producer(ReceiverStream::new(messages), relay))
-    }
-
-    async fn load_image(
-        &self,
-        archive: BoxStream<'static, std::io::Result<Bytes>>,
-        _quiet: bool,
-    ) -> Result<Messages, ApiError> {
-        let loaded = self.images().load(StreamReader::new(archive)).await.map_err(|error| image_error(&error))?;
-        let line = |text: String| Ok(ProgressMessage::stream(text));
-        let lines = loaded.into_iter().flat_map(move |image| {
-            if image.names.is_empty() {
-                return vec![line(format!("Loaded image ID: {}\n", image.id))];
-            }
-            image.names.iter().map(|name| line(format!("Loaded image: {}\n", name.familiar()))).collect()
-        });
-        // `quiet` hides only progress messages, and none is sent.
-        let lines: Vec<_> = lines.collect();
-        Ok(futures_util::stream::iter(lines).boxed())
+            Ok(Vec::new())
+        }))
     }
 
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError> {
         let filters = image_filters(&query.filters)?;
         let records = self.images().list(&filters).map_err(|error| image_error(&error))?;
-        Ok(records.into_iter().map(summary).collect())
+        let shared_sizes = if query.shared_size { self.images().shared_sizes() } else { BTreeMap::new() };
+        let containers = self.worker.containers().list();
+        let summaries = records.into_iter().map(|record| {
+            let users = containers.iter().filter(|view| view.record.image_id == record.id.as_str()).count();
+            let shared_size = shared_sizes.get(&record.id).copied().map_or(-1, bytes);
+            ImageSummary { shared_size, containers: bytes(users as u64), ..summary(record) }
+        });
+        Ok(summaries.collect())
     }
 
     async fn inspect_image(&self, name: &str) -> Result<ImageInspect, ApiError> {
@@ -107,8 +63,7 @@ impl ImageBackend for Daemon {
     }
 
     async fn tag_image(&self, name: &str, repository: &str, tag: &str) -> Result<(), ApiError> {
-        let target = PullRequest { image: repository.to_owned(), tag: tag.to_owned(), ..PullRequest::default() };
-        let reference = parse(&target.reference())?;
+        let reference = parse(&with_tag(repository, tag))?;
         self.images().tag(name, &reference).await.map_err(|error| image_error(&error))
     }
 
@@ -143,11 +98,62 @@ impl Daemon {
     }
 }
 
-fn parse(text: &str) -> Result<Reference, ApiError> {
+/// Runs an operation and streams its progress, followed by the messages that it returns or by its error. Dropping the
+/// stream cancels the operation.
+pub(super) fn with_progress<F>(start: impl FnOnce(mpsc::Sender<image::Progress>) -> F) -> Messages
+where
+    F: Future<Output = Result<Vec<ProgressMessage>, ImageError>> + Send + 'static,
+{
+    let (out, messages) = mpsc::channel(PROGRESS_MESSAGES);
+    let (progress, mut updates) = mpsc::channel(PROGRESS_MESSAGES);
+    let work = start(progress);
+    // Sending cannot fail, because the receiver and this future are dropped together.
+    let relay = async move {
+        let forward = async {
+            while let Some(update) = updates.recv().await {
+                for message in [Some(progress_message(&update)), push_result(&update)].into_iter().flatten() {
+                    drop(out.send(Ok(message)).await);
+                }
+            }
+        };
+        let last = match tokio::join!(work, forward).0 {
+            Ok(messages) => messages.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(image_error(&error))],
+        };
+        for message in last {
+            drop(out.send(message).await);
+        }
+    };
+    super::with_producer(ReceiverStream::new(messages), relay)
+}
+
+/// Combines a name with a tag or digest, which replaces the name's own unless it is empty.
+pub(super) fn with_tag(name: &str, tag: &str) -> String {
+    PullRequest { image: name.to_owned(), tag: tag.to_owned(), ..PullRequest::default() }.reference()
+}
+
+/// Parses the `repo` and `tag` parameters that name a new image. Without a repository, the image has no name.
+pub(super) fn new_name(repository: &str, tag: &str) -> Result<Option<Reference>, ApiError> {
+    if repository.is_empty() {
+        return Ok(None);
+    }
+    let name = parse(&with_tag(repository, tag))?;
+    if name.digest().is_some() || repository.contains('@') {
+        return Err(ApiError::invalid_parameter(format!("cannot import digest reference {repository}: use a tag")));
+    }
+    Ok(Some(name))
+}
+
+pub(super) fn parse_platform(text: &str) -> Result<Option<image::Platform>, ApiError> {
+    let parsed = (!text.is_empty()).then(|| text.parse::<image::Platform>()).transpose();
+    parsed.map_err(|error| ApiError::invalid_parameter(chain(&error)))
+}
+
+pub(super) fn parse(text: &str) -> Result<Reference, ApiError> {
     Reference::parse(text).map_err(|error| ApiError::invalid_parameter(chain(&error)))
 }
 
-fn registry_auth(auth: AuthConfig) -> Option<RegistryAuth> {
+pub(super) fn registry_auth(auth: AuthConfig) -> Option<RegistryAuth> {
     let credentials = RegistryAuth {
         username: auth.username,
         password: auth.password,
@@ -173,7 +179,7 @@ fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     ApiError::from_source(error).message
 }
 
-fn progress_message(progress: &image::Progress) -> ProgressMessage {
+pub(super) fn progress_message(progress: &image::Progress) -> ProgressMessage {
     let status = progress.to_string();
     match (&progress.id, progress.counter()) {
         (Some(id), Some(counter)) => ProgressMessage::layer_progress(id, status, counter.current, counter.total),
@@ -181,6 +187,16 @@ fn progress_message(progress: &image::Progress) -> ProgressMessage {
         (Some(id), None) => ProgressMessage { id: id.clone(), ..ProgressMessage::status(status) },
         (None, _) => ProgressMessage::status(status),
     }
+}
+
+/// Returns the message in which clients find the digest of a pushed tag.
+fn push_result(progress: &image::Progress) -> Option<ProgressMessage> {
+    let image::Status::PushedTag { tag, digest, size } = &progress.status else { return None };
+    Some(ProgressMessage {
+        progress_detail: Some(types::ProgressDetail::default()),
+        aux: Some(serde_json::json!({"Tag": tag, "Digest": digest.as_str(), "Size": size})),
+        ..ProgressMessage::default()
+    })
 }
 
 fn image_filters(filters: &Filters) -> Result<ImageFilters, ApiError> {
@@ -248,9 +264,8 @@ fn summary(record: ImageRecord) -> ImageSummary {
         repo_tags: record.repo_tags,
         repo_digests: record.repo_digests,
         size: bytes(record.size),
-        shared_size: -1,
+        parent_id: record.parent.as_ref().map(ToString::to_string).unwrap_or_default(),
         labels: record.config.labels.into_iter().collect(),
-        containers: -1,
         ..ImageSummary::default()
     }
 }
@@ -261,6 +276,7 @@ fn inspect(record: ImageRecord) -> ImageInspect {
         id: record.id.to_string(),
         repo_tags: record.repo_tags,
         repo_digests: record.repo_digests,
+        parent: record.parent.as_ref().map(ToString::to_string).unwrap_or_default(),
         comment: record.comment,
         created: record.created.and_then(|text| text.parse().ok()),
         author: record.author,

@@ -1,13 +1,19 @@
-//! API backend for container stats, process lists and pruning.
+//! API backend for container stats, process lists, disk usage and pruning.
 
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use shoal_api::types::{
-    ContainerStats, ContainersPruneResponse, ImagesPruneResponse, ProcessList, StringMap, VolumesPruneResponse,
+    self, BuildCachePruneResponse, BuildCacheRecord, ContainerStats, ContainersPruneResponse, DiskUsage,
+    ImagesPruneResponse, ProcessList, StringMap, VolumesPruneResponse,
 };
-use shoal_api::{ApiError, PruneQuery, UsageBackend};
+use shoal_api::{
+    ApiError, BuildCachePruneQuery, ContainerBackend as _, ContainerListQuery, DiskUsageQuery, ImageBackend as _,
+    ImageListQuery, PruneQuery, UsageBackend,
+};
+use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerError, Owner};
+use shoal_image::{CacheEntry, CachePrune};
 use shoal_proto::model::Timestamp;
 use shoal_volume::VolumeError;
 use tokio::task::spawn_blocking;
@@ -39,11 +45,31 @@ impl UsageBackend for Daemon {
         convert::process_list(ps_arguments, &processes, context).map_err(bad_request)
     }
 
+    async fn disk_usage(&self, query: DiskUsageQuery) -> Result<DiskUsage, ApiError> {
+        let mut usage = DiskUsage::default();
+        if query.images {
+            usage.layers_size = bytes(self.images().layers_size());
+            usage.images = Some(self.list_images(ImageListQuery { shared_size: true, ..Default::default() }).await?);
+        }
+        if query.containers {
+            let all = ContainerListQuery { all: true, size: true, ..Default::default() };
+            usage.containers = Some(self.list_containers(all).await?);
+        }
+        if query.volumes {
+            usage.volumes = Some(self.measured_volumes().await?);
+        }
+        if query.build_cache {
+            let entries = self.images().cache_entries().await.map_err(|error| image_error(&error))?;
+            usage.build_cache = Some(entries.into_iter().map(build_cache_record).collect());
+        }
+        Ok(usage)
+    }
+
     async fn prune_containers(&self, query: PruneQuery) -> Result<ContainersPruneResponse, ApiError> {
         let (mut deleted, mut space_reclaimed) = (Vec::new(), 0);
         let views = self.worker.containers().list().into_iter();
         // Task containers are removed by their service's rules, not by prune.
-        for view in views.filter(|view| view.record.owner != Owner::Client && !view.state.is_running()) {
+        for view in views.filter(|view| view.record.owner != Owner::Client && !view.is_active()) {
             let record = &view.record;
             if !matches_prune_query(record.created_at, record.config.labels.clone().into_iter().collect(), &query) {
                 continue;
@@ -55,10 +81,11 @@ impl UsageBackend for Daemon {
                     space_reclaimed += written;
                 }
                 // The container was started or removed since it was listed.
-                Err(ContainerError::Running(_) | ContainerError::NotFound(_)) => {}
+                Err(ContainerError::Conflict(_) | ContainerError::NotFound(_)) => {}
                 Err(error) => return Err(container_error(error)),
             }
         }
+        self.publish_prune(LocalEventKind::Container, space_reclaimed);
         Ok(ContainersPruneResponse { containers_deleted: Some(deleted), space_reclaimed })
     }
 
@@ -70,6 +97,7 @@ impl UsageBackend for Daemon {
                 && matches_prune_query(built, image.config.labels.clone().into_iter().collect(), &query)
         });
         let pruned = pruned.await.map_err(|error| image_error(&error))?;
+        self.publish_prune(LocalEventKind::Image, pruned.bytes);
         let images_deleted = Some(pruned.removed.into_iter().map(delete_item).collect());
         Ok(ImagesPruneResponse { images_deleted, space_reclaimed: pruned.bytes })
     }
@@ -100,11 +128,37 @@ impl UsageBackend for Daemon {
             }
             Ok(VolumesPruneResponse { volumes_deleted: Some(deleted), space_reclaimed })
         };
-        spawn_blocking(remove).await.map_err(|error| ApiError::from_source(&error))?
+        let pruned = spawn_blocking(remove).await.map_err(|error| ApiError::from_source(&error))??;
+        self.publish_prune(LocalEventKind::Volume, pruned.space_reclaimed);
+        Ok(pruned)
+    }
+
+    async fn prune_build_cache(&self, query: BuildCachePruneQuery) -> Result<BuildCachePruneResponse, ApiError> {
+        let BuildCachePruneQuery { all, until, filters, reserved_space, max_used_space, min_free_space } = query;
+        let nanos = |time: types::Timestamp| i64::try_from(time.unix_nanos().max(0)).unwrap_or(i64::MAX);
+        let options =
+            CachePrune { all, unused_since: until.map(nanos), reserved_space, max_used_space, min_free_space };
+        let matches = move |entry: &CacheEntry| filters.iter().all(|(field, value)| entry.matches(field, value));
+        let pruned = self.images().prune_cache(options, matches).await.map_err(|error| image_error(&error))?;
+        let space_reclaimed = pruned.iter().map(CacheEntry::reclaimable).sum();
+        self.publish_prune(LocalEventKind::Builder, space_reclaimed);
+        let caches_deleted = (!pruned.is_empty()).then(|| pruned.into_iter().map(|entry| entry.id).collect());
+        Ok(BuildCachePruneResponse { caches_deleted, space_reclaimed })
     }
 }
 
 impl Daemon {
+    fn publish_prune(&self, kind: LocalEventKind, reclaimed: u64) {
+        let attributes = [("reclaimed".to_owned(), reclaimed.to_string())].into();
+        self.worker.publish_event(LocalEvent {
+            time: now(),
+            kind,
+            action: "prune".to_owned(),
+            id: String::new(),
+            attributes,
+        });
+    }
+
     /// Returns the size of a container's writable layer, and that size plus its image's, in bytes.
     pub(super) async fn container_sizes(&self, container: &str, image: &str) -> (i64, i64) {
         let written = self.writable_layer_size(container).await;
@@ -122,9 +176,25 @@ impl Daemon {
     /// Returns the volume name and container ID of each volume mount.
     pub(super) fn used_volumes(&self) -> impl Iterator<Item = (String, String)> {
         self.worker.containers().list().into_iter().flat_map(|view| {
-            let names: Vec<String> = view.record.mounts.iter().filter_map(|mount| mount.name.clone()).collect();
+            let names: Vec<String> =
+                view.record.mounts.iter().filter_map(|mount| mount.volume().map(str::to_owned)).collect();
             names.into_iter().map(move |name| (name, view.record.id.clone()))
         })
+    }
+}
+
+fn build_cache_record(entry: CacheEntry) -> BuildCacheRecord {
+    BuildCacheRecord {
+        id: entry.id,
+        parents: Vec::from_iter(entry.parent),
+        kind: entry.kind.as_str().to_owned(),
+        description: entry.description,
+        in_use: entry.in_use,
+        shared: entry.shared,
+        size: bytes(entry.size),
+        created_at: convert::timestamp(Timestamp(entry.created)),
+        last_used_at: Some(convert::timestamp(Timestamp(entry.last_used))),
+        usage_count: bytes(entry.usage_count),
     }
 }
 

@@ -1,51 +1,57 @@
 //! Handlers for images. Image names contain slashes, so the operation is taken from the end of the path.
 
-use std::io;
-
-use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use bytes::Bytes;
-use futures_util::StreamExt as _;
-use http_body_util::BodyExt as _;
-use tokio::sync::mpsc;
+use axum::routing::{get, post};
+use axum::{Extension, Router};
 
 use super::app::App;
+pub(super) use super::image_transfer::upload;
 use super::params::{Params, RegistryAuth};
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
-use super::version_gates;
+use super::{image_transfer, usage, version_gates};
 use crate::error::ApiError;
-use crate::limits::UPLOAD_CHUNKS_MAX;
 use crate::query::{ImageListQuery, ImageRemoveQuery, PullRequest};
 
-pub(super) async fn list(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    params: Params,
-) -> HandlerResult {
+pub(super) fn routes() -> Router<App> {
+    Router::new()
+        .route("/images/json", get(list))
+        .route("/images/create", post(create))
+        .route("/images/load", post(image_transfer::load))
+        .route("/images/prune", post(usage::prune_images))
+        .route("/images/{*rest}", get(read).post(tag_or_push).delete(remove))
+}
+
+async fn list(State(app): State<App>, Extension(version): Extension<ApiVersion>, params: Params) -> HandlerResult {
     let query = ImageListQuery {
         all: params.flag("all"),
         filters: params.filters(&["before", "dangling", "label", "reference", "since", "until"])?,
         shared_size: params.flag("shared-size"),
     };
     let mut images = app.backend.list_images(query).await?;
-    images.iter_mut().for_each(|image| version_gates::image_summary(version, image));
+    for image in &mut images {
+        version_gates::image_summary(version, image);
+        if version.before(51) {
+            image.containers = -1;
+        }
+    }
     response::json(&images)
 }
 
-pub(super) async fn pull(State(app): State<App>, params: Params, RegistryAuth(auth): RegistryAuth) -> HandlerResult {
-    if !params.text("fromSrc").is_empty() {
-        return Err(ApiError::not_implemented(
-            "POST /images/create with fromSrc (import) is not supported by Shoal yet: load an archive created by docker save instead",
-        ));
+/// Handles pull and import.
+async fn create(State(app): State<App>, params: Params, RegistryAuth(auth): RegistryAuth, body: Body) -> HandlerResult {
+    let body = upload(&app, body);
+    if params.text("fromImage").is_empty() && !params.text("fromSrc").is_empty() {
+        return image_transfer::import(&app, &params, body).await;
     }
+    drop(body);
     if params.text("fromImage").is_empty() {
         return Err(ApiError::invalid_parameter("fromImage is empty: specify the image to pull"));
     }
     let request = PullRequest {
-        image: params.text("fromImage").to_owned(),
+        image: params.text("fromImage").trim_end_matches(':').to_owned(),
         tag: params.text("tag").to_owned(),
         platform: params.text("platform").to_owned(),
         auth: auth.unwrap_or_default(),
@@ -53,57 +59,51 @@ pub(super) async fn pull(State(app): State<App>, params: Params, RegistryAuth(au
     response::progress(app.backend.pull_image(request).await?, &app.shutdown).await
 }
 
-pub(super) async fn load(State(app): State<App>, params: Params, body: Body) -> HandlerResult {
-    let (sender, receiver) = mpsc::channel(UPLOAD_CHUNKS_MAX);
-    app.spawn(pump(body, sender));
-    let chunks = futures_util::stream::unfold(receiver, |mut receiver| async move {
-        receiver.recv().await.map(|chunk| (chunk, receiver))
-    });
-    let messages = app.backend.load_image(chunks.boxed(), params.flag_or("quiet", true)).await?;
-    response::progress(messages, &app.shutdown).await
-}
-
-/// Handles image inspect (`/json`) and image history (`/history`).
-pub(super) async fn read(
+/// Handles search, save, history, attestations and inspect. Search and save have no routes of their own, because those
+/// would hide the images named `search` and `get` from DELETE.
+async fn read(
     State(app): State<App>,
     Extension(version): Extension<ApiVersion>,
     Path(rest): Path<String>,
+    params: Params,
+    RegistryAuth(auth): RegistryAuth,
 ) -> HandlerResult {
-    if let Some(name) = rest.strip_suffix("/history") {
-        return response::json(&app.backend.image_history(name).await?);
+    match rest.rsplit_once('/') {
+        None if rest == "search" => image_transfer::search(&app, &params, auth.unwrap_or_default()).await,
+        None if rest == "get" => image_transfer::save(&app, version, params.all("names"), &params).await,
+        Some((name, "get")) => image_transfer::save(&app, version, vec![name.to_owned()], &params).await,
+        Some((name, "history")) => response::json(&app.backend.image_history(name).await?),
+        Some((_, "attestations")) => Err(ApiError::not_implemented(
+            "the legacy image store does not support attestations: like it, Shoal stores only the image itself; read \
+             them from the registry",
+        )),
+        Some((name, "json")) => {
+            let mut image = app.backend.inspect_image(name).await?;
+            version_gates::image_inspect(version, &mut image);
+            response::json(&image)
+        }
+        _ => Err(ApiError::not_found("page not found")),
     }
-    let name = rest.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
-    let mut image = app.backend.inspect_image(name).await?;
-    version_gates::image_inspect(version, &mut image);
-    response::json(&image)
 }
 
-pub(super) async fn tag(State(app): State<App>, Path(rest): Path<String>, params: Params) -> HandlerResult {
-    let name = rest.strip_suffix("/tag").ok_or_else(|| ApiError::not_found("page not found"))?;
-    app.backend.tag_image(name, params.text("repo"), params.text("tag")).await?;
-    response::empty(StatusCode::CREATED)
+async fn tag_or_push(
+    State(app): State<App>,
+    Extension(version): Extension<ApiVersion>,
+    Path(rest): Path<String>,
+    params: Params,
+    RegistryAuth(auth): RegistryAuth,
+) -> HandlerResult {
+    match rest.rsplit_once('/') {
+        Some((name, "push")) => image_transfer::push(&app, version, name, &params, auth.unwrap_or_default()).await,
+        Some((name, "tag")) => {
+            app.backend.tag_image(name, params.text("repo"), params.text("tag")).await?;
+            response::empty(StatusCode::CREATED)
+        }
+        _ => Err(ApiError::not_found("page not found")),
+    }
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
+async fn remove(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
     let query = ImageRemoveQuery { force: params.flag("force"), keep_parents: params.flag("noprune") };
     response::json(&app.backend.remove_image(&name, query).await?)
-}
-
-/// Forwards an upload to the backend. If the backend stops reading, drains the rest, because a client that is cut off
-/// while sending does not read the response.
-async fn pump(mut body: Body, sender: mpsc::Sender<io::Result<Bytes>>) {
-    while let Some(frame) = body.frame().await {
-        let chunk = match frame.map(hyper::body::Frame::into_data) {
-            Ok(Ok(data)) => Ok(data),
-            Ok(Err(_trailers)) => continue,
-            Err(error) => Err(io::Error::other(error)),
-        };
-        let broken = chunk.is_err();
-        if !sender.is_closed() && sender.send(chunk).await.is_err() {
-            tracing::debug!("discarding the rest of an upload");
-        }
-        if broken {
-            return;
-        }
-    }
 }

@@ -1,16 +1,18 @@
-//! Handlers for container stats, process lists and pruning.
+//! Handlers for container stats, process lists, disk usage and pruning.
 
 use axum::Extension;
 use axum::extract::{Path, State};
 use futures_util::{StreamExt as _, stream};
 
 use super::app::App;
-use super::params::Params;
+use super::params::{Params, parse_time};
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
+use super::version_gates;
 use crate::error::{ApiError, ErrorKind};
 use crate::limits::STATS_INTERVAL;
-use crate::types::{BuildCachePruneResponse, ContainerStats};
+use crate::types::{ContainerStats, Timestamp};
+use crate::usage::{BuildCachePruneQuery, DiskUsageQuery};
 
 /// Without `stream`, returns one sample, which includes the previous CPU reading unless `one-shot` is set. Otherwise
 /// streams samples until the container is removed.
@@ -42,6 +44,24 @@ pub(super) async fn top(State(app): State<App>, Path(id): Path<String>, params: 
     response::json(&app.backend.list_processes(&id, params.text("ps_args")).await?)
 }
 
+/// From API 1.42, `type` selects what to measure.
+pub(super) async fn disk_usage(
+    State(app): State<App>,
+    Extension(version): Extension<ApiVersion>,
+    params: Params,
+) -> HandlerResult {
+    const TYPES: [&str; 4] = ["image", "container", "volume", "build-cache"];
+    let wanted = if version.before(42) { Vec::new() } else { params.all("type") };
+    if let Some(unknown) = wanted.iter().find(|name| !TYPES.contains(&name.as_str())) {
+        return Err(ApiError::invalid_parameter(format!("unknown object type: {unknown}: use {}", TYPES.join(", "))));
+    }
+    let [images, containers, volumes, build_cache] =
+        TYPES.map(|name| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name));
+    let mut usage = app.backend.disk_usage(DiskUsageQuery { images, containers, volumes, build_cache }).await?;
+    usage.images.iter_mut().flatten().for_each(|image| version_gates::image_summary(version, image));
+    response::json(&usage)
+}
+
 pub(super) async fn prune_containers(State(app): State<App>, params: Params) -> HandlerResult {
     response::json(&app.backend.prune_containers(params.prune_query(&["label", "label!", "until"])?).await?)
 }
@@ -64,7 +84,32 @@ pub(super) async fn prune_volumes(
     response::json(&app.backend.prune_volumes(query, all).await?)
 }
 
-/// Shoal does not build images, so there is no build cache. Succeeding lets `docker system prune` continue.
-pub(super) async fn prune_build_cache() -> HandlerResult {
-    response::json(&BuildCachePruneResponse::default())
+/// `unused-for` is an older name for the filter `until`, and `keep-storage` for `reserved-space`.
+pub(super) async fn prune_build_cache(State(app): State<App>, params: Params) -> HandlerResult {
+    const FIELDS: [&str; 7] = ["description", "id", "inuse", "parent", "private", "shared", "type"];
+    let filters = params.filters(&[FIELDS.as_slice(), &["until", "unused-for"]].concat())?;
+    if filters.contains("until") && filters.contains("unused-for") {
+        return Err(ApiError::invalid_parameter(r#"conflicting filters: "until" and "unused-for": use only until"#));
+    }
+    if let Some(key) = filters.keys().find(|key| filters.values(key).count() > 1) {
+        return Err(ApiError::invalid_parameter(format!("filters expect only one value, but {key} has several")));
+    }
+    let until = filters.values("until").chain(filters.values("unused-for")).next().map(|text| {
+        parse_time(text, Timestamp(time::OffsetDateTime::now_utc())).ok_or_else(|| {
+            ApiError::invalid_parameter(format!(
+                r#""until" filter expects a duration (e.g., '24h') or a timestamp, but got {text:?}"#
+            ))
+        })
+    });
+    let bytes = |name| params.number::<u64>(name).map(Option::unwrap_or_default);
+    let fields = FIELDS.into_iter().filter(|key| filters.contains(key));
+    let query = BuildCachePruneQuery {
+        all: params.flag("all"),
+        until: until.transpose()?,
+        filters: fields.map(|key| (key.to_owned(), filters.values(key).collect())).collect(),
+        reserved_space: bytes("reserved-space")?.max(bytes("keep-storage")?),
+        max_used_space: bytes("max-used-space")?,
+        min_free_space: bytes("min-free-space")?,
+    };
+    response::json(&app.backend.prune_build_cache(query).await?)
 }

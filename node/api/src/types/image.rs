@@ -173,3 +173,15 @@ pub struct ImageHistoryItem {
     pub size: i64,
     pub comment: String,
 }
+
+/// An entry of `GET /images/search`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SearchResult {
+    pub star_count: i64,
+    pub is_official: bool,
+    pub name: String,
+    /// Always false: Docker has deprecated it.
+    pub is_automated: bool,
+    pub description: String,
+}

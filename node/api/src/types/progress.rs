@@ -27,7 +27,7 @@ pub struct UpperIdResponse {
     pub id: String,
 }
 
-/// One message of the progress stream of pull and load.
+/// One message of the progress stream of pull, push, load, import and build.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProgressMessage {

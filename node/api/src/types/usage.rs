@@ -1,12 +1,12 @@
-//! Types for container stats, process lists and prune results.
+//! Types for container stats, process lists, disk usage and prune results.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::image::ImageDeleteItem;
+use super::image::{ImageDeleteItem, ImageSummary};
 use super::json::unset;
-use super::{Empty, Timestamp};
+use super::{ContainerSummary, Empty, Timestamp, Volume};
 
 /// `GET /containers/{id}/stats`: one sample, with the CPU counters of the previous one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +120,41 @@ pub struct ProcessList {
     pub titles: Vec<String>,
     /// One row per process, with columns matching `titles`.
     pub processes: Vec<Vec<String>>,
+}
+
+/// `GET /system/df`. A list that was not requested is null.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct DiskUsage {
+    /// Bytes of all unpacked layers. Shared layers count once.
+    pub layers_size: i64,
+    pub images: Option<Vec<ImageSummary>>,
+    pub containers: Option<Vec<ContainerSummary>>,
+    pub volumes: Option<Vec<Volume>>,
+    pub build_cache: Option<Vec<BuildCacheRecord>>,
+}
+
+/// An entry of the build cache.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct BuildCacheRecord {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Docker's key starts with a space.
+    #[serde(rename = " Parents", skip_serializing_if = "unset")]
+    pub parents: Vec<String>,
+    /// `regular`, `exec.cachemount` or `source.local`.
+    #[serde(rename = "Type")]
+    pub kind: String,
+    pub description: String,
+    pub in_use: bool,
+    /// An image has the same layer.
+    pub shared: bool,
+    /// Bytes.
+    pub size: i64,
+    pub created_at: Timestamp,
+    pub last_used_at: Option<Timestamp>,
+    pub usage_count: i64,
 }
 
 /// `POST /containers/prune`.

@@ -6,9 +6,12 @@ use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{
     AuthConfig, Descriptor, DistributionInspect, ImageConfig, ImageDeleteItem, ImageHistoryItem, ImageInspect,
-    ImageSummary, OciPlatform, ProgressMessage, RootFs,
+    ImageSummary, OciPlatform, ProgressMessage, RootFs, SearchResult,
 };
-use shoal_api::{ApiError, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
+use shoal_api::{
+    ApiError, ImageBackend, ImageListQuery, ImageRemoveQuery, ImageTransferBackend, ImportRequest, PullRequest,
+    PushRequest, SearchQuery,
+};
 
 use super::{Fake, time};
 
@@ -35,24 +38,6 @@ impl ImageBackend for Fake {
             messages.push(Ok(ProgressMessage::status(format!("Digest: {DIGEST}"))));
         }
         Ok(futures_util::stream::iter(messages).boxed())
-    }
-
-    async fn load_image(
-        &self,
-        mut archive: BoxStream<'static, std::io::Result<Bytes>>,
-        quiet: bool,
-    ) -> Result<Messages, ApiError> {
-        self.record(format!("load_image(quiet: {quiet})"));
-        let mut read = Vec::new();
-        while let Some(chunk) = archive.next().await {
-            read.extend_from_slice(&chunk.map_err(|error| ApiError::from_source(&error))?);
-            if read.starts_with(b"garbage") {
-                return Err(ApiError::invalid_parameter("the archive is not a tar file"));
-            }
-        }
-        self.lock().loaded = read;
-        let line = ProgressMessage::stream("Loaded image: web:1\n");
-        Ok(futures_util::stream::iter([Ok(line)]).boxed())
     }
 
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError> {
@@ -111,5 +96,58 @@ impl ImageBackend for Fake {
             descriptor: Descriptor { media_type, digest: DIGEST.into(), size: 528, ..Descriptor::default() },
             platforms: vec![platform],
         })
+    }
+}
+
+#[async_trait]
+impl ImageTransferBackend for Fake {
+    async fn push_image(&self, request: PushRequest) -> Result<Messages, ApiError> {
+        let PushRequest { image, tag, platform, auth } = request;
+        self.record(format!("push_image({image}, {tag:?}, {platform:?}, {:?})", auth.username));
+        Ok(futures_util::stream::iter([Ok(ProgressMessage::layer("0a1b2c3d4e5f", "Pushed"))]).boxed())
+    }
+
+    async fn save_images(
+        &self,
+        names: Vec<String>,
+        platform: &str,
+    ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
+        self.record(format!("save_images({names:?}, {platform:?})"));
+        Ok(futures_util::stream::iter([Ok(Bytes::from("an archive"))]).boxed())
+    }
+
+    async fn load_image(
+        &self,
+        mut archive: BoxStream<'static, std::io::Result<Bytes>>,
+        platform: &str,
+        quiet: bool,
+    ) -> Result<Messages, ApiError> {
+        self.record(format!("load_image({platform:?}, quiet: {quiet})"));
+        let mut read = Vec::new();
+        while let Some(chunk) = archive.next().await {
+            read.extend_from_slice(&chunk.map_err(|error| ApiError::from_source(&error))?);
+            if read.starts_with(b"garbage") {
+                return Err(ApiError::invalid_parameter("the archive is not a tar file"));
+            }
+        }
+        self.lock().loaded = read;
+        let line = ProgressMessage::stream("Loaded image: web:1\n");
+        Ok(futures_util::stream::iter([Ok(line)]).boxed())
+    }
+
+    async fn import_image(
+        &self,
+        request: ImportRequest,
+        _: BoxStream<'static, std::io::Result<Bytes>>,
+    ) -> Result<Messages, ApiError> {
+        let ImportRequest { source, repository, changes, .. } = request;
+        self.record(format!("import_image({source}, {repository}, {changes:?})"));
+        Ok(futures_util::stream::iter([Ok(ProgressMessage::status(DIGEST))]).boxed())
+    }
+
+    async fn search_images(&self, query: SearchQuery) -> Result<Vec<SearchResult>, ApiError> {
+        self.record(format!("search_images({}, {})", query.term, query.limit));
+        let result = |name: &str, star_count| SearchResult { name: name.into(), star_count, ..SearchResult::default() };
+        Ok(vec![result("web", 5), result("team/web", 1)])
     }
 }

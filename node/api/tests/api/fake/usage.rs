@@ -1,11 +1,11 @@
-//! Records the calls for stats and pruning.
+//! Records the calls for stats, disk usage and pruning.
 
 use async_trait::async_trait;
 use shoal_api::types::{
-    ContainerStats, ContainersPruneResponse, CpuStats, CpuUsage, ImagesPruneResponse, MemoryStats, ProcessList,
-    VolumesPruneResponse,
+    BuildCachePruneResponse, ContainerStats, ContainersPruneResponse, CpuStats, CpuUsage, DiskUsage,
+    ImagesPruneResponse, MemoryStats, ProcessList, VolumesPruneResponse,
 };
-use shoal_api::{ApiError, PruneQuery, UsageBackend};
+use shoal_api::{ApiError, BuildCachePruneQuery, DiskUsageQuery, PruneQuery, UsageBackend};
 
 use super::{CONTAINER_ID, Fake, no_such, time};
 
@@ -40,6 +40,23 @@ impl UsageBackend for Fake {
         self.record(format!("list_processes({id}, {ps_arguments})"));
         let titles = ["PID", "CMD"].map(str::to_owned).to_vec();
         Ok(ProcessList { titles, processes: vec![vec!["42".into(), "serve 80".into()]] })
+    }
+
+    async fn disk_usage(&self, query: DiskUsageQuery) -> Result<DiskUsage, ApiError> {
+        self.record("disk_usage()".into());
+        Ok(DiskUsage {
+            layers_size: 7,
+            images: query.images.then(Vec::new),
+            containers: query.containers.then(Vec::new),
+            volumes: query.volumes.then(Vec::new),
+            build_cache: query.build_cache.then(Vec::new),
+        })
+    }
+
+    async fn prune_build_cache(&self, query: BuildCachePruneQuery) -> Result<BuildCachePruneResponse, ApiError> {
+        let until = query.until.map(|until| until.unix_nanos());
+        self.record(format!("prune_build_cache({until:?}, {:?}, {})", query.filters, query.reserved_space));
+        Ok(BuildCachePruneResponse::default())
     }
 
     async fn prune_containers(&self, query: PruneQuery) -> Result<ContainersPruneResponse, ApiError> {

@@ -1,0 +1,159 @@
+//! Handlers for push, save, load, import and search, and the forwarding of uploads to the backend.
+
+use std::io;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse as _;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use http_body_util::BodyExt as _;
+use tokio::sync::mpsc;
+
+use super::app::App;
+use super::params::Params;
+use super::response::{self, HandlerResult};
+use super::version::ApiVersion;
+use crate::error::ApiError;
+use crate::image_transfer::{ImportRequest, PushRequest, SearchQuery};
+use crate::limits::UPLOAD_CHUNKS_MAX;
+use crate::types::{AuthConfig, Filters, OciPlatform, ProgressMessage};
+
+pub(super) async fn push(
+    app: &App,
+    version: ApiVersion,
+    name: &str,
+    params: &Params,
+    auth: AuthConfig,
+) -> HandlerResult {
+    let platform = if version.before(46) { String::new() } else { platform(params)? };
+    let request = PushRequest { image: name.to_owned(), tag: params.text("tag").to_owned(), platform, auth };
+    response::progress(app.backend.push_image(request).await?, &app.shutdown).await
+}
+
+/// A failure after the first bytes, or a shutdown, breaks the connection, so that the client keeps no partial archive.
+pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, params: &Params) -> HandlerResult {
+    if names.is_empty() {
+        return Err(ApiError::invalid_parameter("names is empty: specify the images to save"));
+    }
+    let platform = if version.before(48) { String::new() } else { platform(params)? };
+    let chunks = app.backend.save_images(names, &platform).await?;
+    let shutdown = app.shutdown.clone();
+    let chunks = chunks
+        .map(
+            move |chunk| {
+                if shutdown.is_cancelled() { Err(ApiError::unavailable("the daemon is stopping")) } else { chunk }
+            },
+        )
+        .inspect_err(|error| tracing::error!(%error, "failed to save images"));
+    Ok(([(header::CONTENT_TYPE, "application/x-tar")], Body::from_stream(chunks)).into_response())
+}
+
+/// As in Docker, even an error before the first message is sent in the stream.
+pub(super) async fn load(
+    State(app): State<App>,
+    Extension(version): Extension<ApiVersion>,
+    params: Params,
+    body: Body,
+) -> HandlerResult {
+    let archive = upload(&app, body);
+    let platform = if version.before(48) { String::new() } else { platform(&params)? };
+    let messages = app.backend.load_image(archive, &platform, params.flag_or("quiet", true)).await;
+    let messages = stream::iter([messages]).try_flatten();
+    let messages = messages.map(|message| Ok(message.unwrap_or_else(|error| ProgressMessage::failure(error.message))));
+    response::progress(messages.boxed(), &app.shutdown).await
+}
+
+pub(super) async fn import(app: &App, params: &Params, body: BoxStream<'static, io::Result<Bytes>>) -> HandlerResult {
+    let text = |name| params.text(name).to_owned();
+    let request = ImportRequest {
+        source: text("fromSrc"),
+        repository: text("repo"),
+        tag: text("tag"),
+        message: text("message"),
+        changes: params.all("changes"),
+        platform: text("platform"),
+    };
+    response::progress(app.backend.import_image(request, body).await?, &app.shutdown).await
+}
+
+pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> HandlerResult {
+    let filters = params.filters(&["is-automated", "is-official", "stars"])?;
+    let (is_automated, is_official) = (flag_filter(&filters, "is-automated")?, flag_filter(&filters, "is-official")?);
+    let mut stars = 0_i64;
+    for value in filters.values("stars") {
+        let invalid =
+            |_| ApiError::invalid_parameter(format!("invalid filter 'stars={value}': expected a whole number"));
+        stars = stars.max(value.parse().map_err(invalid)?);
+    }
+    let limit = match params.number("limit")? {
+        None | Some(0) => 25,
+        Some(limit @ 1..=100) => limit,
+        Some(limit) => {
+            return Err(ApiError::invalid_parameter(format!("limit {limit} is outside the range of [1, 100]")));
+        }
+    };
+    let term = params.text("term").to_owned();
+    if term.contains("://") {
+        let message = format!("invalid repository name: repository name ({term}) should not have a scheme");
+        return Err(ApiError::invalid_parameter(message));
+    }
+    let mut results = app.backend.search_images(SearchQuery { term, limit, auth }).await?;
+    results.retain(|result| {
+        result.star_count >= stars
+            && is_official.is_none_or(|wanted| wanted == result.is_official)
+            && is_automated.is_none_or(|wanted| wanted == result.is_automated)
+    });
+    response::json(&results)
+}
+
+fn flag_filter(filters: &Filters, key: &'static str) -> Result<Option<bool>, ApiError> {
+    filters.allow_values(key, &["true", "false", "1", "0"])?;
+    Ok(filters.values(key).next().map(|value| matches!(value, "true" | "1")))
+}
+
+/// Converts the `platform` parameter from an OCI platform in JSON to `OS/ARCHITECTURE[/VARIANT]`.
+fn platform(params: &Params) -> Result<String, ApiError> {
+    let text = match params.all("platform").as_slice() {
+        [] => return Ok(String::new()),
+        [text] if text.is_empty() => return Ok(String::new()),
+        [text] => text.clone(),
+        _ => return Err(ApiError::invalid_parameter("multiple platform parameters are not supported: give one")),
+    };
+    match serde_json::from_str::<OciPlatform>(&text) {
+        Ok(OciPlatform { os, architecture, variant, .. }) if !os.is_empty() && !architecture.is_empty() => {
+            Ok(format!("{os}/{architecture}/{variant}").trim_end_matches('/').to_owned())
+        }
+        _ => Err(ApiError::invalid_parameter(format!(
+            r#"failed to parse platform {text:?}: expected JSON such as {{"os":"linux","architecture":"amd64"}}"#
+        ))),
+    }
+}
+
+/// Returns a request body as a stream. If the stream is dropped, the rest of the body is drained, because a client that
+/// is cut off while sending does not read the response.
+pub(super) fn upload(app: &App, body: Body) -> BoxStream<'static, io::Result<Bytes>> {
+    let (sender, mut receiver) = mpsc::channel(UPLOAD_CHUNKS_MAX);
+    app.spawn(pump(body, sender));
+    stream::poll_fn(move |context| receiver.poll_recv(context)).boxed()
+}
+
+async fn pump(mut body: Body, sender: mpsc::Sender<io::Result<Bytes>>) {
+    while let Some(frame) = body.frame().await {
+        let chunk = match frame.map(hyper::body::Frame::into_data) {
+            Ok(Ok(data)) => Ok(data),
+            Ok(Err(_trailers)) => continue,
+            Err(error) => Err(io::Error::other(error)),
+        };
+        let broken = chunk.is_err();
+        if !sender.is_closed() && sender.send(chunk).await.is_err() {
+            tracing::debug!("discarding the rest of an upload");
+        }
+        if broken {
+            return;
+        }
+    }
+}
