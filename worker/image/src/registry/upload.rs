@@ -201,3 +201,23 @@ fn hashed(source: &BlobSource, sent: &Sent) -> UploadBody {
 }
 
 const OCTET_STREAM: &str = "application/octet-stream";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        config::{RegistryPolicy, RegistrySettings},
+        reference::Reference,
+    };
+
+    #[tokio::test]
+    async fn a_push_has_no_mirror_among_its_endpoints() {
+        let settings = RegistrySettings { mirrors: vec!["https://mirror.test".into()], ..RegistrySettings::default() };
+        let policy = Arc::new(RegistryPolicy::parse(&settings).unwrap());
+        let session = Session::new(Arc::default(), policy, &Reference::parse("team/app").unwrap(), None).await;
+        assert!(session.endpoints[0].0.is_mirror);
+        let session = session.for_push(Some("team/base"));
+        assert!(session.endpoints.len() == 1 && !session.endpoints[REGISTRY].0.is_mirror);
+        assert_eq!(session.scopes, ["repository:team/app:pull,push", "repository:team/base:pull"]);
+    }
+}

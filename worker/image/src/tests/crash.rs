@@ -1,17 +1,23 @@
-//! Tests that the store reopens consistently after being killed at any point.
+//! Tests that the store reopens consistently after being killed, or running out of space, at any point.
 
 use std::{
-    io::{BufRead as _, BufReader},
+    io::{BufRead as _, BufReader, Cursor},
     path::Path,
     process::{Command, Stdio},
     time::Duration,
 };
 
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rand::Rng as _;
 
 use super::{
-    super::{ImageFilters, fixture::LayerBuilder, fixture::TestImage},
-    names, open, pull, reference,
+    super::{
+        CachePrune, Digest, ImageError, ImageFilters, ImageId, ImageStore, NewCacheRecord, fixture::LayerBuilder,
+        fixture::TestImage,
+    },
+    add_layer,
+    archives::old_docker_save,
+    assert_no_leftovers, create, image, names, open, pull, reference, reload,
     server::Server,
 };
 
@@ -24,17 +30,39 @@ fn large(name: &str) -> TestImage {
     TestImage::new(vec![many("base"), many("middle"), many(name)])
 }
 
-/// Modifies the store in a loop. Runs in the child process that is killed.
+/// Replaces an image's top layer as a build would, and names the result `built:1`.
+async fn build(store: &ImageStore, from: &ImageId) -> Result<(), ImageError> {
+    let base = store.open_image(from).await?.0;
+    let base = base.prefix(base.len() - 1);
+    let chain = add_layer(store, &base, LayerBuilder::default().file("built", "x")).await?;
+    let (key, description, created) = (Digest::sha256(b"step"), String::new(), String::new());
+    store.save_cache(vec![NewCacheRecord { key, description, created, base, chain: chain.clone() }]).await?;
+    create(store, &chain, "built:1").await.map(drop)
+}
+
+async fn prune_cache(store: &ImageStore) {
+    store.prune_cache(CachePrune { all: true, ..CachePrune::default() }, |_| true).await.unwrap();
+}
+
+/// Modifies the store in a loop, and prints a line before each of its stages. Runs in the child process that is killed.
 async fn churn(root: &Path, address: &str) {
     let store = open(root);
-    for round in 0.. {
-        println!("round {round}");
+    let archive = old_docker_save(&large("c"), &["loaded:1"]);
+    loop {
+        println!("stage: pull");
         let names = [format!("{address}/a:1"), format!("{address}/b:1")];
         let (a, b) = tokio::join!(pull(&store, &names[0]), pull(&store, &names[1]));
-        store.prepare_rootfs("c1", &a.unwrap().id).unwrap();
+        let a = a.unwrap().id;
+        println!("stage: build");
+        build(&store, &a).await.unwrap();
+        println!("stage: load");
+        store.load(Cursor::new(archive.clone())).await.unwrap();
+        println!("stage: remove");
+        prune_cache(&store).await;
+        store.prepare_rootfs("c1", &a).unwrap();
         store.tag(b.unwrap().id.as_str(), &reference("kept:1")).await.unwrap();
         store.remove_rootfs("c1").unwrap();
-        for name in [&names[0], &names[1], "kept:1"] {
+        for name in [&names[0], &names[1], "kept:1", "built:1", "loaded:1"] {
             store.remove(name, true).await.unwrap();
         }
     }
@@ -53,7 +81,7 @@ fn store_is_consistent_after_being_killed_at_any_point() {
     let server = runtime.block_on(Server::start());
     server.put("a", "1", &large("a"));
     server.put("b", "1", &large("b"));
-    for round in 0..8 {
+    for round in 0..12 {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "tests::crash::store_is_consistent_after_being_killed_at_any_point", "--nocapture"])
             .env("SHOAL_TEST_CRASH_ROOT", scratch.path())
@@ -63,9 +91,10 @@ fn store_is_consistent_after_being_killed_at_any_point() {
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
-        assert!(lines.any(|line| line.starts_with("round ")), "the child did not start");
-        // Kill at a random point in the first few rounds.
-        std::thread::park_timeout(Duration::from_millis(rand::rng().random_range(0..400)));
+        let mut stages = lines.by_ref().filter(|line| line.contains("stage: "));
+        assert!(stages.nth(round % 4).is_some(), "the child did not start");
+        // Kill at a random point in or soon after that stage.
+        std::thread::park_timeout(Duration::from_millis(rand::rng().random_range(0..10 << (round / 4 * 2))));
         child.kill().unwrap();
         let output = child.wait_with_output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -80,6 +109,7 @@ fn store_is_consistent_after_being_killed_at_any_point() {
 
 async fn assert_consistent(root: &Path, address: &str) {
     let store = open(root);
+    assert_eq!(store.unreadable(), Vec::<String>::new());
     let records = store.list(&ImageFilters::default()).unwrap();
     for record in &records {
         let layers = store.layers(&record.id).unwrap();
@@ -87,11 +117,63 @@ async fn assert_consistent(root: &Path, address: &str) {
         assert_eq!(std::fs::read(layers[2].join("base/last")).unwrap(), b"base");
         assert_eq!(names(&layers[2].join("base")).len(), 151);
         assert_eq!(names(&layers[1].join("middle")).len(), 151);
+        reload(&store, record.id.as_str()).await;
     }
     assert_eq!(names(&root.join("image/ingest")), Vec::<String>::new());
     assert_eq!(names(&root.join("image/images")).len(), records.len());
-    assert!(names(&root.join("image/layers")).len() <= records.len() * 3);
+    let cached = store.cache_entries().await.unwrap().len();
+    assert!(names(&root.join("image/layers")).len() <= records.len() * 3 + cached);
     pull(&store, &format!("{address}/a:1")).await.unwrap();
     store.remove_rootfs("c1").unwrap();
     store.close().await;
+}
+
+/// A tmpfs of [`DISK_PAGES`] pages.
+struct SmallDisk(tempfile::TempDir);
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        umount2(self.0.path(), MntFlags::MNT_DETACH).unwrap();
+    }
+}
+
+const DISK_PAGES: usize = 64;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_is_consistent_wherever_the_disk_fills_up() {
+    let server = Server::start().await;
+    server.put("a", "1", &image("a"));
+    let (name, archive) = (format!("{}/a:1", server.address), old_docker_save(&image("b"), &["b:1"]));
+    let disk = SmallDisk(tempfile::tempdir().unwrap());
+    let (root, options) = (disk.0.path(), format!("nr_blocks={DISK_PAGES}"));
+    mount(Some("tmpfs"), root, Some("tmpfs"), MsFlags::empty(), Some(options.as_str())).unwrap();
+    let page = usize::try_from(rustix::fs::statvfs(root).unwrap().f_frsize).unwrap();
+    let mut failures = 0;
+    for free in 0..DISK_PAGES {
+        std::fs::write(root.join("fill"), vec![0; (DISK_PAGES - free) * page]).unwrap();
+        let store = open(root);
+        let work = async {
+            build(&store, &pull(&store, &name).await?.id).await?;
+            store.load(Cursor::new(archive.clone())).await.map(drop)
+        };
+        match work.await {
+            Ok(()) => break,
+            Err(ImageError::DiskFull { .. }) => failures += 1,
+            Err(error) => panic!("{free} pages: {error:?}"),
+        }
+        let store = open(root);
+        assert_eq!(store.unreadable(), Vec::<String>::new(), "{free} pages");
+        for record in store.list(&ImageFilters::default()).unwrap() {
+            reload(&store, record.id.as_str()).await;
+        }
+        // Freeing space must work on a disk without any.
+        std::fs::write(root.join("rest"), vec![0; DISK_PAGES * page]).unwrap_err();
+        prune_cache(&store).await;
+        store.prune(|_| true).await.unwrap();
+        assert_no_leftovers(root, 0);
+        for leftover in ["image", "fill", "rest"] {
+            crate::files::discard(&root.join(leftover));
+        }
+    }
+    assert!((10..DISK_PAGES).contains(&failures), "{failures}");
 }

@@ -2,6 +2,7 @@
 //! crashes.
 
 mod archives;
+mod building;
 mod certificates;
 mod collection;
 mod crash;
@@ -12,11 +13,16 @@ mod redirects;
 mod registry;
 mod server;
 mod store;
+mod transfer;
 
 use std::path::Path;
 
+use futures_util::TryStreamExt as _;
+
 use super::{
-    ImageError, ImageStore, PullOptions, PulledImage, Reference, RegistryAuth, RegistrySettings, StoreConfig,
+    ImageConfig, ImageError, ImageId, ImageStore, LayerChain, NewImage, Platform, PullOptions, PulledImage, Reference,
+    RegistryAuth, RegistrySettings, StoreConfig,
+    archive::ArchiveError,
     fixture::{LayerBuilder, TestImage},
 };
 
@@ -50,6 +56,29 @@ fn image(name: &str) -> TestImage {
 
 async fn pull(store: &ImageStore, name: &str) -> Result<PulledImage, ImageError> {
     store.pull(&reference(name), PullOptions::default(), None).await
+}
+
+async fn add_layer(store: &ImageStore, base: &LayerChain, layer: LayerBuilder) -> Result<LayerChain, ImageError> {
+    store.commit_tar(base, move |out| out.write_all(&layer.build()).map_err(ArchiveError::Write)).await
+}
+
+async fn create(store: &ImageStore, chain: &LayerChain, name: &str) -> Result<ImageId, ImageError> {
+    let config = ImageConfig::scratch(Platform::host());
+    store.create_image(NewImage { chain: chain.clone(), config, parent: None, names: vec![reference(name)] }).await
+}
+
+async fn save(store: &ImageStore, names: &[&str]) -> Result<Vec<u8>, ImageError> {
+    let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
+    store.save(&names, None).await?.map_ok(|chunk| chunk.to_vec()).try_concat().await
+}
+
+/// Saves an image and loads it into a new store, which verifies every digest.
+async fn reload(store: &ImageStore, name: &str) -> (ImageStore, tempfile::TempDir) {
+    let directory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let copy = open(directory.path());
+    let loaded = copy.load(std::io::Cursor::new(save(store, &[name]).await.unwrap())).await.unwrap();
+    assert_eq!(loaded[0].id, store.inspect(name).unwrap().id);
+    (copy, directory)
 }
 
 /// Returns the sorted names of a directory's entries.

@@ -17,14 +17,14 @@ use super::{
 };
 
 /// A registry process on a free local port.
-struct Registry {
+pub(super) struct Registry {
     process: Child,
     address: String,
     _directory: tempfile::TempDir,
 }
 
 impl Registry {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let config = directory.path().join("config.yml");
         let text = format!(
@@ -48,7 +48,7 @@ impl Registry {
         Self { process, address, _directory: directory }
     }
 
-    fn push(&self, repository: &str, tag: &str, image: &TestImage) {
+    pub(super) fn push(&self, repository: &str, tag: &str, image: &TestImage) {
         self.push_blobs(repository, image);
         self.push_manifest(repository, tag, OCI_MANIFEST, &image.manifest);
     }
@@ -84,7 +84,7 @@ impl Registry {
         (response.split(' ').nth(1).unwrap().parse().unwrap(), response)
     }
 
-    fn name(&self, rest: &str) -> String {
+    pub(super) fn name(&self, rest: &str) -> String {
         format!("{}/{rest}", self.address)
     }
 }
@@ -154,7 +154,7 @@ async fn an_image_is_pulled_by_tag_and_by_digest() {
         0o1777,
         "inherited from the lower layer"
     );
-    assert_eq!(names(&scratch.path().join("image/content/sha256")).len(), 2, "manifest and configuration, no layers");
+    assert_eq!(names(&scratch.path().join("image/content/sha256")).len(), 4, "manifest, configuration and layers");
     assert_no_leftovers(scratch.path(), 1);
 
     let (again, messages) = pull_with_progress(&store, &name).await;

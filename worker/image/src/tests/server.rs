@@ -219,5 +219,14 @@ async fn read_request(stream: &mut BufReader<impl Stream>) -> Option<RecordedReq
     let length: usize = headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
     let mut body = vec![0; length];
     stream.read_exact(&mut body).await.ok()?;
+    let mut is_chunked = headers.contains_key("transfer-encoding");
+    while is_chunked {
+        let mut line = String::new();
+        stream.read_line(&mut line).await.ok()?;
+        let mut chunk = vec![0; usize::from_str_radix(line.trim(), 16).ok()? + 2];
+        stream.read_exact(&mut chunk).await.ok()?;
+        body.extend(&chunk[..chunk.len() - 2]);
+        is_chunked = chunk.len() > 2;
+    }
     Some(RecordedRequest { method, path, headers, body: String::from_utf8_lossy(&body).into_owned() })
 }

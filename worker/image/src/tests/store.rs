@@ -23,9 +23,6 @@ async fn with_image(root: &Path, test_image: &TestImage) -> (ImageStore, ImageId
     let id = pull(&store, &name).await.unwrap().id;
     store.tag(&name, &reference("web:1")).await.unwrap();
     store.remove(&name, false).await.unwrap();
-    for digest in store.inspect("web:1").unwrap().repo_digests {
-        store.remove(&digest, false).await.unwrap();
-    }
     (store, id)
 }
 
@@ -181,7 +178,7 @@ async fn crash_leftovers_are_removed_on_open() {
             names(&root.join("layers")).len(),
             names(&root.join("content/sha256")).len()
         ),
-        (0, 2, 2)
+        (0, 2, 4)
     );
     assert!(layers.iter().all(|layer| layer.is_dir()));
 }
