@@ -1,4 +1,4 @@
-//! Handlers for `POST /grpc` and `POST /session`, which upgrade their connections to HTTP/2 and hand them to the backend.
+//! Handlers for `POST /grpc` and `POST /session`, which upgrade their connections to HTTP/2 for the backend.
 
 use axum::Router;
 use axum::extract::{Request, State};

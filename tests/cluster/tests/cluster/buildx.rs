@@ -10,7 +10,7 @@ use std::time::Duration;
 use shoal_cluster_tests::{Client, CommandOutput, Follower, Registry, Swarm, run, wait_for};
 use tempfile::TempDir;
 
-/// conda-forge's buildx calls itself v0.0.0, which Compose refuses as too old. This plugin reports the package's version.
+/// conda-forge's buildx calls itself v0.0.0, which Compose refuses as too old. This plugin reports the real version.
 const BUILDX_PLUGIN: &str = r#"#!/bin/sh
 [ "$1" = docker-cli-plugin-metadata ] || exec PREFIX/bin/docker-buildx "$@"
 version=$(basename PREFIX/conda-meta/docker-buildx-*.json | cut -d- -f3)
@@ -152,16 +152,17 @@ fn options_reach_the_steps(project: &Project) {
         "options/Other",
         "FROM base\nARG WORD\nCOPY . /context\nCOPY --from=extra file /extra\n\
          RUN --mount=type=secret,id=token --mount=type=secret,id=absent \
-         (echo $WORD; cat /extra /run/secrets/token; ulimit -n; ls /context; grep -c -e store -e outside /etc/hosts) > /out\n",
+         (echo $WORD; cat /extra /run/secrets/token; ulimit -n; \
+         ls /context; grep -c -e store -e outside /etc/hosts) > /out\n",
     );
     project.write("options/Other.dockerignore", "*\n!kept\n");
     project.write("options/.dockerignore", "kept\n");
     project.write("options/kept", "");
     project.write("extra/file", "extra\n");
     project.ok(
-        "TOKEN='hidden\n' docker build -t options -f options/Other --build-arg WORD=word --label a=b --ulimit nofile=77 \
+        "TOKEN='hidden\n' docker build -t options -f options/Other --build-arg WORD=word --label a=b \
          --secret id=token,env=TOKEN --build-context extra=extra --build-context base=docker-image://$SHELL_IMAGE \
-         --add-host store=192.0.2.1 --add-host outside=host-gateway --provenance=false --load options",
+         --add-host store=192.0.2.1 --add-host outside=host-gateway --ulimit nofile=77 --provenance=false --load options",
     );
     assert_eq!(project.ok("docker run --rm options cat /out"), "word\nextra\nhidden\n77\nkept\n2");
     assert_eq!(project.ok("docker inspect -f {{.Config.Labels.a}} options"), "b");

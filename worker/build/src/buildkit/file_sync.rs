@@ -35,8 +35,8 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    /// Lists the client's directory `name`: all of it, or only `paths` and what their symbolic links lead to. The client
-    /// leaves out what matches the `.dockerignore` patterns in `excludes`.
+    /// Lists the client's directory `name`: all of it, or only `paths` and what their symbolic links lead to. The
+    /// client leaves out what matches the `.dockerignore` patterns in `excludes`.
     pub(super) async fn list(
         client: &Client,
         name: &str,
@@ -158,7 +158,8 @@ impl Writer {
             // A client that cannot open a file sends it as empty.
             let path = String::from_utf8_lossy(&listed.entry.path);
             return Err(protocol_error(&format!(
-                "{path:?} is unreadable, or changed during the transfer: check its permissions, or add it to .dockerignore"
+                "{path:?} is unreadable, or changed during the transfer: check its permissions, or list it in \
+                 .dockerignore"
             )));
         }
         Ok(())

@@ -324,7 +324,8 @@ mod tests {
     #[test]
     fn container_options_reach_the_steps() {
         let text = "add-hosts=db=10.0.0.1,v6=fd00::1,host=255.255.255.255 ulimit=nofile=10:20,core=-1 memory=100 \
-                    memswap=150 force-network-mode=none shm-size=4096 build-arg:BUILDKIT_SANDBOX_HOSTNAME=box no-cache=";
+                    memswap=150 force-network-mode=none shm-size=4096 build-arg:BUILDKIT_SANDBOX_HOSTNAME=box \
+                    no-cache=";
         let request = Options::parse(solve(text)).unwrap().request;
         assert!(matches!(request.cache, CacheMode::Ignore));
         let container = request.container;
