@@ -5,7 +5,6 @@
 
 mod backup;
 mod build;
-mod build_cache;
 mod buildkit;
 mod container_create;
 mod container_list;

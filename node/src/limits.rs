@@ -117,3 +117,6 @@ pub(crate) const HEALTH_DURATION_NANOS_MIN: i64 = 1_000_000;
 
 /// The stop timeout of a container that is never killed: over a century, and still safe to add to any clock.
 pub(crate) const STOP_TIMEOUT_UNLIMITED: Duration = Duration::from_secs(1 << 32);
+
+/// How much of a quiet build's output is kept, to be shown if the build fails. The cause is usually at the end.
+pub(crate) const QUIET_BUILD_OUTPUT_BYTES: usize = 1 << 20;

@@ -148,6 +148,7 @@ impl ListFilter<'_> {
     /// Applies the filters that are cheap enough for every container.
     fn matches_record(&self, view: &ContainerView) -> bool {
         let (record, filters) = (&view.record, self.filters);
+        let status = convert::container_status(view);
         let image = record.image.split('@').next().unwrap_or_default();
         let has_image = |name: &str| name == record.image || name == image || self.ancestors.contains(&record.image_id);
         let has_exit_code = matches!(&view.state, RunState::Exited(exit) if self.exit_codes.contains(&exit.code));
@@ -161,11 +162,11 @@ impl ListFilter<'_> {
         (self.includes_stopped || view.is_active())
             && self.before.is_none_or(|before| record.created_at < before)
             && self.since.is_none_or(|since| record.created_at > since)
-            && (self.exit_codes.is_empty() || (has_exit_code && !view.is_active()))
+            && (self.exit_codes.is_empty() || (has_exit_code && status == "exited"))
             && filters.matches_prefix("id", &record.id)
             && filters.matches_name("name", &record.name)
             && filters.matches_labels("label", &record.config.labels)
-            && filters.matches_exact("status", convert::container_status(view))
+            && filters.matches_exact("status", status)
             && filters.matches("is-task", |value| matches!(value, "true" | "1") == (record.owner == Owner::Client))
             && filters.matches("ancestor", has_image)
             && filters.matches("volume", has_volume)

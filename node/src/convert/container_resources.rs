@@ -80,7 +80,7 @@ fn cpu_options(host: &HostConfig) -> Result<CpuOptions, ValidationError> {
         quota: match host.cpu_quota {
             1.. => Some(host.cpu_quota),
             // In the runtime, even an unlimited quota would override `NanoCpus`.
-            ..0 if host.nano_cpus == 0 => Some(-1),
+            ..=-1 if host.nano_cpus == 0 => Some(-1),
             _ => None,
         },
         period: unsigned(host.cpu_period, period)?,

@@ -9,14 +9,20 @@ use super::validation::timestamp;
 /// Returns Docker's status for a container: created, running, paused, restarting, exited or dead.
 #[must_use]
 pub fn container_status(view: &ContainerView) -> &'static str {
-    match view.state {
+    match &view.state {
         _ if view.restarting.is_some() => "restarting",
         RunState::Created { .. } => "created",
         RunState::Running { .. } if view.paused => "paused",
         RunState::Running { .. } => "running",
+        RunState::Exited(exit) if failed_to_start(exit) => "created",
         RunState::Exited(_) => "exited",
         RunState::Lost | RunState::Removed { .. } => "dead",
     }
+}
+
+/// Returns whether the command could not be run. Docker keeps the status `created` then, along with the exit code.
+fn failed_to_start(exit: &ExitInfo) -> bool {
+    exit.started_at == Timestamp::default() && (126..=128).contains(&exit.code)
 }
 
 pub(super) fn api_state(view: &ContainerView, health: Health) -> ContainerState {
@@ -90,6 +96,7 @@ pub(super) fn status_text(view: &ContainerView, health: &Health, now: Timestamp)
         (Some(exit), _) => format!("Restarting {}", since(exit)),
         (None, RunState::Created { .. }) => "Created".to_owned(),
         (None, RunState::Running { started_at, .. }) => format!("Up {}{suffix}", human_duration(now, *started_at)),
+        (None, RunState::Exited(exit)) if failed_to_start(exit) => "Created".to_owned(),
         (None, RunState::Exited(exit)) => format!("Exited {}", since(exit)),
         (None, RunState::Lost | RunState::Removed { .. }) => "Dead".to_owned(),
     }

@@ -142,6 +142,9 @@ fn created_container_is_shown_as_in_docker(swarm: &Swarm, image: &str) {
     swarm.cli_ok("pause shown");
     assert_eq!(swarm.cli_ok("info --format {{.ContainersPaused}}"), "1");
     swarm.cli_ok("rm -f shown");
+
+    assert_eq!(host.docker(&["run", "--name", "broken", image, "/missing"]).code, 127);
+    assert_contains("", &inspect(host, "broken"), &json!({ "State": { "Status": "created", "ExitCode": 127 } }));
 }
 
 fn old_clients_get_old_defaults(swarm: &Swarm, image: &str) {
