@@ -1,0 +1,101 @@
+//! The [`Builder`] handle: starts builds, turns their results into images, and reads contexts from archives.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use shoal_engine::Engine;
+use shoal_image::{ImageId, ImageStore, NewImage, Reference};
+use tokio::sync::mpsc;
+use tokio_util::io::{StreamReader, SyncIoBridge};
+use tokio_util::sync::CancellationToken;
+
+use crate::context::Context;
+use crate::error::BuildError;
+use crate::events::Event;
+use crate::execute::{self, Built};
+use crate::host::{Host, blocking, joined};
+use crate::remote::{is_git, is_http};
+use crate::request::{BuildRequest, Session};
+use crate::{dockerfile, plan, spool};
+
+/// Builds images. Clones are handles to the same builder.
+#[derive(Debug, Clone)]
+pub struct Builder {
+    host: Arc<Host>,
+    stop: CancellationToken,
+}
+
+impl Builder {
+    #[must_use]
+    pub fn new(engine: Engine, images: ImageStore) -> Self {
+        Self { host: Arc::new(Host::new(engine, images)), stop: CancellationToken::new() }
+    }
+
+    #[must_use]
+    pub fn images(&self) -> &ImageStore {
+        &self.host.images
+    }
+
+    /// Cancels all builds, including later ones, and waits for their cleanup.
+    pub async fn close(&self) {
+        self.stop.cancel();
+        self.host.tasks.close();
+        self.host.tasks.wait().await;
+    }
+
+    /// Makes the checks of a request that need no image, which [`Self::build`] repeats. Does no I/O.
+    pub fn check(request: &BuildRequest) -> Result<(), BuildError> {
+        let planned =
+            dockerfile::parse(&request.dockerfile).and_then(|file| plan::plan(&file, request, &HashMap::new()));
+        planned.map(drop).map_err(|error| error.in_file(&request.dockerfile_name))
+    }
+
+    /// Runs a build. The caller must receive the events meanwhile, or close the channel.
+    ///
+    /// Dropping the future cancels the build, whose steps are then killed and cleaned up in the background. The steps
+    /// that succeeded are cached whatever the outcome is.
+    pub async fn build(
+        &self,
+        request: BuildRequest,
+        session: Arc<dyn Session>,
+        events: mpsc::Sender<Event>,
+    ) -> Result<Built, BuildError> {
+        let (name, cancel) = (request.dockerfile_name.clone(), self.stop.child_token());
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let build = self.host.tasks.spawn(execute::build(Arc::clone(&self.host), request, session, events, cancel));
+        joined(build.await).map_err(|error| error.in_file(&name))
+    }
+
+    /// Stores a build's result as an image with these names. Equal results have the same ID.
+    pub async fn export(&self, built: Built, tags: Vec<Reference>) -> Result<ImageId, BuildError> {
+        let (images, Built { chain, config, unchanged }) = (&self.host.images, built);
+        let Some(id) = unchanged else {
+            return Ok(images.create_image(NewImage { chain, config, parent: None, names: tags }).await?);
+        };
+        for tag in &tags {
+            images.tag(id.as_str(), tag).await?;
+        }
+        Ok(id)
+    }
+
+    /// Reads a context from a tar archive, which may be compressed. Any other content becomes the file `Dockerfile`.
+    pub async fn read_context(&self, archive: BoxStream<'static, io::Result<Bytes>>) -> Result<Context, BuildError> {
+        let archive = archive.take_until(self.stop.clone().cancelled_owned()).boxed();
+        let (host, input) = (Arc::clone(&self.host), SyncIoBridge::new(StreamReader::new(archive)));
+        blocking(move || spool::read(input, host.temp_file()?)).await
+    }
+
+    /// Like [`Self::read_context`], from an HTTP or HTTPS URL.
+    pub async fn download_context(&self, url: &str) -> Result<Context, BuildError> {
+        if is_git(url) || !is_http(url) {
+            let remedy = "clone a Git repository and build its directory, or give the HTTP(S) URL of a tar archive";
+            return Err(BuildError::unsupported(format!("unsupported remote build context {url:?}: {remedy}")));
+        }
+        let (host, (file, _)) = (Arc::clone(&self.host), self.host.download(url).await?);
+        blocking(move || spool::read(file, host.temp_file()?)).await
+    }
+}

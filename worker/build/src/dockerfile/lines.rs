@@ -1,0 +1,109 @@
+//! Splits a Dockerfile into instructions: joins continued lines, drops comments and collects here-documents.
+//!
+//! `parse-dockerfile` then parses each instruction. It cannot do this part, because it finds a here-document only at
+//! the start of a `RUN` command, and leaves continuations and comments in shell commands.
+
+use std::ops::Range;
+
+use super::words::word_ranges;
+use crate::error::BuildError;
+
+#[derive(Debug, Default)]
+pub(super) struct LogicalLine {
+    /// The first physical line, counted from 1.
+    pub(super) number: usize,
+    pub(super) text: String,
+    pub(super) heredocs: Vec<Heredoc>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Heredoc {
+    /// The position of the operator and the delimiter, such as `<<-"EOF"`, in the instruction.
+    pub(super) marker: Range<usize>,
+    /// The delimiter without quotes.
+    pub(crate) name: String,
+    /// The delimiter is not quoted, so variables in the body are expanded.
+    pub(crate) expands: bool,
+    strips_tabs: bool,
+    /// As written, without the delimiter's line.
+    body: String,
+}
+
+impl Heredoc {
+    /// Returns the body, without leading tabs if the operator is `<<-`.
+    pub(crate) fn content(&self) -> String {
+        self.body.split_inclusive('\n').map(|line| self.strip(line)).collect()
+    }
+
+    /// Returns whether a command consists of only this here-document's marker.
+    pub(crate) fn is_all_of(&self, command: &str) -> bool {
+        command.len() == self.marker.len()
+    }
+
+    fn strip<'a>(&self, line: &'a str) -> &'a str {
+        if self.strips_tabs { line.trim_start_matches('\t') } else { line }
+    }
+}
+
+/// Appends here-documents to an instruction or a command as they were written.
+pub(crate) fn with_heredocs(text: &str, heredocs: &[Heredoc]) -> String {
+    heredocs.iter().fold(text.to_owned(), |text, Heredoc { body, name, .. }| format!("{text}\n{body}{name}"))
+}
+
+pub(super) fn split(text: &str, escape: char) -> Result<Vec<LogicalLine>, BuildError> {
+    let is_instruction = |(line, _): &(&str, usize)| !line.trim().is_empty() && !line.trim_start().starts_with('#');
+    let (mut physical, mut lines) = (text.lines().zip(1..), Vec::new());
+    while let Some((first, number)) = physical.find(is_instruction) {
+        let (mut text, mut part) = (String::new(), first.trim_start());
+        while let Some(continued) = strip_continuation(part, escape) {
+            text.push_str(continued);
+            part = physical.find(is_instruction).map_or("", |(line, _)| line);
+        }
+        text.push_str(part);
+        text.truncate(text.trim_end().len());
+        let mut heredocs = find_heredocs(&text);
+        for heredoc in &mut heredocs {
+            loop {
+                let unterminated = || BuildError::invalid(format!("unterminated heredoc {}", heredoc.name)).at(number);
+                let (line, _) = physical.next().ok_or_else(unterminated)?;
+                if heredoc.strip(line) == heredoc.name {
+                    break;
+                }
+                heredoc.body.extend([line, "\n"]);
+            }
+        }
+        if !text.is_empty() {
+            lines.push(LogicalLine { number, text, heredocs });
+        }
+    }
+    Ok(lines)
+}
+
+fn strip_continuation(line: &str, escape: char) -> Option<&str> {
+    line.trim_end_matches([' ', '\t']).strip_suffix(escape).filter(|rest| !rest.ends_with(escape))
+}
+
+/// Finds the unquoted words of the form `[FD]<<[-]NAME`. The bodies are still empty.
+fn find_heredocs(text: &str) -> Vec<Heredoc> {
+    let words = word_ranges(text, '\\');
+    let mut keywords = words.iter().map(|word| text[word.clone()].to_ascii_uppercase());
+    if !matches!(keywords.find(|word| word != "ONBUILD").as_deref(), Some("RUN" | "COPY" | "ADD")) {
+        return Vec::new();
+    }
+    let heredoc = |(index, word): (usize, &Range<usize>)| {
+        let rest = text[word.clone()].trim_start_matches(|char: char| char.is_ascii_digit()).strip_prefix("<<")?;
+        let (strips_tabs, attached) = rest.strip_prefix('-').map_or((false, rest), |rest| (true, rest));
+        let (delimiter, end) = if attached.is_empty() {
+            // A number after a space is more likely the operand of a shift.
+            let is_name = |next: &&Range<usize>| !text[next.start..].starts_with(|char: char| char.is_ascii_digit());
+            words.get(index + 1).filter(is_name).map(|next| (&text[next.clone()], next.end))?
+        } else {
+            (attached, word.end)
+        };
+        let name = delimiter.replace(['"', '\'', '\\'], "");
+        let is_valid = !name.is_empty() && !name.contains('<');
+        let (marker, expands) = (word.start..end, name == delimiter);
+        is_valid.then_some(Heredoc { marker, name, expands, strips_tabs, body: String::new() })
+    };
+    words.iter().enumerate().filter_map(heredoc).collect()
+}

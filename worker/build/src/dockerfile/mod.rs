@@ -1,0 +1,345 @@
+//! Parses a Dockerfile into stages and instructions. No I/O, and no expansion: that needs the base images.
+
+mod lines;
+#[cfg(test)]
+mod tests;
+mod words;
+
+pub(crate) use lines::{Heredoc, with_heredocs};
+use parse_dockerfile as syntax;
+use shoal_image::Reference;
+pub(crate) use words::Scope;
+
+use self::lines::LogicalLine;
+use crate::error::BuildError;
+use crate::limits::{DOCKERFILE_BYTES_MAX, INSTRUCTIONS_MAX};
+
+#[derive(Debug)]
+pub(crate) struct Dockerfile {
+    pub(crate) escape: char,
+    /// The `ARG` instructions before the first `FROM`.
+    pub(crate) global_args: Vec<Instruction>,
+    /// At least one.
+    pub(crate) stages: Vec<StageSource>,
+}
+
+#[derive(Debug)]
+pub(crate) struct StageSource {
+    /// In lower case.
+    pub(crate) name: Option<String>,
+    pub(crate) base: String,
+    pub(crate) from: Instruction,
+    pub(crate) instructions: Vec<Instruction>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Instruction {
+    pub(crate) line: usize,
+    /// The instruction on one line, with its keyword in upper case.
+    pub(crate) text: String,
+    /// Names and values. A Boolean flag without a value has `true`.
+    flags: Vec<(String, String)>,
+    pub(crate) heredocs: Vec<Heredoc>,
+    pub(crate) kind: Kind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Kind {
+    From {
+        base: String,
+        name: Option<String>,
+    },
+    Arg(String),
+    Run(Command),
+    /// `COPY` or `ADD`.
+    Copy {
+        is_add: bool,
+        sources: Vec<Source>,
+        destination: String,
+    },
+    Config(Setting),
+}
+
+/// An instruction that changes the image's configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Setting {
+    Cmd(Command),
+    Entrypoint(Command),
+    Env(String),
+    Expose(Vec<String>),
+    /// `None` disables the health check.
+    Healthcheck(Option<Command>),
+    Label(String),
+    Maintainer(String),
+    /// The trigger as it is stored in the image.
+    Onbuild(String),
+    Shell(Vec<String>),
+    StopSignal(String),
+    User(String),
+    Volume(Vec<String>),
+    Workdir(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Command {
+    Exec(Vec<String>),
+    Shell(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// A path or URL.
+    Word(String),
+    Heredoc(Heredoc),
+}
+
+impl Instruction {
+    pub(crate) fn keyword(&self) -> &str {
+        split_keyword(&self.text).0
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns the values of a flag that may be repeated.
+    pub(crate) fn flag_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.flags.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+}
+
+pub(crate) fn parse(text: &str) -> Result<Dockerfile, BuildError> {
+    let text = text.trim_start_matches('\u{feff}');
+    if text.trim().is_empty() {
+        return Err(BuildError::invalid("the Dockerfile cannot be empty"));
+    }
+    let escape = parse_directives(text)?;
+    let mut file = Dockerfile { escape, global_args: Vec::new(), stages: Vec::new() };
+    for instruction in parse_instructions(text, escape)? {
+        let line = instruction.line;
+        file.push(instruction).map_err(|error| parse_error(error.at(line)))?;
+    }
+    if file.stages.is_empty() {
+        return Err(BuildError::invalid("the Dockerfile has no stage: begin with a FROM instruction"));
+    }
+    Ok(file)
+}
+
+/// Parses instructions outside any stage, such as `ONBUILD` triggers.
+pub(crate) fn parse_instructions(text: &str, escape: char) -> Result<Vec<Instruction>, BuildError> {
+    if text.len() as u64 > DOCKERFILE_BYTES_MAX {
+        return Err(BuildError::invalid(format!("the Dockerfile is larger than {DOCKERFILE_BYTES_MAX} bytes")));
+    }
+    if text.contains(MASK) {
+        return Err(BuildError::invalid("the Dockerfile contains a NUL character: save it as UTF-8"));
+    }
+    let lines = lines::split(text, escape).map_err(parse_error)?;
+    if lines.len() > INSTRUCTIONS_MAX {
+        return Err(BuildError::invalid(format!("the Dockerfile has more than {INSTRUCTIONS_MAX} instructions")));
+    }
+    lines.iter().map(|line| parse_line(line, escape).map_err(|error| parse_error(error.at(line.number)))).collect()
+}
+
+impl Dockerfile {
+    fn push(&mut self, instruction: Instruction) -> Result<(), BuildError> {
+        if let Kind::From { base, name } = &instruction.kind {
+            let name = name.as_deref().map(|name| self.check_stage_name(name)).transpose()?;
+            self.stages.push(StageSource { name, base: base.clone(), from: instruction, instructions: Vec::new() });
+            return Ok(());
+        }
+        match self.stages.last_mut() {
+            Some(stage) => stage.instructions.push(instruction),
+            None if matches!(instruction.kind, Kind::Arg(_)) => self.global_args.push(instruction),
+            None => return Err(BuildError::invalid("no build stage in current context: only ARG may precede FROM")),
+        }
+        Ok(())
+    }
+
+    fn check_stage_name(&self, name: &str) -> Result<String, BuildError> {
+        let is_valid = name.starts_with(|char: char| char.is_ascii_alphabetic())
+            && name.chars().all(|char| char.is_ascii_alphanumeric() || "-_.".contains(char));
+        if !is_valid {
+            let rule = "name can't start with a number or contain symbols";
+            return Err(BuildError::invalid(format!("invalid name for build stage: {name:?}, {rule}")));
+        }
+        if self.stage_named(name).is_some() {
+            return Err(BuildError::invalid(format!("duplicate stage name {name:?}")));
+        }
+        Ok(name.to_ascii_lowercase())
+    }
+
+    pub(crate) fn stage_named(&self, name: &str) -> Option<usize> {
+        self.stages.iter().position(|stage| stage.name.as_deref().is_some_and(|known| known.eq_ignore_ascii_case(name)))
+    }
+}
+
+fn parse_error(error: BuildError) -> BuildError {
+    BuildError { message: format!("dockerfile parse error: {}", error.message), ..error }
+}
+
+/// Checks the `syntax` directive and returns the escape character.
+fn parse_directives(text: &str) -> Result<char, BuildError> {
+    let header: String = text.split_inclusive('\n').take_while(|line| line.starts_with('#')).collect();
+    let source = format!("{header}\nFROM scratch");
+    let parsed = syntax::parse(&source).map_err(|error| parse_error(syntax_error(&error).at(error.line())))?;
+    if let Some(directive) = parsed.parser_directives.syntax {
+        let frontend = directive.value.value;
+        let is_standard = |name: String| matches!(name.as_str(), "docker/dockerfile" | "docker/dockerfile-upstream");
+        if !Reference::parse(frontend).is_ok_and(|reference| is_standard(reference.familiar_name())) {
+            let message = format!("unsupported frontend {frontend:?}: Shoal builds only docker/dockerfile syntax");
+            return Err(BuildError::unsupported(message).at(source[..directive.span().start].lines().count()));
+        }
+    }
+    Ok(parsed.parser_directives.escape.map_or('\\', |directive| directive.value.value))
+}
+
+fn split_keyword(text: &str) -> (&str, &str) {
+    text.split_once(char::is_whitespace).map_or((text, ""), |(keyword, rest)| (keyword, rest.trim_start()))
+}
+
+fn parse_line(line: &LogicalLine, escape: char) -> Result<Instruction, BuildError> {
+    let (keyword, arguments) = split_keyword(&line.text);
+    let keyword = keyword.to_ascii_uppercase();
+    let text = format!("{keyword} {arguments}");
+    let (kind, flags) = match keyword.as_str() {
+        "ONBUILD" => (parse_trigger(&with_heredocs(arguments, &line.heredocs), escape)?, Vec::new()),
+        // The parser refuses this usual way to remove the base image's entrypoint.
+        "ENTRYPOINT" if serde_json::from_str::<[(); 0]>(arguments).is_ok() => {
+            (Kind::Config(Setting::Entrypoint(Command::Exec(Vec::new()))), Vec::new())
+        }
+        _ => {
+            let mut masked = line.text.clone();
+            for (index, heredoc) in line.heredocs.iter().enumerate().rev() {
+                masked.replace_range(heredoc.marker.clone(), &mask(index));
+            }
+            let source = format!("# escape={escape}\nFROM scratch\n{masked}");
+            let parsed = syntax::parse(&source).map_err(|error| syntax_error(&error))?;
+            let parsed = parsed.instructions.get(1).ok_or_else(|| unknown_instruction(&keyword))?;
+            (convert(parsed, line).ok_or_else(|| unknown_instruction(&keyword))?, flags(parsed)?)
+        }
+    };
+    Ok(Instruction { line: line.number, text, flags, heredocs: line.heredocs.clone(), kind })
+}
+
+fn parse_trigger(trigger: &str, escape: char) -> Result<Kind, BuildError> {
+    let keyword = split_keyword(trigger).0.to_ascii_uppercase();
+    if matches!(keyword.as_str(), "ONBUILD" | "FROM" | "MAINTAINER") {
+        return Err(BuildError::invalid(format!("{keyword} isn't allowed as an ONBUILD trigger")));
+    }
+    let lines = lines::split(trigger, escape)?;
+    parse_line(lines.first().ok_or_else(|| BuildError::invalid("ONBUILD requires an instruction"))?, escape)?;
+    Ok(Kind::Config(Setting::Onbuild(trigger.to_owned())))
+}
+
+/// Returns `None` for an instruction that only a later version of the parser knows.
+fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind> {
+    use syntax::Instruction as Parsed;
+    let copy = |is_add, sources: &[syntax::Source<'_>], destination| {
+        let source = |source: &syntax::Source<'_>| {
+            let syntax::Source::Path(path) = source else { return None };
+            let heredoc = line.heredocs.iter().enumerate().find(|(index, _)| mask(*index) == path.value);
+            Some(heredoc.map_or_else(|| Source::Word(string(path)), |(_, heredoc)| Source::Heredoc(heredoc.clone())))
+        };
+        let (sources, destination) = (sources.iter().map(source).collect::<Option<_>>()?, string(destination));
+        Some(Kind::Copy { is_add, sources, destination: unmask(&destination, line) })
+    };
+    let command = |command: &syntax::Command<'_>| match command {
+        syntax::Command::Exec(words) => Some(Command::Exec(strings(&words.value))),
+        syntax::Command::Shell(text) => Some(Command::Shell(unmask(text.value, line))),
+        _ => None,
+    };
+    Some(Kind::Config(match parsed {
+        Parsed::From(from) => {
+            return Some(Kind::From {
+                base: string(&from.image),
+                name: from.as_.as_ref().map(|(_, name)| string(name)),
+            });
+        }
+        Parsed::Arg(arg) => return Some(Kind::Arg(string(&arg.arguments))),
+        Parsed::Run(run) => return command(&run.arguments).map(Kind::Run),
+        Parsed::Add(add) => return copy(true, &add.src, &add.dest),
+        Parsed::Copy(parsed) => return copy(false, &parsed.src, &parsed.dest),
+        Parsed::Cmd(cmd) => Setting::Cmd(command(&cmd.arguments)?),
+        Parsed::Entrypoint(entrypoint) => Setting::Entrypoint(command(&entrypoint.arguments)?),
+        Parsed::Env(env) => Setting::Env(string(&env.arguments)),
+        Parsed::Expose(expose) => Setting::Expose(strings(&expose.arguments)),
+        Parsed::Healthcheck(check) => Setting::Healthcheck(match &check.arguments {
+            syntax::HealthcheckArguments::Cmd { arguments, .. } => Some(command(arguments)?),
+            _ => None,
+        }),
+        Parsed::Label(label) => Setting::Label(string(&label.arguments)),
+        Parsed::Maintainer(maintainer) => Setting::Maintainer(string(&maintainer.name)),
+        Parsed::Shell(shell) => Setting::Shell(strings(&shell.arguments)),
+        Parsed::Stopsignal(signal) => Setting::StopSignal(string(&signal.arguments)),
+        Parsed::User(user) => Setting::User(string(&user.arguments)),
+        Parsed::Volume(volume) => Setting::Volume(match &volume.arguments {
+            syntax::JsonOrStringArray::Json(paths) => strings(&paths.value),
+            syntax::JsonOrStringArray::String(paths) => strings(paths),
+        }),
+        Parsed::Workdir(workdir) => Setting::Workdir(string(&workdir.arguments)),
+        _ => return None,
+    }))
+}
+
+/// Checks an instruction's flags against the ones that it has.
+fn flags(parsed: &syntax::Instruction<'_>) -> Result<Vec<(String, String)>, BuildError> {
+    use syntax::Instruction as Parsed;
+    let (given, known): (&[syntax::Flag<'_>], &str) = match parsed {
+        Parsed::From(from) => (&from.options, "platform"),
+        Parsed::Run(run) => (&run.options, "mount network security device"),
+        Parsed::Copy(copy) => (&copy.options, "from chown chmod link parents exclude"),
+        Parsed::Add(add) => (&add.options, "chown chmod link exclude checksum unpack keep-git-dir"),
+        Parsed::Healthcheck(check) => (&check.options, "interval timeout start-period start-interval retries"),
+        _ => return Ok(Vec::new()),
+    };
+    let mut flags: Vec<(String, String)> = Vec::new();
+    for flag in given {
+        let name = string(&flag.name);
+        if !known.split(' ').any(|known| known == name) {
+            return Err(BuildError::invalid(format!("unknown flag: --{name}")));
+        }
+        if !matches!(name.as_str(), "mount" | "device" | "exclude") && flags.iter().any(|(other, _)| *other == name) {
+            return Err(BuildError::invalid(format!("duplicate flag specified: --{name}")));
+        }
+        let value = match &flag.value {
+            Some(value) => string(value),
+            None if matches!(name.as_str(), "link" | "parents" | "unpack" | "keep-git-dir") => "true".to_owned(),
+            None => return Err(BuildError::invalid(format!("missing a value on flag: --{name}"))),
+        };
+        flags.push((name, value));
+    }
+    Ok(flags)
+}
+
+fn string(parsed: &syntax::UnescapedString<'_>) -> String {
+    parsed.value.clone().into_owned()
+}
+
+fn strings(parsed: &[syntax::UnescapedString<'_>]) -> Vec<String> {
+    parsed.iter().map(string).collect()
+}
+
+/// Stands for a here-document's marker, so that the parser does not look for the body.
+fn mask(index: usize) -> String {
+    format!("{MASK}{index}{MASK}")
+}
+
+fn unmask(text: &str, line: &LogicalLine) -> String {
+    let markers = line.heredocs.iter().enumerate();
+    markers
+        .fold(text.to_owned(), |text, (index, heredoc)| text.replace(&mask(index), &line.text[heredoc.marker.clone()]))
+}
+
+fn syntax_error(error: &syntax::Error) -> BuildError {
+    let message = format!("{error:#}");
+    match message.strip_prefix("unknown instruction ") {
+        Some(keyword) => unknown_instruction(keyword.trim_matches('\'')),
+        None => BuildError::invalid(message),
+    }
+}
+
+fn unknown_instruction(keyword: &str) -> BuildError {
+    BuildError::invalid(format!("unknown instruction: {keyword}"))
+}
+
+const MASK: char = '\0';

@@ -1,0 +1,209 @@
+//! Executes `COPY`, `ADD` and `WORKDIR`. They need no container: the daemon writes through a private overlay mount.
+
+use std::sync::{Arc, PoisonError};
+
+use shoal_image::archive::{Entry, EntryKind, Root};
+use shoal_image::{Digest, LayerChain};
+
+use super::job::Job;
+use super::workspace::{UPPER, Workspace, mount_read_only};
+use super::write::Writer;
+use super::{accounts, cache};
+use crate::context::{Context, ContextEntry, new_entry};
+use crate::error::{BuildError, ErrorKind};
+use crate::host::blocking;
+use crate::limits::SOURCE_DIGESTS_MAX;
+use crate::plan::{CopyFiles, CopySource, Origin};
+use crate::remote::file_name;
+use crate::select::{Query, Selection, Tree, digest, select};
+use crate::spool::{Spool, SpoolFile};
+
+/// Something that a step reads.
+pub(super) struct Input {
+    /// For the cache key.
+    pub(super) digest: [u8; 32],
+    /// `None` if the digest was known without opening the files.
+    pub(super) files: Option<Files>,
+}
+
+pub(super) struct Files {
+    pub(super) tree: Arc<dyn Tree>,
+    pub(super) selections: Vec<Selection>,
+    /// Keeps the layers of a mounted tree in the store.
+    _layers: Option<LayerChain>,
+}
+
+/// Returns one input for each source.
+pub(super) async fn inputs(job: &Job, copy: &CopyFiles) -> Result<Vec<Input>, BuildError> {
+    let mut inputs = Vec::new();
+    for source in &copy.sources {
+        inputs.push(match source {
+            CopySource::Files { query, .. } => files_input(job, &copy.from, query).await?,
+            // The key already has the text or the checksum.
+            CopySource::Heredoc { .. } | CopySource::Url { checksum: Some(_), .. } => {
+                Input { digest: [0; 32], files: None }
+            }
+            CopySource::Url { .. } => hash(open(job, &copy.from, source).await?).await?,
+        });
+    }
+    Ok(inputs)
+}
+
+/// Hashing the files of a stage takes as long as copying them, so the digest is remembered for its layers.
+pub(super) async fn files_input(job: &Job, from: &Origin, query: &Query) -> Result<Input, BuildError> {
+    if matches!(from, Origin::Context(_)) {
+        return hash(open_files(job, from, query).await?).await;
+    }
+    let key = cache::key(&(job.snapshot(from).await?.chain.id(), query))?;
+    let digests = || job.host.source_digests.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = digests().get(&key).copied();
+    if let Some(digest) = known {
+        return Ok(Input { digest, files: None });
+    }
+    let input = hash(open_files(job, from, query).await?).await?;
+    let mut digests = digests();
+    if digests.len() >= SOURCE_DIGESTS_MAX {
+        digests.clear();
+    }
+    digests.insert(key, input.digest);
+    Ok(input)
+}
+
+pub(super) async fn execute(
+    job: &Job,
+    chain: &LayerChain,
+    copy: &CopyFiles,
+    inputs: Vec<Input>,
+) -> Result<LayerChain, BuildError> {
+    let mut sources = Vec::new();
+    for (source, input) in copy.sources.iter().zip(inputs) {
+        let unpack = matches!(source, CopySource::Files { unpack: true, .. } | CopySource::Url { unpack: true, .. });
+        match input.files {
+            Some(files) => sources.push((files, unpack)),
+            None => sources.push((open(job, &copy.from, source).await?, unpack)),
+        }
+    }
+    let _permit = job.permit().await?;
+    let workspace = Workspace::new(job)?;
+    let (directories, lower, copy, cancel) =
+        (Arc::clone(&workspace), chain.clone(), copy.clone(), job.client.cancel.clone());
+    let write = move || {
+        let owner = copy.chown.as_deref().map(|text| accounts::owner(&mount_read_only(&lower)?, text)).transpose()?;
+        let root = if copy.link {
+            Root::open(&directories.create(UPPER)?).map_err(BuildError::io("open the step's layer"))?
+        } else {
+            directories.mount(&lower, UPPER)?.0
+        };
+        write_sources(&Writer { root: &root, owner, chmod: copy.chmod.as_ref(), cancel: &cancel }, &copy, &sources)
+    };
+    blocking(write).await?;
+    workspace.commit(job, chain).await
+}
+
+/// Creates the directory of `WORKDIR` for the current user, unless it exists.
+pub(super) async fn create_directory(
+    job: &Job,
+    chain: &LayerChain,
+    path: &str,
+    user: &str,
+) -> Result<LayerChain, BuildError> {
+    let workspace = Workspace::new(job)?;
+    let (directories, lower, cancel) = (Arc::clone(&workspace), chain.clone(), job.client.cancel.clone());
+    let (path, user) = (path.to_owned(), user.to_owned());
+    let create = move || {
+        let (root, _) = directories.mount(&lower, UPPER)?;
+        let writer = Writer { root: &root, owner: None, chmod: None, cancel: &cancel };
+        if writer.is_directory(path.as_bytes()) {
+            return Ok(());
+        }
+        Writer { owner: Some(accounts::owner(&root, &user)?), ..writer }.create_directories(&path)
+    };
+    blocking(create).await?;
+    workspace.commit(job, chain).await
+}
+
+fn write_sources(writer: &Writer<'_>, copy: &CopyFiles, sources: &[(Files, bool)]) -> Result<(), BuildError> {
+    let count: usize = sources.iter().map(|(files, _)| files.selections.len()).sum();
+    for (files, unpack) in sources {
+        for selection in &files.selections {
+            if *unpack && writer.unpack(&*files.tree, selection, &copy.destination)? {
+                continue;
+            }
+            let is_one_of_several_files = count > 1 && selection.top.kind != EntryKind::Directory;
+            if is_one_of_several_files
+                && !copy.into_directory
+                && !copy.link
+                && !writer.is_directory(copy.destination.as_bytes())
+            {
+                let rule = "the destination must be a directory and end with a /";
+                return Err(BuildError::invalid(format!(
+                    "When using COPY or ADD with more than one source file, {rule}"
+                )));
+            }
+            writer.copy(&*files.tree, selection, &copy.destination, copy.into_directory || count > 1)?;
+        }
+    }
+    Ok(())
+}
+
+async fn hash(files: Files) -> Result<Input, BuildError> {
+    blocking(move || Ok(Input { digest: digest(&*files.tree, &files.selections)?, files: Some(files) })).await
+}
+
+async fn open(job: &Job, from: &Origin, source: &CopySource) -> Result<Files, BuildError> {
+    let context = match source {
+        CopySource::Files { query, .. } => return open_files(job, from, query).await,
+        CopySource::Heredoc { name, text } => {
+            let mut spool = Spool::new(job.host.temp_file()?);
+            spool.add(new_entry(EntryKind::File, name.as_str()), text.as_bytes())?;
+            spool.finish()?
+        }
+        CopySource::Url { url, checksum, .. } => download(job, url, checksum.as_ref()).await?,
+    };
+    let selections = select(&context, &Query { path: "*".to_owned(), ..Query::default() })?;
+    Ok(Files { tree: Arc::new(context), selections, _layers: None })
+}
+
+async fn open_files(job: &Job, from: &Origin, query: &Query) -> Result<Files, BuildError> {
+    let query = query.clone();
+    let Origin::Context(name) = from else {
+        let chain = job.snapshot(from).await?.chain;
+        let mount_and_select = move || {
+            let root = mount_read_only(&chain)?;
+            let selections = select(&root, &query).map_err(not_found("file not found in the source stage or image"))?;
+            Ok(Files { tree: Arc::new(root), selections, _layers: Some(chain) })
+        };
+        return blocking(mount_and_select).await;
+    };
+    let context = job.context(name.as_deref()).await?;
+    let missing = not_found("file not found in build context or excluded by .dockerignore");
+    blocking(move || {
+        Ok(Files { selections: select(&*context, &query).map_err(missing)?, tree: context, _layers: None })
+    })
+    .await
+}
+
+/// For `map_err`: says where a file is missing.
+fn not_found(prefix: &'static str) -> impl FnOnce(BuildError) -> BuildError {
+    move |error| match error.kind {
+        ErrorKind::NotFound => BuildError { message: format!("{prefix}: {}", error.message), ..error },
+        _ => error,
+    }
+}
+
+/// Returns a context with the one file.
+async fn download(job: &Job, url: &str, checksum: Option<&Digest>) -> Result<Context, BuildError> {
+    let (file, downloaded) = job.client.unless_cancelled(job.host.download(url)).await?;
+    if let Some(expected) = checksum.filter(|expected| **expected != downloaded.digest) {
+        return Err(BuildError::invalid(format!("digest mismatch {}: expected {expected}", downloaded.digest)));
+    }
+    let mut entry = Entry { mode: 0o600, size: downloaded.size, ..new_entry(EntryKind::File, file_name(url)) };
+    entry.mtime.0 = downloaded.last_modified.unwrap_or(entry.mtime.0);
+    let item = ContextEntry { entry, id: 0, digest: digest_bytes(&downloaded.digest) };
+    Context::new(vec![item], Box::new(SpoolFile(file)))
+}
+
+/// Returns 32 bytes that identify a digest.
+pub(super) fn digest_bytes(digest: &Digest) -> [u8; 32] {
+    <sha2::Sha256 as sha2::Digest>::digest(digest.as_str()).into()
+}

@@ -1,0 +1,186 @@
+//! The state of one running build, which its stages share.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use shoal_engine::{ContainerSpec, StepNetwork};
+use shoal_image::{Digest, HistoryEntry, ImageId, LayerChain};
+use shoal_network::{AttachmentNetwork, EndpointConfig};
+use tokio::sync::{OnceCell, SemaphorePermit, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::cache::Cache;
+use crate::context::Context;
+use crate::error::BuildError;
+use crate::events::Event;
+use crate::host::Host;
+use crate::plan::{ImageName, Network, Origin, Plan};
+use crate::request::{BuildRequest, Session};
+
+pub(super) struct Job {
+    pub(super) host: Arc<Host>,
+    pub(super) request: BuildRequest,
+    pub(super) client: Client,
+    pub(super) plan: Plan,
+    pub(super) cache: Cache,
+    bases: HashMap<ImageName, Base>,
+    finished: watch::Sender<BTreeMap<usize, Snapshot>>,
+    contexts: Mutex<HashMap<Option<String>, ContextCell>>,
+    /// Namespaces that no step is using. Creating one costs more than a trivial step does.
+    idle_networks: Mutex<Vec<(Network, StepNetwork)>>,
+}
+
+type ContextCell = Arc<OnceCell<Result<Arc<Context>, BuildError>>>;
+
+/// The connection to whoever requested the build.
+pub(super) struct Client {
+    pub(super) session: Arc<dyn Session>,
+    pub(super) events: mpsc::Sender<Event>,
+    pub(super) cancel: CancellationToken,
+}
+
+/// The image at the bottom of a stage.
+#[derive(Debug, Clone)]
+pub(super) struct Base {
+    /// `None` for `scratch`.
+    pub(super) id: Option<ImageId>,
+    pub(super) chain: LayerChain,
+}
+
+/// A stage after some of its steps.
+#[derive(Debug, Clone)]
+pub(super) struct Snapshot {
+    pub(super) base: Base,
+    pub(super) chain: LayerChain,
+    /// The entries that follow those of the base.
+    pub(super) history: Vec<HistoryEntry>,
+    /// The key of the last step.
+    pub(super) last_key: Digest,
+    /// The key of the last step that could change files. A changed `LABEL` therefore causes no later step to run.
+    pub(super) files_key: Digest,
+}
+
+impl Client {
+    /// Waits for a slow client only until the build is cancelled.
+    pub(super) async fn send(&self, event: Event) {
+        tokio::select! {
+            biased;
+            _sent_or_closed = self.events.send(event) => {}
+            () = self.cancel.cancelled() => {}
+        }
+    }
+
+    pub(super) fn check_cancelled(&self) -> Result<(), BuildError> {
+        if self.cancel.is_cancelled() { Err(BuildError::cancelled()) } else { Ok(()) }
+    }
+
+    /// Drops `work` if the build is cancelled.
+    pub(super) async fn unless_cancelled<T>(
+        &self,
+        work: impl Future<Output = Result<T, BuildError>>,
+    ) -> Result<T, BuildError> {
+        self.cancel.run_until_cancelled(work).await.unwrap_or_else(|| Err(BuildError::cancelled()))
+    }
+}
+
+impl Job {
+    pub(super) fn new(
+        host: Arc<Host>,
+        request: BuildRequest,
+        client: Client,
+        (plan, bases): (Plan, HashMap<ImageName, Base>),
+        cache: Cache,
+    ) -> Self {
+        let (contexts, idle_networks) = Default::default();
+        Self { host, request, client, plan, cache, bases, finished: watch::Sender::default(), contexts, idle_networks }
+    }
+
+    pub(super) fn finish_stage(&self, index: usize, snapshot: Snapshot) {
+        self.finished.send_modify(|finished| drop(finished.insert(index, snapshot)));
+    }
+
+    /// Returns an image, or a stage when it is done. Any other origin has no layers.
+    pub(super) async fn snapshot(&self, origin: &Origin) -> Result<Snapshot, BuildError> {
+        let base = match origin {
+            Origin::Stage(index) => {
+                let mut finished = self.finished.subscribe();
+                let wait = async {
+                    let stages = finished.wait_for(|stages| stages.contains_key(index)).await.ok();
+                    stages.and_then(|stages| stages.get(index).cloned()).ok_or_else(BuildError::cancelled)
+                };
+                return self.client.unless_cancelled(wait).await;
+            }
+            Origin::Image(name) => self.bases.get(name).cloned(),
+            Origin::Scratch | Origin::Context(_) => None,
+        };
+        let base = base.unwrap_or_else(|| Base { id: None, chain: self.host.images.empty_chain() });
+        let files_key = Digest::sha256(b"");
+        let last_key = base.id.as_ref().map_or_else(|| files_key.clone(), |id| id.0.clone());
+        Ok(Snapshot { chain: base.chain.clone(), base, history: Vec::new(), last_key, files_key })
+    }
+
+    /// Gets a context from the client, once.
+    pub(super) async fn context(&self, name: Option<&str>) -> Result<Arc<Context>, BuildError> {
+        let cell = {
+            let mut contexts = self.contexts.lock().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(contexts.entry(name.map(str::to_owned)).or_default())
+        };
+        let fetch = || async { self.client.session.context(name, &self.plan.context_paths(name)).await };
+        self.client.unless_cancelled(async { cell.get_or_init(fetch).await.clone() }).await
+    }
+
+    /// Waits until one more step may run.
+    pub(super) async fn permit(&self) -> Result<SemaphorePermit<'_>, BuildError> {
+        self.client
+            .unless_cancelled(async { self.host.step_permits.acquire().await.map_err(|_| BuildError::cancelled()) })
+            .await
+    }
+
+    /// Returns the request's template for containers, on the given network.
+    pub(super) fn container_spec(&self, network: Network) -> ContainerSpec {
+        let mut spec = self.request.container.clone();
+        match network {
+            Network::Default if spec.networks.is_empty() && !matches!(spec.network_mode.as_str(), "host" | "none") => {
+                "bridge".clone_into(&mut spec.network_mode);
+                spec.networks.push(EndpointConfig {
+                    network: AttachmentNetwork::Bridge,
+                    aliases: Vec::new(),
+                    address: None,
+                    address6: None,
+                    link_local: Vec::new(),
+                    mac: None,
+                    options: BTreeMap::new(),
+                });
+            }
+            Network::Default => {}
+            Network::None => (spec.network_mode, spec.networks) = ("none".to_owned(), Vec::new()),
+            Network::Host => (spec.network_mode, spec.networks) = ("host".to_owned(), Vec::new()),
+        }
+        spec
+    }
+
+    /// Returns a namespace for one step, which must pass it to [`Self::return_network`].
+    pub(super) async fn take_network(&self, network: Network) -> Result<StepNetwork, BuildError> {
+        let idle = {
+            let mut idle = self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner);
+            idle.iter().position(|(known, _)| *known == network).map(|index| idle.swap_remove(index).1)
+        };
+        match idle {
+            Some(namespace) => Ok(namespace),
+            None => Ok(self.host.engine.open_step_network(&self.container_spec(network)).await?),
+        }
+    }
+
+    pub(super) fn return_network(&self, network: Network, namespace: StepNetwork) {
+        self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner).push((network, namespace));
+    }
+
+    pub(super) async fn close_networks(&self) {
+        let idle = std::mem::take(&mut *self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner));
+        for (_, namespace) in idle {
+            if let Err(error) = self.host.engine.close_step_network(namespace).await {
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a build's network endpoint");
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The temporary directories of one step, and the layer that its upper directory becomes.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use shoal_image::archive::{Root, Upper};
+use shoal_image::{LayerChain, TempDir};
+use tokio_util::task::TaskTracker;
+
+use super::job::Job;
+use crate::error::BuildError;
+
+/// A directory on the store's file system. It is removed in the background when the last reference is dropped.
+pub(super) struct Workspace {
+    path: PathBuf,
+    directory: Option<TempDir>,
+    tasks: TaskTracker,
+}
+
+/// The directory whose content becomes the step's layer.
+pub(super) const UPPER: &str = "upper";
+
+impl Workspace {
+    pub(super) fn new(job: &Job) -> Result<Arc<Self>, BuildError> {
+        let directory = job.host.images.temp_dir()?;
+        Ok(Arc::new(Self {
+            path: directory.path().to_owned(),
+            directory: Some(directory),
+            tasks: job.host.tasks.clone(),
+        }))
+    }
+
+    /// Creates a subdirectory. An overlay's root has the mode of its upper directory, so it must not depend on the umask.
+    pub(super) fn create(&self, name: &str) -> Result<PathBuf, BuildError> {
+        let path = self.path.join(name);
+        let created = fs::create_dir(&path).and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o755)));
+        created.map_err(BuildError::io(format!("create {}", path.display())))?;
+        Ok(path)
+    }
+
+    /// Mounts the chain under a new upper directory, and returns both. The mount ends when the root is dropped.
+    pub(super) fn mount(&self, chain: &LayerChain, name: &str) -> Result<(Root, PathBuf), BuildError> {
+        let (directory, work) = (self.create(name)?, self.create(&format!("{name}.work"))?);
+        let upper = Upper { directory: &directory, work: &work, is_scratch: true };
+        Ok((Root::overlay(&chain.lower_dirs(), Some(upper)).map_err(mount_failed)?, directory))
+    }
+
+    /// Adds [`UPPER`], which must be unmounted, to the chain. An empty directory adds no layer.
+    pub(super) async fn commit(&self, job: &Job, chain: &LayerChain) -> Result<LayerChain, BuildError> {
+        let upper = self.path.join(UPPER);
+        if fs::read_dir(&upper).map_err(BuildError::io("read the step's layer"))?.next().is_none() {
+            return Ok(chain.clone());
+        }
+        job.client.unless_cancelled(async { Ok(job.host.images.commit_upper(chain, upper).await?) }).await
+    }
+}
+
+impl Drop for Workspace {
+    fn drop(&mut self) {
+        let directory = self.directory.take();
+        self.tasks.spawn_blocking(move || drop(directory));
+    }
+}
+
+pub(super) fn mount_read_only(chain: &LayerChain) -> Result<Root, BuildError> {
+    Root::overlay(&chain.lower_dirs(), None).map_err(mount_failed)
+}
+
+fn mount_failed(error: io::Error) -> BuildError {
+    BuildError::io("mount the stage's layers")(error)
+}

@@ -1,0 +1,213 @@
+//! Writes selected files into a root file system, with the destination rules of `COPY` and `ADD`. Everything blocks.
+//!
+//! The kernel resolves every destination inside the root, so a symlink in an image cannot redirect a write to the host.
+
+use std::collections::HashMap;
+use std::io::{self, BufReader, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use shoal_image::archive::{Entry, EntryKind, ExtractOptions, Extractor, Root, TarReader, decoder};
+use tokio_util::sync::CancellationToken;
+
+use crate::error::BuildError;
+use crate::limits::BUFFER_BYTES;
+use crate::paths::{join, rooted};
+use crate::plan::Chmod;
+use crate::select::{Selection, Tree, unreadable};
+
+pub(super) struct Writer<'a> {
+    pub(super) root: &'a Root,
+    /// Replaces the owner of every entry, and owns the directories that are created for them.
+    pub(super) owner: Option<(u32, u32)>,
+    pub(super) chmod: Option<&'a Chmod>,
+    pub(super) cancel: &'a CancellationToken,
+}
+
+impl Writer<'_> {
+    /// Copies a directory's contents into `destination`. A file is copied into it if it is a directory or
+    /// `into_directory` is set, and otherwise becomes it.
+    pub(super) fn copy(
+        &self,
+        tree: &dyn Tree,
+        selection: &Selection,
+        destination: &str,
+        into_directory: bool,
+    ) -> Result<(), BuildError> {
+        let Selection { name, top, contents } = selection;
+        let mut target = self.resolve(destination)?;
+        let mut extractor = Extractor::new(self.root, Path::new("/"), self.options());
+        let mut links = HashMap::new();
+        let mut add = |entry: &Entry, source: &[u8], path: Vec<u8>| {
+            self.check_cancelled()?;
+            let mut entry = Entry { path, ..entry.clone() };
+            if let Some(chmod) = self.chmod.filter(|_| entry.kind != EntryKind::Symlink) {
+                entry.mode = chmod.apply(entry.mode, entry.kind == EntryKind::Directory);
+            }
+            if entry.kind != EntryKind::File {
+                return Ok(extractor.add(&entry, io::empty())?);
+            }
+            let inode = tree.inode(source).map_err(unreadable(source))?;
+            if let Some(first) = inode.and_then(|inode| links.get(&inode)).cloned() {
+                return Ok(
+                    extractor.add(&Entry { kind: EntryKind::HardLink, link: first, size: 0, ..entry }, io::empty())?
+                );
+            }
+            links.extend(inode.map(|inode| (inode, entry.path.clone())));
+            Ok::<_, BuildError>(extractor.add(&entry, tree.open(source).map_err(unreadable(source))?)?)
+        };
+        if top.kind != EntryKind::Directory {
+            if into_directory || self.is_directory(&target) {
+                target = join(&target, name);
+            }
+            add(top, &top.path, target)?;
+        } else {
+            // A new destination takes the metadata of the source, and an existing one keeps its own.
+            match self.root.stat(&rooted(&target)) {
+                Ok(existing) if existing.kind == EntryKind::Directory => {}
+                Ok(_) => return Err(BuildError::invalid(format!("cannot copy to non-directory: {destination}"))),
+                Err(_) => add(top, &top.path, target.clone())?,
+            }
+            for entry in contents {
+                let path = join(&target, &entry.path);
+                if !self.is_link_to_directory(entry, &path) {
+                    add(entry, &join(&top.path, &entry.path), path)?;
+                }
+            }
+        }
+        Ok(extractor.finish()?)
+    }
+
+    /// Extracts the selection into `destination` if it is a tar archive, which may be compressed. Returns whether it is.
+    pub(super) fn unpack(&self, tree: &dyn Tree, selection: &Selection, destination: &str) -> Result<bool, BuildError> {
+        let source = &selection.top.path;
+        if selection.top.kind != EntryKind::File {
+            return Ok(false);
+        }
+        let Ok(input) = decoder(tree.open(source).map_err(unreadable(source))?) else { return Ok(false) };
+        let mut archive = TarReader::new(BufReader::with_capacity(BUFFER_BYTES, input));
+        let Ok(mut next @ Some(_)) = archive.next_entry() else { return Ok(false) };
+        self.create_directories(destination)?;
+        let target = self.resolve(destination)?;
+        let mut extractor = Extractor::new(self.root, &rooted(&target), self.options());
+        let malformed = |error: &dyn std::error::Error| {
+            BuildError::invalid(format!(
+                "failed to extract {}: {}",
+                selection.top.display_path(),
+                shoal_fs::chain(error)
+            ))
+        };
+        while let Some(entry) = next {
+            self.check_cancelled()?;
+            if !self.is_link_to_directory(&entry, &join(&target, entry.path.strip_suffix(b"/").unwrap_or(&entry.path)))
+            {
+                extractor.add(&entry, archive.by_ref()).map_err(|error| malformed(&error))?;
+            }
+            next = archive.next_entry().map_err(|error| malformed(&error))?;
+        }
+        extractor.finish()?;
+        Ok(true)
+    }
+
+    pub(super) fn create_directories(&self, path: &str) -> Result<(), BuildError> {
+        let created = self.root.create_directories(Path::new(path), self.owner.unwrap_or_default(), 0o755);
+        created.map_err(BuildError::io(format!("create the directory {path}")))
+    }
+
+    /// Takes an absolute or relative path, and follows symlinks.
+    pub(super) fn is_directory(&self, path: &[u8]) -> bool {
+        self.root.stat(&rooted(path)).is_ok_and(|entry| entry.kind == EntryKind::Directory)
+    }
+
+    /// Returns whether a directory would replace a symlink to one, such as `/lib`. Its contents then go through the link.
+    fn is_link_to_directory(&self, entry: &Entry, path: &[u8]) -> bool {
+        entry.kind == EntryKind::Directory
+            && self.root.lstat(&rooted(path)).is_ok_and(|existing| existing.kind == EntryKind::Symlink)
+            && self.is_directory(path)
+    }
+
+    /// Returns the relative path without symlinks.
+    fn resolve(&self, path: &str) -> Result<Vec<u8>, BuildError> {
+        let resolved: PathBuf =
+            self.root.resolve(Path::new(path)).map_err(BuildError::io(format!("resolve {path}")))?;
+        Ok(resolved.strip_prefix("/").unwrap_or(&resolved).as_os_str().as_bytes().to_vec())
+    }
+
+    fn options(&self) -> ExtractOptions {
+        ExtractOptions { owner: self.owner, ..ExtractOptions::default() }
+    }
+
+    fn check_cancelled(&self) -> Result<(), BuildError> {
+        if self.cancel.is_cancelled() { Err(BuildError::cancelled()) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{MetadataExt, symlink};
+
+    use shoal_image::archive::TarWriter;
+
+    use super::*;
+    use crate::select::{Query, select};
+    use crate::spool::tests::context;
+
+    fn selection(tree: &dyn Tree, path: &str) -> Selection {
+        select(tree, &Query { path: path.to_owned(), ..Query::default() }).unwrap().remove(0)
+    }
+
+    fn with_writer<T>(directory: &Path, owner: Option<(u32, u32)>, work: impl FnOnce(&Writer<'_>) -> T) -> T {
+        work(&Writer { root: &Root::open(directory).unwrap(), owner, chmod: None, cancel: &CancellationToken::new() })
+    }
+
+    #[test]
+    fn destinations_follow_dockers_rules_and_stay_inside_the_root() {
+        let (files, outer) = (context(&["a=a", "dir/lib/b=b"]).unwrap(), tempfile::tempdir().unwrap());
+        let root = outer.path().join("root");
+        fs::create_dir_all(root.join("usr/lib")).unwrap();
+        symlink("/usr/lib", root.join("lib")).unwrap();
+        symlink("..", root.join("up")).unwrap();
+        with_writer(&root, Some((5, 6)), |writer| {
+            for (source, destination, into_directory) in [
+                ("a", "/new/file", false),
+                ("a", "/usr", false),
+                ("a", "/up/made", true),
+                ("dir", "/", true),
+                ("dir", "/copy", false),
+            ] {
+                writer.copy(&files, &selection(&files, source), destination, into_directory).unwrap();
+            }
+            let error = writer.copy(&files, &selection(&files, "dir"), "/new/file", false).unwrap_err();
+            assert_eq!(error.message, "cannot copy to non-directory: /new/file");
+        });
+        for (path, content) in
+            [("new/file", "a"), ("usr/a", "a"), ("made/a", "a"), ("usr/lib/b", "b"), ("copy/lib/b", "b")]
+        {
+            assert_eq!(fs::read_to_string(root.join(path)).unwrap(), content, "{path}");
+        }
+        assert!(root.join("lib").is_symlink() && !outer.path().join("made").exists());
+        assert_eq!(["new", "new/file", "usr"].map(|path| fs::metadata(root.join(path)).unwrap().uid()), [5, 5, 0]);
+    }
+
+    #[test]
+    fn hard_links_and_owners_of_a_stage_are_kept_and_only_archives_are_unpacked() {
+        let (source, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut archive = TarWriter::new(Vec::new());
+        archive.append(&Entry { size: 1, uid: 3, ..Entry::new(EntryKind::File, "inner") }, &b"x"[..]).unwrap();
+        fs::write(source.path().join("a.tar"), archive.finish().unwrap()).unwrap();
+        fs::write(source.path().join("plain"), "text ".repeat(200)).unwrap();
+        fs::hard_link(source.path().join("plain"), source.path().join("same")).unwrap();
+        std::os::unix::fs::chown(source.path().join("plain"), Some(9), None).unwrap();
+        let tree = Root::open(source.path()).unwrap();
+        with_writer(root.path(), None, |writer| {
+            writer.copy(&tree, &selection(&tree, ""), "/all", false).unwrap();
+            assert!(writer.unpack(&tree, &selection(&tree, "a.tar"), "/out").unwrap());
+            assert!(!writer.unpack(&tree, &selection(&tree, "plain"), "/not").unwrap());
+        });
+        let [plain, same, inner] =
+            ["all/plain", "all/same", "out/inner"].map(|path| fs::metadata(root.path().join(path)).unwrap());
+        assert_eq!((plain.ino(), plain.uid(), inner.uid()), (same.ino(), 9, 3));
+        assert!(!root.path().join("not").exists());
+    }
+}

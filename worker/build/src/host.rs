@@ -1,0 +1,68 @@
+//! What the builds of one daemon share: the engine, the image store, limits, locks and background tasks.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::sync::{Mutex, Weak};
+
+use shoal_engine::Engine;
+use shoal_image::{Digest, Downloaded, ImageStore};
+use tokio::sync::Semaphore;
+use tokio_util::task::TaskTracker;
+
+use crate::error::BuildError;
+use crate::limits::CONCURRENT_STEPS_MAX;
+
+#[derive(Debug)]
+pub(crate) struct Host {
+    pub(crate) engine: Engine,
+    pub(crate) images: ImageStore,
+    pub(crate) step_permits: Semaphore,
+    /// The locks of exclusive cache mounts, by ID.
+    pub(crate) cache_locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    /// The digests of files in layers, by the digest of the chain and the query.
+    pub(crate) source_digests: Mutex<HashMap<Digest, [u8; 32]>>,
+    pub(crate) tasks: TaskTracker,
+}
+
+impl Host {
+    pub(crate) fn new(engine: Engine, images: ImageStore) -> Self {
+        Self {
+            engine,
+            images,
+            step_permits: Semaphore::new(CONCURRENT_STEPS_MAX),
+            cache_locks: Mutex::default(),
+            source_digests: Mutex::default(),
+            tasks: TaskTracker::new(),
+        }
+    }
+
+    /// Creates an unlinked file on the store's file system.
+    pub(crate) fn temp_file(&self) -> Result<File, BuildError> {
+        let directory = self.images.temp_dir()?;
+        File::create_new(directory.path().join("file")).map_err(BuildError::io("create a temporary file"))
+    }
+
+    /// Downloads to an unlinked file.
+    pub(crate) async fn download(&self, url: &str) -> Result<(File, Downloaded), BuildError> {
+        let directory = self.images.temp_dir()?;
+        let path = directory.path().join("file");
+        let downloaded = self.images.download(url, &path).await?;
+        Ok((File::open(path).map_err(BuildError::io("open a downloaded file"))?, downloaded))
+    }
+}
+
+/// Runs `work` on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, BuildError> + Send + 'static,
+) -> Result<T, BuildError> {
+    joined(tokio::task::spawn_blocking(work).await)
+}
+
+pub(crate) fn joined<T>(outcome: Result<Result<T, BuildError>, tokio::task::JoinError>) -> Result<T, BuildError> {
+    match outcome.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(outcome) => outcome,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => Err(BuildError::cancelled()),
+    }
+}

@@ -1,0 +1,26 @@
+//! The builder's bounds, each with its reason. The gRPC services have their own.
+
+/// Maximum size of a Dockerfile or `.dockerignore` file, which is held in memory. Real ones have a few kilobytes.
+pub(crate) const DOCKERFILE_BYTES_MAX: u64 = 4 << 20;
+/// Maximum instructions in a Dockerfile. The plan holds a copy of the environment for each `RUN`.
+pub(crate) const INSTRUCTIONS_MAX: usize = 10_000;
+/// Maximum length of an expanded word or here-document. Each `ENV a=$a$a` doubles the length.
+pub(crate) const EXPANSION_BYTES_MAX: usize = 4 << 20;
+/// Maximum nesting of `${a:-${b}}`, which is parsed recursively.
+pub(crate) const EXPANSION_DEPTH_MAX: usize = 32;
+/// Maximum entries in a build context, whose index takes about 400 bytes for each.
+pub(crate) const CONTEXT_ENTRIES_MAX: usize = 2_000_000;
+/// Maximum decompressed size of a context archive, so that a small compressed one cannot fill a large disk.
+pub(crate) const CONTEXT_BYTES_MAX: u64 = 128 << 30;
+/// Size of the buffers for reading, hashing and spooling files.
+pub(crate) const BUFFER_BYTES: usize = 128 << 10;
+/// Maximum symlinks followed in one path, as in Linux.
+pub(crate) const SYMLINKS_MAX: usize = 40;
+/// Maximum size of an image's `/etc/passwd` or `/etc/group` that is searched for `--chown`.
+pub(crate) const ACCOUNT_FILE_BYTES_MAX: u64 = 16 << 20;
+/// Maximum steps that run at once, over all builds. Compilers use every CPU themselves, so more would only add memory.
+pub(crate) const CONCURRENT_STEPS_MAX: usize = 8;
+/// Maximum remembered digests of `COPY --from` sources, at about 100 bytes each. A forgotten one is computed again.
+pub(crate) const SOURCE_DIGESTS_MAX: usize = 4096;
+/// Progress messages and output chunks that are queued between a pull or a step and the build's events.
+pub(crate) const RELAY_QUEUE: usize = 16;

@@ -1,0 +1,101 @@
+//! The value of `--chmod`: an octal mode, or a symbolic one as chmod(1) takes, such as `u=rwX,go=rX`.
+
+use serde::Serialize;
+
+use crate::error::BuildError;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) enum Chmod {
+    Octal(u32),
+    Symbolic(Vec<Clause>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Clause {
+    /// The bits of the users that it concerns.
+    mask: u32,
+    operator: char,
+    permissions: String,
+}
+
+impl Chmod {
+    pub(super) fn parse(text: &str) -> Result<Self, BuildError> {
+        let parsed = match u32::from_str_radix(text, 8) {
+            Ok(mode) => (mode <= 0o7777).then_some(Self::Octal(mode)),
+            Err(_) => text.split(',').map(clauses).collect::<Option<Vec<_>>>().map(|all| Self::Symbolic(all.concat())),
+        };
+        let remedy = "use an octal mode up to 7777, or a symbolic one such as u=rwX,go=rX";
+        parsed.ok_or_else(|| BuildError::invalid(format!("invalid chmod parameter: '{text}': {remedy}")))
+    }
+
+    pub(crate) fn apply(&self, mode: u32, is_directory: bool) -> u32 {
+        let change = |current: u32, clause: &Clause| {
+            let bits = |permission| match permission {
+                'r' => 0o444,
+                'w' => 0o222,
+                'x' => 0o111,
+                'X' if is_directory || mode & 0o111 != 0 => 0o111,
+                's' => 0o6000,
+                't' => 0o1000,
+                'u' => ((current >> 6) & 7) * 0o111,
+                'g' => ((current >> 3) & 7) * 0o111,
+                'o' => (current & 7) * 0o111,
+                _ => 0,
+            };
+            let bits = clause.permissions.chars().map(bits).fold(0, |all, bits| all | bits) & clause.mask;
+            match clause.operator {
+                '+' => current | bits,
+                '-' => current & !bits,
+                _ => (current & !clause.mask) | bits,
+            }
+        };
+        match self {
+            Self::Octal(mode) => *mode,
+            Self::Symbolic(clauses) => clauses.iter().fold(mode, change),
+        }
+    }
+}
+
+/// Parses one item of the list, such as `go+r-w`.
+fn clauses(text: &str) -> Option<Vec<Clause>> {
+    const OPERATORS: [char; 3] = ['+', '-', '='];
+    let (users, actions) = text.split_at(text.find(OPERATORS)?);
+    let bits = |user| match user {
+        'u' => Some(0o4700),
+        'g' => Some(0o2070),
+        'o' => Some(0o1007),
+        'a' => Some(0o7777),
+        _ => None,
+    };
+    let mask =
+        users.chars().try_fold(if users.is_empty() { 0o7777 } else { 0 }, |mask, user| Some(mask | bits(user)?))?;
+    let operators = actions.chars().filter(|char| OPERATORS.contains(char));
+    let clause = |(operator, permissions): (char, &str)| {
+        let is_valid = permissions.chars().all(|permission| "rwxXstugo".contains(permission));
+        is_valid.then(|| Clause { mask, operator, permissions: permissions.to_owned() })
+    };
+    operators.zip(actions.split(OPERATORS).skip(1)).map(clause).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modes_change_as_with_chmod() {
+        for (text, before, file, directory) in [
+            ("0750", 0o4644, 0o750, 0o750),
+            ("+x", 0o644, 0o755, 0o755),
+            ("u=rwX,go=rX", 0o600, 0o644, 0o755),
+            ("a+X", 0o700, 0o711, 0o711),
+            ("go+r-w,u+s", 0o622, 0o4644, 0o4644),
+            ("g=u,o=", 0o645, 0o660, 0o660),
+        ] {
+            let chmod = Chmod::parse(text).unwrap();
+            assert_eq!((chmod.apply(before, false), chmod.apply(before, true)), (file, directory), "{text}");
+        }
+        for malformed in ["17777", "888", "rwx", "z+x", "u+y", "u+x,"] {
+            assert!(Chmod::parse(malformed).is_err(), "{malformed}");
+        }
+    }
+}

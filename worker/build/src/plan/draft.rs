@@ -1,0 +1,90 @@
+//! The state of a stage while it is planned, and what the names in `FROM` and `--from` refer to.
+
+use std::collections::BTreeMap;
+
+use shoal_image::{ImageConfig, Platform, Reference};
+
+use super::config::Editor;
+use super::{ImageName, Inputs, Origin, Stage};
+use crate::error::BuildError;
+use crate::request::{BuildRequest, NamedContext};
+
+/// A stage as far as it could be planned.
+#[derive(Debug)]
+pub(super) struct Draft {
+    pub(super) stage: Stage,
+    /// The stages, images and contexts that it reads, each with the line that does.
+    pub(super) uses: Vec<(Origin, usize)>,
+    pub(super) error: Option<BuildError>,
+    /// The arguments that have a value. Stages that are based on this one inherit them.
+    pub(super) args: BTreeMap<String, String>,
+}
+
+pub(super) struct StagePlanner<'a> {
+    pub(super) inputs: &'a Inputs<'a>,
+    pub(super) earlier: &'a [Draft],
+    pub(super) draft: Draft,
+    pub(super) editor: Editor,
+    /// The platform of the images that the stage uses.
+    pub(super) platform: Option<Platform>,
+    /// The line of the current instruction.
+    pub(super) line: usize,
+}
+
+impl StagePlanner<'_> {
+    pub(super) fn request(&self) -> &BuildRequest {
+        self.inputs.request
+    }
+
+    pub(super) fn config(&self) -> &ImageConfig {
+        &self.draft.stage.config
+    }
+
+    pub(super) fn args(&self) -> &BTreeMap<String, String> {
+        &self.draft.args
+    }
+
+    /// Resolves the value of `--from`: a named context, a stage's name or number, or an image.
+    pub(super) fn source(&mut self, name: Option<&str>) -> Result<Origin, BuildError> {
+        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(Origin::Context(None)) };
+        let stage = name.parse().ok().or_else(|| self.inputs.file.stage_named(name));
+        let origin = match (self.named_context(name), stage) {
+            (Some(origin), _) => origin,
+            (None, Some(index)) if index < self.earlier.len() => Origin::Stage(index),
+            (None, Some(_)) => {
+                let message =
+                    format!("cannot copy from stage {name:?}, it needs to be defined before the current stage");
+                return Err(BuildError::invalid(message));
+            }
+            (None, None) => self.image(name),
+        };
+        self.draft.uses.push((origin.clone(), self.line));
+        Ok(origin)
+    }
+
+    /// A context that is named like an image replaces it however the reference is spelled.
+    pub(super) fn named_context(&self, name: &str) -> Option<Origin> {
+        let reference = Reference::parse(name).ok();
+        let is_same = |known: &str| known == name || (reference.is_some() && Reference::parse(known).ok() == reference);
+        self.inputs.request.contexts.iter().find(|(known, _)| is_same(known)).map(|(_, context)| match context {
+            NamedContext::Image(reference) => self.image(reference),
+            NamedContext::Session(name) => Origin::Context(Some(name.clone())),
+        })
+    }
+
+    pub(super) fn image(&self, name: &str) -> Origin {
+        if name == "scratch" {
+            return Origin::Scratch;
+        }
+        Origin::Image(ImageName { name: name.to_owned(), platform: self.platform.clone() })
+    }
+}
+
+/// The images to pull are found before their variables are known, so a source's name must not depend on any.
+pub(super) fn check_literal_source(name: &str) -> Result<(), BuildError> {
+    if name.contains('$') {
+        let remedy = "define a stage with FROM and an ARG from the global scope, and use that";
+        return Err(BuildError::invalid(format!("variable expansion is not supported for --from ({name}): {remedy}")));
+    }
+    Ok(())
+}

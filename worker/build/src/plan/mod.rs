@@ -1,0 +1,232 @@
+//! The planner: turns a Dockerfile and a request into the steps of the stages that the target needs. No I/O.
+//!
+//! All variables are expanded and all names are resolved here, so the executor makes no decision about the Dockerfile.
+//! Expansion and `ONBUILD` triggers depend on base images, so planning is repeated until it has all their configurations.
+
+mod chmod;
+mod config;
+mod copy;
+mod draft;
+mod run;
+mod stage;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+pub(crate) use chmod::Chmod;
+pub use config::apply_changes;
+pub(crate) use copy::{CopyFiles, CopySource};
+pub(crate) use run::{CacheMount, Mount, MountKind, Network, RunCommand};
+use serde::Serialize;
+use shoal_image::{ImageConfig, Platform};
+
+use self::draft::Draft;
+use self::stage::arguments;
+use crate::dockerfile::{Dockerfile, Kind, Scope};
+use crate::error::BuildError;
+use crate::events::Step;
+use crate::request::BuildRequest;
+
+pub(crate) enum Planned {
+    Ready(Plan),
+    /// The plan needs these images. Each has the line of an instruction that uses it.
+    Needs(HashMap<ImageName, usize>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    /// By position in the Dockerfile. A stage uses only earlier ones, and the last is the target.
+    pub(crate) stages: BTreeMap<usize, Stage>,
+    /// Build arguments that the Dockerfile never declares.
+    pub(crate) unused_args: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Stage {
+    /// Never a context: `FROM` a context is planned as a copy onto [`Origin::Scratch`].
+    pub(crate) base: Origin,
+    pub(crate) from: Step,
+    pub(crate) steps: Vec<PlannedStep>,
+    /// After the last step. The history is still that of the image at the bottom.
+    pub(crate) config: ImageConfig,
+    pub(crate) ignores_cache: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct PlannedStep {
+    pub(crate) step: Step,
+    /// For the image's history.
+    pub(crate) created_by: String,
+    pub(crate) action: Action,
+}
+
+/// What a step does to the files. Its serialized form is part of the step's cache key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) enum Action {
+    /// The step only changes the configuration.
+    None,
+    /// Creates the directory if it is missing.
+    Workdir {
+        path: String,
+        user: String,
+    },
+    Run(RunCommand),
+    Copy(CopyFiles),
+}
+
+/// Where files come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Scratch,
+    Image(ImageName),
+    Stage(usize),
+    /// `None` is the main context.
+    Context(Option<String>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct ImageName {
+    /// A reference or an image ID.
+    pub(crate) name: String,
+    pub(crate) platform: Option<Platform>,
+}
+
+/// What every stage is planned from.
+struct Inputs<'a> {
+    file: &'a Dockerfile,
+    request: &'a BuildRequest,
+    images: &'a HashMap<ImageName, ImageConfig>,
+    /// The predefined arguments and those before the first `FROM`.
+    globals: BTreeMap<String, String>,
+    target: usize,
+}
+
+/// Errors and missing images count only in the stages that the target needs.
+pub(crate) fn plan(
+    file: &Dockerfile,
+    request: &BuildRequest,
+    images: &HashMap<ImageName, ImageConfig>,
+) -> Result<Planned, BuildError> {
+    let target = match &request.target {
+        Some(name) => file.stage_named(name).ok_or_else(|| no_such_target(file, name))?,
+        None => file.stages.len() - 1,
+    };
+    let inputs = Inputs { file, request, images, globals: global_args(file, request, target)?, target };
+    let mut drafts = Vec::new();
+    for _ in 0..=target {
+        let draft = Draft::plan(&inputs, &drafts);
+        drafts.push(draft);
+    }
+    let (mut needed, mut missing) = (BTreeSet::from([target]), HashMap::new());
+    for (index, draft) in drafts.iter().enumerate().rev() {
+        let uses = if needed.contains(&index) { draft.uses.as_slice() } else { &[] };
+        for (origin, line) in uses {
+            match origin {
+                Origin::Stage(earlier) => drop(needed.insert(*earlier)),
+                Origin::Image(name) if !images.contains_key(name) => drop(missing.insert(name.clone(), *line)),
+                _ => {}
+            }
+        }
+    }
+    // An error may only be due to the missing environment of an image.
+    if !missing.is_empty() {
+        return Ok(Planned::Needs(missing));
+    }
+    let drafts = drafts.into_iter().enumerate().filter(|(index, _)| needed.contains(index));
+    let finish = |(index, draft): (usize, Draft)| draft.error.map_or(Ok((index, draft.stage)), Err);
+    let mut stages = drafts.map(finish).collect::<Result<_, _>>()?;
+    number_steps(&mut stages);
+    Ok(Planned::Ready(Plan { stages, unused_args: unused_args(&inputs) }))
+}
+
+impl Plan {
+    /// Returns the paths that the steps read from a context, or none if they read all of it.
+    pub(crate) fn context_paths(&self, name: Option<&str>) -> Vec<String> {
+        let (context, mut paths) = (Origin::Context(name.map(str::to_owned)), BTreeSet::new());
+        for planned in self.stages.values().flat_map(|stage| &stage.steps) {
+            match &planned.action {
+                Action::Copy(copy) if copy.from == context => {
+                    paths.extend(copy.sources.iter().filter_map(CopySource::path_to_transfer));
+                }
+                Action::Run(run) => {
+                    paths
+                        .extend(run.binds().filter(|(from, _)| **from == context).map(|(_, source)| source.to_owned()));
+                }
+                _ => {}
+            }
+        }
+        if paths.contains("") { Vec::new() } else { paths.into_iter().collect() }
+    }
+}
+
+/// Refuses a platform that no Linux image can have.
+fn check_platform(platform: &Platform) -> Result<(), BuildError> {
+    let architectures = "386 amd64 arm arm64 loong64 mips mips64 mips64le mipsle ppc64 ppc64le riscv64 s390x";
+    if platform.os == "linux" && architectures.split(' ').any(|known| known == platform.architecture) {
+        return Ok(());
+    }
+    Err(BuildError::invalid(format!("invalid platform \"{platform}\": use a Linux platform such as linux/amd64")))
+}
+
+fn no_such_target(file: &Dockerfile, name: &str) -> BuildError {
+    let names: Vec<&str> = file.stages.iter().filter_map(|stage| stage.name.as_deref()).collect();
+    BuildError::invalid(format!("target stage {name:?} could not be found: the named stages are {names:?}"))
+}
+
+fn global_args(
+    file: &Dockerfile,
+    request: &BuildRequest,
+    target: usize,
+) -> Result<BTreeMap<String, String>, BuildError> {
+    request.platform.iter().try_for_each(check_platform)?;
+    let (host, mut globals) = (Platform::host(), BTreeMap::new());
+    for (prefix, platform) in [("BUILD", &host), ("TARGET", request.platform.as_ref().unwrap_or(&host))] {
+        let Platform { os, architecture, variant } = platform;
+        let values = [("PLATFORM", &platform.to_string()), ("OS", os), ("ARCH", architecture), ("VARIANT", variant)];
+        globals.extend(values.map(|(name, value)| (format!("{prefix}{name}"), value.clone())));
+    }
+    globals.insert("TARGETSTAGE".to_owned(), file.stages[target].name.clone().unwrap_or_else(|| "default".to_owned()));
+    for (name, value) in &mut globals {
+        request.args.get(name).inspect(|given| value.clone_from(given));
+    }
+    for instruction in &file.global_args {
+        let Kind::Arg(text) = &instruction.kind else { continue };
+        let mut scope = Scope::new(file.escape, &globals, &[]);
+        let declared =
+            arguments(text, &mut scope, &request.args, &globals).map_err(|error| error.at(instruction.line))?;
+        globals.extend(declared.into_iter().filter_map(|(name, value)| Some((name, value?))));
+    }
+    Ok(globals)
+}
+
+fn unused_args(Inputs { file, request, globals, .. }: &Inputs<'_>) -> Vec<String> {
+    let instructions = file.stages.iter().flat_map(|stage| &stage.instructions).chain(&file.global_args);
+    let declarations = instructions.filter(|instruction| matches!(instruction.kind, Kind::Arg(_)));
+    let words = declarations.flat_map(|instruction| instruction.text.split_whitespace().skip(1));
+    let declared: BTreeSet<&str> = words.filter_map(|word| word.split('=').next()).collect();
+    let is_predefined = |name: &str| run::is_proxy(name) || name.starts_with("BUILDKIT_") || globals.contains_key(name);
+    request.args.keys().filter(|name| !declared.contains(name.as_str()) && !is_predefined(name)).cloned().collect()
+}
+
+fn number_steps(stages: &mut BTreeMap<usize, Stage>) {
+    let (total, mut numbers) = (stages.values().map(|stage| 1 + stage.steps.len()).sum(), 1..);
+    for stage in stages.values_mut() {
+        let shown = 1 + stage.steps.iter().filter(|planned| planned.action != Action::None).count();
+        let steps = stage.steps.iter_mut().map(|planned| (&mut planned.step, planned.action != Action::None));
+        let mut position = 0;
+        for ((step, is_shown), number) in [(&mut stage.from, true)].into_iter().chain(steps).zip(&mut numbers) {
+            position += usize::from(is_shown);
+            (step.number, step.total, step.position) = (number, total, is_shown.then_some((position, shown)));
+        }
+    }
+}
+
+/// Parses a Boolean as Go does.
+fn parse_bool(name: &str, value: &str) -> Result<bool, BuildError> {
+    match value.to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" => Ok(true),
+        "false" | "f" | "0" => Ok(false),
+        _ => Err(BuildError::invalid(format!("invalid value for {name}: {value:?}: use true or false"))),
+    }
+}

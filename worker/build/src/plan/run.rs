@@ -1,0 +1,296 @@
+//! Plans `RUN`: the command, its environment, its network and its mounts.
+//!
+//! The plan names secrets but never holds their values, so they cannot reach the history or a cache key.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::config::command_line;
+use super::draft::{StagePlanner, check_literal_source};
+use super::{Action, Origin, parse_bool};
+use crate::dockerfile::{Command, Instruction, Scope, with_heredocs};
+use crate::error::BuildError;
+use crate::paths::{absolute, relative};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct RunCommand {
+    pub(crate) args: Vec<String>,
+    /// A here-document that begins with `#!`. It is provided as the executable file `args[0]`.
+    pub(crate) script: Option<String>,
+    /// The image's environment and the declared arguments.
+    pub(crate) env: Vec<String>,
+    /// Proxy arguments that the Dockerfile does not declare. They differ between hosts and may hold passwords.
+    #[serde(skip)]
+    pub(crate) proxies: Vec<String>,
+    pub(crate) user: String,
+    pub(crate) working_dir: String,
+    pub(crate) network: Network,
+    pub(crate) mounts: Vec<Mount>,
+    pub(crate) secrets: Vec<Secret>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize)]
+pub(crate) enum Network {
+    /// The build's network.
+    #[default]
+    Default,
+    None,
+    Host,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Mount {
+    /// An absolute path.
+    pub(crate) target: String,
+    pub(crate) writable: bool,
+    pub(crate) kind: MountKind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) enum MountKind {
+    Bind {
+        /// The cache key has the digest of its files instead.
+        #[serde(skip)]
+        from: Origin,
+        /// A relative path.
+        source: String,
+    },
+    Cache(CacheMount),
+    Tmpfs {
+        size: Option<u64>,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct CacheMount {
+    pub(crate) id: String,
+    /// Only one step may use it at a time.
+    pub(crate) is_exclusive: bool,
+    pub(crate) owner: (u32, u32),
+    pub(crate) mode: u32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Secret {
+    pub(crate) id: String,
+    pub(crate) is_required: bool,
+    /// The file's absolute path.
+    pub(crate) target: Option<String>,
+    /// The environment variable's name.
+    pub(crate) variable: Option<String>,
+    pub(crate) owner: (u32, u32),
+    pub(crate) mode: u32,
+}
+
+impl RunCommand {
+    /// Returns the origin and the source path of each bind mount.
+    pub(crate) fn binds(&self) -> impl Iterator<Item = (&Origin, &str)> {
+        self.mounts.iter().filter_map(|mount| match &mount.kind {
+            MountKind::Bind { from, source } => Some((from, source.as_str())),
+            _ => None,
+        })
+    }
+}
+
+pub(super) fn is_proxy(name: &str) -> bool {
+    ["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY"]
+        .iter()
+        .any(|proxy| proxy.eq_ignore_ascii_case(name))
+}
+
+/// Returns the history's text and the action.
+pub(super) fn plan_run(
+    stage: &mut StagePlanner<'_>,
+    instruction: &Instruction,
+    command: &Command,
+    scope: &Scope,
+) -> Result<(String, Action), BuildError> {
+    let config = &stage.config().config;
+    let (command, script) = match (command, instruction.heredocs.as_slice()) {
+        (Command::Shell(text), [only]) if only.is_all_of(text) => match only.content() {
+            // /dev is a tmpfs, so the mount point leaves no trace.
+            script if script.starts_with("#!") => {
+                (Command::Exec(vec![absolute("/dev/pipes", &only.name)]), Some(script))
+            }
+            script => (Command::Shell(script), None),
+        },
+        (Command::Shell(text), heredocs) => (Command::Shell(with_heredocs(text, heredocs)), None),
+        (exec, _) => (exec.clone(), None),
+    };
+    let in_env = |name: &str| config.env.iter().any(|entry| entry.split('=').next() == Some(name));
+    let args: Vec<String> =
+        stage.args().iter().filter(|(name, _)| !in_env(name)).map(|(name, value)| format!("{name}={value}")).collect();
+    let mut run = RunCommand {
+        args: command_line(config, &command),
+        script,
+        env: [config.env.as_slice(), &args].concat(),
+        proxies: proxies(&stage.request().args, scope),
+        user: config.user.clone(),
+        working_dir: absolute("/", &config.working_dir),
+        network: network(stage, instruction)?,
+        ..RunCommand::default()
+    };
+    if instruction.flag("device").is_some() {
+        return Err(BuildError::unsupported("RUN --device is not supported: build steps get no devices"));
+    }
+    if let Some(mode) = instruction.flag("security").filter(|mode| *mode != "sandbox") {
+        return Err(BuildError::unsupported(format!(
+            "RUN --security={mode} is not supported: build steps are never privileged"
+        )));
+    }
+    for text in instruction.flag_values("mount") {
+        text.split(',').filter_map(|field| field.strip_prefix("from=")).try_for_each(check_literal_source)?;
+        add_mount(stage, &mut run, &scope.expand(text)?)?;
+    }
+    let args = if args.is_empty() { String::new() } else { format!("|{} {} ", args.len(), args.join(" ")) };
+    Ok((format!("RUN {args}{}", run.args.join(" ")), Action::Run(run)))
+}
+
+/// Programs disagree about the case of these variables, so each is set in both unless the request has both.
+fn proxies(given: &BTreeMap<String, String>, scope: &Scope) -> Vec<String> {
+    let mut proxies = BTreeMap::new();
+    for (name, value) in given.iter().filter(|(name, _)| is_proxy(name)) {
+        proxies.entry(name.to_ascii_uppercase()).or_insert(value);
+        proxies.entry(name.to_ascii_lowercase()).or_insert(value);
+        proxies.insert(name.clone(), value);
+    }
+    proxies.retain(|name, _| !scope.variables.contains_key(name));
+    proxies.iter().map(|(name, value)| format!("{name}={value}")).collect()
+}
+
+fn network(stage: &StagePlanner<'_>, instruction: &Instruction) -> Result<Network, BuildError> {
+    let request = stage.request();
+    match instruction.flag("network").unwrap_or("default") {
+        "default" => Ok(Network::Default),
+        "none" => Ok(Network::None),
+        "host" if request.allow_host_network || request.container.network_mode == "host" => Ok(Network::Host),
+        "host" => {
+            Err(BuildError::invalid("network.host is not allowed: build with --allow network.host or --network host"))
+        }
+        mode => Err(BuildError::invalid(format!("invalid network mode {mode:?}: use default, none or host"))),
+    }
+}
+
+/// The fields of one `--mount`. Each is removed when it is used, so that those that remain can be refused.
+struct Fields(BTreeMap<String, String>);
+
+fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> Result<(), BuildError> {
+    let mut fields = Fields::parse(text)?;
+    let kind = fields.take("type").map_or_else(|| "bind".to_owned(), |kind| kind.to_ascii_lowercase());
+    let target = fields.take("target").map(|target| absolute(&run.working_dir, &target));
+    let writable = fields.boolean("readwrite")?.or(fields.boolean("readonly")?.map(|read_only| !read_only));
+    if target.as_deref() == Some("/") {
+        return Err(BuildError::invalid("invalid mount target \"/\""));
+    }
+    if kind == "secret" {
+        run.secrets.push(secret(&mut fields, target)?);
+    } else if kind == "ssh" {
+        let remedy = "pass the key with --mount=type=secret";
+        return Err(BuildError::unsupported(format!("RUN --mount=type=ssh is not supported: {remedy}")));
+    } else {
+        let target = target.ok_or_else(|| BuildError::invalid(format!("the mount {text:?} has no target")))?;
+        let mount = match kind.as_str() {
+            "bind" => {
+                let from = stage.source(fields.take("from").as_deref())?;
+                MountKind::Bind { from, source: relative(&fields.take("source").unwrap_or_default()) }
+            }
+            "cache" => MountKind::Cache(cache(&mut fields, &target)?),
+            "tmpfs" => MountKind::Tmpfs { size: fields.take("size").as_deref().map(parse_size).transpose()? },
+            _ => {
+                return Err(BuildError::invalid(format!(
+                    "unsupported mount type {kind:?}: use bind, cache, secret or tmpfs"
+                )));
+            }
+        };
+        run.mounts.push(Mount { target, writable: writable.unwrap_or(kind != "bind"), kind: mount });
+    }
+    match fields.0.keys().next() {
+        Some(key) => Err(BuildError::invalid(format!("unexpected key '{key}' for mount type '{kind}'"))),
+        None => Ok(()),
+    }
+}
+
+fn cache(fields: &mut Fields, target: &str) -> Result<CacheMount, BuildError> {
+    if fields.take("from").or(fields.take("source")).is_some() {
+        let remedy = "mount the files with type=bind and copy them into the cache";
+        return Err(BuildError::unsupported(format!("from and source are not supported for a cache mount: {remedy}")));
+    }
+    let is_exclusive = match fields.take("sharing").as_deref() {
+        None | Some("shared") => false,
+        Some("locked" | "private") => true,
+        Some(other) => {
+            return Err(BuildError::invalid(format!(
+                "unsupported sharing value {other:?}: use shared, locked or private"
+            )));
+        }
+    };
+    let id = fields.take("id").unwrap_or_else(|| target.to_owned());
+    Ok(CacheMount { id, is_exclusive, owner: fields.owner()?, mode: fields.number("mode", 8)?.unwrap_or(0o755) })
+}
+
+fn secret(fields: &mut Fields, target: Option<String>) -> Result<Secret, BuildError> {
+    let base_name = |path: &str| path.rsplit('/').next().unwrap_or(path).to_owned();
+    let id = fields.take("id").or_else(|| fields.take("source")).or_else(|| target.as_deref().map(base_name));
+    let id = id.ok_or_else(|| BuildError::invalid("invalid secret mount: give it an id or a target"))?;
+    let variable = fields.take("env");
+    Ok(Secret {
+        is_required: fields.boolean("required")?.unwrap_or(false),
+        target: target.or_else(|| variable.is_none().then(|| absolute("/run/secrets", &base_name(&id)))),
+        owner: fields.owner()?,
+        mode: fields.number("mode", 8)?.unwrap_or(0o400),
+        id,
+        variable,
+    })
+}
+
+impl Fields {
+    fn parse(text: &str) -> Result<Self, BuildError> {
+        let field = |field: &str| {
+            let (key, value) = field.split_once('=').map_or((field, None), |(key, value)| (key, Some(value)));
+            let key = key.to_ascii_lowercase();
+            let key = match key.as_str() {
+                "src" => "source",
+                "dst" | "destination" => "target",
+                "ro" => "readonly",
+                "rw" => "readwrite",
+                key => key,
+            };
+            let value = value.or(matches!(key, "readonly" | "readwrite" | "required").then_some("true"));
+            let malformed = || BuildError::invalid(format!("invalid field '{field}' must be a key=value pair"));
+            Ok((key.to_owned(), value.ok_or_else(malformed)?.to_owned()))
+        };
+        text.split(',').map(field).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// An empty value counts as none.
+    fn take(&mut self, key: &str) -> Option<String> {
+        self.0.remove(key).filter(|value| !value.is_empty())
+    }
+
+    fn boolean(&mut self, key: &str) -> Result<Option<bool>, BuildError> {
+        self.take(key).map(|value| parse_bool(key, &value)).transpose()
+    }
+
+    fn number(&mut self, key: &str, radix: u32) -> Result<Option<u32>, BuildError> {
+        let parse = |value: String| {
+            // chown(2) reads the largest ID as "unchanged".
+            let number = u32::from_str_radix(&value, radix).ok().filter(|number| *number < u32::MAX);
+            number.ok_or_else(|| BuildError::invalid(format!("invalid value {value} for {key}: use a number")))
+        };
+        self.take(key).map(parse).transpose()
+    }
+
+    fn owner(&mut self) -> Result<(u32, u32), BuildError> {
+        Ok((self.number("uid", 10)?.unwrap_or(0), self.number("gid", 10)?.unwrap_or(0)))
+    }
+}
+
+/// Parses a size with an optional binary unit, such as `64m` or `1GiB`.
+fn parse_size(text: &str) -> Result<u64, BuildError> {
+    let (digits, unit) = text.split_at(text.find(|char: char| !char.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = unit.to_ascii_lowercase();
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit.trim_end_matches(['i', 'b']));
+    let size = power.and_then(|power| digits.parse::<u64>().ok()?.checked_mul(1 << (10 * power)));
+    size.ok_or_else(|| BuildError::invalid(format!("invalid value for size: {text}: write for example 64m")))
+}

@@ -1,0 +1,161 @@
+//! Plans one stage: its base, its `ONBUILD` triggers, its instructions and the scope of its arguments.
+
+use std::collections::BTreeMap;
+
+use shoal_image::{ImageConfig, Platform};
+use shoal_runtime::defaults::PATH;
+
+use super::config::Editor;
+use super::copy::{CopyFiles, plan_copy};
+use super::draft::{Draft, StagePlanner};
+use super::run::plan_run;
+use super::{Action, Inputs, Origin, PlannedStep, Stage, check_platform};
+use crate::dockerfile::{Instruction, Kind, Scope, Setting, parse_instructions};
+use crate::error::{BuildError, printable};
+use crate::events::Step;
+use crate::request::CacheMode;
+
+impl Draft {
+    /// Plans the stage that follows `earlier`.
+    pub(super) fn plan(inputs: &Inputs<'_>, earlier: &[Self]) -> Self {
+        let (source, request) = (&inputs.file.stages[earlier.len()], inputs.request);
+        let name = source.name.clone().unwrap_or_else(|| format!("stage-{}", earlier.len()));
+        let ignores_cache = request.cache == CacheMode::Ignore
+            || request.no_cache_stages.iter().any(|stage| stage.eq_ignore_ascii_case(&name));
+        let from = Step { stage: name, text: printable(&source.from.text), line: source.from.line, ..Step::default() };
+        let config = ImageConfig::scratch(request.platform.clone().unwrap_or_else(Platform::host));
+        let stage = Stage { base: Origin::Scratch, from, steps: Vec::new(), config, ignores_cache };
+        let draft = Self { stage, uses: Vec::new(), error: None, args: BTreeMap::new() };
+        let (platform, line) = (request.platform.clone(), source.from.line);
+        let mut planner = StagePlanner { inputs, earlier, draft, editor: Editor::default(), platform, line };
+        planner.draft.error = planner.plan().err().map(|error| error.at(planner.line));
+        planner.draft
+    }
+}
+
+impl StagePlanner<'_> {
+    fn plan(&mut self) -> Result<(), BuildError> {
+        let inputs = self.inputs;
+        self.plan_base()?;
+        let config = &mut self.draft.stage.config.config;
+        if !config.env.iter().any(|entry| entry.starts_with("PATH=")) {
+            config.env.insert(0, format!("PATH={PATH}"));
+        }
+        for trigger in config.on_build.take().unwrap_or_default() {
+            // Errors have the line of `FROM`.
+            let parsed = parse_instructions(&trigger, '\\').map_err(|error| BuildError { line: None, ..error })?;
+            for mut instruction in parsed {
+                instruction.text.insert_str(0, "ONBUILD ");
+                self.plan_instruction(&instruction, '\\')?;
+            }
+        }
+        for instruction in &inputs.file.stages[self.earlier.len()].instructions {
+            self.line = instruction.line;
+            self.plan_instruction(instruction, inputs.file.escape)?;
+        }
+        let labels = &inputs.request.labels;
+        if self.earlier.len() == inputs.target && !labels.is_empty() {
+            self.draft.stage.config.config.labels.extend(labels.clone());
+            let text = labels.iter().fold("LABEL".to_owned(), |text, (name, value)| format!("{text} {name}={value}"));
+            self.line = 0;
+            self.push(&text, text.clone(), Action::None);
+        }
+        Ok(())
+    }
+
+    fn plan_base(&mut self) -> Result<(), BuildError> {
+        let (inputs, source) = (self.inputs, &self.inputs.file.stages[self.earlier.len()]);
+        let scope = Scope::new(inputs.file.escape, &inputs.globals, &[]);
+        let name = scope.expand(&source.base)?;
+        if name.is_empty() {
+            return Err(BuildError::invalid(format!("base name ({}) should not be blank", source.base)));
+        }
+        if let Some(platform) = source.from.flag("platform") {
+            let platform = scope.expand(platform)?.parse::<Platform>();
+            let platform = platform.map_err(|error| BuildError::invalid(error.to_string()))?;
+            check_platform(&platform)?;
+            self.draft.stage.config.platform = platform.clone();
+            self.platform = Some(platform);
+        }
+        let stage = inputs.file.stage_named(&name).filter(|index| *index < self.earlier.len());
+        let base = self.named_context(&name).or(stage.map(Origin::Stage)).unwrap_or_else(|| self.image(&name));
+        self.draft.uses.push((base.clone(), self.line));
+        match &base {
+            Origin::Scratch => {}
+            Origin::Image(name) => {
+                inputs.images.get(name).inspect(|config| self.draft.stage.config.clone_from(config));
+            }
+            Origin::Stage(index) => {
+                let parent = &self.earlier[*index];
+                (self.draft.stage.config, self.draft.args) = (parent.stage.config.clone(), parent.args.clone());
+            }
+            Origin::Context(_) => {
+                let text = format!("COPY --from={name} . /");
+                self.push(&text, text.clone(), Action::Copy(CopyFiles::everything(base)));
+                return Ok(());
+            }
+        }
+        self.draft.stage.base = base;
+        Ok(())
+    }
+
+    fn plan_instruction(&mut self, instruction: &Instruction, escape: char) -> Result<(), BuildError> {
+        let mut scope = Scope::new(escape, &self.draft.args, &self.config().config.env);
+        let (created_by, action) = match &instruction.kind {
+            Kind::From { .. } => return Err(BuildError::invalid("FROM isn't allowed as an ONBUILD trigger")),
+            Kind::Arg(text) => {
+                let mut created_by = "ARG".to_owned();
+                let inherited = self.inputs.globals.clone().into_iter().chain(self.draft.args.clone()).collect();
+                for (name, value) in arguments(text, &mut scope, &self.inputs.request.args, &inherited)? {
+                    created_by +=
+                        &value.as_ref().map_or_else(|| format!(" {name}"), |value| format!(" {name}={value}"));
+                    self.draft.args.extend(value.map(|value| (name, value)));
+                }
+                (created_by, Action::None)
+            }
+            Kind::Run(command) => plan_run(self, instruction, command, &scope)?,
+            Kind::Copy { is_add, sources, destination } => {
+                plan_copy(self, instruction, (*is_add, sources, destination), &scope)?
+            }
+            Kind::Config(setting) => {
+                let created_by = self.editor.apply(&mut self.draft.stage.config, instruction, setting, &scope)?;
+                let config = &self.config().config;
+                let workdir = || Action::Workdir { path: config.working_dir.clone(), user: config.user.clone() };
+                (created_by, if matches!(setting, Setting::Workdir(_)) { workdir() } else { Action::None })
+            }
+        };
+        self.push(&instruction.text, created_by, action);
+        Ok(())
+    }
+
+    fn push(&mut self, text: &str, created_by: String, action: Action) {
+        let step = Step { text: printable(text), line: self.line, ..self.draft.stage.from.clone() };
+        self.draft.stage.steps.push(PlannedStep { step, created_by, action });
+    }
+}
+
+/// Returns the names and values that an `ARG` instruction declares. A value is the first of: the request's, the
+/// instruction's default, and the inherited one.
+pub(super) fn arguments(
+    text: &str,
+    scope: &mut Scope,
+    given: &BTreeMap<String, String>,
+    inherited: &BTreeMap<String, String>,
+) -> Result<Vec<(String, Option<String>)>, BuildError> {
+    let mut declared = Vec::new();
+    for word in scope.split(text) {
+        let (name, default) = word.split_once('=').map_or((word, None), |(name, default)| (name, Some(default)));
+        let name = scope.expand(name)?;
+        if name.is_empty() {
+            return Err(BuildError::invalid("ARG names can not be blank"));
+        }
+        let value = match (given.get(&name), default) {
+            (None, Some(default)) => Some(scope.expand(default)?),
+            (given, _) => given.or(inherited.get(&name)).cloned(),
+        };
+        // A later default in the same instruction may use it.
+        scope.variables.extend(value.clone().map(|value| (name.clone(), value)));
+        declared.push((name, value));
+    }
+    Ok(declared)
+}

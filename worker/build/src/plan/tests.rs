@@ -1,0 +1,299 @@
+//! Tests of the planner, from a Dockerfile's text to its plan.
+
+use super::*;
+use crate::dockerfile::parse;
+use crate::error::ErrorKind;
+use crate::request::NamedContext;
+use crate::select::Query;
+
+/// Plans with made-up images, and also returns their names in the rounds in which they were requested.
+fn plan_with(text: &str, request: &BuildRequest) -> Result<(Plan, Vec<Vec<String>>), BuildError> {
+    let (file, mut images, mut rounds) = (parse(text)?, HashMap::new(), Vec::new());
+    loop {
+        match plan(&file, request, &images)? {
+            Planned::Ready(plan) => return Ok((plan, rounds)),
+            Planned::Needs(names) => {
+                rounds
+                    .push(names.keys().map(|image| image.name.clone()).collect::<BTreeSet<_>>().into_iter().collect());
+                images.extend(names.into_keys().map(|name| (name.clone(), image(&name))));
+            }
+        }
+    }
+}
+
+fn image(name: &ImageName) -> ImageConfig {
+    let mut image = ImageConfig::scratch(name.platform.clone().unwrap_or_else(Platform::host));
+    image.config.env = strings(&["PATH=/bin", "BASE=env"]);
+    image.config.cmd = Some(strings(&["sh"]));
+    if name.name == "triggers" {
+        image.config.on_build = Some(strings(&["ENV A=$BASE", "COPY --from=tools /a /a"]));
+    }
+    image
+}
+
+fn strings(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|text| (*text).to_owned()).collect()
+}
+
+fn with_args(args: &[(&str, &str)]) -> BuildRequest {
+    let args = args.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    BuildRequest { args, ..BuildRequest::default() }
+}
+
+fn target_with(text: &str, request: &BuildRequest) -> Stage {
+    plan_with(text, request).unwrap().0.stages.pop_last().unwrap().1
+}
+
+fn target(body: &str) -> Stage {
+    target_with(&format!("FROM base\n{body}"), &BuildRequest::default())
+}
+
+fn last_run(mut stage: Stage) -> RunCommand {
+    let Action::Run(run) = stage.steps.pop().unwrap().action else { panic!("expected RUN") };
+    run
+}
+
+fn last_copy(body: &str) -> CopyFiles {
+    let Action::Copy(copy) = target(body).steps.pop().unwrap().action else { panic!("expected COPY") };
+    copy
+}
+
+fn history(stage: &Stage) -> Vec<&str> {
+    stage.steps.iter().map(|planned| planned.created_by.as_str()).collect()
+}
+
+#[test]
+fn global_args_serve_only_from_until_a_stage_declares_them() {
+    let text =
+        "ARG IMAGE=a TAG=$IMAGE-1\nARG SET=default\nFROM $IMAGE:$TAG\nLABEL before=$SET\nARG SET TAG NONE\nRUN x";
+    let (mut plan, rounds) = plan_with(text, &with_args(&[("SET", "given"), ("TYPO", "1")])).unwrap();
+    assert_eq!(rounds, [["a:a-1"]]);
+    assert_eq!(plan.unused_args, ["TYPO"]);
+    let stage = plan.stages.remove(&0).unwrap();
+    assert_eq!(
+        history(&stage),
+        ["LABEL before=", "ARG SET=given TAG=a-1 NONE", "RUN |2 SET=given TAG=a-1 /bin/sh -c x"]
+    );
+    assert_eq!(stage.config.config.env, ["PATH=/bin", "BASE=env"], "arguments stay out of the image");
+    assert_eq!(last_run(stage).env, ["PATH=/bin", "BASE=env", "SET=given", "TAG=a-1"]);
+}
+
+#[test]
+fn env_hides_an_arg_and_only_child_stages_inherit_args() {
+    let stage = target("ARG BASE=arg A=arg\nENV A=env B=$A\nLABEL l=$BASE-$A\nRUN x");
+    assert_eq!(stage.config.config.labels["l"], "env-env");
+    assert_eq!(last_run(stage).env, ["PATH=/bin", "BASE=env", "A=env", "B=arg"]);
+
+    assert_eq!(target("ARG A=1\nFROM base\nUSER u$A").config.config.user, "u");
+    let child = target_with("FROM base AS parent\nARG A=1\nFROM parent\nARG A\nUSER u$A", &BuildRequest::default());
+    assert_eq!(child.config.config.user, "u1");
+}
+
+#[test]
+fn platform_args_are_predefined_in_the_global_scope() {
+    let request = BuildRequest { platform: Some("linux/arm/v6".parse().unwrap()), ..BuildRequest::default() };
+    let text = "FROM --platform=$BUILDPLATFORM base AS build\nLABEL a=$TARGETOS\nARG TARGETARCH TARGETVARIANT\n\
+                LABEL b=$TARGETARCH$TARGETVARIANT\nFROM scratch\nCOPY --from=build / /";
+    let stages = plan_with(text, &request).unwrap().0.stages;
+    assert_eq!(stages[&0].config.config.labels.values().collect::<Vec<_>>(), ["", "armv6"]);
+    assert_eq!(stages[&0].config.platform, Platform::host());
+    assert_eq!(stages[&1].config.platform.to_string(), "linux/arm/v6");
+    assert!(stages[&1].config.config.env[0].starts_with("PATH=/usr/local/sbin:"));
+
+    let request = BuildRequest { platform: Some("foobar".parse().unwrap()), ..BuildRequest::default() };
+    assert!(plan_with("FROM base", &request).unwrap_err().message.starts_with("invalid platform"));
+}
+
+#[test]
+fn undeclared_proxies_stay_out_of_the_history_and_the_key() {
+    let request = with_args(&[("http_proxy", "password"), ("NO_PROXY", "a"), ("no_proxy", "b")]);
+    let stage = target_with("FROM base\nRUN x", &request);
+    assert!(!(serde_json::to_string(&stage.steps[0].action).unwrap() + history(&stage)[0]).contains("password"));
+    assert_eq!(last_run(stage).proxies, ["HTTP_PROXY=password", "NO_PROXY=a", "http_proxy=password", "no_proxy=b"]);
+    let declared = target_with("FROM base\nARG http_proxy\nRUN x", &request);
+    assert_eq!(history(&declared)[1], "RUN |1 http_proxy=password /bin/sh -c x");
+}
+
+#[test]
+fn only_the_stages_that_the_target_needs_are_planned() {
+    let text = "FROM a AS one\nFROM unused\nEXPOSE wrong\nFROM b AS Three\nENV A=1\nRUN x\n\
+                FROM one AS four\nCOPY --from=2 a b\nRUN --mount=from=c,target=/c x\nFROM later";
+    let request =
+        BuildRequest { target: Some("FOUR".into()), no_cache_stages: strings(&["three"]), ..Default::default() };
+    let (plan, rounds) = plan_with(text, &request).unwrap();
+    assert_eq!(rounds, [["a", "b", "c"]]);
+    assert_eq!(
+        plan.stages.iter().map(|(index, stage)| (*index, stage.ignores_cache)).collect::<Vec<_>>(),
+        [(0, false), (2, true), (3, false)]
+    );
+    assert_eq!(plan.stages[&3].base, Origin::Stage(0));
+    let [env, run] = [0, 1].map(|index| &plan.stages[&2].steps[index].step);
+    assert_eq!((env.number, env.position), (3, None));
+    assert_eq!((run.number, run.total, run.position, run.stage.as_str(), run.line), (4, 7, Some((2, 2)), "three", 6));
+
+    let request = BuildRequest { target: Some("five".into()), ..BuildRequest::default() };
+    assert!(plan_with(text, &request).unwrap_err().message.starts_with("target stage \"five\" could not be found"));
+}
+
+#[test]
+fn triggers_run_once_before_the_stage_and_may_need_more_images() {
+    let text = "FROM triggers AS one\nONBUILD USER ${A:?}\nFROM one";
+    let (plan, rounds) = plan_with(text, &BuildRequest::default()).unwrap();
+    assert_eq!(rounds, [["triggers"], ["tools"]]);
+    assert_eq!(history(&plan.stages[&0]), ["ENV A=env", "COPY --from=tools /a /a", "ONBUILD USER ${A:?}"]);
+    assert_eq!(plan.stages[&0].steps[0].step.text, "ONBUILD ENV A=$BASE");
+    assert_eq!((history(&plan.stages[&1]), plan.stages[&1].steps[0].step.line), (vec!["USER env"], 3));
+    assert_eq!(plan.stages[&1].config.config.on_build, None);
+}
+
+#[test]
+fn named_contexts_replace_images_and_stages() {
+    let contexts = [("alpine", NamedContext::Image("other".into())), ("files", NamedContext::Session("local".into()))];
+    let contexts = contexts.into_iter().map(|(name, context)| (name.to_owned(), context)).collect();
+    let request = BuildRequest { contexts, ..BuildRequest::default() };
+    let text = "FROM unused AS files\nFROM docker.io/library/alpine:latest\nCOPY --from=files b/*.c a /\n\
+                COPY --parents src/**/*.rs /\nRUN --mount=src=./d,dst=/d x";
+    let (plan, rounds) = plan_with(text, &request).unwrap();
+    assert_eq!(rounds, [["other"]]);
+    assert_eq!(plan.context_paths(Some("local")), ["a", "b/*.c"]);
+    assert_eq!(plan.context_paths(None), ["d", "src"]);
+
+    let (plan, _) = plan_with("FROM files\nCOPY --from=files a /", &request).unwrap();
+    assert_eq!(
+        plan.stages[&0].steps[0].action,
+        Action::Copy(CopyFiles::everything(Origin::Context(Some("local".into()))))
+    );
+    assert!(plan.context_paths(Some("local")).is_empty());
+}
+
+#[test]
+fn instructions_set_the_configuration() {
+    let body = "ENV A=\"a b\" BASE=new\nENV OLD  c \"d\"\nLABEL \"k 1\"=v\nARG PORTS=\"80 53/UDP\"\nEXPOSE $PORTS 81-82 8080:80\n\
+                VOLUME [\"/v\", \"/$BASE\"]\nWORKDIR /a\nWORKDIR ../b/\nUSER u:g\nSTOPSIGNAL SIGINT\nMAINTAINER me\n\
+                HEALTHCHECK --interval=1m --retries=2 CMD check $A\nSHELL [\"bash\", \"-ec\"]\nENTRYPOINT run $A";
+    let request = BuildRequest { labels: BTreeMap::from([("k 1".into(), "given".into())]), ..BuildRequest::default() };
+    let image = target_with(&format!("FROM base\n{body}"), &request).config;
+    let config = image.config;
+    assert_eq!(config.env, ["PATH=/bin", "BASE=new", "A=a b", "OLD=c d"]);
+    assert_eq!(config.labels["k 1"], "given");
+    assert_eq!(config.exposed_ports, ["53/udp", "80/tcp", "81/tcp", "82/tcp"]);
+    assert_eq!(config.volumes, ["/new", "/v"]);
+    assert_eq!([config.working_dir, config.user, config.stop_signal, image.author], ["/b", "u:g", "SIGINT", "me"]);
+    let check = config.healthcheck.unwrap();
+    assert_eq!((check.test, check.interval, check.retries), (strings(&["CMD-SHELL", "check $A"]), 60_000_000_000, 2));
+    assert_eq!((config.entrypoint, config.cmd), (Some(strings(&["bash", "-ec", "run $A"])), None));
+
+    assert_eq!(target("CMD [\"own\"]\nENTRYPOINT []").config.config.cmd, Some(strings(&["own"])));
+    assert_eq!(target("HEALTHCHECK NONE").config.config.healthcheck.unwrap().test, ["NONE"]);
+}
+
+#[test]
+fn run_heredocs_become_a_command_or_a_script() {
+    assert_eq!(last_run(target("RUN <<-A\n\techo $B\n\tA")).args[2], "echo $B\n");
+    assert_eq!(last_run(target("RUN <<A cat >a\nb\nA")).args[2], "<<A cat >a\nb\nA");
+    let run = last_run(target("RUN --network=none <<A\n#!/bin/awk -f\nA"));
+    assert_eq!((run.args, run.script.unwrap().as_str()), (strings(&["/dev/pipes/A"]), "#!/bin/awk -f\n"));
+    assert_eq!(run.network, Network::None);
+}
+
+#[test]
+fn mounts_have_dockers_defaults() {
+    let run = last_run(target(
+        "WORKDIR /w\nRUN --mount=target=. --mount=type=cache,dst=$BASE,sharing=locked,uid=7 --mount=type=tmpfs,target=/t,size=2MiB \
+         --mount=type=secret,id=a/b --mount=type=secret,id=c,env=C,required --mount=type=secret,target=d,mode=0444 x",
+    ));
+    let cache = CacheMount { id: "/w/env".into(), is_exclusive: true, owner: (7, 0), mode: 0o755 };
+    let mounts: Vec<_> = run.mounts.into_iter().map(|mount| (mount.target, mount.writable, mount.kind)).collect();
+    assert_eq!(
+        mounts,
+        [
+            ("/w".to_owned(), false, MountKind::Bind { from: Origin::Context(None), source: String::new() }),
+            ("/w/env".to_owned(), true, MountKind::Cache(cache)),
+            ("/t".to_owned(), true, MountKind::Tmpfs { size: Some(2 << 20) }),
+        ]
+    );
+    let secrets = run.secrets.iter().map(|it| (it.id.as_str(), it.target.as_deref(), it.is_required, it.mode));
+    assert_eq!(
+        secrets.collect::<Vec<_>>(),
+        [("a/b", Some("/run/secrets/b"), false, 0o400), ("c", None, true, 0o400), ("d", Some("/w/d"), false, 0o444)]
+    );
+}
+
+#[test]
+fn copy_sources_and_destinations_are_normalized() {
+    let files = |path: &str, include: Option<&str>, unpack| CopySource::Files {
+        query: Query { path: path.into(), include: include.map(Into::into), excludes: Vec::new() },
+        unpack,
+    };
+    let copy = last_copy("WORKDIR /w\nCOPY --chown=$BASE --chmod=$NONE --link ../a ./b/ .");
+    assert_eq!(copy.sources, [files("a", None, false), files("b", None, false)]);
+    assert_eq!((copy.destination.as_str(), copy.into_directory, copy.link), ("/w", true, true));
+    assert_eq!((copy.chown.as_deref(), copy.chmod), (Some("env"), None));
+    assert_eq!(
+        last_copy("COPY --parents ./a/b c/./d/* /").sources,
+        [files("", Some("a/b"), false), files("c", Some("d/*"), false)]
+    );
+
+    let add = last_copy("ADD a.tar http://host/b.tar <<A <<'B' dir\n'$BASE'\nA\n$BASE\nB");
+    assert!(!add.into_directory);
+    assert_eq!(
+        add.sources,
+        [
+            files("a.tar", None, true),
+            CopySource::Url { url: "http://host/b.tar".into(), checksum: None, unpack: false },
+            CopySource::Heredoc { name: "A".into(), text: "'env'\n".into() },
+            CopySource::Heredoc { name: "B".into(), text: "$BASE\n".into() },
+        ]
+    );
+}
+
+#[test]
+fn invalid_and_unsupported_instructions_are_refused_with_their_line() {
+    let checksum = format!("ADD --checksum=sha256:{} a /", "0".repeat(64));
+    let invalid = [
+        ("FROM $NONE", "base name ($NONE) should not be blank"),
+        ("ENV A", "ENV must have two arguments"),
+        ("ENV A=1 B", "can't find = in \"B\""),
+        ("LABEL =1", "names can not be blank"),
+        ("EXPOSE 70000", "invalid containerPort: 70000"),
+        ("EXPOSE 1/x", "invalid proto: x"),
+        ("VOLUME $NONE", "empty string"),
+        ("STOPSIGNAL SIGNONE", "invalid signal: SIGNONE"),
+        ("HEALTHCHECK --timeout=1ns CMD a", "cannot be less than 1ms"),
+        ("COPY --from=0 a b", "needs to be defined before"),
+        ("COPY --from=$BASE a b", "variable expansion is not supported"),
+        ("COPY --exclude=[ a b", "syntax error in pattern"),
+        ("COPY http://host/a b", "can't be a URL for COPY"),
+        (&checksum, "checksum requires"),
+        ("RUN --network=host x", "network.host is not allowed"),
+        ("RUN --mount=type=tmpfs,target=/a,uid=1 x", "unexpected key 'uid' for mount type 'tmpfs'"),
+        ("RUN --mount=type=cache x", "has no target"),
+        ("RUN --mount=target=/a/.. x", "invalid mount target"),
+    ];
+    let unsupported = [
+        ("ADD https://host/a.git /", "Git sources"),
+        ("RUN --mount=type=ssh x", "type=ssh"),
+        ("RUN --security=insecure x", "--security=insecure"),
+        ("RUN --device=a x", "--device"),
+        ("RUN --mount=type=cache,target=/a,from=b x", "from and source"),
+    ];
+    for (cases, kind) in [(&invalid[..], ErrorKind::Invalid), (&unsupported[..], ErrorKind::Unsupported)] {
+        for (instruction, reason) in cases {
+            let error = plan_with(&format!("FROM base\n{instruction}"), &BuildRequest::default()).unwrap_err();
+            assert!(error.message.contains(reason), "{instruction}: {error}");
+            assert_eq!((error.kind, error.line), (kind, Some(2)), "{instruction}");
+        }
+    }
+}
+
+#[test]
+fn changes_edit_only_the_configuration() {
+    let mut image = image(&ImageName { name: "base".into(), platform: None });
+    apply_changes(&mut image, &strings(&["ENV A=$BASE\nexpose 80", "CMD [\"a\"]", "ENTRYPOINT [\"b\"]"])).unwrap();
+    assert_eq!((image.config.env[2].as_str(), image.config.exposed_ports[0].as_str()), ("A=env", "80/tcp"));
+    assert_eq!((&image.config.cmd, &image.config.entrypoint), (&Some(strings(&["a"])), &Some(strings(&["b"]))));
+    assert_eq!(
+        apply_changes(&mut image, &strings(&["run x"])).unwrap_err().message,
+        "RUN is not a valid change command"
+    );
+}

@@ -1,0 +1,285 @@
+//! Selects the entries that a source of `COPY`, `ADD` or a bind mount refers to, and computes their digest.
+//!
+//! The same code serves contexts and the file systems of stages, through [`Tree`].
+
+use std::collections::HashSet;
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
+
+use sha2::{Digest as _, Sha256};
+use shoal_image::archive::{Entry, EntryKind, Root};
+use shoal_syntax::dockerignore::Matcher;
+use shoal_syntax::wildcard::{Pattern, has_wildcards};
+
+use crate::error::{BuildError, ErrorKind};
+use crate::limits::{BUFFER_BYTES, SYMLINKS_MAX};
+use crate::paths::{join, rooted, split};
+
+/// A directory tree. Paths are relative, and no component but the last is a symlink. Every method may block.
+pub(crate) trait Tree: Send + Sync {
+    /// Does not follow a symlink.
+    fn entry(&self, path: &[u8]) -> io::Result<Entry>;
+    /// Returns the sorted names in a directory.
+    fn names(&self, directory: &[u8]) -> io::Result<Vec<Vec<u8>>>;
+    fn open(&self, path: &[u8]) -> io::Result<Box<dyn Read + Send + '_>>;
+    /// Returns the SHA-256 of a regular file.
+    fn digest(&self, path: &[u8]) -> io::Result<[u8; 32]>;
+    /// Identifies a regular file that has several hard links.
+    fn inode(&self, path: &[u8]) -> io::Result<Option<(u64, u64)>>;
+}
+
+/// Which entries to select.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
+pub(crate) struct Query {
+    /// A relative path, which may have wildcards.
+    pub(crate) path: String,
+    /// For `--parents`: only what matches this pattern inside `path`, with the directories that lead to it.
+    pub(crate) include: Option<String>,
+    /// Patterns in the syntax of `.dockerignore`, relative to each match of `path`.
+    pub(crate) excludes: Vec<String>,
+}
+
+/// One match of a [`Query`].
+#[derive(Debug)]
+pub(crate) struct Selection {
+    /// The last component of the match, before symlinks are followed.
+    pub(crate) name: Vec<u8>,
+    /// What the match resolves to, with its path in the tree.
+    pub(crate) top: Entry,
+    /// The contents of a directory, parents first, with paths relative to it.
+    pub(crate) contents: Vec<Entry>,
+}
+
+/// Fails if a path without wildcards does not exist. A wildcard may match nothing.
+pub(crate) fn select(tree: &dyn Tree, query: &Query) -> Result<Vec<Selection>, BuildError> {
+    let excludes = Matcher::new(&query.excludes)?;
+    let include = query.include.as_deref().map(Pattern::for_paths).transpose()?;
+    let mut selections = Vec::new();
+    for path in expand_wildcards(tree, &query.path)? {
+        let Some(top) = resolve(tree, &path)? else { continue };
+        let name = split(&path).1.to_vec();
+        if top.kind == EntryKind::Directory {
+            let contents = walk(tree, &top.path, &excludes, include.as_ref())?;
+            selections.push(Selection { name, top, contents });
+        } else if !excludes.excludes(&String::from_utf8_lossy(&name)) {
+            selections.push(Selection { name, top, contents: Vec::new() });
+        }
+    }
+    let full = query.full_path();
+    if !has_wildcards(&full) && resolve(tree, full.as_bytes())?.is_none() {
+        return Err(BuildError::new(ErrorKind::NotFound, format!("stat {full}: file does not exist")));
+    }
+    Ok(selections)
+}
+
+impl Query {
+    pub(crate) fn full_path(&self) -> String {
+        let full = join(self.path.as_bytes(), self.include.as_deref().unwrap_or_default().as_bytes());
+        String::from_utf8_lossy(&full).into_owned()
+    }
+}
+
+/// Hashes everything about the selected entries except their modification times.
+pub(crate) fn digest(tree: &dyn Tree, selections: &[Selection]) -> Result<[u8; 32], BuildError> {
+    let mut hasher = Sha256::new();
+    let mut field = |bytes: &[u8]| {
+        hasher.update((bytes.len() as u64).to_le_bytes());
+        hasher.update(bytes);
+    };
+    for Selection { name, top, contents } in selections {
+        field(&contents.len().to_le_bytes());
+        let inside = contents.iter().map(|entry| (&entry.path, join(&top.path, &entry.path), entry));
+        for (name, path, entry) in [(name, top.path.clone(), top)].into_iter().chain(inside) {
+            field(name);
+            field(&entry.link);
+            let numbers = [entry.kind as u32, entry.mode, entry.uid, entry.gid, entry.device.0, entry.device.1];
+            field(numbers.map(u32::to_le_bytes).as_flattened());
+            field(&entry.xattrs.len().to_le_bytes());
+            entry.xattrs.iter().flat_map(|(name, value)| [name, value]).for_each(|bytes| field(bytes));
+            if entry.kind == EntryKind::File {
+                field(&tree.digest(&path).map_err(unreadable(&path))?);
+            }
+        }
+    }
+    Ok(hasher.finalize().into())
+}
+
+/// Follows the symlinks in a path as if the tree were the root directory. The entry has the resolved path.
+pub(crate) fn resolve(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, BuildError> {
+    let components = |path: &[u8]| path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect::<Vec<_>>();
+    let (mut pending, mut resolved, mut links) = (components(path), Vec::new(), 0);
+    while let Some(name) = pending.pop() {
+        let next = match name.as_slice() {
+            b"" | b"." => continue,
+            b".." => split(&resolved).0.to_vec(),
+            name => join(&resolved, name),
+        };
+        let Some(entry) = lookup(tree, &next)? else { return Ok(None) };
+        if entry.kind != EntryKind::Symlink {
+            resolved = next;
+            continue;
+        }
+        links += 1;
+        if links > SYMLINKS_MAX {
+            return Err(BuildError::invalid(format!("{}: too many levels of symbolic links", rooted(path).display())));
+        }
+        if entry.link.starts_with(b"/") {
+            resolved.clear();
+        }
+        pending.extend(components(&entry.link));
+    }
+    Ok(lookup(tree, &resolved)?.map(|entry| Entry { path: resolved, ..entry }))
+}
+
+fn lookup(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, BuildError> {
+    match tree.entry(path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        // A socket, which is not copied.
+        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::NXIO.raw_os_error()) => Ok(None),
+        entry => entry.map(Some).map_err(unreadable(path)),
+    }
+}
+
+/// Returns the candidate paths, one component at a time. Components without wildcards are not checked.
+fn expand_wildcards(tree: &dyn Tree, pattern: &str) -> Result<Vec<Vec<u8>>, BuildError> {
+    let mut paths = vec![Vec::new()];
+    for component in pattern.split('/') {
+        if !has_wildcards(component) {
+            paths.iter_mut().for_each(|path| *path = join(path, component.as_bytes()));
+            continue;
+        }
+        let pattern = Pattern::for_paths(component)?;
+        for path in std::mem::take(&mut paths) {
+            if let Some(directory) = resolve(tree, &path)?.filter(|entry| entry.kind == EntryKind::Directory) {
+                let names = tree.names(&directory.path).map_err(unreadable(&path))?;
+                let matching = names.iter().filter(|name| pattern.matches(&String::from_utf8_lossy(name)));
+                paths.extend(matching.map(|name| join(&path, name)));
+            }
+        }
+    }
+    Ok(paths)
+}
+
+fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Pattern>) -> Result<Vec<Entry>, BuildError> {
+    let children = |path: &[u8]| {
+        let directory = join(top, path);
+        let names = tree.names(&directory).map_err(unreadable(&directory))?;
+        Ok::<_, BuildError>(names.iter().rev().map(|name| join(path, name)).collect::<Vec<_>>())
+    };
+    let (mut pending, mut entries) = (children(&[])?, Vec::new());
+    // Directories that are listed only if something inside them is.
+    let mut unconfirmed = HashSet::new();
+    while let Some(path) = pending.pop() {
+        let Some(entry) = lookup(tree, &join(top, &path))? else { continue };
+        let text = String::from_utf8_lossy(&path);
+        let (is_included, is_excluded) =
+            (include.is_none_or(|pattern| pattern.matches_path_or_parent(&text)), excludes.excludes(&text));
+        let descends = entry.kind == EntryKind::Directory
+            && (is_included || include.is_some_and(|pattern| pattern.may_match_below(&text)))
+            && (!is_excluded || excludes.has_exceptions_below(&text));
+        if descends {
+            pending.extend(children(&path)?);
+        }
+        if is_included && !is_excluded {
+            let mut parent = split(&path).0;
+            while unconfirmed.remove(parent) {
+                parent = split(parent).0;
+            }
+        } else if descends {
+            unconfirmed.insert(path.clone());
+        } else {
+            continue;
+        }
+        entries.push(Entry { path, ..entry });
+    }
+    entries.retain(|entry| !unconfirmed.contains(&entry.path));
+    Ok(entries)
+}
+
+/// For `map_err`.
+pub(crate) fn unreadable(path: &[u8]) -> impl FnOnce(io::Error) -> BuildError {
+    move |error| BuildError::io(format!("read {}", rooted(path).display()))(error)
+}
+
+impl Tree for Root {
+    fn entry(&self, path: &[u8]) -> io::Result<Entry> {
+        self.lstat(&rooted(path))
+    }
+
+    fn names(&self, directory: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        Ok(self.list(&rooted(directory))?.into_iter().map(OsStringExt::into_vec).collect())
+    }
+
+    fn open(&self, path: &[u8]) -> io::Result<Box<dyn Read + Send + '_>> {
+        Ok(Box::new(self.open_file(&rooted(path))?))
+    }
+
+    fn digest(&self, path: &[u8]) -> io::Result<[u8; 32]> {
+        let (mut file, mut hasher, mut buffer) = (self.open_file(&rooted(path))?, Sha256::new(), vec![0; BUFFER_BYTES]);
+        loop {
+            match file.read(&mut buffer)? {
+                0 => return Ok(hasher.finalize().into()),
+                count => hasher.update(&buffer[..count]),
+            }
+        }
+    }
+
+    fn inode(&self, path: &[u8]) -> io::Result<Option<(u64, u64)>> {
+        let metadata = self.open_file(&rooted(path))?.metadata()?;
+        Ok((metadata.nlink() > 1).then(|| (metadata.dev(), metadata.ino())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spool::tests::context;
+
+    const FILES: [&str; 7] =
+        ["a.txt=a", "b.md=b", "src/x.rs=x", "src/sub/y.rs=y", "src/doc/z.md", "empty/", "link->src"];
+
+    /// Returns each selection as `name[contents]`.
+    fn selected(path: &str, include: Option<&str>, excludes: &[&str]) -> Result<String, BuildError> {
+        let excludes = excludes.iter().map(|text| (*text).to_owned()).collect();
+        let query = Query { path: path.to_owned(), include: include.map(str::to_owned), excludes };
+        let describe = |selection: &Selection| {
+            let contents: Vec<String> = selection.contents.iter().map(Entry::display_path).collect();
+            format!("{}[{}]", String::from_utf8_lossy(&selection.name), contents.join(" "))
+        };
+        Ok(select(&context(&FILES).unwrap(), &query)?.iter().map(describe).collect())
+    }
+
+    #[test]
+    fn wildcards_match_per_component_and_only_the_top_symlink_is_followed() {
+        assert_eq!(selected("*.*", None, &[]).unwrap(), "a.txt[]b.md[]");
+        assert_eq!(selected("l*/*.rs", None, &[]).unwrap(), "x.rs[]");
+        assert_eq!(selected("link", None, &[]).unwrap(), "link[doc doc/z.md sub sub/y.rs x.rs]");
+        assert_eq!(selected("", None, &["src"]).unwrap(), "[a.txt b.md empty link]");
+        assert_eq!(selected("*.none", None, &[]).unwrap(), "");
+        assert_eq!(selected("src/none", None, &[]).unwrap_err().message, "stat src/none: file does not exist");
+    }
+
+    #[test]
+    fn filters_keep_only_the_directories_that_lead_to_a_match() {
+        assert_eq!(selected("", Some("**/*.rs"), &[]).unwrap(), "[src src/sub src/sub/y.rs src/x.rs]");
+        assert_eq!(selected("src", Some("doc"), &[]).unwrap(), "src[doc doc/z.md]");
+        assert_eq!(selected("src", None, &["*", "!*/*.md"]).unwrap(), "src[doc doc/z.md]");
+        assert_eq!(selected("*.*", None, &["*.md"]).unwrap(), "a.txt[]");
+        assert_eq!(selected("src", Some("none"), &[]).unwrap_err().kind, ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn the_digest_covers_exactly_the_selected_names_and_content() {
+        let digest_of = |files: &[&str]| {
+            let (context, query) = (context(files).unwrap(), Query { path: "d".to_owned(), ..Query::default() });
+            digest(&context, &select(&context, &query).unwrap()).unwrap()
+        };
+        let original = digest_of(&["d/a=1", "d/b=2"]);
+        assert_eq!(digest_of(&["other=3", "d/b=2", "d/a=1"]), original);
+        for changed in [&["d/a=2", "d/b=1"][..], &["d/a=1", "d/c=2"], &["d/a=1", "d/b->2"], &["d/a=1", "d/b=2", "d/e/"]]
+        {
+            assert_ne!(digest_of(changed), original, "{changed:?}");
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Runs the `RUN` steps of image builds as short-lived containers.
+//!
+//! A step goes straight to the keeper. It has no record and no log, is not listed and causes no container events, so
+//! nothing is synced for it. Its network namespace is created separately, to be reused by later steps.
+//!
+//! `<exec-root>/build/<id>/` holds a step's `/etc` files and secrets. A daemon that starts removes every step.
+
+use std::collections::HashMap;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use bytes::{Bytes, BytesMut};
+use shoal_image::{ContainerConfig, Digest, ImageId, ImageRecord, Platform, Rootfs};
+use shoal_network::ContainerRef;
+use shoal_proto::model::{ContainerKey, Id, LogDriver, container_id};
+use shoal_runtime::client::{Attachment, KeeperError};
+use shoal_runtime::failure::Failure;
+use shoal_runtime::spec as runtime;
+use shoal_runtime::state::{ContainerState, ContainerStatus, ExitStatus};
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe;
+use tokio::sync::mpsc;
+
+use crate::create::write_etc_files;
+use crate::engine::{Inner, host_name, runtime_id};
+use crate::events::now;
+use crate::memory_files::{mount_files, unmount_files};
+use crate::plan::{HostResources, PlanInput, plan};
+use crate::record::ContainerDir;
+use crate::stored::StoredSpec;
+use crate::{ContainerError, ContainerSpec, Engine, OutputStream, Sandbox};
+
+#[derive(Debug)]
+pub struct BuildStep {
+    /// The complete command and environment, the limits and the in-memory files. There is no image to fall back to.
+    pub spec: ContainerSpec,
+    /// The caller owns these directories. The upper one is not synced.
+    pub rootfs: Rootfs,
+    pub mounts: Vec<runtime::Mount>,
+}
+
+/// A network namespace for one step at a time. It must be passed to [`Engine::close_step_network`].
+#[derive(Debug)]
+pub struct StepNetwork {
+    id: String,
+    /// `None` for the host's network.
+    sandbox: Option<Sandbox>,
+}
+
+impl Engine {
+    /// Creates a namespace for the spec's network mode and networks.
+    pub async fn open_step_network(&self, spec: &ContainerSpec) -> Result<StepNetwork, ContainerError> {
+        // Restoring removes all unknown endpoints.
+        drop(self.inner.restored.subscribe().wait_for(|restored| *restored).await);
+        let id = container_id(ContainerKey::from_random(rand::random()));
+        let spec = ContainerSpec { name: format!("{PREFIX}{}", &id[..12]), ..spec.clone() };
+        let opened = async {
+            self.inner.networks.allocate_addresses(ContainerRef { id: &id, name: &spec.name }, &spec.networks).await?;
+            self.open_sandbox(&id, &spec).await
+        };
+        let sandbox = opened.await.inspect_err(|_| self.inner.networks.release_addresses(&id, None))?;
+        Ok(StepNetwork { id, sandbox })
+    }
+
+    pub async fn close_step_network(&self, network: StepNetwork) -> Result<(), ContainerError> {
+        let closed = self.leave_networks(&network.id).await;
+        self.inner.networks.dns_sockets().remove(&network.id);
+        closed
+    }
+
+    /// Runs a step and sends its output. Returns `None` if `cancelled` completes first, which kills the step.
+    ///
+    /// The future must not be dropped. When it completes, the processes are gone and the root file system is unmounted.
+    pub async fn run_build_step(
+        &self,
+        step: BuildStep,
+        network: &StepNetwork,
+        output: mpsc::Sender<(OutputStream, Bytes)>,
+        cancelled: impl Future<Output = ()>,
+    ) -> Result<Option<ExitStatus>, ContainerError> {
+        self.check_not_shutting_down()?;
+        let key = ContainerKey::from_random(rand::random());
+        let (id, sandbox) = (format!("{PREFIX}{}", container_id(key)), network.sandbox.clone());
+        let run = async {
+            let (step_id, stored) = (id.clone(), StoredSpec::new(key, String::new(), step.spec));
+            let start =
+                move |inner: &Inner| inner.start_step(&step_id, stored, (step.rootfs, step.mounts), sandbox.as_ref());
+            let Attachment { stdout, stderr, .. } = self.blocking(start).await?;
+            let stdout = self.forward(&id, OutputStream::Stdout, Some(stdout), &output);
+            let stderr = self.forward(&id, OutputStream::Stderr, stderr, &output);
+            tokio::select! {
+                exits = futures_util::future::try_join(stdout, stderr) => exits.map(|(exit, _)| Some(exit)),
+                () = cancelled => Ok(None),
+            }
+        };
+        let exit = run.await;
+        self.blocking(move |inner| inner.remove_step(&id)).await.and(exit)
+    }
+
+    /// Forwards one stream until the step exits.
+    ///
+    /// The keeper never blocks a container: it closes the pipe of a reader that falls behind. The stream is then
+    /// attached again, so a slow client loses output but does not fail the build.
+    async fn forward(
+        &self,
+        id: &str,
+        stream: OutputStream,
+        mut source: Option<OwnedFd>,
+        output: &mpsc::Sender<(OutputStream, Bytes)>,
+    ) -> Result<ExitStatus, ContainerError> {
+        let failed = |error| ContainerError::file("read the output of", id, error);
+        loop {
+            if let Some(source) = source {
+                let (mut pipe, mut buffer) = (pipe::Receiver::from_owned_fd(source).map_err(failed)?, BytesMut::new());
+                loop {
+                    buffer.reserve(READ_BYTES);
+                    if pipe.read_buf(&mut buffer).await.map_err(failed)? == 0 {
+                        break;
+                    }
+                    // The step goes on even if nobody listens.
+                    let _unheard = output.send((stream, buffer.split().freeze())).await;
+                }
+            }
+            let step_id = id.to_owned();
+            source = match self.blocking(move |inner| inner.follow_step(&step_id)).await? {
+                Err(exit) => return Ok(exit),
+                Ok(attachment) if stream == OutputStream::Stdout => Some(attachment.stdout),
+                Ok(attachment) => attachment.stderr,
+            };
+            let _unheard = output.send((stream, Bytes::from_static(DROPPED))).await;
+        }
+    }
+}
+
+impl Inner {
+    /// Removes the steps that an earlier daemon left behind, and takes them out of the keeper's list.
+    pub(crate) fn remove_build_steps(&self, live: &mut HashMap<String, ContainerState>) -> Result<(), ContainerError> {
+        let directories = fs::read_dir(self.steps_directory()).into_iter().flatten().flatten();
+        let mut ids: Vec<String> = directories.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        ids.extend(live.extract_if(|id, _| id.starts_with(PREFIX)).map(|(id, _)| id));
+        ids.iter().try_for_each(|id| self.remove_step(id))
+    }
+
+    fn start_step(
+        &self,
+        id: &str,
+        mut stored: StoredSpec,
+        (rootfs, mounts): (Rootfs, Vec<runtime::Mount>),
+        sandbox: Option<&Sandbox>,
+    ) -> Result<Attachment, ContainerError> {
+        // The output may show a secret, so it must not reach a log.
+        stored.spec.log_driver = Some(LogDriver { name: "none".to_owned(), options: Default::default() });
+        let dir = &self.step_dir(id);
+        let mut planned = plan(PlanInput {
+            id,
+            stored: &stored,
+            image: &no_image(),
+            rootfs,
+            mounts: Vec::new(),
+            sandbox,
+            host: HostResources::default(),
+            dir,
+            defaults: &self.defaults,
+            host_name: &host_name(),
+            created_at: now(),
+        })?;
+        planned.spec.rootfs.volatile = true;
+        planned.spec.mounts.retain(|known| mounts.iter().all(|mount| mount.target != known.target));
+        planned.spec.mounts.extend(mounts);
+        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults.dns)?;
+        mount_files(&dir.memory_files(), &stored.spec.files)?;
+        self.keeper.create(&planned.spec)?;
+        let attachment = self.keeper.attach(&planned.spec.id, false)?;
+        self.keeper.start(&planned.spec.id)?;
+        Ok(attachment)
+    }
+
+    /// Attaches to a step that is still running, or else returns how it exited.
+    fn follow_step(&self, id: &str) -> Result<Result<Attachment, ExitStatus>, ContainerError> {
+        let id = runtime_id(id)?;
+        let refusal = match self.keeper.attach(&id, false) {
+            Err(error @ KeeperError::Rejected(Failure::WrongStatus { .. })) => error,
+            attachment => return Ok(Ok(attachment?)),
+        };
+        match self.keeper.list()?.into_iter().find(|state| state.id == id).map(|state| state.status) {
+            Some(ContainerStatus::Exited(exit)) => Ok(Err(exit)),
+            _ => Err(refusal.into()),
+        }
+    }
+
+    fn remove_step(&self, id: &str) -> Result<(), ContainerError> {
+        let dir = self.step_dir(id);
+        self.delete_process(id)?;
+        unmount_files(&dir.memory_files())?;
+        match fs::remove_dir_all(&dir.exec) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(ContainerError::file("remove", dir.exec, error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn step_dir(&self, id: &str) -> ContainerDir {
+        let directory = self.steps_directory().join(id);
+        ContainerDir { data: directory.clone(), exec: directory }
+    }
+
+    fn steps_directory(&self) -> PathBuf {
+        self.roots.exec.join("build")
+    }
+}
+
+/// An image without any defaults.
+fn no_image() -> ImageRecord {
+    ImageRecord {
+        id: ImageId(Digest::sha256(b"")),
+        parent: None,
+        repo_tags: Vec::new(),
+        repo_digests: Vec::new(),
+        manifest: None,
+        created: None,
+        size: 0,
+        layer_sizes: Vec::new(),
+        platform: Platform::host(),
+        author: String::new(),
+        comment: String::new(),
+        config: ContainerConfig::default(),
+        diff_ids: Vec::new(),
+        history: Vec::new(),
+        last_tag_time: 0,
+    }
+}
+
+/// Begins the keeper's ID of a step. A container's ID has only hex digits.
+const PREFIX: &str = "build-";
+/// The capacity of a pipe.
+const READ_BYTES: usize = 64 << 10;
+const DROPPED: &[u8] = b"\n[some output was dropped because it came faster than the client read it]\n";
