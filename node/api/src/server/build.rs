@@ -1,0 +1,129 @@
+//! The handler of `POST /build`.
+
+use std::collections::BTreeMap;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::routing::post;
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use futures_util::{StreamExt as _, stream};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::app::App;
+use super::image_transfer::upload;
+use super::params::Params;
+use super::response::{self, HandlerResult};
+use crate::build::BuildQuery;
+use crate::error::ApiError;
+use crate::types::{HostConfig, ProgressMessage, decode};
+
+pub(super) fn routes() -> Router<App> {
+    Router::new().route("/build", post(build))
+}
+
+/// Responds without waiting for the first message. A quiet build has none until it ends, and only a response that has
+/// begun is dropped when the client disconnects.
+async fn build(State(app): State<App>, params: Params, headers: HeaderMap, body: Body) -> HandlerResult {
+    let context = upload(&app, body);
+    let messages = app.backend.build_image(query(&params, &headers)?, context).await?;
+    // Clients take a stream that ends without an error for a success.
+    let shutdown = app.shutdown.clone();
+    let stopped = stream::once(async move { shutdown.is_cancelled() }).filter_map(|is_stopping| async move {
+        is_stopping.then(|| ProgressMessage::failure("the build was cancelled because the daemon is stopping"))
+    });
+    let lines = messages.take_until(app.shutdown.cancelled_owned()).chain(stopped).map(|message| {
+        let json = serde_json::to_string(&message).map_err(|error| ApiError::from_source(&error))?;
+        Ok((json + "\r\n").into())
+    });
+    Ok(response::streaming("application/json", lines, &app.abort))
+}
+
+/// `rm` and `forcerm` need no handling, because no step leaves a container.
+fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
+    check_supported(params)?;
+    let text = |name| params.text(name).to_owned();
+    let number = |name| params.number(name).map(Option::unwrap_or_default);
+    // The client sends null for `--build-arg NAME` if its environment lacks the variable. The default then applies.
+    let args: BTreeMap<String, Option<String>> = json(params, "buildargs")?;
+    Ok(BuildQuery {
+        tags: params.all("t").into_iter().filter(|tag| !tag.is_empty()).collect(),
+        dockerfile: text("dockerfile"),
+        remote: text("remote"),
+        target: text("target"),
+        platform: text("platform"),
+        args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+        labels: json(params, "labels")?,
+        cache_from: json(params, "cachefrom")?,
+        no_cache: params.flag("nocache"),
+        pull: params.flag("pull"),
+        squash: params.flag("squash"),
+        quiet: params.flag("q"),
+        host_config: HostConfig {
+            network_mode: text("networkmode"),
+            extra_hosts: Some(params.all("extrahosts")),
+            memory: number("memory")?,
+            memory_swap: number("memswap")?,
+            cpu_shares: number("cpushares")?,
+            cpu_period: number("cpuperiod")?,
+            cpu_quota: number("cpuquota")?,
+            cpuset_cpus: text("cpusetcpus"),
+            cpuset_mems: text("cpusetmems"),
+            cgroup_parent: text("cgroupparent"),
+            shm_size: number("shmsize")?,
+            ulimits: json(params, "ulimits")?,
+            ..HostConfig::default()
+        },
+        // As in Docker, malformed credentials count as none.
+        credentials: header(headers, "x-registry-config").and_then(|json| decode(&json?).ok()).unwrap_or_default(),
+        secrets: secrets(headers)?,
+    })
+}
+
+fn check_supported(params: &Params) -> Result<(), ApiError> {
+    if !params.all("securityopt").is_empty() {
+        return Err(ApiError::invalid_parameter("security options are not supported on linux: leave out securityopt"));
+    }
+    let isolation = params.text("isolation");
+    if !matches!(isolation, "" | "default") {
+        return Err(ApiError::invalid_parameter(format!("unsupported isolation: {isolation:?}: use default")));
+    }
+    match params.text("version") {
+        "" | "1" if json::<Vec<Value>>(params, "outputs")?.is_empty() => Ok(()),
+        "" | "1" | "2" => Err(ApiError::not_implemented(
+            "POST /build does not support version=2 or outputs: use version=1, or build with buildx",
+        )),
+        version => Err(ApiError::invalid_parameter(format!("invalid version {version:?}: use 1"))),
+    }
+}
+
+/// Parses a parameter that holds JSON. Absent and `null` give the default.
+fn json<T: DeserializeOwned + Default>(params: &Params, name: &str) -> Result<T, ApiError> {
+    match params.text(name) {
+        "" | "null" => Ok(T::default()),
+        text => decode(text.as_bytes())
+            .map_err(|error| ApiError::invalid_parameter(format!("error reading {name}: {error}"))),
+    }
+}
+
+/// Decodes a header in base64url, with or without padding. The inner `None` means that it is malformed.
+fn header(headers: &HeaderMap, name: &str) -> Option<Option<Vec<u8>>> {
+    headers.get(name).map(|value| URL_SAFE_NO_PAD.decode(value.to_str().ok()?.trim_end_matches('=')).ok())
+}
+
+/// The error does not quote the header, which holds secrets.
+fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Vec<u8>>, ApiError> {
+    let Some(json) = header(headers, "x-shoal-build-secrets") else { return Ok(BTreeMap::new()) };
+    let encoded = json.and_then(|json| serde_json::from_slice::<BTreeMap<String, String>>(&json).ok());
+    let decode_all = |encoded: BTreeMap<String, String>| {
+        encoded.into_iter().map(|(id, value)| Some((id, STANDARD.decode(value).ok()?))).collect()
+    };
+    encoded.and_then(decode_all).ok_or_else(|| {
+        ApiError::invalid_parameter(
+            "invalid X-Shoal-Build-Secrets header: expected base64url of a JSON object that maps IDs to base64 values",
+        )
+    })
+}

@@ -1,0 +1,28 @@
+//! The fake's builder. It records the request, and reports the context's size.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use shoal_api::types::ProgressMessage;
+use shoal_api::{ApiError, BuildBackend, BuildQuery};
+
+use super::Fake;
+
+#[async_trait]
+impl BuildBackend for Fake {
+    async fn build_image(
+        &self,
+        query: BuildQuery,
+        context: BoxStream<'static, std::io::Result<Bytes>>,
+    ) -> Result<BoxStream<'static, ProgressMessage>, ApiError> {
+        let BuildQuery { tags, args, host_config, credentials, secrets, .. } = query;
+        let users: Vec<_> =
+            credentials.iter().map(|(registry, auth)| format!("{}@{registry}", auth.username)).collect();
+        let (memory, ulimits) = (host_config.memory, host_config.ulimits.unwrap_or_default());
+        let ulimits: Vec<_> = ulimits.iter().map(|limit| format!("{}={}", limit.name, limit.soft)).collect();
+        self.record(format!("build_image({tags:?}, {args:?}, {memory}, {ulimits:?}, {users:?}, {secrets:?})"));
+        let size = context.fold(0, |size, chunk| async move { size + chunk.unwrap().len() }).await;
+        Ok(stream::iter([ProgressMessage::stream(format!("{size} bytes\n"))]).boxed())
+    }
+}
