@@ -3,9 +3,9 @@
 set -euo pipefail
 
 missing=()
-for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io ip:iproute2 nft:nftables \
+for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io dockerd:docker.io ip:iproute2 nft:nftables \
     iptables:iptables curl:curl cfssl:golang-cfssl strace:strace python3:python3 openssl:openssl \
-    shellcheck:shellcheck clang-14:clang-14 modprobe:kmod script:bsdutils; do
+    shellcheck:shellcheck clang-14:clang-14 modprobe:kmod script:bsdutils jq:jq; do
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 # These have no command of their own to look for. Test containers hold nothing but busybox, so it must be the static one.

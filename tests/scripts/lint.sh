@@ -13,7 +13,8 @@ fi
 "$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/cache" tests/formats/recorder
 # Add new shell and C files here; the older ones predate these checks.
 shellcheck deploy/sandbox.sh tests/{run,upgrade}.sh tests/scripts/{build-commit,install-packages,lint,quick-filter}.sh \
-    deploy/package.sh deploy/package/{install.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh
+    deploy/package.sh deploy/package/{install.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh \
+    tests/conformance/*.sh tests/conformance/scenarios/*.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c
 
 deny_version=0.19.0

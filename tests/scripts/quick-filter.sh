@@ -24,6 +24,10 @@ shoal/shoal | shoal-sim/shoal_sim) ;;
 shoal-sim/seeds)
     filters=(--skip no_seed_violates_an_invariant)
     ;;
+shoal-conformance/*)
+    # The tests that start no daemons.
+    filters=(manual:: verdict:: scenario)
+    ;;
 shoal-cluster-tests/*)
     echo "skipped: these tests need root"
     exit

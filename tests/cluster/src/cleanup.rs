@@ -45,6 +45,11 @@ pub(crate) fn remove_cgroups(name: &str) {
 
 /// Removes cgroups depth first. One that still contains an exiting process remains, and the caller retries.
 fn remove_tree(path: &Path) {
+    // On cgroup v1, a paused container survives SIGKILL until it is thawed.
+    let freezer = path.join("freezer.state");
+    if freezer.exists() {
+        drop(fs::write(freezer, "THAWED"));
+    }
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_tree(&entry.path());

@@ -24,7 +24,7 @@ pub enum Client {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
     Shoal,
-    /// Debian's dockerd, the baseline for benchmarks.
+    /// Debian's dockerd, the reference for benchmarks and conformance tests.
     Docker,
 }
 
@@ -320,7 +320,7 @@ impl Host {
         let state = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         let exited = state.is_empty() || state.contains(") Z ");
-        assert!(!exited, "shoald on host {} exited:\n{log}", self.number);
+        assert!(!exited, "the daemon on host {} exited:\n{log}", self.number);
     }
 }
 

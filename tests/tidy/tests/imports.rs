@@ -56,6 +56,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests"]),
+    ("tests/conformance", &["shoal-cluster-tests"]),
     ("tests/formats", &["shoal-proto"]),
     ("tests/tidy", &[]),
 ];

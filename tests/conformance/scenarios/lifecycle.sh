@@ -1,0 +1,132 @@
+# shellcheck shell=bash
+# State changes, attach, exec, health checks and their events.
+
+pause-and-unpause() {
+    start box --network none
+    status POST /containers/box/pause
+    inspect box '.State | {Status, Running, Paused}'
+    error POST /containers/box/pause
+    error POST /containers/box/exec '{"Cmd": ["true"]}'
+    status POST /containers/box/start
+    status DELETE /containers/box
+    status POST /containers/box/unpause
+    inspect box .State.Status
+}
+
+update() {
+    start box --network none --memory 64m
+    quiet update --memory 96m --memory-swap 128m --cpu-shares 256 --pids-limit 20 --restart unless-stopped box
+    inspect box '.HostConfig | {Memory, MemorySwap, CpuShares, PidsLimit, RestartPolicy}'
+    docker exec box sh -c 'cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes 2>/dev/null || cat memory.max'
+    code docker update --memory 256m box
+}
+
+restart-policy() {
+    quiet run --detach --name box --network none --restart on-failure:2 "$IMAGE" sh -c 'exit 3'
+    await /containers/box/json '.RestartCount == 2 and .State.Status == "exited"'
+    inspect box '.State | {ExitCode, Running, Restarting}'
+    quiet run --detach --name other --network none --restart always "$IMAGE" false
+    await /containers/other/json '.State | .Status == "restarting" and .Restarting and .Running'
+    quiet stop other
+    inspect other .State.Status
+}
+
+restart-keeps-an-auto-removed-container() {
+    start box --network none --rm
+    since=$(now)
+    quiet restart box
+    inspect box '.State.Status, .RestartCount'
+    events "$since" 'select(.Action == "restart" or .Action == "destroy") | [.Action, .Actor.Attributes.name]'
+}
+
+container-events() {
+    since=$(now)
+    start box --network none
+    for action in pause unpause 'rename?name=other'; do request POST "/containers/box/$action"; done
+    quiet update --cpu-shares 256 other
+    quiet kill other
+    quiet wait other
+    quiet rm other
+    # A kill and the exit that it causes are reported in either order.
+    events "$since" 'select(.Type == "container") | [.Action, (.Actor.Attributes | .name, .exitCode, .signal, .oldName)]' | sort
+}
+
+state-errors() {
+    start box --network none
+    status POST /containers/box/start
+    status POST '/containers/box/kill?signal=SIGNONE'
+    grep --only-matching --ignore-case 'invalid signal: SIGNONE' response | tr I i
+    status DELETE /containers/box
+    grep --only-matching --ignore-case 'stop the container before' response | tr S s
+    status POST '/containers/box/rename?name=box'
+    status POST /containers/box/stop
+    status POST /containers/box/stop
+    status POST /containers/box/kill
+    status POST /containers/box/pause
+    status POST /containers/box/exec '{"Cmd": ["true"]}'
+    status GET /containers/box/top
+    request POST /containers/box/wait | jq .StatusCode
+}
+
+exit-codes() {
+    code run 'exit 7'
+    code docker run --name box --network none "$IMAGE" /missing
+    inspect box '.State | {Status, ExitCode}'
+    status POST /containers/box/start
+    code docker run --rm --network none "$IMAGE" /etc/passwd
+}
+
+attach-with-logs() {
+    quiet run --name box --network none "$IMAGE" sh -c 'echo out; echo err >&2' 2>/dev/null
+    for stream in stdout stderr; do
+        request POST "/containers/box/attach?logs=1&stream=0&$stream=1" | od -An -c
+    done
+    echo input | docker run --rm --interactive --network none "$IMAGE" cat
+}
+
+detach-keys() {
+    quiet run --detach --interactive --tty --name box --network none "$IMAGE" cat
+    since=$(now)
+    # Sends the keys until the client exits, because it discards input from before it sets up the terminal.
+    { while printf '\001' && sleep 0.1 && printf x; do sleep 0.1; done || true; } 2>/dev/null |
+        script --quiet --command 'docker attach --detach-keys ctrl-a,x box' /dev/null >/dev/null || true
+    inspect box .State.Status
+    events "$since" 'select(.Type == "container" and .Action != "resize") | .Action'
+    status POST '/containers/box/attach?stream=1&stdin=1&detachKeys=ctrl-1'
+}
+
+exec-options() {
+    start box --network none --env A=1
+    docker exec --user guest --workdir /etc --env B=2 box sh -c 'id; pwd; env | grep -E "^(A|B|HOME)=" | sort'
+    code docker exec box sh -c 'exit 5'
+    code docker exec box /etc/passwd
+}
+
+health-check-timeout() {
+    start box --network none --health-cmd 'echo started; exec sleep 60' --health-interval 100ms --health-timeout 1s --health-retries 1
+    await /containers/box/json '.State.Health.Status == "unhealthy"'
+    inspect box '.State.Health.Log[0] | .ExitCode, .Output[:34]'
+}
+
+health-of-a-paused-container() {
+    start box --network none --health-cmd true --health-interval 200ms
+    await /containers/box/json '.State.Health.Status == "healthy"'
+    quiet pause box
+    inspect box .State.Health.Status
+    quiet unpause box
+}
+
+unpause-a-running-container() {
+    start box --network none
+    status POST /containers/box/unpause
+}
+
+invalid-exec-detach-keys() {
+    start box --network none
+    status POST /containers/box/exec '{"Cmd": ["true"], "DetachKeys": "ctrl-1"}'
+}
+
+error-of-a-failed-start() {
+    quiet create --name box --network none "$IMAGE" /missing
+    error POST /containers/box/start
+}
