@@ -117,7 +117,7 @@ fn run(
     super::with_producer(ReceiverStream::new(messages), work)
 }
 
-pub(super) fn build_error(error: BuildError) -> ApiError {
+fn build_error(error: BuildError) -> ApiError {
     match error.kind {
         // Clients take a 404 for a missing route or image.
         ErrorKind::Invalid | ErrorKind::NotFound => ApiError::invalid_parameter(error.message),

@@ -94,10 +94,7 @@ impl Project {
     }
 }
 
-#[test]
-fn instructions_make_the_files_and_the_configuration() {
-    let project = Project::new();
-    let dockerfile = r#"# syntax=docker/dockerfile:1
+const MANY_INSTRUCTIONS: &str = r#"# syntax=docker/dockerfile:1
 ARG IMAGE=BASE
 FROM $IMAGE AS tools
 RUN mkdir /out && echo tool > /out/tool && ln /out/tool /out/same && chown -R guest /out
@@ -129,7 +126,11 @@ RUN ["touch", "mine"]
 EXPOSE 80
 CMD ["cat", "/note"]
 "#;
-    project.write("Dockerfile", dockerfile);
+
+#[test]
+fn instructions_make_the_files_and_the_configuration() {
+    let project = Project::new();
+    project.write("Dockerfile", MANY_INSTRUCTIONS);
     project.write(".dockerignore", "skipped.txt");
     for path in ["a.txt", "skipped.txt", "src/main.rs", "src/deep/lib.rs", "src/logo.png"] {
         project.write(path, path);
