@@ -189,7 +189,7 @@ fn read_manifest(inner: &Inner, image: &StoredImage) -> Option<StoredManifest> {
 }
 
 /// Adds the missing archives that can be found to an image's record. Stops at the first that fails to download.
-async fn restore_archives(
+pub(super) async fn restore_archives(
     installer: Installer,
     id: ImageId,
     credentials: Option<Credentials>,

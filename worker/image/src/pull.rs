@@ -17,6 +17,7 @@ use super::{
     content::LayerBlob,
     digest::{Digest, ImageId},
     error::ImageError,
+    export::restore_archives,
     index::StoredLayer,
     install::{Blob, ImageSource, Installer, StagedImage, StagedLayer},
     layers,
@@ -77,7 +78,7 @@ struct RunningPull {
 
 impl ImageStore {
     /// Pulls an image, or joins a pull of it that is already running. If all callers drop their futures, the pull stops
-    /// and cleans up. A digest reference that is already in the store causes no registry request. Progress is sent to
+    /// and cleans up. A digest reference that is already in the store needs no registry. Progress is sent to
     /// `progress` until that channel closes.
     ///
     /// # Errors
@@ -181,10 +182,13 @@ struct ResolvedImage {
 impl Pull {
     async fn run(self) -> Result<PulledImage, ImageError> {
         let (store, reference) = (&self.installer.store, &self.key.reference);
-        // Content under a digest is immutable, so the registry is not asked.
+        // Content under a digest is immutable, so the registry is not asked for a manifest.
         if let Some(digest) = reference.digest()
             && let Some(id) = self.reuse(store.resolve_local(reference)).await?
         {
+            if self.key.options.origin == PullOrigin::User {
+                self.add_missing_archives(&id).await;
+            }
             return Ok(self.done(id, digest.clone(), true));
         }
         let _slot = store.inner.pulls.slots.acquire().await.map_err(|_| ImageError::Cancelled)?;
@@ -205,6 +209,17 @@ impl Pull {
         }
         let resolved = self.resolve_image(&session, content).await?;
         self.install(&session, resolved).await
+    }
+
+    /// Fetches the layer archives that an earlier release did not keep. The image runs without them, so a failure is
+    /// only a warning.
+    async fn add_missing_archives(&self, id: &ImageId) {
+        let credentials = self.key.options.auth.clone().map(|auth| (self.key.reference.registry().to_owned(), auth));
+        if let Err(error) = restore_archives(self.installer.clone(), id.clone(), credentials).await {
+            let cause = shoal_fs::chain(&error);
+            let note = format!("Warning: failed to fetch the layer archives that save and push need: {cause}");
+            self.progress.overall(Status::Note(note));
+        }
     }
 
     fn report_start(&self) {

@@ -119,9 +119,14 @@ async fn missing_archives_are_fetched_again() {
     assert_eq!(reload(&store, &name).await.0.inspect(&name).unwrap().manifest.unwrap().digest, web.digest());
     assert_eq!(server.blob_requests().len(), downloads, "the images share their archives");
 
-    let store = without_archives(scratch.path());
-    assert!(pull(&store, &name).await.unwrap().up_to_date);
-    assert!(store.inner.paths.blob(&Digest::sha256(&web.layers[0].1)).exists());
+    // Tasks pull by digest, and the tag may have moved since.
+    for name in [name, format!("{}/web@{}", server.address, web.digest())] {
+        let store = without_archives(scratch.path());
+        let archive = store.inner.paths.blob(&Digest::sha256(&web.layers[0].1));
+        assert!(!archive.exists());
+        assert!(pull(&store, &name).await.unwrap().up_to_date);
+        assert!(archive.exists(), "{name}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
