@@ -12,8 +12,8 @@ use shoal_manager_core::reconcile::constraint_enforcer::EVICTED;
 use shoal_manager_core::reconcile::scheduler::REBALANCE;
 use shoal_manager_core::store::{Slot, SlotKey, is_active, occupies};
 use shoal_proto::model::{
-    Availability, Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp,
-    UpdateConfig, UpdateOrder, UpdateState,
+    Availability, Node, NodeId, NodeState, ResourceReservations, Service, ServiceId, ServiceMode, Task, TaskId,
+    TaskState, Timestamp, UpdateConfig, UpdateOrder, UpdateState,
 };
 
 use super::Violation;
@@ -153,6 +153,15 @@ impl<'a> TransitionCheck<'a> {
             let is_fit = |node: &Node| !self.committed.is_lost(task) && node.spec.availability != Availability::Drain;
             !self.invariants.nodes.contains(&id) && self.committed.nodes.get(&id).is_some_and(|node| is_fit(node))
         })
+    }
+
+    /// Returns whether the constraint enforcer stopped the task and had a possible reason: its node violates its
+    /// constraints, or it reserves resources, which the node may have lost.
+    fn is_evicted_with_cause(&self, task: &Task) -> bool {
+        let node = task.node.and_then(|id| self.committed.nodes.get(&id));
+        let violates = node.is_some_and(|node| !satisfies_all(&task.spec.placement.constraints, node));
+        let reserves = task.spec.resources.reservations != ResourceReservations::default() || !task.generic.is_empty();
+        task.status.error == EVICTED && (violates || reserves)
     }
 
     /// Returns whether a slot of the service may briefly have two tasks.
@@ -334,7 +343,7 @@ impl<'a> TransitionCheck<'a> {
     /// restart, and one that was not running costs no availability.
     fn is_replaced_by_update(&self, task: &Task, next: &Task) -> bool {
         let is_taken = task.desired <= TaskState::Complete || self.has_transition(task, Transition::Stops);
-        let ran = task.status.state == TaskState::Running && task.status.error != EVICTED;
+        let ran = task.status.state == TaskState::Running && !self.is_evicted_with_cause(task);
         ran && task.spec != next.spec && is_taken && self.has_stable_node(task)
     }
 
@@ -369,7 +378,7 @@ impl<'a> TransitionCheck<'a> {
         let (config, _) = update_of(self.service)?;
         let known = self.service.update_status.as_ref()?;
         let is_replaced = self.task.status.state == TaskState::Running
-            && self.task.status.error != EVICTED
+            && !self.is_evicted_with_cause(self.task)
             && self.task.spec.container.image != self.service.spec.task.container.image
             && self.has_stable_node(self.task);
         let is_ordered = config.order == UpdateOrder::StartFirst && known.stopped_first.is_empty();
