@@ -7,7 +7,6 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 
 use super::app::App;
-pub(super) use super::image_transfer::upload;
 use super::params::{Params, RegistryAuth};
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
@@ -42,7 +41,7 @@ async fn list(State(app): State<App>, Extension(version): Extension<ApiVersion>,
 
 /// Handles pull and import.
 async fn create(State(app): State<App>, params: Params, RegistryAuth(auth): RegistryAuth, body: Body) -> HandlerResult {
-    let body = upload(&app, body);
+    let body = image_transfer::upload(&app, body);
     if params.text("fromImage").is_empty() && !params.text("fromSrc").is_empty() {
         return image_transfer::import(&app, &params, body).await;
     }
