@@ -2,7 +2,9 @@
 
 use crate::client::{Keeper, KeeperError};
 use crate::failure::Failure;
-use crate::spec::{Blkio, ContainerId, ContainerSpec, Namespace, NetworkNamespace, Realtime, Resources};
+use crate::spec::{
+    BindFlags, Blkio, ContainerId, ContainerSpec, MountKind, Namespace, NetworkNamespace, Realtime, Resources,
+};
 use crate::wire::Request;
 
 impl Keeper {
@@ -54,7 +56,14 @@ pub(super) fn too_old(field: &str, value: &str) -> KeeperError {
 
 fn needs_version_4(spec: &ContainerSpec) -> bool {
     let (resources, namespaces) = (&spec.resources, &spec.namespaces);
+    let is_new_mount = |kind: &MountKind| match kind {
+        MountKind::Bind(bind) => bind.flags != BindFlags::default() || bind.beneath.is_some(),
+        MountKind::Overlay(_) => true,
+        MountKind::Tmpfs(_) => false,
+    };
     !spec.devices.is_empty()
+        || spec.mounts.iter().any(|mount| is_new_mount(&mount.kind))
+        || spec.rootfs.volatile
         || spec.hooks.is_some()
         || spec.writable_sysfs
         || spec.writable_cgroups

@@ -80,7 +80,7 @@ fn open_shm(single: &SingleThread, pidfd: &OwnedFd) -> io::Result<OwnedFd> {
 
 fn open_bind(bind: &BindMount) -> Result<OwnedFd, StartFailure> {
     let detail = || format!("bind source {}", bind.source.display());
-    let mount = clone_tree(&bind.source, bind.recursive).at(Stage::Mount, detail)?;
+    let mount = clone_source(bind).at(Stage::Mount, detail)?;
     let (propagation, recursive) = match bind.propagation {
         Propagation::Private => (Propagate::Private, false),
         Propagation::Rprivate => (Propagate::Private, true),
@@ -101,6 +101,12 @@ fn open_bind(bind: &BindMount) -> Result<OwnedFd, StartFailure> {
         sys::set_attributes(&mount, change).at(Stage::Mount, detail)?;
     }
     Ok(mount)
+}
+
+fn clone_source(bind: &BindMount) -> io::Result<OwnedFd> {
+    let Some(base) = &bind.beneath else { return Ok(clone_tree(&bind.source, bind.recursive)?) };
+    let subpath = Path::new("/").join(bind.source.strip_prefix(base).map_err(io::Error::other)?);
+    clone_mount(Root::new(open_directory(base)?).open_no_symlinks(&subpath, OFlags::PATH)?, bind.recursive)
 }
 
 fn open_cgroups(plan: &StartPlan, writable: bool) -> Result<Vec<(String, OwnedFd)>, StartFailure> {

@@ -1,7 +1,7 @@
 //! Mounts overlay file systems: a container's root, and the layers of an overlay mount.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, mkdirat, open};
@@ -118,7 +118,7 @@ pub(super) fn open_directory(path: &Path) -> rustix::io::Result<OwnedFd> {
 }
 
 fn descriptor_name(descriptor: &OwnedFd) -> String {
-    format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd())
+    shoal_fs::descriptor_path(descriptor).display().to_string()
 }
 
 /// The kernel's limit for an fsconfig string, including the trailing NUL.

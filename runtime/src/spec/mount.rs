@@ -52,6 +52,9 @@ pub struct BindMount {
     pub propagation: Propagation,
     #[serde(default)]
     pub flags: BindFlags,
+    /// An ancestor of `source` whose content is untrusted, such as a volume. No symlink is followed below it.
+    #[serde(default)]
+    pub beneath: Option<PathBuf>,
 }
 
 /// Restrictions that a bind mount has in addition to those of its source.
@@ -100,6 +103,7 @@ impl BindMount {
             recursive: true,
             propagation: Propagation::Rprivate,
             flags: BindFlags::default(),
+            beneath: None,
         }
     }
 }

@@ -47,6 +47,27 @@ fn a_volatile_root_is_not_synced_and_copies_whole_files() {
 }
 
 #[test]
+fn no_symlink_is_followed_in_the_untrusted_part_of_a_bind_source() {
+    let fixture = Fixture::new();
+    for (directory, text) in [("volume/real/sub", "inside"), ("outside/sub", "outside")] {
+        fs::create_dir_all(fixture.path(directory)).unwrap();
+        fs::write(fixture.path(directory).join("file"), format!("{text}\n")).unwrap();
+    }
+    symlink(fixture.path("outside"), fixture.path("volume/link")).unwrap();
+    let mounting = |name, source| {
+        let mut spec = fixture.shell(name, "cat /data/file");
+        let bind = BindMount { beneath: Some(fixture.path("volume")), ..BindMount::new(fixture.path(source), true) };
+        spec.mounts = vec![Mount { target: "/data".into(), kind: MountKind::Bind(bind) }];
+        spec
+    };
+    assert_eq!(fixture.output(&mounting("real", "volume/real/sub")), (0, "inside\n".to_owned()));
+    for (name, source) in [("last", "volume/link"), ("parent", "volume/link/sub"), ("other", "outside/sub")] {
+        let error = shoal_fs::chain(&fixture.keeper.run(&mounting(name, source)).unwrap_err());
+        assert!(error.contains("bind source"), "{source}: {error}");
+    }
+}
+
+#[test]
 fn a_bind_mount_covers_a_symlink_into_proc_and_keeps_its_flags() {
     let fixture = Fixture::new();
     let mut spec = fixture.shell("c", "cat /mtab /proc/mounts");

@@ -56,6 +56,7 @@ pub(crate) fn file_mounts(dir: &Path, files: &[MemoryFile]) -> Vec<runtime::Moun
             recursive: false,
             propagation: runtime::Propagation::Rprivate,
             flags: runtime::BindFlags::default(),
+            beneath: None,
         }),
     };
     files.iter().enumerate().map(bind).collect()

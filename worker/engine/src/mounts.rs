@@ -278,11 +278,13 @@ fn volume(
     let driver_options = &DriverOptions::new(options.driver_options.clone())?;
     let (anonymous, content) = (source.is_empty(), (!options.no_copy).then_some(content));
     let request = VolumeRequest { name: &name, labels, options: driver_options, anonymous, content };
-    let mut data = context.volumes.ensure(request)?;
+    let (mut data, mut beneath) = (context.volumes.ensure(request)?, None);
     if let Some(inner) = &options.subpath {
+        // Another container can replace a part of the subpath with a symlink before the keeper mounts it.
+        beneath = Some(data.canonicalize().map_err(|error| ContainerError::file("resolve", &data, error))?);
         data = context.volumes.subpath(&name, inner)?;
     }
-    let bind = runtime::BindMount::new(&data, mount.read_only);
+    let bind = runtime::BindMount { beneath, ..runtime::BindMount::new(&data, mount.read_only) };
     let point = MountPoint {
         kind: "volume".to_owned(),
         name: Some(name),

@@ -64,8 +64,8 @@ mount /dev/pts: Terminals
 mount /sys: Sysfs { writable: false }
 mount /sys/fs/cgroup: Cgroups { writable: false }
 mount /dev/mqueue: MessageQueues
-mount /data: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate, flags: BindFlags { nosuid: false, nodev: false, noexec: false } })
-mount /data/deep: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate, flags: BindFlags { nosuid: false, nodev: false, noexec: false } })
+mount /data: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate, flags: BindFlags { nosuid: false, nodev: false, noexec: false }, beneath: None })
+mount /data/deep: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate, flags: BindFlags { nosuid: false, nodev: false, noexec: false }, beneath: None })
 mount /dev/shm: Tmpfs(PlannedTmpfs { attributes: 6, options: [("mode", Some("755")), ("size", Some("4096")), ("uid", Some("5"))] })
 sysctl net/core/somaxconn = "9"
 read-only /proc/sys
