@@ -1,5 +1,6 @@
 //! Changes the cgroup of a live container: pauses and unpauses it, and updates its resource limits.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use crate::cgroup::{self, CgroupPlan};
@@ -31,7 +32,10 @@ impl Keeper {
             let Some((_, since)) = container.pausing.first() else { return };
             let location = keeper.host.locate(&container.record.cgroup);
             let failure = match container.is_running().then(|| cgroup::freeze(&location)) {
-                Some(Ok(true)) => return keeper.finish_pause(container, &Ok(())),
+                Some(Ok(true)) => {
+                    keeper.watch_for_kill(serial, container);
+                    return keeper.finish_pause(container, &Ok(()));
+                }
                 Some(Ok(false)) if since.elapsed() < FREEZE_TIMEOUT => {
                     return keeper.timers.add(FREEZE_POLL, TimerKind::Freeze(serial));
                 }
@@ -69,6 +73,24 @@ impl Keeper {
         cgroup::thaw(&self.host.locate(&container.record.cgroup)).map_err(system_failure("thaw the container"))
     }
 
+    /// When the init process of a PID namespace exits, the kernel kills the other processes and waits for them. On cgroup
+    /// v1 a frozen process cannot die, so a paused container in a shared namespace is polled for that signal.
+    pub(super) fn watch_for_kill(&mut self, serial: Serial, container: &Container) {
+        if container.record.host_pids && !self.host.locate(&container.record.cgroup).v2 && self.is_paused(container) {
+            self.timers.add(KILL_POLL, TimerKind::ThawIfKilled(serial));
+        }
+    }
+
+    pub(super) fn thaw_if_killed(&mut self, serial: Serial) {
+        self.with_container(serial, |keeper, container| {
+            if !(container.is_running() && has_pending_kill(container.record.pid)) {
+                keeper.watch_for_kill(serial, container);
+            } else if let Err(failure) = keeper.thaw(container) {
+                eprintln!("{}: {failure}", container.record.id);
+            }
+        });
+    }
+
     pub(super) fn is_paused(&self, container: &Container) -> bool {
         container.is_running() && cgroup::is_frozen(&self.host.locate(&container.record.cgroup))
     }
@@ -97,5 +119,13 @@ impl Keeper {
     }
 }
 
+fn has_pending_kill(pid: u32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let mask = status.lines().find_map(|line| u128::from_str_radix(line.strip_prefix("ShdPnd:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (libc::SIGKILL - 1)) != 0)
+}
+
+/// How long a paused container can delay the exit of the container whose PID namespace it shares.
+const KILL_POLL: Duration = Duration::from_millis(200);
 /// Delay between checks of a cgroup that is being frozen. Its processes usually stop within a scheduler tick.
 const FREEZE_POLL: Duration = Duration::from_millis(2);

@@ -34,6 +34,7 @@ impl Keeper {
             self.serials.insert(record.id.clone(), serial);
             let handover = handed_over.get(&record.id);
             let container = self.recover_container(serial, record, handover);
+            self.watch_for_kill(serial, &container);
             self.containers.insert(serial, Box::new(container));
             self.try_remove_cgroup(serial);
         }

@@ -138,6 +138,7 @@ impl Keeper {
         match due {
             TimerKind::Kill(serial, stop) => self.grace_period_expired(serial, stop),
             TimerKind::Freeze(serial) => self.continue_pause(serial),
+            TimerKind::ThawIfKilled(serial) => self.thaw_if_killed(serial),
             TimerKind::ExitUnknown(serial) => self.exit_unknown(serial),
             TimerKind::RemoveCgroup(serial) => self.try_remove_cgroup(serial),
             TimerKind::ResumeOutput(serial) => self.resume_output(serial),

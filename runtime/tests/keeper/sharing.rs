@@ -43,6 +43,19 @@ fn a_container_joins_the_namespaces_and_shared_memory_of_another() {
 }
 
 #[test]
+fn a_paused_guest_does_not_keep_the_owner_of_its_pid_namespace_from_exiting() {
+    let fixture = Fixture::new();
+    let owner = fixture.shell("owner", "trap 'exit 3' TERM; echo up; sleep 1000 & wait");
+    fixture.keeper.run(&owner).unwrap();
+    fixture.wait_logged(&owner.id, "up");
+    let guest = joining(fixture.shell("guest", "exec sleep 1000"), &owner);
+    fixture.keeper.run(&guest).unwrap();
+    fixture.keeper.pause(&guest.id).unwrap();
+    fixture.keeper.stop(&owner.id, None, None).unwrap();
+    assert_eq!([&owner.id, &guest.id].map(|id| fixture.wait(id).code()), [3, 137]);
+}
+
+#[test]
 fn deleting_a_guest_kills_only_its_own_processes() {
     let fixture = Fixture::new();
     let owner = fixture.shell("owner", "echo up; exec sleep 1000");
