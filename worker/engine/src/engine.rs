@@ -296,7 +296,7 @@ impl Inner {
         }
         self.index.insert(record, state, stored);
         self.index.with_entry(&id, |entry| entry.paused = paused);
-        Ok(())
+        self.end_temporary_pause(&id)
     }
 
     /// Calls the listener, which may block.

@@ -139,7 +139,7 @@ fn a_swapped_symlink_does_not_reach_the_host(fixture: &Fixture) {
 
 #[test]
 fn changes_are_listed_exported_and_committed() {
-    let fixture = Fixture::new();
+    let mut fixture = Fixture::new();
     let mut events = fixture.follow_events("type=container");
     fixture.ok("run -d --name app --network none -e KEPT=yes -v /data IMAGE sleep 1000");
     fixture.ok("exec app -- echo new > /new; ln /new /same; rm /bin/vi; chmod 600 /etc/group; touch /data/inside");
@@ -166,6 +166,21 @@ fn changes_are_listed_exported_and_committed() {
         events.wait_line(&[action], TIMEOUT);
     }
     a_stalled_client_delays_a_start_but_not_a_stop(&fixture);
+    a_crash_during_a_commit_does_not_leave_the_container_paused(&mut fixture);
+}
+
+fn a_crash_during_a_commit_does_not_leave_the_container_paused(fixture: &mut Fixture) {
+    fixture.ok("run -d --name slow --network none IMAGE sleep 1000");
+    // A sparse file keeps the commit busy.
+    fixture.ok("exec slow dd if=/dev/zero of=/large bs=1M seek=8000 count=1");
+    let mut events = fixture.follow_events("container=slow");
+    let _commit = Follower::start(fixture.swarm.hosts[0].client_command(Client::Docker).args(["commit", "slow"]));
+    events.wait_line(&[" pause "], TIMEOUT);
+    fixture.swarm.hosts[0].kill();
+    fixture.swarm.hosts[0].start_daemon();
+    assert_eq!(fixture.ok("inspect -f {{.State.Status}} slow"), "running");
+    assert_eq!(fixture.ok("exec slow echo alive"), "alive");
+    fixture.ok("rm -f slow");
 }
 
 fn a_stalled_client_delays_a_start_but_not_a_stop(fixture: &Fixture) {

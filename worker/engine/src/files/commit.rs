@@ -45,14 +45,8 @@ impl Engine {
         let CommitOptions { base, mut config, name, pause } = options;
         let (record, images) = (self.inspect(reference)?.record, &self.inner.images);
         let (id, parent) = (record.id.as_str(), images.inspect(&record.image_id)?.id.clone());
-        let is_frozen = pause && {
-            let _lock = self.lock(id).await;
-            self.freeze(id).await?
-        };
-        let chain = self.commit_layer(id, &base).await;
-        if is_frozen {
-            self.thaw(id).await?;
-        }
+        let layer = self.commit_layer(id, &base);
+        let chain = if pause { self.while_paused(id, layer).await? } else { layer.await }?;
         config.created = Some(timestamp_now());
         config.history.push(HistoryEntry {
             created: config.created.clone(),
@@ -62,7 +56,7 @@ impl Engine {
             empty_layer: false,
         });
         let (comment, familiar) = (config.comment.clone(), name.as_ref().map(Reference::familiar).unwrap_or_default());
-        let image = NewImage { chain: chain?, config, parent: Some(parent), names: name.into_iter().collect() };
+        let image = NewImage { chain, config, parent: Some(parent), names: name.into_iter().collect() };
         let image = images.create_image(image).await?;
         let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", familiar)];
         self.inner.publish_for(&record, "commit", attributes.map(|(key, value)| (key.to_owned(), value)).into());
