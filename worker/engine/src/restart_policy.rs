@@ -49,9 +49,9 @@ impl RestartState {
         }
     }
 
-    /// Handles a start that a client requested.
+    /// Handles a start that a client requested. Its outcome ends a pending restart, and wakes those who wait for that.
     pub(crate) fn reset(&mut self) {
-        *self = Self { requests: self.requests, ..Self::default() };
+        (self.count, self.delay) = (0, Duration::ZERO);
     }
 
     fn should_restart(&self, policy: RestartPolicy, exit: &ExitInfo) -> bool {
