@@ -61,7 +61,11 @@ impl<R: Read> TarReader<R> {
             let size =
                 field(&block, SIZE_AT).ok_or_else(|| malformed(&header.path_bytes(), "its size is not a number"))?;
             match block[TYPE_AT] {
-                b'x' => extension.read_pax(&self.extension(size, header)?)?,
+                b'x' => {
+                    // As in Docker, only the last header's attributes apply. That also bounds their size.
+                    extension.xattrs.clear();
+                    extension.read_pax(&self.extension(size, header)?)?;
+                }
                 // Global headers concern archives as a whole; Docker ignores them too.
                 b'g' => drop(self.extension(size, header)?),
                 b'L' => extension.path = Some(until_nul(self.extension(size, header)?)),
