@@ -155,6 +155,24 @@ fn a_pause_and_an_update_outlast_the_daemon() {
 }
 
 #[test]
+fn a_paused_container_keeps_its_health() {
+    let fixture = Fixture::new(Swarm::unjoined(1));
+    let check = |command| ["--health-cmd", command, "--health-interval", "100ms", "--health-retries", "10"];
+    fixture.run("app", &check("test ! -e /sick"), IDLE);
+    fixture.wait_inspect("app", "{{.State.Health.Status}}", "healthy");
+    fixture.docker("pause app").ok();
+    // By the time this container has failed 20 checks, the paused one would be unhealthy too.
+    fixture.run("clock", &check("false"), IDLE);
+    wait_until_eq("whether 20 checks have failed", TIMEOUT, &true, || {
+        fixture.inspect("clock", "{{.State.Health.FailingStreak}}").parse().is_ok_and(|count: u32| count >= 20)
+    });
+    assert_eq!(fixture.inspect("app", "{{.State.Status}},{{.State.Health.Status}}"), "paused,healthy");
+    fixture.docker("unpause app").ok();
+    fixture.docker("exec app touch /sick").ok();
+    fixture.wait_inspect("app", "{{.State.Health.Status}}", "unhealthy");
+}
+
+#[test]
 fn restarts_are_counted_and_reported() {
     let mut fixture = Fixture::new(Swarm::unjoined(1));
     let status = "{{.State.Status}},{{.RestartCount}}";

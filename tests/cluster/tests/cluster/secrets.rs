@@ -138,7 +138,8 @@ fn assert_files(fixture: &Fixture, container: &str) {
     assert!(conf.ok().starts_with(&format!("slot={slot} mode=m{slot} key={FIRST} on=")), "{}", conf.out);
     assert!(conf.out.trim_end().ends_with(" tier:front"), "{}", conf.out);
     assert_eq!(exec("echo $MODE").ok(), format!("m{slot}"));
-    assert!(exec("mount").ok().contains("/run/secrets/app/key type tmpfs (ro,"), "{}", exec("mount").out);
+    let mounts = exec("mount");
+    assert!(mounts.ok().contains("\ntmpfs on /run/secrets/app/key type tmpfs (ro,"), "{}", mounts.out);
     for path in ["/run/secrets/app/key", "/etc/app/app.conf"] {
         for attempt in ["echo x >", "rm -f", "chmod 777", "mount -o remount,rw"] {
             let error = exec(&format!("{attempt} {path}")).expect_failure();
