@@ -119,8 +119,8 @@ impl Daemon {
             since: created_at("since")?,
             ancestors: filters.values("ancestor").filter_map(|name| self.image_id(name)).collect(),
             exit_codes: filters.values("exited").map(exit_code).collect::<Result<_, _>>()?,
-            published: PortFilter::parse(filters, "publish")?,
-            exposed: PortFilter::parse(filters, "expose")?,
+            published: PortFilter::parse(filters, "publish", None)?,
+            exposed: PortFilter::parse(filters, "expose", Some("tcp"))?,
         })
     }
 }
@@ -191,13 +191,15 @@ impl ListFilter<'_> {
 /// A value of the `publish` or `expose` filter: `PORT[-PORT][/PROTOCOL]`.
 struct PortFilter<'a> {
     numbers: RangeInclusive<u16>,
-    protocol: &'a str,
+    /// `None` matches any protocol.
+    protocol: Option<&'a str>,
 }
 
 impl<'a> PortFilter<'a> {
-    fn parse(filters: &'a Filters, key: &str) -> Result<Vec<Self>, ApiError> {
+    fn parse(filters: &'a Filters, key: &str, default_protocol: Option<&'a str>) -> Result<Vec<Self>, ApiError> {
         let parse = |text: &'a str| {
-            let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+            let (range, protocol) =
+                text.split_once('/').map_or((text, default_protocol), |(range, protocol)| (range, Some(protocol)));
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             match (first.parse(), last.parse()) {
                 (Ok(first), Ok(last)) => Ok(Self { numbers: first..=last, protocol }),
@@ -208,7 +210,7 @@ impl<'a> PortFilter<'a> {
     }
 
     fn matches(&self, number: u16, protocol: &str) -> bool {
-        self.numbers.contains(&number) && self.protocol.eq_ignore_ascii_case(protocol)
+        self.numbers.contains(&number) && self.protocol.is_none_or(|wanted| wanted.eq_ignore_ascii_case(protocol))
     }
 }
 

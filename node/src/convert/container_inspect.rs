@@ -60,7 +60,7 @@ pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> Containe
         state: container_status(view).to_owned(),
         status: status_text(view, &facts.health, now),
         host_config: SummaryHostConfig {
-            network_mode: network_mode(record),
+            network_mode: record.network.mode.clone(),
             annotations: facts.spec.map(|spec| spec.annotations.clone()).unwrap_or_default(),
         },
         network_settings: SummaryNetworkSettings { networks },
@@ -115,6 +115,8 @@ pub fn container_inspect(facts: ContainerFacts<'_>) -> ContainerInspect {
 
 fn network_settings(view: &ContainerView, networks: BTreeMap<String, EndpointSettings>) -> ContainerNetworkSettings {
     let bridge = networks.get("bridge").cloned().unwrap_or_default();
+    // Unlike Docker, this also shows the address of a container that is not on the default bridge.
+    let primary = networks.get("bridge").or(networks.values().next());
     let namespace = view.record.network.namespace.as_ref();
     ContainerNetworkSettings {
         sandbox_id: view.record.id.clone(),
@@ -122,7 +124,7 @@ fn network_settings(view: &ContainerView, networks: BTreeMap<String, EndpointSet
         bridge: String::new(),
         endpoint_id: bridge.endpoint_id,
         gateway: bridge.gateway,
-        ip_address: bridge.ip_address,
+        ip_address: primary.map(|endpoint| endpoint.ip_address.clone()).unwrap_or_default(),
         ip_prefix_len: bridge.ip_prefix_len,
         ipv6_gateway: bridge.ipv6_gateway,
         global_ipv6_address: bridge.global_ipv6_address,
@@ -131,10 +133,6 @@ fn network_settings(view: &ContainerView, networks: BTreeMap<String, EndpointSet
         ports: api_ports(view),
         networks,
     }
-}
-
-fn network_mode(record: &ContainerRecord) -> String {
-    if record.network.mode == "default" { "bridge".to_owned() } else { record.network.mode.clone() }
 }
 
 fn config(record: &ContainerRecord) -> types::ContainerConfig {
@@ -177,7 +175,7 @@ fn host_config(view: &ContainerView) -> HostConfig {
     let paths = |paths: &[&str]| (!options.privileged).then(|| paths.iter().map(|path| (*path).to_owned()).collect());
     let mut host = HostConfig {
         log_config: LogConfig { kind: record.log.driver.clone(), config: record.log.options.clone() },
-        network_mode: network_mode(record),
+        network_mode: record.network.mode.clone(),
         restart_policy: types::RestartPolicyConfig { name: "no".to_owned(), maximum_retry_count: 0 },
         cap_add: listed(record.capabilities.0.clone()),
         cap_drop: listed(record.capabilities.1.clone()),
@@ -195,9 +193,9 @@ fn host_config(view: &ContainerView) -> HostConfig {
         oom_kill_disable: Some(false),
         init: record.init.then_some(true),
         port_bindings: active_bindings(view),
-        dns: listed(options.dns.nameservers),
-        dns_search: listed(options.dns.search),
-        dns_options: listed(options.dns.options),
+        dns: Some(options.dns.nameservers),
+        dns_search: Some(options.dns.search),
+        dns_options: Some(options.dns.options),
         extra_hosts: listed(options.hosts.iter().flat_map(|line| extra_hosts(line))),
         group_add: listed(options.groups),
         oom_score_adj: i64::from(options.oom_score_adj),
@@ -216,7 +214,6 @@ fn extra_hosts(line: &str) -> impl Iterator<Item = String> {
     words.map(move |name| format!("{name}:{address}"))
 }
 
-/// As in Docker, the mounts of `HostConfig.Tmpfs` are not listed.
 fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPoint> {
     let convert = |mount: &shoal_engine::MountPoint| {
         let destination = clean_path(&mount.target);
@@ -231,8 +228,7 @@ fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPo
             propagation: mount.propagation.clone(),
         }
     };
-    let is_listed = |mount: &&shoal_engine::MountPoint| spec.is_none_or(|spec| !spec.tmpfs.contains_key(&mount.target));
-    record.mounts.iter().filter(is_listed).map(convert).collect()
+    record.mounts.iter().map(convert).collect()
 }
 
 /// Returns the options that `Binds` gives the mount at `target`. Without any, Docker shows `z` for a volume, unless it

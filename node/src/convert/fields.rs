@@ -301,7 +301,7 @@ fn inspect_repeats_the_request() {
     let mut fields = host_dependent_fields();
     let without_effect = json!({
         "Init": false, "Isolation": "default", "Runtime": "runc", "VolumeDriver": "nfs", "UsernsMode": "host",
-        "ContainerIDFile": "/id", "Dns": [], "DnsSearch": null, "SecurityOpt": ["label:disable"],
+        "ContainerIDFile": "/id", "CapAdd": [], "CapDrop": null, "SecurityOpt": ["label:disable"],
     });
     fields.as_object_mut().unwrap().extend(without_effect.as_object().unwrap().clone());
     let request = json!({ "AttachStdout": true, "StopTimeout": -1, "HostConfig": fields });

@@ -43,9 +43,9 @@ pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &Contain
         spec.networks.first().and_then(|first| first.mac).map(|mac| mac.to_string()).unwrap_or_default();
     config.shell.clone_from(&spec.shell);
     config.on_build = (!spec.on_build.is_empty()).then(|| spec.on_build.clone());
-    config.stop_timeout = spec
-        .stop_timeout
-        .map(|timeout| if timeout < STOP_TIMEOUT_UNLIMITED { timeout.as_secs().cast_signed() } else { -1 });
+    if spec.stop_timeout >= Some(STOP_TIMEOUT_UNLIMITED) {
+        config.stop_timeout = Some(-1);
+    }
     for target in &spec.volumes {
         config.volumes.get_or_insert_default().insert(target.clone(), Empty {});
     }
@@ -81,6 +81,9 @@ fn resolved(mut requested: HostConfig, recorded: HostConfig, spec: &ContainerSpe
     HostConfig {
         log_config: recorded.log_config,
         network_mode: recorded.network_mode,
+        dns: recorded.dns,
+        dns_search: recorded.dns_search,
+        dns_options: recorded.dns_options,
         masked_paths: recorded.masked_paths,
         readonly_paths: recorded.readonly_paths,
         oom_kill_disable: Some(spec.oom_kill_disable),

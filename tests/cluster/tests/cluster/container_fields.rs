@@ -124,21 +124,23 @@ fn created_container_is_shown_as_in_docker(swarm: &Swarm, image: &str) {
     swarm.cli_ok("network connect --ip 10.94.0.9 --alias early fields shown");
     let endpoint = json!({ "IPAMConfig": { "IPv4Address": "10.94.0.9" }, "Aliases": ["early"], "IPAddress": "" });
     let expected = json!({
-        "Config": { "WorkingDir": "/tmp", "StopTimeout": null },
-        "HostConfig": { "NetworkMode": "bridge", "ShmSize": 64 << 20 },
+        "Config": { "WorkingDir": "/tmp", "StopTimeout": 10 },
+        "HostConfig": { "NetworkMode": "default", "ShmSize": 64 << 20, "Dns": [] },
         "NetworkSettings": { "MacAddress": "02:00:00:00:00:09", "Networks": { "fields": endpoint } },
     });
     let shown = inspect(host, "shown");
     assert_contains("", &shown, &expected);
     assert!(!shown["Config"]["Env"].to_string().contains("HOSTNAME="), "{}", shown["Config"]);
     assert_contains("Mounts", &shown["Mounts"][0], &json!({ "Destination": "/data", "Mode": "z" }));
-    assert_eq!(shown["Mounts"][1], Value::Null, "a tmpfs of --tmpfs should not be listed");
+    assert_contains("Mounts", &shown["Mounts"][1], &json!({ "Type": "tmpfs", "Destination": "/scratch" }));
 
     swarm.cli_ok("start shown");
     let listed = swarm.cli_ok("ps --no-trunc --filter expose=50-60/udp --format {{.Command}},{{.Ports}}");
     assert_eq!(listed, r#""sh -c 'sleep 1000'",53/udp"#);
     assert_eq!(swarm.cli_ok("ps -q --filter expose=53"), "");
     assert_eq!(inspect(host, "shown")["NetworkSettings"]["Networks"]["fields"]["DNSNames"][1], "early");
+    swarm.cli_ok("network disconnect bridge shown");
+    assert_eq!(inspect(host, "shown")["NetworkSettings"]["IPAddress"], "10.94.0.9");
     swarm.cli_ok("pause shown");
     assert_eq!(swarm.cli_ok("info --format {{.ContainersPaused}}"), "1");
     swarm.cli_ok("rm -f shown");
