@@ -7,12 +7,13 @@ mod reference;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::container::{ContainerCommand, ExecArgs, ListArgs, LogsArgs};
+use crate::container::{ContainerCommand, ContainerShortcut, ExecArgs, ListArgs, LogsArgs};
 use crate::doctor::doctor;
 use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
-use crate::error::Error;
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::explain::{ExplainArgs, explain};
-use crate::image::{ImageCommand, ImageListArgs, ImageRemoveArgs, LoadArgs, PullArgs};
+use crate::image::{BuilderCommand, ImageCommand, ImageListArgs, ImageRemoveArgs, ImageShortcut, LoadArgs, PullArgs};
+use crate::login::{LoginArgs, LogoutArgs, login, logout};
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
 use crate::output::console::print;
@@ -24,7 +25,7 @@ use crate::swarm::SwarmCommand;
 use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text, dial_stdio};
 use crate::transport::select::ConnectionFlags;
 use crate::transport::{Client, Endpoint};
-use crate::usage::docker_error;
+use crate::usage::{docker_error, unknown_command};
 use crate::volume::VolumeCommand;
 use generate::{CompletionArgs, ManArgs};
 
@@ -69,6 +70,9 @@ pub(crate) enum Command {
     /// Manage images
     #[command(subcommand)]
     Image(ImageCommand),
+    /// Manage builds
+    #[command(subcommand)]
+    Builder(BuilderCommand),
     /// Manage networks
     #[command(subcommand)]
     Network(NetworkCommand),
@@ -93,6 +97,8 @@ pub(crate) enum Command {
     /// Write the man pages of all commands to a directory
     #[command(hide = true)]
     Man(ManArgs),
+    #[command(flatten)]
+    ContainerShortcut(ContainerShortcut),
     /// List containers
     Ps(ListArgs),
     /// Execute a command in a running container
@@ -101,6 +107,8 @@ pub(crate) enum Command {
     Logs(LogsArgs),
     /// Return low-level information on objects of any kind
     Inspect(InspectArgs),
+    #[command(flatten)]
+    ImageShortcut(ImageShortcut),
     /// Download an image from a registry
     Pull(PullArgs),
     /// Load an image from a tar archive or STDIN
@@ -109,12 +117,22 @@ pub(crate) enum Command {
     Images(ImageListArgs),
     /// Remove one or more images
     Rmi(ImageRemoveArgs),
+    /// Authenticate to a registry
+    Login(LoginArgs),
+    /// Log out from a registry
+    Logout(LogoutArgs),
     /// Show the client and server version information
     Version(FormatArgs),
     /// Display system-wide information
     Info(FormatArgs),
     /// Get real time events from the server
     Events(EventsArgs),
+    /// Show the help of a command
+    Help {
+        /// The command, such as "service create"
+        #[arg(value_name = "COMMAND")]
+        command: Vec<String>,
+    },
 }
 
 impl Arguments {
@@ -148,7 +166,13 @@ impl Command {
             // The client version can be shown even without a connection.
             print(&client_text("not negotiated"))?;
         }
-        self.run_with(&client?).await
+        let is_run = matches!(
+            self,
+            Self::ContainerShortcut(ContainerShortcut::Run(_))
+                | Self::Container(ContainerCommand::Shortcut(ContainerShortcut::Run(_)))
+        );
+        let outcome = async { self.run_with(&client?).await }.await;
+        outcome.map_err(|error| if is_run { Error::Run(Box::new(error)) } else { error })
     }
 
     async fn run_with(self, client: &Client) -> Result<u8, Error> {
@@ -161,6 +185,12 @@ impl Command {
             Self::Config(command) => command.run(client).await,
             Self::Container(command) => command.run(client).await,
             Self::Image(command) => command.run(client).await,
+            Self::Builder(command) => command.run(client).await,
+            Self::ContainerShortcut(command) => command.run(client).await,
+            Self::ImageShortcut(command) => command.run(client).await,
+            Self::Login(args) => login(args, client).await,
+            Self::Logout(args) => logout(&args, &client.endpoint().config),
+            Self::Help { command } => help(&command),
             Self::Network(command) => command.run(client).await,
             Self::Volume(command) => command.run(client).await,
             Self::System(command) => command.run(client).await,
@@ -189,6 +219,20 @@ impl Command {
 /// Runs `shoal completion`.
 pub(crate) fn completion(args: &CompletionArgs) -> Result<u8, Error> {
     generate::completion(args, Arguments::command())
+}
+
+/// Runs `shoal help`.
+pub(crate) fn help(words: &[String]) -> Result<u8, Error> {
+    let mut definition = definition();
+    definition.build();
+    let mut command = &definition;
+    for word in words {
+        command = command.find_subcommand(word).ok_or_else(|| unknown_command(command, word, ""))?;
+    }
+    let has_long_help =
+        command.get_long_about().is_some() || command.get_arguments().any(|it| it.get_long_help().is_some());
+    let text = if has_long_help { command.clone().render_long_help() } else { command.clone().render_help() };
+    print(&text.to_string()).map(|()| EXIT_SUCCESS)
 }
 
 /// Runs `shoal man`.

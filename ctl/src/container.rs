@@ -1,12 +1,22 @@
-//! `shoal container`: lists and inspects the containers of one node, runs commands in them (`exec`) and shows their
-//! output (`logs`).
+//! `shoal container`: the containers of one node.
+//!
+//! `options` and `ports` convert flags to the request that `create` sends. `run` starts a container and attaches to it
+//! through `streams`, which `exec` shares. `lifecycle` has the commands that only name containers.
 
 mod command;
+mod copy;
+mod create;
 mod exec;
+mod lifecycle;
 mod list;
 mod logs;
+mod options;
+mod ports;
+mod run;
+mod stats;
+mod streams;
 
-pub(crate) use command::ContainerCommand;
+pub(crate) use command::{ContainerCommand, ContainerShortcut};
 pub(crate) use exec::ExecArgs;
 pub(crate) use list::ListArgs;
 pub(crate) use logs::LogsArgs;

@@ -6,7 +6,7 @@
 use std::error::Error as _;
 use std::fmt::Write;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
 
@@ -25,13 +25,13 @@ pub(crate) const EXIT_SUCCESS: u8 = 0;
 pub(crate) const EXIT_FAILED: u8 = 1;
 /// The template of `info` or `events` is invalid. Matches Docker.
 pub(crate) const EXIT_FORMAT: u8 = 64;
-/// A flag is invalid and no request was sent. Matches Docker; `exec` leaves lower codes to the command that it runs.
+/// A flag is invalid, or `run` itself failed. Matches Docker, which leaves lower codes to the container's command.
 pub(crate) const EXIT_USAGE: u8 = 125;
-/// `exec`: the command exists but is not executable.
+/// `exec` and `run`: the command exists but is not executable.
 pub(crate) const EXIT_NOT_EXECUTABLE: u8 = 126;
-/// `exec`: the command does not exist.
+/// `exec` and `run`: the command does not exist.
 pub(crate) const EXIT_NOT_FOUND: u8 = 127;
-/// Interrupted by Ctrl-C while the operation continues in the background.
+/// Interrupted by Ctrl-C.
 pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 
 /// All CLI errors, by cause.
@@ -153,6 +153,12 @@ pub(crate) enum Error {
     NotDrained { node: String, reason: String },
     #[error("stopped watching; the operation continues in the background")]
     Interrupted { service: String },
+    #[error("failed to {action}")]
+    Local { action: String, source: io::Error },
+    #[error("failed to build the image: {message}")]
+    Build { message: String, code: u8 },
+    #[error(transparent)]
+    Run(Box<Error>),
     #[error("{} of the objects failed", .0.len())]
     Several(Vec<Error>),
 }
@@ -165,6 +171,15 @@ impl Error {
             1 => Err(failures.remove(0)),
             _ => Err(Self::Several(failures)),
         }
+    }
+
+    pub(crate) fn usage(message: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::Usage { message: message.into(), hint: hint.into() }
+    }
+
+    /// Returns a function that describes an I/O error as a failure to `verb` the local file at `path`.
+    pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |source| Self::Local { action: format!("{verb} {}", path.display()), source }
     }
 
     /// Replaces the daemon's 404 message with the one that Docker's client prints for some commands.
@@ -191,7 +206,15 @@ impl Error {
             Self::Interrupted { .. } => EXIT_INTERRUPTED,
             // `shoal ps | head` is not a failure.
             Self::OutputClosed => EXIT_SUCCESS,
-            Self::Api { action: EXEC, message, .. } | Self::Stream { action: EXEC, message } => exec_code(message),
+            Self::Api { action: EXEC, message, .. } | Self::Stream { action: EXEC, message } => {
+                command_code(message).unwrap_or(EXIT_FAILED)
+            }
+            Self::Build { code, .. } => *code,
+            Self::Run(error) => match &**error {
+                Self::Api { action: START, message, .. } => command_code(message).unwrap_or(EXIT_USAGE),
+                Self::OutputClosed | Self::Flag(FlagError::InputNoTerminal) => error.exit_code(),
+                _ => EXIT_USAGE,
+            },
             _ => EXIT_FAILED,
         }
     }
@@ -201,6 +224,7 @@ impl Error {
         match self {
             Self::OutputClosed => return String::new(),
             Self::Arguments(problem) => return escape::text(&problem.to_string()),
+            Self::Run(error) => return error.report(),
             Self::Several(errors) => return errors.iter().map(Self::report).collect(),
             Self::Interrupted { service } => {
                 let service = escape::line(service);
@@ -293,13 +317,17 @@ pub(crate) fn reason(cause: &(dyn std::error::Error + 'static)) -> String {
 /// The error action for `exec`, whose failures have their own exit codes.
 pub(crate) const EXEC: &str = "run the command in the container";
 
-fn exec_code(message: &str) -> u8 {
-    if message.contains("permission denied") {
-        EXIT_NOT_EXECUTABLE
+/// The error action for starting a container, whose failures have their own exit codes in `run`.
+pub(crate) const START: &str = "start the container";
+
+/// Returns the shell's exit code for a command that could not be executed.
+fn command_code(message: &str) -> Option<u8> {
+    if message.contains("permission denied") || message.contains("is a directory") {
+        Some(EXIT_NOT_EXECUTABLE)
     } else if message.contains("executable file not found") || message.contains("no such file or directory") {
-        EXIT_NOT_FOUND
+        Some(EXIT_NOT_FOUND)
     } else {
-        EXIT_FAILED
+        None
     }
 }
 
@@ -359,6 +387,9 @@ fn api_hint(action: &str, status: u16, message: &str) -> Option<String> {
         if action.contains("pull") {
             return image_hint(message);
         }
+        if action.contains("copy") && !message.contains("No such container") {
+            return None;
+        }
         let kind =
             ["service", "node", "task", "network", "image", "container"].into_iter().find(|kind| action.contains(kind));
         return kind.and_then(list_command_for).map(|list| format!("`{list}` lists the existing ones"));
@@ -367,7 +398,9 @@ fn api_hint(action: &str, status: u16, message: &str) -> Option<String> {
 }
 
 fn image_hint(message: &str) -> Option<String> {
-    if message.contains("No such image") {
+    if message.contains("push access denied") {
+        Some("`shoal login REGISTRY` stores your credentials".into())
+    } else if message.contains("No such image") {
         Some("`shoal pull IMAGE` fetches it".into())
     } else if message.contains("server gave HTTP response to HTTPS client") {
         Some("if the registry uses plain HTTP, start shoald with --insecure-registry HOST:PORT".into())

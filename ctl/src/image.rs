@@ -1,9 +1,13 @@
-//! `shoal image`: pulls, loads, lists and removes the images of one node.
+//! `shoal image` and `shoal builder`: builds, transfers, lists and removes the images of one node.
 
+mod build;
+mod build_context;
 mod command;
 mod fetch;
 mod list;
+mod progress;
+mod publish;
 
-pub(crate) use command::{ImageCommand, ImageRemoveArgs};
-pub(crate) use fetch::{LoadArgs, PullArgs};
+pub(crate) use command::{BuilderCommand, ImageCommand, ImageRemoveArgs, ImageShortcut};
+pub(crate) use fetch::{LoadArgs, PullArgs, pull_image};
 pub(crate) use list::ImageListArgs;

@@ -72,3 +72,17 @@ pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
 pub(crate) const SSH_STDERR_WAIT: Duration = Duration::from_secs(5);
 /// Time for an ssh connection to become idle after a response. It stays busy only if the daemon left the request unread.
 pub(crate) const SSH_IDLE_WAIT: Duration = Duration::from_secs(1);
+
+/// The number of containers that one command stops, removes or samples at a time. Matches Docker.
+pub(crate) const CONCURRENT_CONTAINERS_MAX: usize = 50;
+/// The number of SIGINTs or SIGTERMs after which `run` exits although its container has not. Matches Docker.
+pub(crate) const INTERRUPTS_MAX: usize = 3;
+/// The time between two samples of `stats`, over which CPU usage is averaged. Matches Docker.
+pub(crate) const STATS_INTERVAL: Duration = Duration::from_secs(1);
+/// The size of a chunk of an uploaded archive: about one socket buffer, so that small files share a write.
+pub(crate) const UPLOAD_CHUNK_BYTES: usize = 128 << 10;
+/// Chunks that wait for the connection: enough to read files while earlier ones are sent.
+pub(crate) const UPLOAD_CHUNKS_MAX: usize = 8;
+/// The total size of a build's secrets. They are sent in a header, which base64 nearly doubles, and the daemon accepts
+/// about 400 kB of headers.
+pub(crate) const BUILD_SECRETS_BYTES_MAX: u64 = 128 << 10;

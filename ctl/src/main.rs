@@ -3,6 +3,7 @@
 //! Each management command has a module (`swarm`, `node`, `service`, ...). `flags` parses flag values, `output` formats
 //! results, `transport` connects to the daemon, and `error` defines errors and exit codes.
 
+mod archive;
 mod command;
 mod compose;
 mod container;
@@ -14,9 +15,11 @@ mod flags;
 mod image;
 mod input;
 mod limits;
+mod login;
 mod network;
 mod node;
 mod output;
+mod prune;
 mod secret_config;
 mod service;
 mod shoald;
@@ -31,7 +34,7 @@ mod volume;
 
 use std::process::ExitCode;
 
-use command::{Arguments, Command, completion, man};
+use command::{Arguments, Command, completion, help, man};
 use error::Error;
 use simulate::simulate;
 use stack::{StackCommand, config};
@@ -61,6 +64,8 @@ async fn run(arguments: Arguments) -> Result<u8, Error> {
         Command::Stack { command: StackCommand::Config(args), .. } => return config(&args),
         Command::Completion(args) => return completion(&args),
         Command::Man(args) => return man(args),
+        Command::Help { command } => return help(&command),
+        Command::Logout(args) => return login::logout(&args, &arguments.connection.config_dir()),
         _ => {}
     }
     arguments.command.run(arguments.connection.endpoint()?).await

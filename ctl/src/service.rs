@@ -25,7 +25,7 @@ mod watch;
 pub(crate) use api::{Credentials, UpdateOptions, send};
 pub(crate) use command::ServiceCommand;
 pub(crate) use create::CreateArgs;
-pub(crate) use flags::{RegistryFlags, WaitFlags};
+pub(crate) use flags::{HealthFlags, RegistryFlags, WaitFlags};
 pub(crate) use host_access::{check_host_access, merge_devices, set_privileged_and_shm_size};
 pub(crate) use list::list_services;
 pub(crate) use references::{pin_image, with_tag};

@@ -1,7 +1,8 @@
-//! Daemon-wide commands: version, info, events, and inspecting objects of any kind.
+//! Daemon-wide commands: version, info, events, disk usage, and inspecting objects of any kind.
 
 mod command;
 mod dial_stdio;
+mod disk_usage;
 mod events;
 mod format;
 mod info;

@@ -3,11 +3,12 @@
 //! `select` chooses the daemon from flags, the environment and Docker's contexts (`config`). The result is an `endpoint`:
 //! an address (`host`) that is reached directly, over `tls` or through `ssh`. `client` speaks HTTP to it, `call` builds
 //! one request, and `stream` reads streaming responses. `stdin` reads standard input, and `registry_auth` supplies
-//! registry credentials.
+//! registry credentials, which `credential_store` saves and erases.
 
 pub(crate) mod call;
 pub(crate) mod client;
 mod config;
+pub(crate) mod credential_store;
 pub(crate) mod endpoint;
 pub(crate) mod host;
 pub(crate) mod registry_auth;
@@ -19,4 +20,5 @@ mod tls;
 
 pub(crate) use call::Filters;
 pub(crate) use client::Client;
+pub(crate) use config::ConfigDir;
 pub(crate) use endpoint::Endpoint;

@@ -19,14 +19,12 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
     let known = words.iter().take_while(|word| **word != unknown);
     let command = known.fold(definition, |command, word| command.find_subcommand(word).unwrap_or(command));
     let path = command.get_bin_name()?;
-    let hint = match context(ContextKind::SuggestedArg) + &context(ContextKind::SuggestedSubcommand) {
-        similar if similar.is_empty() => format!("`{path} --help` shows the usage"),
-        similar => format!("did you mean {similar}?"),
-    };
+    let similar = context(ContextKind::SuggestedArg) + &context(ContextKind::SuggestedSubcommand);
+    let hint = usage_hint(path, &similar);
     let invalid_flag = |message| Error::InvalidFlag { message, hint: hint.clone() };
     let usage_error = |message| Error::Usage { message, hint: hint.clone() };
     Some(match error.kind() {
-        ErrorKind::InvalidSubcommand => usage_error(format!("unknown command: {path} {unknown}")),
+        ErrorKind::InvalidSubcommand => unknown_command(command, &unknown, &similar),
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
             let argument = command.get_arguments().find(|argument| argument.to_string() == invalid_arg)?;
             let choices = || format!("use one of {}", context(ContextKind::ValidValue));
@@ -44,7 +42,10 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
         }
         ErrorKind::UnknownArgument if invalid_arg.starts_with('-') && invalid_arg != "-" => {
             let kind = if invalid_arg.starts_with("--") { "flag" } else { "shorthand flag" };
-            invalid_flag(format!("unknown {kind}: {}", describe_flag(&invalid_arg)))
+            Error::InvalidFlag {
+                message: format!("unknown {kind}: {}", describe_flag(&invalid_arg)),
+                hint: format!("{hint}\nfor a Docker option that shoal lacks, {DOCKER_CLI}"),
+            }
         }
         ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument | ErrorKind::TooFewValues
             if !invalid_arg.starts_with("--") =>
@@ -53,6 +54,22 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
         }
         _ => return None,
     })
+}
+
+/// Returns the error for a word that is not a subcommand of `parent`. `similar` is a suggestion, or empty.
+pub(crate) fn unknown_command(parent: &Command, word: &str, similar: &str) -> Error {
+    let path = parent.get_bin_name().unwrap_or(parent.get_name());
+    let is_dockers = |(name, words): &(&str, &str)| *name == parent.get_name() && words.split(' ').any(|it| it == word);
+    let hint = if DOCKER_ONLY.iter().any(is_dockers) {
+        format!("for `{} {word}`, {DOCKER_CLI}", path.replacen("shoal", "docker", 1))
+    } else {
+        usage_hint(path, similar)
+    };
+    Error::usage(format!("unknown command: {path} {word}"), hint)
+}
+
+fn usage_hint(path: &str, similar: &str) -> String {
+    if similar.is_empty() { format!("`{path} --help` shows the usage") } else { format!("did you mean {similar}?") }
 }
 
 /// Returns whether Docker parses this argument as a plain string, and validates it later or leaves that to the daemon.
@@ -114,3 +131,14 @@ fn argument_count_message(command: &Command) -> String {
         _ => format!("requires at least {least} and at most {}", arguments(most)),
     }
 }
+
+const DOCKER_CLI: &str = "use the Docker CLI, which works with shoald: set DOCKER_HOST to the daemon's address";
+
+/// Docker's commands that shoald serves but `shoal` does not have, by parent command.
+const DOCKER_ONLY: [(&str, &str); 5] = [
+    ("shoal", "attach commit diff export history import port rename search top update"),
+    ("shoal", "bake buildx compose context manifest"),
+    ("container", "attach commit diff export port rename top update"),
+    ("image", "history import"),
+    ("builder", "bake du inspect ls"),
+];

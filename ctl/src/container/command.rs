@@ -3,12 +3,18 @@
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
+use super::copy::{CopyArgs, copy};
+use super::create::{ContainerCreateArgs, create};
 use super::exec::{ExecArgs, exec};
+use super::lifecycle::{self, Containers, KillArgs, RemoveArgs, StopArgs};
 use super::list::{ListArgs, list};
 use super::logs::{LogsArgs, logs};
+use super::run::{RunArgs, StartArgs, run, start};
+use super::stats::{StatsArgs, stats};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::Inspection;
 use crate::output::console::print_formatted;
+use crate::prune::{self, PruneFlags};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
@@ -22,6 +28,40 @@ pub(crate) enum ContainerCommand {
     List(ListArgs),
     /// Fetch the logs of a container
     Logs(LogsArgs),
+    /// Remove all stopped containers
+    Prune(PruneFlags),
+    #[command(flatten)]
+    Shortcut(ContainerShortcut),
+}
+
+/// The subcommands that have the same name at the top level.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ContainerShortcut {
+    /// Create and run a new container from an image
+    Run(Box<RunArgs>),
+    /// Create a new container
+    Create(Box<ContainerCreateArgs>),
+    /// Start one or more stopped containers
+    Start(StartArgs),
+    /// Stop one or more running containers
+    Stop(StopArgs),
+    /// Restart one or more containers
+    Restart(StopArgs),
+    /// Kill one or more running containers
+    Kill(KillArgs),
+    /// Remove one or more containers
+    #[command(alias = "remove")]
+    Rm(RemoveArgs),
+    /// Pause all processes within one or more containers
+    Pause(Containers),
+    /// Unpause all processes within one or more containers
+    Unpause(Containers),
+    /// Block until one or more containers stop, then print their exit codes
+    Wait(Containers),
+    /// Copy files between a container and the local file system
+    Cp(CopyArgs),
+    /// Display a live stream of the resource usage of containers
+    Stats(StatsArgs),
 }
 
 #[derive(Args, Debug)]
@@ -41,6 +81,27 @@ impl ContainerCommand {
             Self::Inspect(args) => inspect(args, client).await,
             Self::List(args) => list(args, client).await,
             Self::Logs(args) => logs(args, client).await,
+            Self::Prune(args) => prune::containers(args, client).await,
+            Self::Shortcut(command) => command.run(client).await,
+        }
+    }
+}
+
+impl ContainerShortcut {
+    pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
+        match self {
+            Self::Run(args) => run(*args, client).await,
+            Self::Create(args) => create(*args, client).await,
+            Self::Start(args) => start(args, client).await,
+            Self::Stop(args) => lifecycle::stop(args, client).await,
+            Self::Restart(args) => lifecycle::restart(args, client).await,
+            Self::Kill(args) => lifecycle::kill(args, client).await,
+            Self::Rm(args) => lifecycle::remove(args, client).await,
+            Self::Pause(containers) => containers.post(client, "pause", "pause the container", &[]).await,
+            Self::Unpause(containers) => containers.post(client, "unpause", "unpause the container", &[]).await,
+            Self::Wait(containers) => lifecycle::wait(containers, client).await,
+            Self::Cp(args) => copy(args, client).await,
+            Self::Stats(args) => stats(args, client).await,
         }
     }
 }

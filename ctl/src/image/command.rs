@@ -1,14 +1,17 @@
-//! The subcommands of `shoal image`.
+//! The subcommands of `shoal image` and `shoal builder`.
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use shoal_api::types::ImageDeleteItem;
 
+use super::build::{BuildArgs, build};
 use super::fetch::{LoadArgs, PullArgs, load, pull};
 use super::list::{ImageListArgs, list};
+use super::publish::{PushArgs, SaveArgs, TagArgs, push, save, tag};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::Inspection;
 use crate::output::console::{print_formatted, print_line};
+use crate::prune::{self, BuilderPruneArgs, ImagePruneArgs};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
@@ -25,6 +28,31 @@ pub(crate) enum ImageCommand {
     /// Remove one or more images
     #[command(name = "rm", visible_alias = "remove")]
     Remove(ImageRemoveArgs),
+    /// Remove unused images
+    Prune(ImagePruneArgs),
+    #[command(flatten)]
+    Shortcut(ImageShortcut),
+}
+
+/// The subcommands that have the same name at the top level.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ImageShortcut {
+    /// Build an image from a Dockerfile
+    Build(Box<BuildArgs>),
+    /// Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE
+    Tag(TagArgs),
+    /// Upload an image to a registry
+    Push(PushArgs),
+    /// Save one or more images to a tar archive (streamed to STDOUT by default)
+    Save(SaveArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BuilderCommand {
+    /// Build an image from a Dockerfile
+    Build(Box<BuildArgs>),
+    /// Remove build cache
+    Prune(BuilderPruneArgs),
 }
 
 #[derive(Args, Debug)]
@@ -58,6 +86,28 @@ impl ImageCommand {
             Self::List(args) => list(args, client).await,
             Self::Pull(args) => pull(args, client).await,
             Self::Remove(args) => remove(args, client).await,
+            Self::Prune(args) => prune::images(args, client).await,
+            Self::Shortcut(command) => command.run(client).await,
+        }
+    }
+}
+
+impl ImageShortcut {
+    pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
+        match self {
+            Self::Build(args) => build(*args, client).await,
+            Self::Tag(args) => tag(args, client).await,
+            Self::Push(args) => push(args, client).await,
+            Self::Save(args) => save(args, client).await,
+        }
+    }
+}
+
+impl BuilderCommand {
+    pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
+        match self {
+            Self::Build(args) => build(*args, client).await,
+            Self::Prune(args) => prune::build_cache(args, client).await,
         }
     }
 }

@@ -7,20 +7,18 @@ use clap::Args;
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use shoal_api::types::ProgressMessage;
 use shoal_syntax::reference::Parts;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
+use super::progress::show_progress;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
-use crate::output::console::print_line;
-use crate::output::human::size;
-use crate::output::screen::{Line, Screen};
+use crate::output::console::{is_terminal, print_line};
+use crate::output::screen::Screen;
 use crate::service::with_tag;
-use crate::transport::call::{Call, RequestBody};
+use crate::transport::call::RequestBody;
 use crate::transport::stdin::stdin;
-use crate::transport::stream::JsonStream;
 use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug)]
@@ -48,18 +46,27 @@ pub(crate) struct LoadArgs {
 
 pub(crate) async fn pull(args: PullArgs, client: &Client) -> Result<u8, Error> {
     let (name, tag) = split(&args.image);
-    let mut call = client.post("/images/create", PULL).query("fromImage", &name).query("tag", &tag);
-    call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &args.image)?);
-    if let Some(platform) = &args.platform {
-        call = call.query("platform", platform);
-    }
     if !args.quiet && !args.image.contains('@') && with_tag(&args.image) != args.image {
         print_line(&format!("Using default tag: {tag}"))?;
     }
-    show_progress(call, PULL, args.quiet).await?;
+    pull_image(client, &args.image, args.platform.as_deref(), Screen::new(args.quiet)).await?;
     let separator = if tag.contains(':') { '@' } else { ':' };
     print_line(&format!("{name}{separator}{tag}"))?;
     Ok(EXIT_SUCCESS)
+}
+
+/// Pulls one tag or digest with the stored credentials.
+pub(crate) async fn pull_image(
+    client: &Client,
+    image: &str,
+    platform: Option<&str>,
+    screen: Screen,
+) -> Result<(), Error> {
+    let (name, tag) = split(image);
+    let call = client.post("/images/create", PULL).query("fromImage", &name).query("tag", &tag);
+    let call =
+        call.query_if("platform", platform).header(registry_auth::HEADER, registry_auth::for_image(client, image)?);
+    show_progress(call, PULL, screen).await
 }
 
 pub(crate) async fn load(args: LoadArgs, client: &Client) -> Result<u8, Error> {
@@ -71,9 +78,9 @@ pub(crate) async fn load(args: LoadArgs, client: &Client) -> Result<u8, Error> {
         None if std::io::stdin().is_terminal() => return Err(FlagError::NoArchive.into()),
         None => streamed(stdin()?),
     };
-    let call = client.post("/images/load", LOAD).query("quiet", if args.quiet { "1" } else { "0" });
+    let call = client.post("/images/load", LOAD).query("quiet", if args.quiet || !is_terminal() { "1" } else { "0" });
     // Even in quiet mode the daemon reports what it loaded, so show its output.
-    show_progress(call.header("content-type", "application/x-tar").stream(body), LOAD, false).await?;
+    show_progress(call.header("content-type", "application/x-tar").stream(body), LOAD, Screen::new(false)).await?;
     Ok(EXIT_SUCCESS)
 }
 
@@ -82,7 +89,7 @@ fn streamed(reader: impl AsyncRead + Send + Sync + 'static) -> RequestBody {
 }
 
 /// Splits an image reference into the fully qualified name and the tag or digest to send to the daemon.
-fn split(image: &str) -> (String, String) {
+pub(super) fn split(image: &str) -> (String, String) {
     let (name, tag) = match image.split_once('@') {
         Some((name, digest)) => (name.to_owned(), digest.to_owned()),
         None => {
@@ -97,49 +104,6 @@ fn split(image: &str) -> (String, String) {
         None => format!("docker.io/library/{name}"),
     };
     (name, tag)
-}
-
-/// Displays a progress stream until it ends. An error in the stream fails the call.
-async fn show_progress(call: Call<'_>, action: &'static str, quiet: bool) -> Result<(), Error> {
-    let mut stream = JsonStream::new(call.response().await?.into_body(), action);
-    let mut screen = Screen::new(quiet);
-    while let Some(message) = stream.next::<ProgressMessage>().await? {
-        if let Some(detail) = message.error_detail {
-            screen.close();
-            return Err(Error::Stream { action, message: detail.message });
-        }
-        if !message.error.is_empty() {
-            screen.close();
-            return Err(Error::Stream { action, message: message.error });
-        }
-        show(&mut screen, message)?;
-    }
-    screen.close();
-    Ok(())
-}
-
-fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), Error> {
-    if !message.stream.is_empty() {
-        return screen.print_line(message.stream.trim_end_matches('\n'));
-    }
-    if message.status.is_empty() {
-        return Ok(());
-    }
-    if message.id.is_empty() || message.progress_detail.is_none() {
-        let text = if message.id.is_empty() { message.status } else { format!("{}: {}", message.id, message.status) };
-        return screen.print_line(&text);
-    }
-    let detail = message.progress_detail.unwrap_or_default();
-    let mut line = Line::new(message.id, message.status);
-    if detail.total > 0
-        && let (Ok(current), Ok(total)) = (u64::try_from(detail.current), u64::try_from(detail.total))
-    {
-        line.bar = Some((current.min(total), total));
-        if matches!(screen, Screen::Terminal { .. }) {
-            line.text += &format!(" {}/{}", size(detail.current, 4), size(detail.total, 4));
-        }
-    }
-    screen.show(&line)
 }
 
 const PULL: &str = "pull the image";

@@ -25,6 +25,11 @@ pub(crate) fn print_line(line: &str) -> Result<(), Error> {
     print_bytes((escape::line(line) + "\n").as_bytes())
 }
 
+/// Like [`print_line`], for standard error.
+pub(crate) fn print_error_line(line: &str) -> Result<(), Error> {
+    print_error_bytes((escape::line(line) + "\n").as_bytes())
+}
+
 /// Writes raw bytes to standard output.
 pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Error> {
     write_all(&mut io::stdout().lock(), bytes)

@@ -1,10 +1,11 @@
 //! Displays progress lines: updated in place on a terminal, and otherwise as one plain line per change.
 
 use std::collections::HashMap;
+use std::io::{self, IsTerminal};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::console::{is_terminal, print_line};
+use super::console::{is_terminal, print_error_line, print_line};
 use super::escape;
 use crate::error::Error;
 
@@ -27,10 +28,12 @@ impl Line {
 /// Where progress is shown.
 #[derive(Debug)]
 pub(crate) enum Screen {
-    Terminal { lines: MultiProgress, bars: HashMap<String, ProgressBar> },
-    Plain { last: HashMap<String, String> },
+    Terminal { lines: MultiProgress, bars: HashMap<String, ProgressBar>, print: PrintLine },
+    Plain { last: HashMap<String, String>, print: PrintLine },
     Quiet,
 }
+
+type PrintLine = fn(&str) -> Result<(), Error>;
 
 impl Screen {
     pub(crate) fn new(quiet: bool) -> Self {
@@ -38,15 +41,27 @@ impl Screen {
             Self::Quiet
         } else if is_terminal() {
             let lines = MultiProgress::with_draw_target(ProgressDrawTarget::stdout());
-            Self::Terminal { lines, bars: HashMap::new() }
+            Self::Terminal { lines, bars: HashMap::new(), print: print_line }
         } else {
-            Self::Plain { last: HashMap::new() }
+            Self::Plain { last: HashMap::new(), print: print_line }
+        }
+    }
+
+    /// Like [`Self::new`], for a command whose standard output is its result.
+    pub(crate) fn on_stderr(quiet: bool) -> Self {
+        if quiet {
+            Self::Quiet
+        } else if io::stderr().is_terminal() {
+            let lines = MultiProgress::with_draw_target(ProgressDrawTarget::stderr());
+            Self::Terminal { lines, bars: HashMap::new(), print: print_error_line }
+        } else {
+            Self::Plain { last: HashMap::new(), print: print_error_line }
         }
     }
 
     /// Replaces the displayed lines with `shown`, removing any others.
     pub(crate) fn replace(&mut self, shown: &[Line]) -> Result<(), Error> {
-        if let Self::Terminal { lines, bars } = self {
+        if let Self::Terminal { lines, bars, .. } = self {
             bars.retain(|id, bar| {
                 let kept = shown.iter().any(|line| line.id == *id);
                 if !kept {
@@ -62,14 +77,14 @@ impl Screen {
     pub(crate) fn show(&mut self, line: &Line) -> Result<(), Error> {
         match self {
             Self::Quiet => {}
-            Self::Plain { last } => {
+            Self::Plain { last, print } => {
                 // A countdown is useful only on a terminal, so print just its first line.
                 let key = if line.text.starts_with(COUNTDOWN) { COUNTDOWN } else { &line.text };
                 if !key.is_empty() && last.insert(line.id.clone(), key.to_owned()).as_deref() != Some(key) {
-                    print_line(&format!("{}: {}", line.id, line.text))?;
+                    print(&format!("{}: {}", line.id, line.text))?;
                 }
             }
-            Self::Terminal { lines, bars } => {
+            Self::Terminal { lines, bars, .. } => {
                 let added = || lines.add(ProgressBar::new(1).with_prefix(escape::line(&line.id)));
                 draw(bars.entry(line.id.clone()).or_insert_with(added), line);
             }
@@ -81,8 +96,8 @@ impl Screen {
     pub(crate) fn print_line(&mut self, text: &str) -> Result<(), Error> {
         match self {
             Self::Quiet => Ok(()),
-            Self::Plain { .. } => print_line(text),
-            Self::Terminal { lines, .. } => lines.suspend(|| print_line(text)),
+            Self::Plain { print, .. } => print(text),
+            Self::Terminal { lines, print, .. } => lines.suspend(|| print(text)),
         }
     }
 

@@ -63,7 +63,7 @@ impl HealthFlags {
         self.health_cmd.is_some() || self.health_retries.is_some() || times.iter().any(Option::is_some)
     }
 
-    fn apply(&self, check: &mut Option<HealthConfig>) -> Result<(), FlagError> {
+    pub(crate) fn apply(&self, check: &mut Option<HealthConfig>) -> Result<(), FlagError> {
         if self.no_healthcheck {
             if self.given() {
                 return Err(FlagError::Healthcheck);

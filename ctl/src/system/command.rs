@@ -3,16 +3,20 @@
 use clap::Subcommand;
 
 use super::dial_stdio::dial_stdio;
+use super::disk_usage::{DiskUsageArgs, disk_usage};
 use super::events::{EventsArgs, events};
 use super::format::FormatArgs;
 use super::info::info;
 use super::inspect::{InspectArgs, inspect};
 use super::version::version;
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::prune::{self, SystemPruneArgs};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SystemCommand {
+    /// Show disk usage
+    Df(DiskUsageArgs),
     /// Relay standard input and output to the daemon; used by ssh:// connections
     #[command(hide = true)]
     DialStdio,
@@ -22,6 +26,8 @@ pub(crate) enum SystemCommand {
     Info(FormatArgs),
     /// Return low-level information on objects of any kind
     Inspect(InspectArgs),
+    /// Remove unused data
+    Prune(SystemPruneArgs),
     /// Stop all containers on the daemon's host before the host shuts down
     ///
     /// The node's tasks leave load balancing and are replaced on other nodes. Each container is stopped with its own
@@ -35,10 +41,12 @@ pub(crate) enum SystemCommand {
 impl SystemCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         match self {
+            Self::Df(args) => disk_usage(args, client).await,
             Self::DialStdio => dial_stdio(client.endpoint()).await,
             Self::Events(args) => events(args, client).await,
             Self::Info(args) => info(args, client).await,
             Self::Inspect(args) => inspect(args, client).await,
+            Self::Prune(args) => prune::system(args, client).await,
             Self::Shutdown => client.post("/shoal/shutdown", "stop the containers").done().await.map(|()| EXIT_SUCCESS),
             Self::Version(args) => version(args, client).await,
         }

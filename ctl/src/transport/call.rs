@@ -50,6 +50,11 @@ impl<'a> Call<'a> {
         self
     }
 
+    /// Adds a query parameter if it has a value.
+    pub(crate) fn query_if(self, key: &str, value: Option<impl AsRef<str>>) -> Self {
+        value.into_iter().fold(self, |call, value| call.query(key, value))
+    }
+
     /// Adds filters, unless there are none.
     pub(crate) fn filters(self, filters: &Filters) -> Self {
         if filters.is_empty() {
@@ -155,7 +160,7 @@ impl<'a> Call<'a> {
 }
 
 /// Returns a response header as text.
-pub(super) fn header_text<B>(response: &Response<B>, name: &str) -> Option<String> {
+pub(crate) fn header_text<B>(response: &Response<B>, name: &str) -> Option<String> {
     response.headers().get(name)?.to_str().ok().map(str::to_owned)
 }
 

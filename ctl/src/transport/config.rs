@@ -1,15 +1,19 @@
-//! Reads Docker's client configuration directory: `config.json` and the context store.
+//! Docker's client configuration directory: `config.json` and the context store.
 //!
-//! `docker context` writes these files; `shoal` only reads them. A file that exists but cannot be read or parsed is an
-//! error, because ignoring it could send a command to the wrong daemon.
+//! `shoal` writes only the credentials in `config.json`. A file that exists but cannot be read or parsed is an error,
+//! because ignoring it could send a command to the wrong daemon.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
+use shoal_fs::{AtomicFile, Durability};
 
 use crate::error::Error;
 use crate::input;
@@ -37,6 +41,20 @@ impl ConfigDir {
         Ok(read_json(&self.0.join("config.json"))?.unwrap_or_default())
     }
 
+    /// Changes `config.json` atomically and makes it readable only by its owner. Returns its path.
+    pub(super) fn update(&self, change: impl FnOnce(&mut Map<String, Value>)) -> Result<PathBuf, Error> {
+        let path = self.0.join("config.json");
+        let failed = |source| Error::WriteFile { path: path.clone(), source };
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(failed)?;
+        // The lock keeps concurrent logins from losing each other's entries.
+        let directory = File::open(&self.0).map_err(failed)?;
+        directory.lock().map_err(failed)?;
+        let mut settings = self.settings()?;
+        change(&mut settings);
+        replace(&path, &format!("{:#}\n", Value::Object(settings))).map_err(failed)?;
+        Ok(path)
+    }
+
     /// Returns the context that `docker context use` selected.
     pub(super) fn current_context(&self) -> Result<Option<String>, Error> {
         #[derive(Default, Deserialize)]
@@ -52,7 +70,7 @@ impl ConfigDir {
         #[derive(Deserialize)]
         struct Metadata {
             #[serde(rename = "Endpoints")]
-            endpoints: BTreeMap<String, serde_json::Value>,
+            endpoints: BTreeMap<String, Value>,
         }
         let id: String = Sha256::digest(name).iter().map(|byte| format!("{byte:02x}")).collect();
         let path = self.0.join("contexts/meta").join(&id).join("meta.json");
@@ -61,6 +79,20 @@ impl ConfigDir {
         let context: Context = serde_json::from_value(endpoint).map_err(|source| Error::ConfigFile { path, source })?;
         Ok(Some(Context { tls_dir: self.0.join("contexts/tls").join(id).join("docker"), ..context }))
     }
+}
+
+/// Replaces a file, or the target of a symlink. It keeps its owner, who may have run the command with sudo.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let temporary = target.with_added_extension("new");
+    let mut file = AtomicFile::create(&temporary, &target, 0o600)?;
+    if let Ok(old) = target.metadata()
+        && rustix::process::geteuid().is_root()
+    {
+        lchown(&temporary, Some(old.uid()), Some(old.gid()))?;
+    }
+    file.write_all(text.as_bytes())?;
+    file.commit(Durability::Synced)
 }
 
 /// Returns `None` for a missing or empty file.

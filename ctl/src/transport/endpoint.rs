@@ -22,7 +22,7 @@ pub(crate) struct Endpoint {
     pub(super) origin: AddressOrigin,
     /// Set only for a TCP address.
     pub(super) tls: Option<Arc<ClientConfig>>,
-    pub(super) config: ConfigDir,
+    pub(crate) config: ConfigDir,
 }
 
 /// Where the address was found, for messages.

@@ -3,7 +3,7 @@
 //! `config.json` selects the source: the registry's helper in `credHelpers`, or else the helper in `credsStore`, or else
 //! the entry in `auths`. A helper is a program named `docker-credential-NAME` on the `PATH`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
@@ -21,8 +21,23 @@ use crate::output::console::note;
 
 /// Returns the header value for an image. The credentials are empty if there are none for its registry.
 pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
+    Ok(for_registry(client, registry_of(image))?.to_header())
+}
+
+/// Returns the credentials for a registry's key, which are empty if there are none.
+pub(crate) fn for_registry(client: &Client, registry: &str) -> Result<AuthConfig, Error> {
+    Ok(find(&client.endpoint().config.settings()?, registry))
+}
+
+/// Returns the credentials of every registry that `config.json` names. A build can pull from any of them.
+pub(crate) fn all(client: &Client) -> Result<BTreeMap<String, AuthConfig>, Error> {
     let config = client.endpoint().config.settings::<Config>()?;
-    let registry = registry_of(image);
+    let keys = config.auths.iter().flat_map(BTreeMap::keys).chain(config.cred_helpers.iter().flat_map(BTreeMap::keys));
+    let registries: BTreeSet<&str> = keys.map(|key| key_for_server(key)).collect();
+    Ok(registries.into_iter().map(|registry| (registry.to_owned(), find(&config, registry))).collect())
+}
+
+fn find(config: &Config, registry: &str) -> AuthConfig {
     let answer = config.helper(registry, is_installed).map(|helper| {
         let program = format!("{HELPER_PREFIX}{helper}");
         from_helper(Command::new(&program).arg("get"), registry)
@@ -30,16 +45,20 @@ pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
     });
     let credentials = config.credentials(registry, answer);
     // The image may be public, so this is not an error.
-    let credentials = credentials.unwrap_or_else(|problem| {
+    credentials.unwrap_or_else(|problem| {
         note(&format!("WARNING: continuing without credentials for {registry}: {problem}"));
         AuthConfig::default()
-    });
-    Ok(credentials.to_header())
+    })
 }
 
-/// Returns the name under which `docker login` stores the credentials for an image's registry.
+/// Returns the name under which a login stores the credentials for an image's registry.
 fn registry_of(image: &str) -> &str {
     Parts::split(image).registry.map_or(DOCKER_HUB, key_of)
+}
+
+/// Returns the key for a registry's host or URL. An empty one means Docker Hub.
+pub(crate) fn key_for_server(server: &str) -> &str {
+    if server.is_empty() { DOCKER_HUB } else { key_of(host_of(server)) }
 }
 
 fn key_of(host: &str) -> &str {
@@ -48,15 +67,15 @@ fn key_of(host: &str) -> &str {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Config {
-    auths: Option<BTreeMap<String, AuthConfig>>,
+pub(super) struct Config {
+    pub(super) auths: Option<BTreeMap<String, AuthConfig>>,
     creds_store: Option<String>,
-    cred_helpers: Option<BTreeMap<String, String>>,
+    pub(super) cred_helpers: Option<BTreeMap<String, String>>,
 }
 
 impl Config {
     /// Returns the name of the helper that holds a registry's credentials, or `None` if they are in the file.
-    fn helper(&self, registry: &str, is_installed: impl Fn(&str) -> bool) -> Option<&str> {
+    pub(super) fn helper(&self, registry: &str, is_installed: impl Fn(&str) -> bool) -> Option<&str> {
         let store = self.creds_store.as_deref().unwrap_or_default();
         let has_helpers = self.cred_helpers.as_ref().is_some_and(|helpers| !helpers.is_empty());
         if store.is_empty() && !has_helpers && self.auths.as_ref().is_none_or(BTreeMap::is_empty) {
@@ -87,7 +106,7 @@ impl Config {
         if !entry.auth.is_empty() {
             let pair = STANDARD.decode(entry.auth.replace(['\r', '\n'], "")).ok();
             let pair = pair.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-            let invalid = "its auth value in config.json is not USER:PASSWORD in base64; run `docker login` again";
+            let invalid = "its auth value in config.json is not USER:PASSWORD in base64; run `shoal login` again";
             let (username, password) = pair.split_once(':').ok_or(invalid)?;
             credentials.username = username.to_owned();
             credentials.password = password.trim_matches('\0').to_owned();
@@ -101,11 +120,30 @@ fn host_of(key: &str) -> &str {
     rest.split_once('/').map_or(rest, |(host, _)| host)
 }
 
-fn is_installed(program: &str) -> bool {
+pub(super) fn is_installed(program: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|it| it.join(program).is_file()))
 }
 
-/// Runs a helper, which reads the registry from standard input and prints JSON, or else an error message.
+/// Runs a helper and returns its output, or `None` if it has no credentials. A helper that fails prints the reason.
+pub(super) fn run_helper(command: &mut Command, request: &str) -> io::Result<Option<Vec<u8>>> {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    if let Some(mut input) = child.stdin.take() {
+        // If the helper exits without reading, its status and output say why.
+        let _ignored = input.write_all(request.as_bytes());
+    }
+    let output = child.stdout.take().map_or(Ok(Vec::new()), |output| read_bounded(output, CLIENT_FILE_BYTES_MAX))?;
+    let status = child.wait()?;
+    if !status.success() {
+        return match String::from_utf8_lossy(&output).trim() {
+            NOT_FOUND => Ok(None),
+            "" => Err(io::Error::other(status.to_string())),
+            message => Err(io::Error::other(message)),
+        };
+    }
+    Ok(Some(output))
+}
+
+/// Asks a helper for a registry's credentials.
 fn from_helper(command: &mut Command, registry: &str) -> io::Result<AuthConfig> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase", default)]
@@ -113,20 +151,7 @@ fn from_helper(command: &mut Command, registry: &str) -> io::Result<AuthConfig> 
         username: String,
         secret: String,
     }
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    if let Some(mut input) = child.stdin.take() {
-        // If the helper exits without reading, its status and output say why.
-        let _ignored = input.write_all(registry.as_bytes());
-    }
-    let output = child.stdout.take().map_or(Ok(Vec::new()), |output| read_bounded(output, CLIENT_FILE_BYTES_MAX))?;
-    let status = child.wait()?;
-    if !status.success() {
-        return match String::from_utf8_lossy(&output).trim() {
-            NOT_FOUND => Ok(AuthConfig::default()),
-            "" => Err(io::Error::other(status.to_string())),
-            message => Err(io::Error::other(message)),
-        };
-    }
+    let Some(output) = run_helper(command, registry)? else { return Ok(AuthConfig::default()) };
     // The decoder's message could quote the secret.
     let Answer { username, secret } = decode(&output).map_err(|_| io::Error::other("its output is not valid"))?;
     let credentials = AuthConfig { server_address: registry.to_owned(), ..AuthConfig::default() };
@@ -142,11 +167,11 @@ pub(crate) const HEADER: &str = "x-registry-auth";
 /// Docker Hub's key in `config.json` and in credential helpers.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
-const HELPER_PREFIX: &str = "docker-credential-";
+pub(super) const HELPER_PREFIX: &str = "docker-credential-";
 /// A helper's output when it has no credentials for the registry.
 const NOT_FOUND: &str = "credentials not found in native keychain";
 /// The user name with which a helper marks its secret as an identity token.
-const TOKEN_USERNAME: &str = "<token>";
+pub(super) const TOKEN_USERNAME: &str = "<token>";
 
 #[cfg(test)]
 mod tests {

@@ -50,9 +50,13 @@ struct TlsFlags {
 }
 
 impl ConnectionFlags {
+    pub(crate) fn config_dir(&self) -> ConfigDir {
+        ConfigDir(self.config.clone().unwrap_or_else(default_config_dir))
+    }
+
     /// Selects the daemon and loads its TLS files. Does not connect.
     pub(crate) fn endpoint(&self) -> Result<Endpoint, Error> {
-        let config = ConfigDir(self.config.clone().unwrap_or_else(default_config_dir));
+        let config = self.config_dir();
         let (origin, address, tls) = match self.selected_context(&config)? {
             Some((name, selected_by)) if name != DEFAULT_CONTEXT => {
                 let context = config.context(&name)?;

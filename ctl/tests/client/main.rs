@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a panic in a helper is the right way to fail the test")]
 
+mod containers;
 mod contexts;
 mod convergence;
 mod docker_comparison;
@@ -10,6 +11,7 @@ mod escapes;
 mod exec;
 mod fake;
 mod host_commands;
+mod login;
 mod objects;
 mod output;
 mod recorded;

@@ -1,0 +1,8 @@
+//! Tar archives of local files, for `cp` and `build`. `pack` writes and uploads them, and `unpack` extracts untrusted
+//! ones.
+
+mod pack;
+mod unpack;
+
+pub(crate) use pack::{Packer, upload};
+pub(crate) use unpack::extract;

@@ -1,0 +1,133 @@
+//! Writes local files as a tar archive, and streams it to the daemon while it is being written.
+//!
+//! Invariant: after an error the archive gets no end marker and the request is broken off, so the daemon cannot take
+//! part of an archive for all of it.
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, BufWriter, ErrorKind, Read, Write};
+use std::mem::ManuallyDrop;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use futures_util::stream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::Response;
+use hyper::body::{Frame, Incoming};
+use shoal_syntax::dockerignore::Matcher;
+use tar::{Builder, Header};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::error::Error;
+use crate::limits::{UPLOAD_CHUNK_BYTES, UPLOAD_CHUNKS_MAX};
+use crate::transport::call::Call;
+
+/// Sends a request whose body `write` produces on another thread.
+pub(crate) async fn upload(
+    call: Call<'_>,
+    write: impl FnOnce(&mut dyn Write) -> Result<(), Error> + Send + 'static,
+) -> Result<Response<Incoming>, Error> {
+    let (sender, mut chunks) = mpsc::channel(UPLOAD_CHUNKS_MAX);
+    let (report, mut failure) = oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        let mut out = BufWriter::with_capacity(UPLOAD_CHUNK_BYTES, ChunkWriter(sender.clone()));
+        // If the connection has ended, the response or the transport error gives the reason.
+        if let Err(error) = write(&mut out)
+            && !sender.is_closed()
+        {
+            drop(report.send(error));
+            drop(sender.blocking_send(Err(ErrorKind::Interrupted.into())));
+        }
+    });
+    let body = StreamBody::new(stream::poll_fn(move |context| chunks.poll_recv(context)));
+    let response = call.header("content-type", "application/x-tar").stream(BodyExt::boxed(body)).response().await;
+    failure.try_recv().map_or(response, Err)
+}
+
+struct ChunkWriter(mpsc::Sender<io::Result<Frame<Bytes>>>);
+
+impl Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.blocking_send(Ok(Frame::data(Bytes::copy_from_slice(bytes)))).map_err(|_| ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A tar archive that is being written. Dropping a `Builder` would write the end marker.
+pub(crate) struct Packer<'a>(ManuallyDrop<Builder<&'a mut dyn Write>>);
+
+impl<'a> Packer<'a> {
+    pub(crate) fn new(out: &'a mut dyn Write) -> Self {
+        Self(ManuallyDrop::new(Builder::new(out)))
+    }
+
+    /// Adds `root` and everything below it under `name`, without following symlinks. The name `.` adds only a
+    /// directory's contents. `ignored` is matched against the names in the archive.
+    pub(crate) fn add_tree(&mut self, root: &Path, name: &Path, ignored: &Matcher) -> Result<(), Error> {
+        let name = name.strip_prefix(".").unwrap_or(name);
+        let mut pending: Vec<(PathBuf, PathBuf)> = vec![(root.to_owned(), name.to_owned())];
+        while let Some((path, name)) = pending.pop() {
+            let (text, failed) = (name.to_string_lossy(), Error::file("read", &path));
+            let is_excluded = !text.is_empty() && ignored.excludes(&text);
+            if is_excluded && !ignored.has_exceptions_below(&text) {
+                continue;
+            }
+            let metadata = path.symlink_metadata().map_err(failed)?;
+            if !is_excluded && !text.is_empty() {
+                self.add(&path, &name, &metadata).map_err(failed)?;
+            }
+            if metadata.is_dir() {
+                let entries = fs::read_dir(&path).map_err(failed)?.map(|entry| entry.map(|entry| entry.file_name()));
+                let mut children = entries.collect::<io::Result<Vec<_>>>().map_err(failed)?;
+                children.sort_unstable();
+                pending.extend(children.iter().rev().map(|child| (path.join(child), name.join(child))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a regular file from memory.
+    pub(crate) fn add_bytes(&mut self, name: &str, content: &[u8]) -> Result<(), Error> {
+        let mut header = Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        self.0.append_data(&mut header, name, content).map_err(Error::file("send", Path::new(name)))
+    }
+
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
+        self.0.finish().map_err(|source| Error::Local { action: "send the archive".into(), source })
+    }
+
+    fn add(&mut self, path: &Path, name: &Path, metadata: &Metadata) -> io::Result<()> {
+        let mut header = Header::new_gnu();
+        header.set_metadata(metadata);
+        header.set_mode(metadata.mode() & 0o7777);
+        let kind = metadata.file_type();
+        if kind.is_file() {
+            // The header has already announced the size.
+            let mut content = File::open(path)?.take(metadata.len());
+            self.0.append_data(&mut header, name, &mut content)?;
+            return if content.limit() == 0 { Ok(()) } else { Err(io::Error::other("it shrank while it was read")) };
+        }
+        if kind.is_socket() {
+            // Tar has no entry type for sockets.
+            return Ok(());
+        }
+        if kind.is_symlink() {
+            let target = fs::read_link(path)?;
+            if header.set_link_name_literal(target.as_os_str().as_bytes()).is_err() {
+                return self.0.append_link(&mut header, name, target);
+            }
+        }
+        header.set_device_major(rustix::fs::major(metadata.rdev()))?;
+        header.set_device_minor(rustix::fs::minor(metadata.rdev()))?;
+        self.0.append_data(&mut header, name, io::empty())
+    }
+}

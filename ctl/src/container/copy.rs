@@ -1,0 +1,198 @@
+//! `shoal cp`: copies files into or out of a container as a tar archive.
+//!
+//! [`placement`] decides where the copy goes, by the same rules in both directions.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use futures_util::TryStreamExt;
+use http_body_util::BodyExt;
+use hyper::{Method, Response};
+use shoal_api::types::PathStat;
+use shoal_syntax::dockerignore::Matcher;
+use tokio_util::io::{StreamReader, SyncIoBridge};
+
+use crate::archive::{Packer, extract, upload};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::output::console::print_bytes;
+use crate::transport::Client;
+use crate::transport::call::{Call, header_text};
+use crate::transport::stream::next_chunk;
+
+#[derive(Args, Debug)]
+pub(crate) struct CopyArgs {
+    /// Archive mode (copy all uid/gid information)
+    #[arg(short, long)]
+    archive: bool,
+    /// Always follow a symlink in SOURCE
+    #[arg(short = 'L', long)]
+    follow_link: bool,
+    /// Accepted for compatibility; a copy prints no progress
+    #[arg(short = 'q', long = "quiet")]
+    _quiet: bool,
+    /// CONTAINER:PATH, a local path, or - for a tar archive on STDIN. End it with /. to copy a directory's contents
+    #[arg(value_name = "SOURCE")]
+    source: String,
+    /// CONTAINER:PATH, a local path, or - for a tar archive on STDOUT
+    #[arg(value_name = "DESTINATION")]
+    destination: String,
+}
+
+pub(super) async fn copy(args: CopyArgs, client: &Client) -> Result<u8, Error> {
+    let invalid =
+        |message| Err(Error::usage(message, "write one side as CONTAINER:PATH and the other as a local path"));
+    match (in_container(&args.source), in_container(&args.destination)) {
+        _ if args.source.is_empty() || args.destination.is_empty() => invalid("a path cannot be empty"),
+        (Some((container, path)), None) => copy_out(&args, Remote { client, container }, path).await,
+        (None, Some((container, path))) => copy_in(&args, Remote { client, container }, path).await,
+        (Some(_), Some(_)) => invalid("copying between containers is not supported"),
+        (None, None) => invalid("must specify at least one container source"),
+    }?;
+    Ok(EXIT_SUCCESS)
+}
+
+/// Splits `CONTAINER:PATH`. A local path with a colon must start with a slash or a dot.
+fn in_container(argument: &str) -> Option<(&str, &str)> {
+    argument.split_once(':').filter(|_| !argument.starts_with(['/', '.']))
+}
+
+async fn copy_out(args: &CopyArgs, remote: Remote<'_>, source: &str) -> Result<(), Error> {
+    let mut path = source.to_owned();
+    if args.follow_link
+        && let Some(link) = remote.stat(source).await?.filter(PathStat::is_symlink)
+    {
+        path = link.link_target;
+    }
+    let response = remote.call(Method::GET, &path).response().await?;
+    let is_dir = stat_of(&response)?.is_dir();
+    let mut body = response.into_body();
+    if args.destination == "-" {
+        while let Some(chunk) = next_chunk(&mut body, COPY).await? {
+            print_bytes(&chunk)?;
+        }
+        return Ok(());
+    }
+    let failed = Error::file("copy to", Path::new(&args.destination));
+    let (destination, existing) = match fs::canonicalize(&args.destination) {
+        Ok(path) if path.is_dir() || path.is_file() => (path.to_string_lossy().into_owned(), Some(path.is_dir())),
+        Ok(_) => return Err(failed(io::Error::other("it must be a directory or a regular file"))),
+        Err(error) if error.kind() == ErrorKind::NotFound => (args.destination.clone(), None),
+        Err(error) => return Err(failed(error)),
+    };
+    let (directory, name) = placement(source, is_dir, &destination, existing)?;
+    let (directory, name, keep_owners) = (PathBuf::from(directory), name.to_owned(), args.archive);
+    let archive = SyncIoBridge::new(StreamReader::new(body.into_data_stream().map_err(io::Error::other)));
+    let extracted = tokio::task::spawn_blocking(move || extract(archive, &directory, &name, keep_owners));
+    extracted.await.map_err(|error| failed(error.into()))?
+}
+
+async fn copy_in(args: &CopyArgs, remote: Remote<'_>, destination: &str) -> Result<(), Error> {
+    let put = |directory: &str| {
+        let call = remote.call(Method::PUT, directory).query("noOverwriteDirNonDir", "true");
+        call.query_if("copyUIDGID", args.archive.then_some("true"))
+    };
+    if args.source == "-" {
+        let send = |out: &mut dyn io::Write| {
+            io::copy(&mut io::stdin(), out).map(drop).map_err(|source| Error::Input { source })
+        };
+        return upload(put(destination), send).await.map(drop);
+    }
+    let failed = Error::file("copy", Path::new(&args.source));
+    let mut source = PathBuf::from(&args.source);
+    if args.follow_link || source.ends_with("..") {
+        source = fs::canonicalize(&source).map_err(failed)?;
+    }
+    let is_dir = source.symlink_metadata().map_err(failed)?.is_dir();
+    let (mut destination, mut existing) = (destination.to_owned(), remote.stat(destination).await?);
+    if let Some(link) = existing.take_if(|stat| stat.is_symlink()) {
+        existing = remote.stat(&link.link_target).await?;
+        destination = link.link_target;
+    }
+    let named =
+        if Path::new(&args.source).ends_with("..") { source.to_string_lossy() } else { args.source.as_str().into() };
+    let (directory, name) = placement(&named, is_dir, &destination, existing.map(|stat| stat.is_dir()))?;
+    let (call, name) = (put(directory), PathBuf::from(name));
+    let send = move |out: &mut dyn io::Write| {
+        let mut packer = Packer::new(out);
+        packer.add_tree(&source, &name, &Matcher::default())?;
+        packer.finish()
+    };
+    upload(call, send).await.map(drop)
+}
+
+/// Returns the directory that receives the copy, and the copy's name in it. The name `.` merges the source's contents
+/// into the directory. `existing` says whether the destination is a directory, or is `None` if it does not exist.
+fn placement<'a>(
+    source: &'a str,
+    is_dir: bool,
+    destination: &'a str,
+    existing: Option<bool>,
+) -> Result<(&'a str, &'a str), Error> {
+    match existing {
+        Some(true) => Ok((destination, split(source).1)),
+        Some(false) if is_dir => {
+            Err(Error::usage(format!("cannot copy directory {source} to the file {destination}"), "name a directory"))
+        }
+        None if !is_dir && (destination.ends_with('/') || destination.ends_with("/.")) => {
+            Err(Error::usage(format!("no such directory: {destination}"), "create it first, or name a file"))
+        }
+        _ => Ok(split(destination.trim_end_matches("/."))),
+    }
+}
+
+/// Splits a path into its directory and its last component, which is `.` if the path does not end in a name.
+fn split(path: &str) -> (&str, &str) {
+    match path.trim_end_matches('/').rsplit_once('/').unwrap_or((".", path.trim_end_matches('/'))) {
+        (_, "" | "..") => (path, "."),
+        ("", name) => ("/", name),
+        parts => parts,
+    }
+}
+
+/// The archive endpoint of one container.
+struct Remote<'a> {
+    client: &'a Client,
+    container: &'a str,
+}
+
+impl<'a> Remote<'a> {
+    fn call(&self, method: Method, path: &str) -> Call<'a> {
+        self.client.call(method, format!("/containers/{}/archive", self.container), COPY).query("path", path)
+    }
+
+    /// Returns `None` if the path or the container does not exist. The transfer that follows says which.
+    async fn stat(&self, path: &str) -> Result<Option<PathStat>, Error> {
+        match self.call(Method::HEAD, path).response().await {
+            Err(Error::Api { status: 404, .. }) => Ok(None),
+            response => stat_of(&response?).map(Some),
+        }
+    }
+}
+
+fn stat_of<B>(response: &Response<B>) -> Result<PathStat, Error> {
+    let stat = header_text(response, PathStat::HEADER).as_deref().and_then(PathStat::from_header);
+    stat.ok_or_else(|| Error::InvalidResponse { action: COPY, source: "it does not describe the path".into() })
+}
+
+const COPY: &str = "copy the container's files";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_destination_follows_the_rules_of_cp() {
+        assert_eq!(placement("/a/file", false, "/dir", Some(true)).unwrap(), ("/dir", "file"));
+        assert_eq!(placement("/a/file", false, "/other", Some(false)).unwrap(), ("/", "other"));
+        assert_eq!(placement("file", false, "new", None).unwrap(), (".", "new"));
+        assert_eq!(placement("a/", true, "dir", Some(true)).unwrap(), ("dir", "a"));
+        assert_eq!(placement("a/.", true, "dir/new/", None).unwrap(), ("dir", "new"));
+        for contents in ["a/.", ".", "/", "a/.."] {
+            assert_eq!(placement(contents, true, "dir", Some(true)).unwrap(), ("dir", "."));
+        }
+        assert!(placement("a", true, "file", Some(false)).is_err());
+        assert!(placement("file", false, "new/", None).is_err());
+    }
+}

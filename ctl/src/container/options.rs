@@ -1,0 +1,458 @@
+//! The flags that describe a container, shared by `create` and `run`, and their conversion to a create request.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use clap::Args;
+use shoal_api::types::{
+    ContainerConfig, ContainerCreateRequest, DeviceMapping, DeviceRequest, Empty, EndpointIpamConfig, EndpointSettings,
+    HostConfig, LogConfig, MountType, RestartPolicyConfig, Ulimit,
+};
+use shoal_syntax::host_access::Device;
+
+use super::ports::{Ports, exposed, published};
+use crate::error::Error;
+use crate::flags::attachment::{AttachmentError, NetworkFlag};
+use crate::flags::capability::normalize;
+use crate::flags::csv::{CsvError, fields, invalid_value, key_value};
+use crate::flags::host_entry::{HostEntry, ip_address, search_domain};
+use crate::flags::mount::MountFlag;
+use crate::flags::pair::{Pair, environment, label, log_option, to_map, variable};
+use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
+use crate::flags::ulimit::UlimitFlag;
+use crate::input;
+use crate::limits::SPEC_BYTES_MAX;
+use crate::service::HealthFlags;
+use crate::terminal::size;
+
+#[derive(Args, Debug)]
+pub(super) struct ContainerOptions {
+    /// Overwrite the default ENTRYPOINT of the image
+    #[arg(long, value_name = "string")]
+    entrypoint: Option<String>,
+    /// Set environment variables
+    #[arg(short, long, value_name = "list", value_parser = variable)]
+    env: Vec<String>,
+    /// Read in a file of environment variables
+    #[arg(long, value_name = "list")]
+    env_file: Vec<PathBuf>,
+    /// Container host name
+    #[arg(short, long, value_name = "string")]
+    hostname: Option<String>,
+    /// Run an init inside the container that forwards signals and reaps processes
+    #[arg(long)]
+    init: Option<bool>,
+    /// Keep STDIN open even if not attached
+    #[arg(short, long)]
+    pub(super) interactive: bool,
+    /// Set metadata on a container
+    #[arg(short, long, value_name = "list", value_parser = label)]
+    label: Vec<Pair>,
+    /// Logging driver for the container
+    #[arg(long, value_name = "string")]
+    log_driver: Option<String>,
+    /// Log driver options
+    #[arg(long, value_name = "list", value_parser = log_option)]
+    log_opt: Vec<Pair>,
+    /// Restart policy: no, always, unless-stopped or on-failure[:RETRIES]
+    #[arg(long, value_name = "policy", value_parser = restart_policy)]
+    restart: Option<RestartPolicyConfig>,
+    /// Remove the container and its anonymous volumes when it exits
+    #[arg(long)]
+    pub(super) rm: bool,
+    /// Signal to stop the container
+    #[arg(long, value_name = "string")]
+    stop_signal: Option<String>,
+    /// Timeout (in seconds) to stop a container
+    #[arg(long, value_name = "int")]
+    stop_timeout: Option<i64>,
+    /// Allocate a pseudo-TTY
+    #[arg(short, long)]
+    pub(super) tty: bool,
+    /// Username or UID (format: "<name|uid>[:<group|gid>]")
+    #[arg(short, long, value_name = "string")]
+    user: Option<String>,
+    /// Working directory inside the container
+    #[arg(short, long, value_name = "string")]
+    workdir: Option<String>,
+    #[command(flatten)]
+    network: NetworkOptions,
+    #[command(flatten)]
+    storage: StorageOptions,
+    #[command(flatten)]
+    resources: ResourceOptions,
+    #[command(flatten)]
+    security: SecurityOptions,
+    #[command(flatten)]
+    health: HealthFlags,
+    /// The image, then the command and its arguments
+    #[arg(required = true, num_args = 1.., trailing_var_arg = true, value_names = ["IMAGE", "COMMAND"])]
+    image_and_command: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+struct NetworkOptions {
+    /// Add a custom host-to-IP mapping (host:ip)
+    #[arg(long, value_name = "list")]
+    add_host: Vec<HostEntry>,
+    /// Set custom DNS servers
+    #[arg(long, value_name = "list", value_parser = ip_address)]
+    dns: Vec<String>,
+    /// Set DNS options
+    #[arg(long, alias = "dns-opt", value_name = "list")]
+    dns_option: Vec<String>,
+    /// Set custom DNS search domains
+    #[arg(long, value_name = "list", value_parser = search_domain)]
+    dns_search: Vec<String>,
+    /// Expose a port or a range of ports
+    #[arg(long, value_name = "list", value_parser = exposed)]
+    expose: Vec<Ports>,
+    /// IPv4 address on the first network
+    #[arg(long, value_name = "string")]
+    ip: Option<String>,
+    /// IPv6 address on the first network
+    #[arg(long, value_name = "string")]
+    ip6: Option<String>,
+    /// Connect the container to a network
+    #[arg(long, alias = "net", value_name = "network", value_parser = network)]
+    network: Vec<NetworkFlag>,
+    /// Add an alias for the container on the first network
+    #[arg(long, alias = "net-alias", value_name = "list")]
+    network_alias: Vec<String>,
+    /// Publish a container's port to the host (format: "[[ADDRESS:]HOST_PORT:]PORT[/PROTOCOL]")
+    #[arg(short, long, value_name = "list", value_parser = published)]
+    publish: Vec<Ports>,
+    /// Publish all exposed ports to random ports
+    #[arg(short = 'P', long)]
+    publish_all: bool,
+}
+
+#[derive(Args, Debug)]
+struct StorageOptions {
+    /// Attach a file system mount to the container
+    #[arg(long, value_name = "mount")]
+    mount: Vec<MountFlag>,
+    /// Mount the container's root file system as read only
+    #[arg(long)]
+    read_only: bool,
+    /// Mount a tmpfs directory (format: "PATH[:OPTIONS]")
+    #[arg(long, value_name = "list")]
+    tmpfs: Vec<String>,
+    /// Mount a volume or a host path (format: "[SOURCE:]PATH[:OPTIONS]")
+    #[arg(short, long, value_name = "list")]
+    volume: Vec<String>,
+    /// Mount volumes from the specified container
+    #[arg(long, value_name = "list")]
+    volumes_from: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+struct ResourceOptions {
+    /// CPU shares (relative weight)
+    #[arg(short, long, value_name = "int")]
+    cpu_shares: Option<i64>,
+    /// Number of CPUs
+    #[arg(long, value_name = "decimal")]
+    cpus: Option<NanoCpus>,
+    /// CPUs in which to allow execution (0-3, 0,1)
+    #[arg(long, value_name = "string")]
+    cpuset_cpus: Option<String>,
+    /// Memory limit
+    #[arg(short, long, value_name = "bytes")]
+    memory: Option<Bytes>,
+    /// Memory soft limit
+    #[arg(long, value_name = "bytes")]
+    memory_reservation: Option<Bytes>,
+    /// Limit for memory plus swap (-1 = unlimited swap)
+    #[arg(long, value_name = "bytes")]
+    memory_swap: Option<SwapBytes>,
+    /// Limit the number of processes (-1 = unlimited)
+    #[arg(long, value_name = "int")]
+    pids_limit: Option<i64>,
+    /// Size of /dev/shm
+    #[arg(long, value_name = "bytes")]
+    shm_size: Option<Bytes>,
+    /// Ulimit options
+    #[arg(long, value_name = "ulimit")]
+    ulimit: Vec<UlimitFlag>,
+}
+
+#[derive(Args, Debug)]
+struct SecurityOptions {
+    /// Add Linux capabilities
+    #[arg(long, value_name = "list")]
+    cap_add: Vec<String>,
+    /// Drop Linux capabilities
+    #[arg(long, value_name = "list")]
+    cap_drop: Vec<String>,
+    /// Add a host device or a CDI device to the container
+    #[arg(long, value_name = "list")]
+    device: Vec<Device>,
+    /// GPUs to add to the container: "all", a number, or "device=ID"
+    #[arg(long, value_name = "gpu-request", value_parser = gpus)]
+    gpus: Vec<DeviceRequest>,
+    /// Add additional groups to join
+    #[arg(long, value_name = "list")]
+    group_add: Vec<String>,
+    /// IPC mode to use
+    #[arg(long, value_name = "string")]
+    ipc: Option<String>,
+    /// PID namespace to use
+    #[arg(long, value_name = "string")]
+    pid: Option<String>,
+    /// Give extended privileges to this container
+    #[arg(long)]
+    privileged: bool,
+    /// Security options
+    #[arg(long, value_name = "list")]
+    security_opt: Vec<String>,
+    /// Sysctl options
+    #[arg(long, value_name = "map")]
+    sysctl: Vec<Pair>,
+    /// UTS namespace to use
+    #[arg(long, value_name = "string")]
+    uts: Option<String>,
+}
+
+impl ContainerOptions {
+    /// Reads the files that the flags name, and builds the request. A detached container's input outlives its clients.
+    pub(super) fn into_request(self, detached: bool) -> Result<ContainerCreateRequest, Error> {
+        let restart_policy = self.restart.unwrap_or(RestartPolicyConfig { name: "no".into(), maximum_retry_count: 0 });
+        if self.rm && restart_policy.name != "no" {
+            return Err(Error::usage(
+                "conflicting options: cannot specify both --restart and --rm",
+                "omit one of them",
+            ));
+        }
+        let mut words = self.image_and_command.into_iter();
+        let mut config = ContainerConfig {
+            image: words.next().unwrap_or_default(),
+            cmd: listed(words.collect()),
+            entrypoint: self.entrypoint.map(|program| vec![program]),
+            env: environment(&self.env_file, &self.env)?,
+            hostname: self.hostname.unwrap_or_default(),
+            user: self.user.unwrap_or_default(),
+            working_dir: self.workdir.unwrap_or_default(),
+            labels: to_map(&self.label),
+            tty: self.tty,
+            open_stdin: self.interactive,
+            stdin_once: self.interactive && !detached,
+            attach_stdin: self.interactive && !detached,
+            attach_stdout: !detached,
+            attach_stderr: !detached,
+            stop_signal: self.stop_signal.unwrap_or_default(),
+            stop_timeout: self.stop_timeout,
+            ..ContainerConfig::default()
+        };
+        self.health.apply(&mut config.healthcheck)?;
+        let host_config = HostConfig {
+            auto_remove: self.rm,
+            restart_policy,
+            init: self.init,
+            log_config: LogConfig { kind: self.log_driver.unwrap_or_default(), config: to_map(&self.log_opt) },
+            console_size: size().map_or([0; 2], |(rows, columns)| [rows.into(), columns.into()]),
+            ..self.resources.into_host_config()
+        };
+        let mut request = ContainerCreateRequest { config, host_config, ..ContainerCreateRequest::default() };
+        self.network.apply(&mut request)?;
+        self.storage.apply(&mut request)?;
+        self.security.apply(&mut request.host_config)?;
+        Ok(request)
+    }
+}
+
+impl NetworkOptions {
+    fn apply(mut self, request: &mut ContainerCreateRequest) -> Result<(), Error> {
+        let ports = self.expose.iter().chain(&self.publish).flat_map(|ports| &ports.0);
+        request.config.exposed_ports = ports.map(|(port, _)| (port.clone(), Empty {})).collect();
+        let host = &mut request.host_config;
+        for (port, binding) in self.publish.into_iter().flat_map(|ports| ports.0) {
+            host.port_bindings.entry(port).or_default().push(binding);
+        }
+        host.publish_all_ports = self.publish_all;
+        host.extra_hosts = listed(self.add_host.iter().map(|it| format!("{}:{}", it.name, it.address)).collect());
+        (host.dns, host.dns_options, host.dns_search) =
+            (listed(self.dns), listed(self.dns_option), listed(self.dns_search));
+
+        if self.network.is_empty() {
+            self.network.push(NetworkFlag { target: "default".into(), ..NetworkFlag::default() });
+        }
+        host.network_mode.clone_from(&self.network[0].target);
+        self.network[0].aliases.extend(self.network_alias);
+        let mut addresses = (self.ip.is_some() || self.ip6.is_some()).then(|| EndpointIpamConfig {
+            ipv4_address: self.ip.unwrap_or_default(),
+            ipv6_address: self.ip6.unwrap_or_default(),
+            ..EndpointIpamConfig::default()
+        });
+        let endpoints = &mut request.networking_config.endpoints_config;
+        for network in self.network {
+            let settings = EndpointSettings {
+                ipam_config: addresses.take(),
+                aliases: listed(network.aliases),
+                driver_opts: Some(network.driver_options).filter(|options| !options.is_empty()),
+                ..EndpointSettings::default()
+            };
+            if endpoints.insert(network.target.clone(), settings).is_some() {
+                return Err(Error::usage(
+                    format!("network {:?} is specified multiple times", network.target),
+                    "name it once",
+                ));
+            }
+        }
+        // The network mode already says this, and modes such as `host` have no endpoint.
+        if endpoints.len() == 1 {
+            endpoints.retain(|_, settings| *settings != EndpointSettings::default());
+        }
+        Ok(())
+    }
+}
+
+impl StorageOptions {
+    fn apply(self, request: &mut ContainerCreateRequest) -> Result<(), Error> {
+        let host = &mut request.host_config;
+        for volume in self.volume {
+            match volume.split_once(':') {
+                Some((source, rest)) => {
+                    host.binds.get_or_insert_default().push(format!("{}:{rest}", host_path(source)?))
+                }
+                None => drop(request.config.volumes.get_or_insert_default().insert(volume, Empty {})),
+            }
+        }
+        for MountFlag(mut mount) in self.mount {
+            if mount.kind == Some(MountType::Bind) {
+                mount.source = host_path(&mount.source)?;
+            }
+            host.mounts.push(mount);
+        }
+        let tmpfs = self.tmpfs.iter().map(|text| text.split_once(':').unwrap_or((text, "")));
+        host.tmpfs = tmpfs.map(|(path, options)| (path.to_owned(), options.to_owned())).collect();
+        host.volumes_from = listed(self.volumes_from);
+        host.readonly_rootfs = self.read_only;
+        Ok(())
+    }
+}
+
+impl ResourceOptions {
+    fn into_host_config(self) -> HostConfig {
+        let bytes = |amount: Option<Bytes>| amount.map_or(0, |amount| amount.0);
+        let ulimits: BTreeMap<_, _> = self.ulimit.into_iter().map(|it| (it.name, (it.soft, it.hard))).collect();
+        HostConfig {
+            cpu_shares: self.cpu_shares.unwrap_or_default(),
+            nano_cpus: self.cpus.map_or(0, |cpus| cpus.0),
+            cpuset_cpus: self.cpuset_cpus.unwrap_or_default(),
+            memory: bytes(self.memory),
+            memory_reservation: bytes(self.memory_reservation),
+            memory_swap: self.memory_swap.map_or(0, |swap| swap.0),
+            pids_limit: self.pids_limit,
+            shm_size: bytes(self.shm_size),
+            ulimits: listed(ulimits.into_iter().map(|(name, (soft, hard))| Ulimit { name, hard, soft }).collect()),
+            ..HostConfig::default()
+        }
+    }
+}
+
+impl SecurityOptions {
+    fn apply(self, host: &mut HostConfig) -> Result<(), Error> {
+        let (mut requests, mut cdi_names) = (self.gpus, Vec::new());
+        for device in self.device {
+            match device {
+                Device::Cdi(name) => cdi_names.push(name),
+                Device::Path { host: path_on_host, container: path_in_container, permissions: cgroup_permissions } => {
+                    host.devices.get_or_insert_default().push(DeviceMapping {
+                        path_on_host,
+                        path_in_container,
+                        cgroup_permissions,
+                    });
+                }
+            }
+        }
+        if !cdi_names.is_empty() {
+            requests.push(DeviceRequest {
+                driver: "cdi".into(),
+                device_ids: Some(cdi_names),
+                ..DeviceRequest::default()
+            });
+        }
+        host.device_requests = listed(requests);
+        for option in self.security_opt {
+            match option.split_once(['=', ':']) {
+                Some(("systempaths", "unconfined")) => {
+                    (host.masked_paths, host.readonly_paths) = (Some(Vec::new()), Some(Vec::new()));
+                }
+                Some(("seccomp", path)) if !matches!(path, "unconfined" | "builtin") => {
+                    let profile = input::read_text(Path::new(path), SPEC_BYTES_MAX)?;
+                    host.security_opt.get_or_insert_default().push(format!("seccomp={}", profile.trim()));
+                }
+                _ => host.security_opt.get_or_insert_default().push(option),
+            }
+        }
+        [host.cap_add, host.cap_drop] =
+            [self.cap_add, self.cap_drop].map(|names| listed(Vec::from_iter(normalize(&names))));
+        host.group_add = listed(self.group_add);
+        [host.ipc_mode, host.pid_mode, host.uts_mode] = [self.ipc, self.pid, self.uts].map(Option::unwrap_or_default);
+        host.privileged = self.privileged;
+        host.sysctls = to_map(&self.sysctl);
+        Ok(())
+    }
+}
+
+/// An empty list is sent as `null`, so that the image's or the daemon's default applies.
+fn listed<T>(items: Vec<T>) -> Option<Vec<T>> {
+    (!items.is_empty()).then_some(items)
+}
+
+/// Resolves a source that starts with a dot against the working directory. Any other is absolute or a volume's name.
+fn host_path(source: &str) -> Result<String, Error> {
+    if !source.starts_with('.') {
+        return Ok(source.to_owned());
+    }
+    let mut path = std::env::current_dir().map_err(Error::file("resolve", Path::new(source)))?;
+    for component in Path::new(source).components() {
+        match component {
+            Component::ParentDir => drop(path.pop()),
+            Component::Normal(name) => path.push(name),
+            _ => {}
+        }
+    }
+    Ok(path.to_string_lossy().into_owned())
+}
+
+fn network(text: &str) -> Result<NetworkFlag, String> {
+    text.parse().map_err(|error| match error {
+        AttachmentError::Address(key) => {
+            format!("shoal does not have the field {key}: use --ip, --ip6 or the Docker CLI")
+        }
+        other => other.to_string(),
+    })
+}
+
+fn restart_policy(text: &str) -> Result<RestartPolicyConfig, &'static str> {
+    let (name, retries) = text.split_once(':').unwrap_or((text, "0"));
+    match (name, retries.parse()) {
+        ("no" | "always" | "unless-stopped", Ok(count @ 0)) | ("on-failure", Ok(count @ 0..)) => {
+            Ok(RestartPolicyConfig { name: name.to_owned(), maximum_retry_count: count })
+        }
+        _ => Err("invalid restart policy: use no, always, unless-stopped or on-failure[:RETRIES]"),
+    }
+}
+
+fn gpus(text: &str) -> Result<DeviceRequest, CsvError> {
+    let (mut request, mut count, mut capabilities) = (DeviceRequest::default(), None, Vec::new());
+    let list = |value: &str| value.split(',').map(str::to_owned).collect::<Vec<_>>();
+    for field in fields(text)? {
+        let (key, value) = key_value(&field);
+        match value.map_or(("count", field.as_str()), |value| (key.as_str(), value)) {
+            ("count", "all") => count = Some(-1),
+            ("count", value) => {
+                count = Some(value.parse().map_err(|_| invalid_value("count", value, "write all or a number"))?);
+            }
+            ("device", value) => request.device_ids = Some(list(value)),
+            ("driver", value) => request.driver = value.to_owned(),
+            ("capabilities", value) => capabilities = list(value),
+            _ => return Err(CsvError::Key { key: key.clone(), field: field.clone() }),
+        }
+    }
+    capabilities.push("gpu".to_owned());
+    let count = count.unwrap_or(request.device_ids.is_none().into());
+    Ok(DeviceRequest { count, capabilities: Some(vec![capabilities]), ..request })
+}

@@ -1,0 +1,61 @@
+//! Parses a container's `--publish [[ADDRESS:]HOST_PORT:]PORT[/PROTOCOL]` and `--expose`. Ports can be ranges.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use shoal_api::types::PortBinding;
+
+use crate::flags::publish::PublishError;
+
+/// The container ports of one flag, such as `80/tcp`, each with its host address and port.
+#[derive(Clone, Debug)]
+pub(super) struct Ports(pub(super) Vec<(String, PortBinding)>);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PortsError {
+    #[error(transparent)]
+    Port(#[from] PublishError),
+    #[error("invalid IP address: {0}")]
+    Address(String),
+    #[error("invalid port format for --expose: {0}: use --publish to choose a host port")]
+    Expose(String),
+}
+
+pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
+    let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+    let protocol = protocol.to_ascii_lowercase();
+    if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
+        return Err(PublishError::Protocol(protocol).into());
+    }
+    let mut parts = ports.rsplitn(3, ':');
+    let [target, host, address] = [(); 3].map(|()| parts.next().unwrap_or_default());
+    let address = address.trim_matches(['[', ']']);
+    if !address.is_empty() && address.parse::<IpAddr>().is_err() {
+        return Err(PortsError::Address(address.to_owned()));
+    }
+    let targets = range("container", target)?;
+    let host_ports: Vec<String> = match host {
+        "" | "0" => vec![host.to_owned(); targets.len()],
+        _ => match range("host", host)? {
+            // The daemon chooses a free port from the range.
+            _ if targets.len() == 1 => vec![host.to_owned()],
+            ports if ports.len() == targets.len() => ports.map(|port| port.to_string()).collect(),
+            _ => return Err(PublishError::Ranges { published: host.to_owned(), target: target.to_owned() }.into()),
+        },
+    };
+    let binding =
+        |(port, host_port)| (format!("{port}/{protocol}"), PortBinding { host_ip: address.to_owned(), host_port });
+    Ok(Ports(targets.zip(host_ports).map(binding).collect()))
+}
+
+pub(super) fn exposed(text: &str) -> Result<Ports, PortsError> {
+    if text.contains(':') { Err(PortsError::Expose(text.to_owned())) } else { published(text) }
+}
+
+fn range(side: &'static str, text: &str) -> Result<RangeInclusive<u16>, PublishError> {
+    let (start, end) = text.split_once('-').unwrap_or((text, text));
+    match (start.parse(), end.parse()) {
+        (Ok(start), Ok(end)) if 0 < start && start <= end => Ok(start..=end),
+        _ => Err(PublishError::Port { side, text: text.to_owned() }),
+    }
+}

@@ -1,0 +1,186 @@
+//! `shoal run` and `shoal start`: starts a container, attaches to it and exits with its exit code.
+//!
+//! The attach and the wait are in place before the start, so a short-lived container loses neither output nor its code.
+
+use clap::Args;
+use shoal_api::types::{ContainerInspect, ContainerWaitResponse};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinSet;
+
+use super::create::ContainerCreateArgs;
+use super::lifecycle::{Containers, unless_unchanged};
+use super::streams::Streams;
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, START};
+use crate::flags::FlagError;
+use crate::limits::INTERRUPTS_MAX;
+use crate::output::console::{note, print_line};
+use crate::terminal::stdin_is_terminal;
+use crate::transport::stream::JsonStream;
+use crate::transport::{Client, Endpoint};
+
+#[derive(Args, Debug)]
+pub(crate) struct RunArgs {
+    /// Run container in background and print container ID
+    #[arg(short, long)]
+    detach: bool,
+    /// Override the key sequence for detaching a container
+    #[arg(long, value_name = "string")]
+    detach_keys: Option<String>,
+    /// Proxy received signals to the process (default true)
+    #[arg(long)]
+    sig_proxy: Option<bool>,
+    #[command(flatten)]
+    create: ContainerCreateArgs,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct StartArgs {
+    /// Attach STDOUT/STDERR and forward signals
+    #[arg(short, long)]
+    attach: bool,
+    /// Override the key sequence for detaching a container
+    #[arg(long, value_name = "string")]
+    detach_keys: Option<String>,
+    /// Attach container's STDIN
+    #[arg(short, long)]
+    interactive: bool,
+    #[command(flatten)]
+    containers: Containers,
+}
+
+pub(super) async fn run(args: RunArgs, client: &Client) -> Result<u8, Error> {
+    let ContainerCreateArgs { flags, options } = args.create;
+    let (tty, interactive, auto_remove) = (options.tty, options.interactive && !args.detach, options.rm);
+    check_terminal(tty, interactive)?;
+    let id = flags.create(&options.into_request(args.detach)?, client).await?;
+    let outcome = if args.detach {
+        let started = start_container(client, &id).await;
+        print_line(&id).and(started).map(|()| EXIT_SUCCESS)
+    } else {
+        let (detach_keys, forward_signals) = (args.detach_keys, args.sig_proxy.unwrap_or(true));
+        Foreground { id: &id, tty, interactive, auto_remove, detach_keys, forward_signals }.start(client).await
+    };
+    if auto_remove && matches!(outcome, Err(Error::Api { .. })) {
+        // The container never ran. The daemon may have removed it already.
+        drop(client.delete(format!("/containers/{id}"), "remove the container").query("v", "1").done().await);
+    }
+    outcome
+}
+
+pub(super) async fn start(args: StartArgs, client: &Client) -> Result<u8, Error> {
+    if !args.attach && !args.interactive {
+        // One at a time, because a container can depend on an earlier one.
+        let mut failures = Vec::new();
+        for name in &args.containers.names {
+            failures.extend(start_container(client, name).await.and_then(|()| print_line(name)).err());
+        }
+        return Error::all(failures).map(|()| EXIT_SUCCESS);
+    }
+    let [name] = &args.containers.names[..] else {
+        return Err(Error::usage("you cannot start and attach multiple containers at once", "name one container"));
+    };
+    let ContainerInspect { id, config, host_config, .. } = inspect(client, name).await?;
+    let (tty, interactive, auto_remove) = (config.tty, args.interactive && config.open_stdin, host_config.auto_remove);
+    check_terminal(tty, interactive)?;
+    let detach_keys = args.detach_keys;
+    Foreground { id: &id, tty, interactive, auto_remove, detach_keys, forward_signals: true }.start(client).await
+}
+
+fn check_terminal(tty: bool, interactive: bool) -> Result<(), FlagError> {
+    if tty && interactive && !stdin_is_terminal() { Err(FlagError::InputNoTerminal) } else { Ok(()) }
+}
+
+async fn start_container(client: &Client, name: &str) -> Result<(), Error> {
+    unless_unchanged(client.post(format!("/containers/{name}/start"), START).done().await)
+}
+
+async fn inspect(client: &Client, name: &str) -> Result<ContainerInspect, Error> {
+    client.get(format!("/containers/{name}/json"), "inspect the container").fetch().await
+}
+
+/// A container that runs attached to this process.
+struct Foreground<'a> {
+    id: &'a str,
+    tty: bool,
+    interactive: bool,
+    auto_remove: bool,
+    detach_keys: Option<String>,
+    forward_signals: bool,
+}
+
+impl Foreground<'_> {
+    /// Returns the container's exit code, or success if the user detached.
+    async fn start(&self, client: &Client) -> Result<u8, Error> {
+        let path = |operation: &str| format!("/containers/{}/{operation}", self.id);
+        let attach = client.post(path("attach"), ATTACH).query("stream", "1").query("stdout", "1").query("stderr", "1");
+        let attach = attach.query_if("stdin", self.interactive.then_some("1"));
+        let (_, connection) = attach.query_if("detachKeys", self.detach_keys.as_ref()).hijack().await?;
+        let condition = if self.auto_remove { "removed" } else { "next-exit" };
+        let waiting = client.post(path("wait"), WAIT).query("condition", condition).response().await?;
+
+        // A signal that arrives during the start is queued until the container can receive it.
+        let kinds = FORWARDED.into_iter().filter(|_| self.forward_signals);
+        let signals: Result<Vec<_>, _> = kinds.map(|(kind, name)| signal(kind).map(|signal| (signal, name))).collect();
+        let signals = signals.map_err(|source| Error::Signals { source })?;
+        start_container(client, self.id).await?;
+        // These are tasks of their own, so that they work while this one is blocked on a full standard output.
+        let mut forwarders = JoinSet::new();
+        for (signal, name) in signals {
+            forwarders.spawn(forward(signal, name, client.endpoint().clone(), path("kill")));
+        }
+
+        let streams =
+            Streams { tty: self.tty, interactive: self.interactive, resize_path: path("resize"), action: ATTACH };
+        let finished = async {
+            streams.relay(client, connection).await?;
+            self.exit_code(client, JsonStream::new(waiting.into_body(), WAIT)).await
+        };
+        tokio::select! {
+            code = finished => code,
+            Some(_) = forwarders.join_next() => {
+                note(&format!("got {INTERRUPTS_MAX} SIGTERM/SIGINTs, forcefully exiting"));
+                Ok(EXIT_FAILED)
+            }
+        }
+    }
+
+    /// Waits for the exit code after the output has ended. The daemon also ends the output for the detach keys.
+    async fn exit_code(&self, client: &Client, mut waiting: JsonStream) -> Result<u8, Error> {
+        let is_detached = async {
+            let is_running = |found: ContainerInspect| found.state.running && !found.state.restarting;
+            self.tty && self.interactive && inspect(client, self.id).await.is_ok_and(is_running)
+        };
+        tokio::select! {
+            biased;
+            exit = waiting.next::<ContainerWaitResponse>() => match exit? {
+                Some(exit) => Ok(u8::try_from(exit.status_code & 0xff).unwrap_or(EXIT_FAILED)),
+                None => Err(Error::Body { action: WAIT, source: "the daemon closed the connection".into() }),
+            },
+            true = is_detached => Ok(EXIT_SUCCESS),
+        }
+    }
+}
+
+/// Forwards one kind of signal. Returns if it asks for termination and the container has ignored it repeatedly.
+async fn forward(mut signal: Signal, name: &'static str, endpoint: Endpoint, path: String) {
+    let limit = if matches!(name, "INT" | "TERM") { INTERRUPTS_MAX } else { usize::MAX };
+    for _ in 0..limit {
+        signal.recv().await;
+        // Ignore failures, because the container may have just exited.
+        if let Ok(client) = Client::connect(endpoint.clone()).await {
+            drop(client.post(&path, "signal the container").query("signal", name).done().await);
+        }
+    }
+}
+
+const ATTACH: &str = "attach to the container";
+const WAIT: &str = "wait for the container";
+
+const FORWARDED: [(SignalKind, &str); 6] = [
+    (SignalKind::hangup(), "HUP"),
+    (SignalKind::interrupt(), "INT"),
+    (SignalKind::quit(), "QUIT"),
+    (SignalKind::terminate(), "TERM"),
+    (SignalKind::user_defined1(), "USR1"),
+    (SignalKind::user_defined2(), "USR2"),
+];

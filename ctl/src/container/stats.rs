@@ -1,0 +1,134 @@
+//! `shoal stats`: samples containers at a fixed interval and shows their resource usage with Docker's formulas.
+
+use clap::Args;
+use futures_util::{StreamExt, stream};
+use shoal_api::types::{ContainerStats, ContainerSummary, CpuStats};
+
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::limits::{CONCURRENT_CONTAINERS_MAX, STATS_INTERVAL};
+use crate::output::console::{is_terminal, print_formatted};
+use crate::output::{Listing, Row, Style, human};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct StatsArgs {
+    /// Show all containers (default shows just running)
+    #[arg(short, long)]
+    all: bool,
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long, value_name = "string")]
+    format: Option<String>,
+    /// Print one result and exit
+    #[arg(long)]
+    no_stream: bool,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Names or IDs
+    #[arg(value_name = "CONTAINER")]
+    containers: Vec<String>,
+}
+
+pub(super) async fn stats(args: StatsArgs, client: &Client) -> Result<u8, Error> {
+    let style = Style::new(args.format.as_deref(), false);
+    let clear = if is_terminal() && !args.no_stream { "\x1b[2J\x1b[H" } else { "" };
+    let mut previous = sample(&args, client, args.containers.is_empty()).await?;
+    loop {
+        tokio::time::sleep(STATS_INTERVAL).await;
+        let current = sample(&args, client, true).await?;
+        let rows = current.iter().map(|(name, now)| {
+            let before = previous.iter().find(|(_, before)| before.id == now.id).map_or(now, |(_, before)| before);
+            row(now, &before.cpu_stats, args.no_trunc).with("Container", name)
+        });
+        let extra_columns = vec![("Container", "CONTAINER")];
+        let listing = Listing { table: COLUMNS.to_vec(), extra_columns, identifier: "ID", rows: rows.collect() };
+        print_formatted(&format!("{clear}{}", listing.render(&style)?))?;
+        if args.no_stream || (current.is_empty() && !args.containers.is_empty()) {
+            return Ok(EXIT_SUCCESS);
+        }
+        previous = current;
+    }
+}
+
+/// Returns a sample for each container, with the name by which it was requested.
+async fn sample(args: &StatsArgs, client: &Client, skip_removed: bool) -> Result<Vec<(String, ContainerStats)>, Error> {
+    let mut names = args.containers.clone();
+    if names.is_empty() {
+        let call = client.get("/containers/json", "list the containers").query_if("all", args.all.then_some("1"));
+        names = call.fetch::<Vec<ContainerSummary>>().await?.iter().map(|it| human::short_id(&it.id).into()).collect();
+    }
+    let fetch = async |name: String| {
+        let call = client.get(format!("/containers/{name}/stats"), "read the container's statistics");
+        call.query("stream", "0").query("one-shot", "1").fetch().await.map(|stats| (name, stats))
+    };
+    let results: Vec<_> = stream::iter(names).map(fetch).buffered(CONCURRENT_CONTAINERS_MAX).collect().await;
+    results
+        .into_iter()
+        .filter(|result| !(skip_removed && matches!(result, Err(Error::Api { status: 404, .. }))))
+        .collect()
+}
+
+fn row(stats: &ContainerStats, before: &CpuStats, no_trunc: bool) -> Row {
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let pair =
+        |[first, second]: [u64; 2]| format!("{} / {}", human::size(signed(first), 3), human::size(signed(second), 3));
+    let percent =
+        |part: u64, whole: u64| format!("{:.2}%", if whole == 0 { 0.0 } else { 100.0 * part as f64 / whole as f64 });
+
+    let (cpu, memory) = (&stats.cpu_stats, &stats.memory_stats);
+    let used = cpu.cpu_usage.total_usage.saturating_sub(before.cpu_usage.total_usage);
+    // A container that was not running has no earlier reading.
+    let elapsed =
+        if before.system_cpu_usage == 0 { 0 } else { cpu.system_cpu_usage.saturating_sub(before.system_cpu_usage) };
+    let cache = memory.stats.get("total_inactive_file").or(memory.stats.get("inactive_file"));
+    let resident = cache.and_then(|cache| memory.usage.checked_sub(*cache)).unwrap_or(memory.usage);
+    let network =
+        stats.networks.values().fold([0, 0], |[received, sent], it| [received + it.rx_bytes, sent + it.tx_bytes]);
+    let block = ["read", "write"].map(|operation| {
+        let entries = stats.blkio_stats.io_service_bytes_recursive.iter();
+        entries.filter(|entry| entry.op.eq_ignore_ascii_case(operation)).map(|entry| entry.value).sum()
+    });
+    Row::default()
+        .with("ID", if no_trunc { &stats.id } else { human::short_id(&stats.id) })
+        .with("Name", stats.name.trim_start_matches('/'))
+        .with("CPUPerc", percent(used.saturating_mul(cpu.online_cpus.into()), elapsed))
+        .with("MemUsage", [resident, memory.limit].map(|bytes| human::size_binary(signed(bytes))).join(" / "))
+        .with("MemPerc", percent(resident, memory.limit))
+        .with("NetIO", pair(network))
+        .with("BlockIO", pair(block))
+        .with("PIDs", stats.pids_stats.current.to_string())
+}
+
+const COLUMNS: [(&str, &str); 8] = [
+    ("ID", "CONTAINER ID"),
+    ("Name", "NAME"),
+    ("CPUPerc", "CPU %"),
+    ("MemUsage", "MEM USAGE / LIMIT"),
+    ("MemPerc", "MEM %"),
+    ("NetIO", "NET I/O"),
+    ("BlockIO", "BLOCK I/O"),
+    ("PIDs", "PIDS"),
+];
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn cpu_is_per_core_and_memory_excludes_the_page_cache() {
+        let stats: ContainerStats = serde_json::from_value(json!({
+            "cpu_stats": {"cpu_usage": {"total_usage": 400}, "system_cpu_usage": 2000, "online_cpus": 4},
+            "precpu_stats": {"cpu_usage": {"total_usage": 100}, "system_cpu_usage": 1000},
+            "memory_stats": {"usage": 3072, "limit": 4096, "stats": {"inactive_file": 1024}},
+            "networks": {"a": {"rx_bytes": 1000, "tx_bytes": 1}, "b": {"rx_bytes": 500}},
+            "blkio_stats": {"io_service_bytes_recursive": [{"op": "Read", "value": 7}, {"op": "write", "value": 9}]},
+        }))
+        .unwrap();
+        let rows = vec![row(&stats, &stats.precpu_stats, false)];
+        let listing = Listing { table: Vec::new(), extra_columns: Vec::new(), identifier: "ID", rows };
+        let style = Style::Template("{{.CPUPerc}},{{.MemUsage}},{{.MemPerc}},{{.NetIO}},{{.BlockIO}}".into());
+        assert_eq!(listing.render(&style).unwrap(), "120.00%,2KiB / 4KiB,50.00%,1.5kB / 1B,7B / 9B\n");
+    }
+}

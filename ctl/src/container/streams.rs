@@ -1,0 +1,106 @@
+//! Connects the standard streams to a process in a container, for `exec`, `run` and `start`.
+//!
+//! The hijacked connection carries raw bytes with a TTY and multiplexed frames without one. At the end of input only
+//! the sending half is closed, so the remaining output still arrives.
+
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::error::Error;
+use crate::output::console::{print_bytes, print_error_bytes};
+use crate::terminal::{TerminalMode, size};
+use crate::transport::Client;
+use crate::transport::endpoint::read_hijacked;
+use crate::transport::stdin::stdin;
+use crate::transport::stream::{Channel, Frames};
+
+/// How the standard streams are connected to one process.
+#[derive(Debug)]
+pub(super) struct Streams {
+    pub(super) tty: bool,
+    pub(super) interactive: bool,
+    /// The API path that sets the size of the process's terminal.
+    pub(super) resize_path: String,
+    pub(super) action: &'static str,
+}
+
+impl Streams {
+    /// Relays the streams until the output ends.
+    pub(super) async fn relay(&self, client: &Client, connection: TokioIo<Upgraded>) -> Result<(), Error> {
+        let _raw = if self.tty && self.interactive { Some(TerminalMode::raw()?) } else { None };
+        let (output, input) = split(connection);
+        let send = async { if self.interactive { send_input(input).await } else { Ok(()) } };
+        let resize = async { if self.tty { self.follow_size(client).await } else { Ok(()) } };
+        let receive = self.receive(output);
+        tokio::pin!(receive);
+        let feed = async { tokio::try_join!(send, resize).map(drop) };
+        tokio::select! {
+            received = &mut receive => received,
+            // The input ended or failed. Either way, receive the rest of the process's output.
+            fed = feed => {
+                receive.await?;
+                fed
+            }
+        }
+    }
+
+    async fn receive(&self, mut output: ReadHalf<TokioIo<Upgraded>>) -> Result<(), Error> {
+        let action = self.action;
+        let mut frames = Frames::default();
+        let mut buffer = vec![0; CHUNK];
+        loop {
+            let read = read_hijacked(&mut output, &mut buffer).await;
+            match read.map_err(|source| Error::Body { action, source: source.into() })? {
+                0 => return Ok(()),
+                count if self.tty => print_bytes(&buffer[..count])?,
+                count => frames.push(&buffer[..count]),
+            }
+            while let Some((channel, bytes)) = frames.next().map_err(|source| Error::Frames { action, source })? {
+                match channel {
+                    Channel::Stdout => print_bytes(&bytes)?,
+                    Channel::Stderr => print_error_bytes(&bytes)?,
+                    Channel::System => {
+                        return Err(Error::Stream { action, message: String::from_utf8_lossy(&bytes).into_owned() });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Sends the terminal size to the daemon, initially and on every change.
+    async fn follow_size(&self, client: &Client) -> Result<(), Error> {
+        let mut changes = signal(SignalKind::window_change()).map_err(|source| Error::Signals { source })?;
+        loop {
+            if let Some((rows, columns)) = size() {
+                let call = client.post(&self.resize_path, self.action);
+                let result = call.query("h", rows.to_string()).query("w", columns.to_string()).done().await;
+                // Ignore failures, because the process may have just exited.
+                drop(result);
+            }
+            changes.recv().await;
+        }
+    }
+}
+
+async fn send_input(mut input: WriteHalf<TokioIo<Upgraded>>) -> Result<(), Error> {
+    let mut stdin = stdin()?;
+    let mut buffer = vec![0; CHUNK];
+    loop {
+        let count = stdin.read(&mut buffer).await.map_err(|source| Error::Input { source })?;
+        if count == 0 {
+            break;
+        }
+        // It is not an error if the command stops reading; its exit code gives the result.
+        if input.write_all(&buffer[..count]).await.is_err() || input.flush().await.is_err() {
+            return Ok(());
+        }
+    }
+    // The command may already have exited and closed the connection.
+    let _closed = input.shutdown().await;
+    Ok(())
+}
+
+/// The I/O buffer size in bytes.
+const CHUNK: usize = 32 * 1024;

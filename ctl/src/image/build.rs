@@ -1,0 +1,216 @@
+//! `shoal build`: sends a context to `POST /build` and shows the steps.
+//!
+//! The daemon cancels a build when its connection closes, so Ctrl-C needs no handler.
+
+use std::collections::BTreeMap;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use clap::Args;
+use serde_json::json;
+use shoal_api::types::ProgressMessage;
+
+use super::build_context::Context;
+use super::progress::{failure, show};
+use crate::archive::upload;
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use crate::flags::csv::{CsvError, fields, invalid_value, key_value, required};
+use crate::flags::host_entry::HostEntry;
+use crate::flags::pair::{Pair, label, to_map, variable, with_inherited_value};
+use crate::input;
+use crate::limits::BUILD_SECRETS_BYTES_MAX;
+use crate::output::console::{print_bytes, print_error_bytes, print_line};
+use crate::output::escape;
+use crate::output::screen::Screen;
+use crate::transport::call::Call;
+use crate::transport::stream::JsonStream;
+use crate::transport::{Client, registry_auth};
+
+#[derive(Args, Debug)]
+pub(crate) struct BuildArgs {
+    /// Add a custom host-to-IP mapping (host:ip)
+    #[arg(long, value_name = "list")]
+    add_host: Vec<HostEntry>,
+    /// Set build-time variables
+    #[arg(long, value_name = "list", value_parser = variable)]
+    build_arg: Vec<String>,
+    /// Name of the Dockerfile, or - for STDIN (default "PATH/Dockerfile")
+    #[arg(short, long, value_name = "string")]
+    file: Option<String>,
+    /// Write the image ID to the file
+    #[arg(long, value_name = "string")]
+    iidfile: Option<PathBuf>,
+    /// Set metadata for an image
+    #[arg(long, value_name = "list", value_parser = label)]
+    label: Vec<Pair>,
+    /// Set the networking mode for the RUN instructions
+    #[arg(long, value_name = "string")]
+    network: Option<String>,
+    /// Do not use cache when building the image
+    #[arg(long)]
+    no_cache: bool,
+    /// Set the target platform
+    #[arg(long, value_name = "string")]
+    platform: Option<String>,
+    /// Always attempt to pull a newer version of each base image
+    #[arg(long)]
+    pull: bool,
+    /// Suppress the build output and print image ID on success
+    #[arg(short, long)]
+    quiet: bool,
+    /// Secret for RUN --mount=type=secret (format: "id=NAME[,src=PATH|env=VARIABLE]")
+    #[arg(long, value_name = "list", value_parser = SecretFlag::parse)]
+    secret: Vec<SecretFlag>,
+    /// Name and optionally a tag (format: "name:tag")
+    #[arg(short, long, value_name = "list")]
+    tag: Vec<String>,
+    /// Set the target build stage to build
+    #[arg(long, value_name = "string")]
+    target: Option<String>,
+    /// The build context: a directory, a URL, or - for a tar archive or a Dockerfile on STDIN
+    #[arg(value_name = "PATH")]
+    context: String,
+}
+
+pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error> {
+    // The ID of an earlier build must not pass for the result of one that failed.
+    if let Some(path) = args.iidfile.as_ref().filter(|path| path.symlink_metadata().is_ok_and(|it| it.is_file())) {
+        std::fs::remove_file(path).map_err(Error::file("remove", path))?;
+    }
+    let context = Context::find(&args.context, args.file.as_deref())?;
+    let call =
+        request(&args, client)?.query("dockerfile", &context.dockerfile).query_if("remote", context.remote.as_ref());
+    let response = upload(call, move |out| context.write(out)).await?;
+    let id = follow(JsonStream::new(response.into_body(), BUILD), args.quiet).await?;
+    if let Some(path) = &args.iidfile {
+        std::fs::write(path, &id).map_err(Error::file("write", path))?;
+    }
+    if args.quiet {
+        print_line(&id)?;
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+fn request<'a>(args: &BuildArgs, client: &'a Client) -> Result<Call<'a>, Error> {
+    // An argument without a value here or in the environment keeps the Dockerfile's default.
+    let variables: Vec<String> = args.build_arg.iter().map(|text| with_inherited_value(text)).collect();
+    let variables: BTreeMap<&str, &str> = variables.iter().filter_map(|text| text.split_once('=')).collect();
+    let mut call = client
+        .post("/build", BUILD)
+        .query("buildargs", json!(variables).to_string())
+        .query("labels", json!(to_map(&args.label)).to_string())
+        .query_if("target", args.target.as_ref())
+        .query_if("platform", args.platform.as_ref())
+        .query_if("networkmode", args.network.as_ref())
+        .query_if("nocache", args.no_cache.then_some("1"))
+        .query_if("pull", args.pull.then_some("1"))
+        .query_if("q", args.quiet.then_some("1"))
+        .header("x-registry-config", URL_SAFE.encode(json!(registry_auth::all(client)?).to_string()));
+    call = args.tag.iter().fold(call, |call, tag| call.query("t", tag));
+    call = args.add_host.iter().fold(call, |call, it| call.query("extrahosts", format!("{}:{}", it.name, it.address)));
+    let (mut secrets, mut bytes) = (BTreeMap::new(), 0);
+    for secret in &args.secret {
+        let value = secret.read()?;
+        bytes += value.len() as u64;
+        secrets.insert(&secret.id, STANDARD.encode(value));
+    }
+    if bytes > BUILD_SECRETS_BYTES_MAX {
+        let message = format!("the secrets total {bytes} bytes; the limit is {} KiB", BUILD_SECRETS_BYTES_MAX >> 10);
+        return Err(Error::usage(message, "for larger secrets, use the Docker CLI with buildx"));
+    }
+    if !secrets.is_empty() {
+        call = call.header("x-shoal-build-secrets", URL_SAFE.encode(json!(secrets).to_string()));
+    }
+    Ok(call)
+}
+
+/// Shows the output and returns the image's ID. A quiet build has output only if it fails.
+async fn follow(mut stream: JsonStream, quiet: bool) -> Result<String, Error> {
+    let (mut id, mut pull) = (None, None::<Screen>);
+    while let Some(message) = stream.next::<ProgressMessage>().await? {
+        if !message.status.is_empty() {
+            show(pull.get_or_insert_with(|| Screen::new(quiet)), message)?;
+            continue;
+        }
+        if let Some(mut screen) = pull.take() {
+            screen.close();
+        }
+        if let Some(text) = failure(&message) {
+            let code = message.error_detail.and_then(|detail| u8::try_from(detail.code).ok());
+            return Err(Error::Build { message: text, code: code.filter(|code| *code != 0).unwrap_or(EXIT_FAILED) });
+        }
+        id = message.aux.as_ref().and_then(|aux| aux["ID"].as_str()).map(str::to_owned).or(id);
+        if !quiet {
+            print_bytes(plain(&message.stream).as_bytes())?;
+        } else if id.as_deref() != Some(message.stream.trim_end()) {
+            print_error_bytes(plain(&message.stream).as_bytes())?;
+        }
+    }
+    id.ok_or_else(|| Error::Body { action: BUILD, source: "the build ended without an image".into() })
+}
+
+/// Makes a step's output safe for a terminal: removes colours, turns redrawn lines into new ones, and escapes the rest.
+fn plain(output: &str) -> String {
+    let mut parts = output.split("\x1b[");
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.trim_start_matches(|it: char| it.is_ascii_digit() || it == ';').strip_prefix('m') {
+            Some(rest) => text.push_str(rest),
+            None => text.extend(["\x1b[", part]),
+        }
+    }
+    escape::text(&text.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+#[derive(Clone, Debug, Default)]
+struct SecretFlag {
+    id: String,
+    /// A file's path or a variable's name. The default is the ID.
+    source: Option<String>,
+    /// If this is not given, a variable named like the ID takes precedence over a file.
+    from_environment: Option<bool>,
+}
+
+impl SecretFlag {
+    fn parse(text: &str) -> Result<Self, CsvError> {
+        let mut secret = Self::default();
+        for field in fields(text)? {
+            let (key, value) = key_value(&field);
+            match (key.as_str(), required(&field, value)?) {
+                ("id", id) => secret.id = id.to_owned(),
+                ("src" | "source", source) => secret.source = Some(source.to_owned()),
+                ("env", name) => (secret.source, secret.from_environment) = (Some(name.to_owned()), Some(true)),
+                ("type", kind @ ("file" | "env")) => secret.from_environment = Some(kind == "env"),
+                ("type", kind) => return Err(invalid_value("type", kind, "use file or env")),
+                _ => return Err(CsvError::Key { key: key.clone(), field: field.clone() }),
+            }
+        }
+        if secret.id.is_empty() { Err(invalid_value("id", "", "add id=NAME")) } else { Ok(secret) }
+    }
+
+    fn read(&self) -> Result<Vec<u8>, Error> {
+        let source = self.source.as_ref().unwrap_or(&self.id);
+        let variable = std::env::var_os(source);
+        if !self.from_environment.unwrap_or(self.source.is_none() && variable.is_some()) {
+            return input::read(Path::new(source), BUILD_SECRETS_BYTES_MAX);
+        }
+        let unset =
+            || Error::usage(format!("the variable {source} for the secret {} is not set", self.id), "export it");
+        variable.map(OsStringExt::into_vec).ok_or_else(unset)
+    }
+}
+
+const BUILD: &str = "build the image";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_loses_its_colours_and_cannot_drive_the_terminal() {
+        assert_eq!(plain("\x1b[91m10%\r20%\r\n\x1b[0m"), "10%\n20%\n");
+        assert_eq!(plain("a\x1b[2Jb\x1b]0;title\x07"), "a\\u001b[2Jb\\u001b]0;title\\u0007");
+    }
+}

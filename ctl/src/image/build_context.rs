@@ -1,0 +1,165 @@
+//! Finds the context and the Dockerfile of `shoal build`, and writes them as the archive that the daemon reads.
+//!
+//! The daemon needs the Dockerfile in the archive, even if it is ignored or lies outside the context. It then removes
+//! the Dockerfile and `.dockerignore` from the context if the `.dockerignore` in the archive lists them.
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use shoal_syntax::dockerignore::{self, Matcher};
+
+use crate::archive::Packer;
+use crate::error::Error;
+use crate::input::{self, read_bounded};
+use crate::limits::SPEC_BYTES_MAX;
+
+#[derive(Debug, Default)]
+pub(super) struct Context {
+    /// The Dockerfile's path in the context. Empty selects the default.
+    pub(super) dockerfile: String,
+    /// The URL from which the daemon downloads the context.
+    pub(super) remote: Option<String>,
+    /// The first bytes of an archive whose rest is still on standard input.
+    piped: Option<Vec<u8>>,
+    directory: Option<(PathBuf, Matcher)>,
+    /// Files that are added after the directory's, and replace them.
+    extra: Vec<(String, Vec<u8>)>,
+}
+
+impl Context {
+    /// `location` is a directory, a URL or `-`. `file` is the value of `--file`.
+    pub(super) fn find(location: &str, file: Option<&str>) -> Result<Self, Error> {
+        let is_url = ["http://", "https://", "git://", "git@"].iter().any(|prefix| location.starts_with(prefix));
+        let dockerfile = file.unwrap_or_default().to_owned();
+        match (location, file) {
+            (_, Some("-")) if is_url || location == "-" => {
+                Err(Error::usage("--file - needs a directory as the build context", "name a Dockerfile in the context"))
+            }
+            _ if is_url => Ok(Self { dockerfile, remote: Some(location.to_owned()), ..Self::default() }),
+            ("-", _) => Self::from_stdin(dockerfile),
+            _ => Self::from_directory(Path::new(location), file.filter(|file| !file.is_empty()).map(Path::new)),
+        }
+    }
+
+    pub(super) fn write(self, out: &mut dyn Write) -> Result<(), Error> {
+        if self.remote.is_some() {
+            return Ok(());
+        }
+        if let Some(start) = self.piped {
+            return io::copy(&mut start.as_slice().chain(io::stdin()), out)
+                .map(drop)
+                .map_err(|source| Error::Input { source });
+        }
+        let mut packer = Packer::new(out);
+        if let Some((root, ignored)) = &self.directory {
+            packer.add_tree(root, Path::new("."), ignored)?;
+        }
+        self.extra.iter().try_for_each(|(name, content)| packer.add_bytes(name, content))?;
+        packer.finish()
+    }
+
+    /// Standard input is an archive of the context, or else a Dockerfile without a context.
+    fn from_stdin(dockerfile: String) -> Result<Self, Error> {
+        let failed = |source| Error::Input { source };
+        let mut start = Vec::new();
+        io::stdin().take(TAR_HEADER_BYTES).read_to_end(&mut start).map_err(failed)?;
+        if is_archive(&start) {
+            return Ok(Self { dockerfile, piped: Some(start), ..Self::default() });
+        }
+        if !dockerfile.is_empty() {
+            return Err(Error::usage(
+                "ambiguous Dockerfile source: both stdin and flag correspond to Dockerfiles",
+                "omit --file",
+            ));
+        }
+        let content = read_bounded(start.as_slice().chain(io::stdin()), SPEC_BYTES_MAX).map_err(failed)?;
+        Ok(Self { extra: vec![("Dockerfile".to_owned(), content)], ..Self::default() })
+    }
+
+    fn from_directory(location: &Path, file: Option<&Path>) -> Result<Self, Error> {
+        let root = fs::canonicalize(location.join(".")).map_err(Error::file("open the build context", location))?;
+        let default = ["Dockerfile", "dockerfile"].into_iter().find(|name| root.join(name).exists());
+        let path = file.map_or_else(|| location.join(default.unwrap_or("Dockerfile")), Path::to_owned);
+        let content = input::read(&path, SPEC_BYTES_MAX)?;
+        let inside = fs::canonicalize(&path).ok().filter(|_| path != Path::new("-"));
+        let inside = inside.as_ref().and_then(|path| path.strip_prefix(&root).ok()?.to_str());
+
+        // As in BuildKit, an ignore file next to the Dockerfile takes precedence.
+        let own_rules = read_rules(&path.with_added_extension("dockerignore"))?;
+        let root_rules = read_rules(&root.join(IGNORE_FILE))?;
+        let patterns = dockerignore::parse(own_rules.as_ref().or(root_rules.as_ref()).map_or("", String::as_str));
+        let invalid = |error| Error::usage(format!("invalid {IGNORE_FILE}: {error}"), "correct the pattern");
+        let ignored = Matcher::new(&patterns).map_err(invalid)?;
+
+        let dockerfile = inside.unwrap_or(OUTSIDE_DOCKERFILE).to_owned();
+        let mut extra = Vec::new();
+        if inside.is_none() || ignored.excludes(&dockerfile) {
+            extra.push((dockerfile.clone(), content));
+            let sent_rules = root_rules.filter(|_| !ignored.excludes(IGNORE_FILE));
+            let is_listed = sent_rules.is_some() && own_rules.is_none() && inside.is_some();
+            if !is_listed {
+                let rules = format!("{}\n{dockerfile}\n", sent_rules.as_deref().unwrap_or(IGNORE_FILE));
+                extra.push((IGNORE_FILE.to_owned(), rules.into_bytes()));
+            }
+        }
+        Ok(Self { dockerfile, directory: Some((root, ignored)), extra, ..Self::default() })
+    }
+}
+
+/// Only a missing file counts as no rules, because building without them could put secrets in an image.
+fn read_rules(path: &Path) -> Result<Option<String>, Error> {
+    match input::read_commented_text(path, SPEC_BYTES_MAX) {
+        Err(Error::ReadFile { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(|(text, _)| Some(text)),
+    }
+}
+
+/// Recognizes tar, gzip, bzip2, xz and zstd by their magic numbers.
+fn is_archive(start: &[u8]) -> bool {
+    let compressed: [&[u8]; 4] = [b"\x1f\x8b", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd"];
+    compressed.iter().any(|magic| start.starts_with(magic)) || start.get(257..262) == Some(b"ustar")
+}
+
+const TAR_HEADER_BYTES: u64 = 512;
+const IGNORE_FILE: &str = ".dockerignore";
+/// The name in the archive of a Dockerfile from outside the context.
+const OUTSIDE_DOCKERFILE: &str = ".external.Dockerfile";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Creates files, and returns the Dockerfile's name and the archive's entries for the context `app`.
+    fn packed(files: &[(&str, &str)], file: Option<&str>) -> (String, Vec<String>) {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, content) in files {
+            let path = directory.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+        let file = file.map(|file| directory.path().join(file));
+        let context = Context::from_directory(&directory.path().join("app"), file.as_deref()).unwrap();
+        let (dockerfile, mut bytes) = (context.dockerfile.clone(), Vec::new());
+        context.write(&mut bytes).unwrap();
+        let mut archive = tar::Archive::new(&bytes[..]);
+        let entries = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
+        (dockerfile, entries.collect())
+    }
+
+    #[test]
+    fn ignored_files_are_not_sent_except_for_the_dockerfile() {
+        let rules = ("app/.dockerignore", "Dockerfile\nlogs\n!logs/keep\n");
+        let files = [rules, ("app/Dockerfile", ""), ("app/logs/drop", ""), ("app/logs/keep", ""), ("app/src/main", "")];
+        let (dockerfile, entries) = packed(&files, None);
+        assert_eq!(dockerfile, "Dockerfile");
+        assert_eq!(entries, [".dockerignore", "logs/keep", "src", "src/main", "Dockerfile"]);
+    }
+
+    #[test]
+    fn a_dockerfile_outside_the_context_is_added_and_has_its_own_rules() {
+        let files = [("Other", ""), ("Other.dockerignore", "secret"), ("app/secret", ""), ("app/main", "")];
+        let (dockerfile, entries) = packed(&files, Some("Other"));
+        assert_eq!(entries, ["main", &dockerfile, ".dockerignore"]);
+    }
+}

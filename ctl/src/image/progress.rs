@@ -1,0 +1,53 @@
+//! Displays the progress messages of pull, push, load and build.
+
+use shoal_api::types::ProgressMessage;
+
+use crate::error::Error;
+use crate::output::human::size;
+use crate::output::screen::{Line, Screen};
+use crate::transport::call::Call;
+use crate::transport::stream::JsonStream;
+
+/// Displays a progress stream until it ends. An error in the stream fails the call.
+pub(super) async fn show_progress(call: Call<'_>, action: &'static str, mut screen: Screen) -> Result<(), Error> {
+    let mut stream = JsonStream::new(call.response().await?.into_body(), action);
+    while let Some(message) = stream.next::<ProgressMessage>().await? {
+        if let Some(message) = failure(&message) {
+            screen.close();
+            return Err(Error::Stream { action, message });
+        }
+        show(&mut screen, message)?;
+    }
+    screen.close();
+    Ok(())
+}
+
+/// Returns the error that a message reports.
+pub(super) fn failure(message: &ProgressMessage) -> Option<String> {
+    let detail = message.error_detail.as_ref().map(|detail| detail.message.clone());
+    detail.or_else(|| (!message.error.is_empty()).then(|| message.error.clone()))
+}
+
+pub(super) fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), Error> {
+    if !message.stream.is_empty() {
+        return screen.print_line(message.stream.trim_end_matches('\n'));
+    }
+    if message.status.is_empty() {
+        return Ok(());
+    }
+    if message.id.is_empty() || message.progress_detail.is_none() {
+        let text = if message.id.is_empty() { message.status } else { format!("{}: {}", message.id, message.status) };
+        return screen.print_line(&text);
+    }
+    let detail = message.progress_detail.unwrap_or_default();
+    let mut line = Line::new(message.id, message.status);
+    if detail.total > 0
+        && let (Ok(current), Ok(total)) = (u64::try_from(detail.current), u64::try_from(detail.total))
+    {
+        line.bar = Some((current.min(total), total));
+        if matches!(screen, Screen::Terminal { .. }) {
+            line.text += &format!(" {}/{}", size(detail.current, 4), size(detail.total, 4));
+        }
+    }
+    screen.show(&line)
+}

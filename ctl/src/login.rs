@@ -1,0 +1,107 @@
+//! `shoal login` and `shoal logout`. The daemon checks the credentials, and the client stores them.
+
+use std::io;
+use std::path::Path;
+
+use clap::Args;
+use shoal_api::types::{AuthConfig, AuthStatus};
+
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::input::{read_hidden, read_text};
+use crate::limits::KEY_BYTES_MAX;
+use crate::output::console::{note, print_error_bytes, print_line};
+use crate::terminal::stdin_is_terminal;
+use crate::transport::registry_auth::{for_registry, key_for_server};
+use crate::transport::{Client, ConfigDir, credential_store};
+
+#[derive(Args, Debug)]
+pub(crate) struct LoginArgs {
+    /// Password or access token
+    #[arg(short, long, value_name = "string")]
+    password: Option<String>,
+    /// Take the password or access token from STDIN
+    #[arg(long)]
+    password_stdin: bool,
+    /// Username
+    #[arg(short, long, value_name = "string")]
+    username: Option<String>,
+    /// The registry (default Docker Hub)
+    #[arg(value_name = "SERVER")]
+    server: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct LogoutArgs {
+    /// The registry (default Docker Hub)
+    #[arg(value_name = "SERVER")]
+    server: Option<String>,
+}
+
+pub(crate) async fn login(args: LoginArgs, client: &Client) -> Result<u8, Error> {
+    let registry = key_for_server(args.server.as_deref().unwrap_or_default());
+    if args.username.is_none() && args.password.is_none() && !args.password_stdin {
+        let stored = for_registry(client, registry)?;
+        if !stored.password.is_empty() || !stored.identity_token.is_empty() {
+            note("Authenticating with existing credentials...");
+            match authenticate(client, &stored).await {
+                Ok(status) => return print_line(&status.status).map(|()| EXIT_SUCCESS),
+                Err(Error::Api { status: 401, .. }) => note("Stored credentials invalid or expired"),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    let (username, password) = username_and_password(&args)?;
+    let mut credentials =
+        AuthConfig { username, password, server_address: registry.to_owned(), ..AuthConfig::default() };
+    let status = authenticate(client, &credentials).await?;
+    if !status.identity_token.is_empty() {
+        (credentials.identity_token, credentials.password) = (status.identity_token, String::new());
+    }
+    if let Some(path) = credential_store::save(&client.endpoint().config, &credentials)? {
+        let path = path.display();
+        note(&format!(
+            "WARNING! Your credentials are stored unencrypted in '{path}'. Set credsStore there to use a helper."
+        ));
+    }
+    print_line(&status.status).map(|()| EXIT_SUCCESS)
+}
+
+pub(crate) fn logout(args: &LogoutArgs, config: &ConfigDir) -> Result<u8, Error> {
+    let registry = key_for_server(args.server.as_deref().unwrap_or_default());
+    let text =
+        if credential_store::erase(config, registry)? { "Removing login credentials for" } else { "Not logged in to" };
+    print_line(&format!("{text} {registry}")).map(|()| EXIT_SUCCESS)
+}
+
+async fn authenticate(client: &Client, credentials: &AuthConfig) -> Result<AuthStatus, Error> {
+    client.post("/auth", "log in").json(credentials).fetch().await
+}
+
+/// Takes them from the flags, and prompts for what is missing.
+fn username_and_password(args: &LoginArgs) -> Result<(String, String), Error> {
+    let invalid = |message| Err(Error::usage(message, "use --username NAME --password-stdin"));
+    let password = match (&args.password, args.password_stdin) {
+        (Some(_), true) => return invalid("conflicting options: cannot specify both --password and --password-stdin"),
+        (None, true) if args.username.is_none() => return invalid("Must provide --username with --password-stdin"),
+        (None, true) => Some(read_text(Path::new("-"), KEY_BYTES_MAX)?),
+        (Some(password), false) => {
+            note("WARNING! Using --password via the CLI is insecure. Use --password-stdin.");
+            Some(password.clone())
+        }
+        (None, false) => None,
+    };
+    if (args.username.is_none() || password.is_none()) && !stdin_is_terminal() {
+        return invalid("Cannot perform an interactive login from a non TTY device");
+    }
+    let mut username = args.username.clone().unwrap_or_default();
+    if args.username.is_none() {
+        print_error_bytes(b"Username: ")?;
+        io::stdin().read_line(&mut username).map_err(|source| Error::Input { source })?;
+    }
+    let password = password.map_or_else(|| read_hidden("Password:"), Ok)?;
+    match (username.trim(), password.trim_end_matches(['\r', '\n'])) {
+        ("", _) => invalid("the username is empty"),
+        (_, "") => invalid("the password is empty"),
+        (username, password) => Ok((username.to_owned(), password.to_owned())),
+    }
+}
