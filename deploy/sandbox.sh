@@ -78,16 +78,9 @@ start_host() {
         --insecure-registry "$registry"
 }
 
-push_images() {
-    cc -static -O2 -o "$state/web" "$demo/web.c"
-    inside registry bash "$demo/image.sh" "$state/web" "$registry" web 1
-    inside registry bash "$demo/image.sh" "$state/web" "$registry" web 2
-    inside registry bash "$demo/image.sh" "$(command -v busybox)" "$registry" busybox 1
-}
-
 up() {
     local program host
-    for program in shoald shoal busybox cc curl docker-registry ip nsenter; do
+    for program in shoald shoal busybox curl docker-registry ip nsenter; do
         command -v "$program" >/dev/null || fail "$program is not on the PATH; see docs/getting-started.md"
     done
     if ldd "$(command -v busybox)" >/dev/null 2>&1; then fail "busybox must be static; install busybox-static"; fi
@@ -100,12 +93,12 @@ up() {
     start_registry
     for host in "${hosts[@]}"; do start_host "$host"; done
     wait_until_ready registry inside registry curl -sf --noproxy '*' "http://$registry/v2/"
-    push_images
+    inside registry bash "$demo/image.sh" "$(command -v busybox)" "$registry" busybox 1
     for host in "${hosts[@]}"; do
         wait_until_ready "$host" shoal --host "unix://$state/$host.sock" version
         printf '%-10s%s\n' "$host" "$subnet.${host#host}"
     done
-    printf '%-10s%s\n' registry "$registry (web:1, web:2, busybox:1)"
+    printf '%-10s%s\n' registry "$registry (busybox:1)"
     trap - EXIT
 }
 

@@ -12,6 +12,7 @@ use shoal_cluster_tests::{CommandOutput, binary, run, wait_for};
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const PAGE: &str = include_str!("../../../../docs/getting-started.md");
 const STACK_FILE: &str = include_str!("../../../../deploy/demo/shop.yml");
+const DOCKERFILE: &str = include_str!("../../../../deploy/demo/web/Dockerfile");
 /// Generous, because other cluster tests run at the same time.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -93,7 +94,8 @@ fn has_three_managers(nodes: &str) -> bool {
 }
 
 #[test]
-fn the_tutorial_shows_the_stack_file_that_it_deploys() {
+fn the_tutorial_shows_the_files_that_it_uses() {
+    assert!(PAGE.contains(&format!("```dockerfile\n{DOCKERFILE}```")));
     assert!(PAGE.contains(&format!("```yaml\n{STACK_FILE}```")));
 }
 
@@ -103,6 +105,12 @@ fn the_tutorial_works_as_written() {
     let mut reader = Reader::new();
     assert_eq!(count(&reader.step("sandbox.sh up"), &["host", "10.98.0."]), 3);
     reader.functions = reader.next_command("on()").to_owned();
+
+    assert!(reader.step("shoal build").ends_with("Successfully tagged 10.98.0.100:5000/web:1"));
+    reader.step("shoal run");
+    reader.observe(":7000/", |output| output == "trial - 1\n");
+    reader.step("shoal rm");
+    reader.step("shoal push");
 
     assert!(reader.step("swarm init").contains("SWMTKN-1-"));
     reader.step("host2 shoal swarm join");
@@ -118,6 +126,8 @@ fn the_tutorial_works_as_written() {
     reader.observe("stack services", |list| count(list, &["shop_web", "6/6"]) + count(list, &["client", "1/1"]) == 2);
     reader.observe("service logs", |log| count_responses(log, &hosts, "1") >= 4);
 
+    assert!(count(&reader.step("VERSION=2"), &["Using cache"]) >= 2);
+    reader.step("shoal push");
     reader.step("TAG=2");
     reader.observe("service ps shop_web", |tasks| {
         // The failover below is only a test if host1 has tasks.
