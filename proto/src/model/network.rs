@@ -80,6 +80,9 @@ pub struct NetworkSpec {
     pub internal: bool,
     /// The requested subnets. A family without one gets a subnet from the default pools.
     pub ipam: Vec<IpamConfig>,
+    /// Options for the IPAM driver. As in Docker, the built-in one only reports them back.
+    #[serde(skip_serializing_if = "Labels::is_empty")]
+    pub ipam_options: Labels,
     /// Auxiliary addresses that are never allocated, keyed by the name of their owner.
     pub reserved: BTreeMap<String, IpAddr>,
     /// The enabled address families, in addition to those of the subnets in `ipam`.

@@ -196,9 +196,9 @@ fn for_node(spec: &NodeSpec) -> FormatVersion {
 fn for_network(spec: &NetworkSpec) -> FormatVersion {
     let NetworkSpec {
         name: _, labels: _, driver: _, driver_options: _, ingress: _, attachable: _, internal: _, ipam: _, reserved: _,
-        families: _, per_host: _,
+        families: _, per_host: _, ipam_options,
     } = spec;
-    if spec.configures_each_host() {
+    if spec.configures_each_host() || !ipam_options.is_empty() {
         return V4;
     }
     // An older manager would treat the network as unencrypted.
