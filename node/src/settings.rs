@@ -13,6 +13,7 @@ mod error;
 mod file;
 mod flags;
 mod json_text;
+mod network_defaults;
 mod protection;
 mod registry;
 mod value;
@@ -25,6 +26,7 @@ pub(crate) use api::DEFAULT_SOCKET;
 pub use error::{FileError, SettingsError};
 pub use flags::{CLEANUP, DOCTOR, MAN, MAN_DIRECTORY, SIMULATE, command, write_man_page};
 use flags::{FLAGS, Support};
+pub use network_defaults::NetworkDefaults;
 pub use protection::ContainerProtection;
 use value::Values;
 
@@ -64,6 +66,7 @@ pub struct Settings {
     /// The backend that forwards packets for published ports.
     pub mesh_forwarding: Mechanism,
     pub bridges: BridgeSettings,
+    pub network_defaults: NetworkDefaults,
     pub containers: ContainerSettings,
     pub protection: ContainerProtection,
     /// The address or interface to advertise if `swarm init` or `swarm join` specifies none.
@@ -134,6 +137,7 @@ impl Settings {
             vip_translation: parse_mechanism(values, "vip-translation")?,
             mesh_forwarding: parse_mechanism(values, "mesh-forwarding")?,
             bridges: bridge::parse(values)?,
+            network_defaults: NetworkDefaults::parse(values, &mut warnings)?,
             containers: containers::parse(values)?,
             protection: ContainerProtection::parse(values)?,
             advertise_default: values.text("swarm-default-advertise-addr").map(str::to_owned),
@@ -151,6 +155,11 @@ fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
     let mut warnings = Vec::new();
     for flag in FLAGS.iter().filter(|flag| flag.support == Support::Accepted && values.is_set(flag.long)) {
         warnings.push(format!("--{} is accepted for dockerd compatibility but has no effect in Shoal", flag.long));
+    }
+    if let Some(name) = values.text("bridge").filter(|name| *name != "none") {
+        warnings.push(format!(
+            "--bridge {name} has no effect: Shoal creates its own bridge, and supports only --bridge none"
+        ));
     }
     if let Some(format) = values.text("log-format").filter(|format| !matches!(*format, "text" | "json")) {
         warnings.push(format!("unknown --log-format '{format}': expected text or json; using text"));

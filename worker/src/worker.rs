@@ -208,6 +208,7 @@ impl Membership {
     }
 
     async fn leave(&mut self) -> Result<(), WorkerError> {
+        self.parts.containers.disconnect_overlay_networks().await;
         let Some(SwarmParts { driver, .. }) = &self.swarm else {
             return StateFiles::open(&self.config.data_root, &self.config.exec_root)?.clear();
         };

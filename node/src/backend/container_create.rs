@@ -96,6 +96,10 @@ impl Daemon {
                     known.mac = known.mac.or(spec.mac);
                     known.link_local.extend(spec.link_local);
                     known.options.extend(spec.options);
+                    known.links.extend(spec.links);
+                    if known.gateway_priority == 0 {
+                        known.gateway_priority = spec.gateway_priority;
+                    }
                 }
                 None => configs.push(spec),
             }

@@ -25,7 +25,7 @@ impl NetworkBackend for Daemon {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
         check_filters(&filters)?;
         let mut networks: Vec<NetworkResource> =
-            PREDEFINED.iter().map(|(name, driver)| self.predefined_network(name, driver, false)).collect();
+            self.predefined().map(|(name, driver)| self.predefined_network(name, driver, false)).collect();
         let dangling = filters.values("dangling").next().map(|value| matches!(value, "true" | "1"));
         match self.control() {
             Ok(control) => {
@@ -57,22 +57,26 @@ impl NetworkBackend for Daemon {
     }
 
     async fn inspect_network(&self, id: &str, query: NetworkInspectQuery) -> Result<NetworkResource, ApiError> {
-        let local = PREDEFINED.iter().find(|(name, _)| *name == id);
-        if let Some((name, driver)) = local.filter(|_| query.scope != "swarm") {
-            return Ok(self.predefined_network(name, driver, true));
-        }
-        if query.scope != "swarm" {
+        let is_in = |scope: &str| query.scope.is_empty() || query.scope == scope;
+        if is_in("local") {
+            if let Some((name, driver)) = self.predefined().find(|(name, _)| *name == id) {
+                if name == "bridge" {
+                    // Clients bind to the gateway's address before they start a container.
+                    self.worker.networks().ensure_bridge().await.map_err(|error| network_error(&error))?;
+                }
+                return Ok(self.predefined_network(name, driver, true));
+            }
             match self.worker.networks().find(id) {
                 Ok(view) => return Ok(convert::local_network_resource(view, true)),
                 Err(HostNetworkError::NotFound(_)) => {}
                 Err(error) => return Err(network_error(&error)),
             }
         }
-        let control = match self.control() {
-            Ok(control) if query.scope != "local" => control,
-            Ok(_) => return Err(not_found(id)),
-            Err(_) => return self.inspect_assigned(id),
-        };
+        // The managers know the predefined networks too.
+        if !is_in("swarm") || (query.scope.is_empty() && id == "bridge") {
+            return Err(not_found(id));
+        }
+        let Ok(control) = self.control() else { return self.inspect_assigned(id) };
         let network = control.network(id).await?;
         let mut resource = convert::network_resource(network.clone());
         if query.verbose {
@@ -84,11 +88,15 @@ impl NetworkBackend for Daemon {
         Ok(resource)
     }
 
-    async fn create_network(&self, request: NetworkCreateRequest) -> Result<NetworkCreateResponse, ApiError> {
+    async fn create_network(&self, mut request: NetworkCreateRequest) -> Result<NetworkCreateResponse, ApiError> {
         let driver = request.driver.as_str();
         let is_local_driver = driver.is_empty() || LocalDriver::from_name(driver).is_some();
-        let is_unknown = !is_local_driver && !matches!(driver, "host" | "overlay");
-        if request.config_only || is_unknown || (is_local_driver && request.scope != "swarm") {
+        if !is_local_driver && !matches!(driver, "host" | "overlay") {
+            let message = format!("plugin {driver:?} not found: use the driver bridge, overlay, macvlan or ipvlan");
+            return Err(ApiError::not_found(message));
+        }
+        self.settings.network_defaults.apply(&mut request);
+        if request.config_only || (is_local_driver && request.scope != "swarm") {
             return self.create_local(request).await;
         }
         check_name_unused(&request.name, self.worker.networks().list().iter().map(|view| &view.record.spec.name))?;
@@ -176,19 +184,35 @@ impl NetworkBackend for Daemon {
 }
 
 impl Daemon {
+    /// The name and driver of the predefined networks that this daemon has.
+    fn predefined(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let has_bridge = self.worker.networks().settings().has_default_network;
+        PREDEFINED.into_iter().filter(move |(name, _)| has_bridge || *name != "bridge")
+    }
+
     /// Describes a predefined network. `with_containers` includes the attached containers.
     fn predefined_network(&self, name: &str, driver: &str, with_containers: bool) -> NetworkResource {
         let mut resource = local_network(name, driver);
         let networks = self.worker.networks();
+        resource.ipam.driver = "default".to_owned();
         if name != "bridge" {
             return resource;
         }
+        let settings = networks.settings();
+        let mut options = vec![
+            ("bridge.default_bridge", true.to_string()),
+            ("bridge.enable_icc", settings.inter_container.to_string()),
+            ("bridge.enable_ip_masquerade", true.to_string()),
+            ("bridge.host_binding_ipv4", settings.default_host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()).to_string()),
+        ];
+        options.extend(settings.mtu.map(|mtu| ("driver.mtu", mtu.to_string())));
         if let Some((bridge, subnet, gateway)) = networks.bridge() {
             let (subnet, gateway) = (subnet.to_string(), gateway.address.to_string());
-            resource.ipam.driver = "default".to_owned();
             resource.ipam.config = vec![IpamConfig { subnet, gateway, ..IpamConfig::default() }];
-            resource.options.insert("com.docker.network.bridge.name".to_owned(), bridge);
+            options.push(("bridge.name", bridge));
         }
+        resource.options =
+            options.into_iter().map(|(key, value)| (format!("com.docker.network.{key}"), value)).collect();
         if with_containers {
             resource.containers = networks.bridge_members().into_iter().map(convert::member).collect();
         }
@@ -351,15 +375,17 @@ pub(super) fn network_error(error: &HostNetworkError) -> ApiError {
         E::Ambiguous(_)
         | E::Invalid { .. }
         | E::AddressNeedsSubnet
+        | E::AddressNeedsNetwork
+        | E::AddressOutsideSubnet { .. }
         | E::AliasNeedsNetwork
-        | E::Kernel(NetworkError::Invalid { .. }) => ErrorKind::InvalidParameter,
+        | E::Kernel(NetworkError::Invalid { .. } | NetworkError::PoolsExhausted(_)) => ErrorKind::InvalidParameter,
         E::InUse { .. }
         | E::AttachFailed { .. }
         | E::Configuration(_)
         | E::Kernel(NetworkError::Overlap { .. } | NetworkError::AddressTaken(_) | NetworkError::Attached { .. }) => {
             ErrorKind::Forbidden
         }
-        E::Kernel(_) | E::File { .. } => ErrorKind::System,
+        E::Kernel(_) | E::Publish { .. } | E::File { .. } => ErrorKind::System,
     };
     ApiError::new(kind, ApiError::from_source(error).message)
 }

@@ -178,7 +178,7 @@ pub fn host_entry(entry: &str) -> Result<String, ValidationError> {
 }
 
 /// Converts `CONTAINER[:ALIAS]`, or `/CONTAINER:/NAME/ALIAS` from inspect, to `CONTAINER:ALIAS`.
-fn link(text: &str) -> Result<String, ValidationError> {
+pub(super) fn link(text: &str) -> Result<String, ValidationError> {
     let (container, alias) = text.split_once(':').unwrap_or((text, text));
     let (container, alias) = (container.trim_start_matches('/'), alias.rsplit('/').next().unwrap_or_default());
     if container.is_empty() || alias.is_empty() || text.matches(':').count() > 1 || text.contains(' ') {

@@ -10,6 +10,7 @@ use shoal_network::{AttachmentNetwork, ContainerInterface, EndpointConfig, MacAd
 use shoal_proto::model::SHORT_ID;
 
 use super::container_checks::reject_control_characters;
+use super::container_create::link;
 use super::validation::{ValidationError, non_empty};
 
 /// Converts a client's endpoint settings for one network.
@@ -22,6 +23,7 @@ pub fn standalone_endpoint_spec(
 ) -> Result<EndpointConfig, ValidationError> {
     const FIELD: &str = "EndpointConfig";
     reject_control_characters(&format!("{FIELD}.Aliases"), settings.aliases.iter().flatten())?;
+    reject_control_characters(&format!("{FIELD}.Links"), settings.links.iter().flatten())?;
     let mac = parsed("MacAddress", settings.mac_address.clone(), "expected an address such as 02:42:ac:11:00:02")?;
     // Settings copied from inspect output carry the MAC address that was generated from the old IP address. Reusing it
     // would clash with the next container that gets that IP address.
@@ -45,6 +47,8 @@ pub fn standalone_endpoint_spec(
         link_local: link_local.collect::<Result<_, _>>()?,
         mac,
         options: settings.driver_opts.clone().unwrap_or_default().into_iter().collect(),
+        links: settings.links.iter().flatten().map(|text| link(text)).collect::<Result<_, _>>()?,
+        gateway_priority: settings.gw_priority,
     })
 }
 
@@ -109,6 +113,8 @@ fn requested_settings(config: &EndpointConfig) -> EndpointSettings {
         },
         ipam_config: (ipam != EndpointIpamConfig::default()).then_some(ipam),
         aliases: (!config.aliases.is_empty()).then(|| config.aliases.clone()),
+        links: (!config.links.is_empty()).then(|| config.links.clone()),
+        gw_priority: config.gateway_priority,
         mac_address: text(config.mac),
         driver_opts: (!config.options.is_empty()).then(|| config.options.clone()),
         ..EndpointSettings::default()
@@ -164,8 +170,10 @@ mod tests {
     #[test]
     fn settings_are_shown_as_they_were_requested() {
         let ipam = json!({ "IPv4Address": "10.9.0.5", "LinkLocalIPs": ["169.254.0.7"] });
-        let settings =
-            json!({ "Aliases": ["db"], "IPAMConfig": ipam, "MacAddress": "02:00:00:00:00:07", "NetworkID": "bridge" });
+        let settings = json!({
+            "Aliases": ["db"], "IPAMConfig": ipam, "MacAddress": "02:00:00:00:00:07", "NetworkID": "bridge",
+            "Links": ["cache:store"], "GwPriority": -2,
+        });
         let config = convert(settings.clone()).unwrap();
         assert_eq!(config.address, "10.9.0.5".parse().ok());
         assert_eq!(requested_settings(&config), serde_json::from_value(settings).unwrap());
@@ -177,6 +185,7 @@ mod tests {
             (json!({ "IPAMConfig": { "IPv4Address": "10.9" } }), "'10.9'"),
             (json!({ "IPAMConfig": { "LinkLocalIPs": ["10.9.0.5"] } }), "169.254.0.0/16"),
             (json!({ "MacAddress": "03:42:00:00:00:01" }), "MacAddress"),
+            (json!({ "Links": ["a:b:c"] }), "bad format for links"),
         ] {
             assert!(convert(settings).unwrap_err().contains(expected), "{expected}");
         }

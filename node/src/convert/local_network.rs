@@ -6,7 +6,7 @@ use shoal_api::types;
 use shoal_network::{LocalMember, LocalNetworkSpec, LocalNetworkView, MacAddress};
 use shoal_proto::model::{Cidr, IpamConfig, LocalDriver};
 
-use super::network::{families, ipam_config, reserved_addresses};
+use super::network::{api_ipam, families, ipam_config, reserved_addresses};
 use super::validation::{ValidationError, timestamp};
 
 /// Converts a create request for a local network.
@@ -25,9 +25,6 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
     if !matches!(ipam.driver.as_str(), "" | "default") {
         return Err(ValidationError::unsupported("IPAM.Driver", &ipam.driver));
     }
-    if let Some((option, _)) = ipam.options.iter().flatten().next() {
-        return Err(ValidationError::unsupported("IPAM.Options", option));
-    }
     let configs: Vec<_> = ipam.config.into_iter().filter(|config| *config != types::IpamConfig::default()).collect();
     let reserved = reserved_addresses(&configs)?;
     let mut named: Vec<IpamConfig> = configs.into_iter().map(ipam_config).collect::<Result<_, _>>()?;
@@ -45,6 +42,7 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
         range: first.as_ref().and_then(|first| first.range),
         gateway: first.as_ref().and_then(|first| first.gateway),
         extra_subnets: named.collect(),
+        ipam_options: ipam.options.unwrap_or_default(),
         families: families(request.enable_ipv4, request.enable_ipv6)?,
         reserved,
         internal: request.internal,
@@ -83,7 +81,7 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
         driver: if record.spec.config_only { "null" } else { record.spec.driver.name() }.to_owned(),
         enable_ipv4,
         enable_ipv6,
-        ipam: types::Ipam { driver: "default".to_owned(), config, ..types::Ipam::default() },
+        ipam: api_ipam(config, record.spec.ipam_options),
         config_only: record.spec.config_only,
         config_from: types::ConfigReferenceName { network: record.spec.config_from.unwrap_or_default() },
         internal: record.spec.internal,

@@ -46,6 +46,7 @@ pub fn network_spec(request: types::NetworkCreateRequest) -> Result<NetworkSpec,
         internal: request.internal,
         reserved: reserved_addresses(&configs)?,
         ipam: configs.into_iter().map(ipam_config).collect::<Result<_, _>>()?,
+        ipam_options: ipam.options.unwrap_or_default(),
         families,
         per_host,
     })
@@ -114,7 +115,7 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
         config_from: types::ConfigReferenceName { network: configuration },
         enable_ipv4,
         enable_ipv6,
-        ipam: types::Ipam { driver: "default".to_owned(), config, ..types::Ipam::default() },
+        ipam: api_ipam(config, network.spec.ipam_options),
         internal: network.spec.internal,
         attachable: network.spec.attachable,
         ingress: network.spec.ingress,
@@ -122,6 +123,10 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
         labels: network.spec.labels.into_iter().collect(),
         ..types::NetworkResource::default()
     }
+}
+
+pub(super) fn api_ipam(config: Vec<types::IpamConfig>, options: types::StringMap) -> types::Ipam {
+    types::Ipam { driver: "default".to_owned(), config, options: (!options.is_empty()).then_some(options) }
 }
 
 fn api_options(network: &Network) -> types::StringMap {
@@ -189,7 +194,7 @@ pub(super) fn attached_network(network: &Network) -> types::SwarmNetwork {
         types::SwarmIpamConfig { subnet, range: ip_range, gateway }
     };
     let ipam = types::SwarmIpamOptions {
-        driver: types::Driver { name: "default".to_owned(), ..types::Driver::default() },
+        driver: types::Driver { name: "default".to_owned(), options: network.spec.ipam_options.clone() },
         configs: network.subnets().map(config).collect(),
     };
     types::SwarmNetwork {

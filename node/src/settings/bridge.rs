@@ -19,6 +19,7 @@ pub(super) fn parse(values: &Values) -> Result<BridgeSettings, SettingsError> {
             .iter()
             .map(|pool| parse_pool(pool))
             .collect::<Result<_, _>>()?,
+        has_default_network: values.text("bridge") != Some("none"),
         bridge_address: values.text("bip").map(parse_bridge_address).transpose()?,
         default_host_ip: host_ip.filter(|address| *address != Ipv4Addr::UNSPECIFIED),
         inter_container: values.flag_or("icc", true)?,
@@ -72,9 +73,10 @@ mod tests {
     fn every_flag_is_read() {
         assert_eq!(parse(&Values::from_arguments("--ip 0.0.0.0 --bip= --mtu 0")).unwrap(), BridgeSettings::default());
         let flags = "--ip 127.0.0.1 --icc=false --bip 10.60.0.1/24 --ip-forward=false --ip-forward-no-drop \
-                     --default-address-pool Base=10.61.0.0/16,Size=24 --mtu 1400";
+                     --default-address-pool Base=10.61.0.0/16,Size=24 --mtu 1400 --bridge none";
         let expected = BridgeSettings {
             address_pools: vec![AddressPool { base: "10.61.0.0/16".parse().unwrap(), size: 24 }],
+            has_default_network: false,
             bridge_address: "10.60.0.1/24".parse().ok(),
             default_host_ip: Some(Ipv4Addr::LOCALHOST.into()),
             inter_container: false,

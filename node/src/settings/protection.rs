@@ -37,20 +37,10 @@ const UNSUPPORTED: &[Unsupported] = &[
         protects: |name| !["shoal", "runc", "io.containerd.runc.v2"].contains(&name),
         missing: "runs every container with its own runtime, which isolates as runc does",
     },
-    Unsupported { flag: "bridge", protects: |name| name == "none", missing: "always has a default bridge network" },
     Unsupported {
         flag: "storage-opt",
         protects: |option| option.contains("size="),
         missing: "does not limit the size of a container's writable layer",
-    },
-    Unsupported {
-        flag: "default-network-opt",
-        protects: |option| {
-            ["enable_icc", "host_binding_ip", "inhibit_ipv4", "gateway_mode", "encrypted"]
-                .iter()
-                .any(|name| option.contains(name))
-        },
-        missing: "applies network options only where they are given with `network create --opt`",
     },
 ];
 
@@ -150,9 +140,7 @@ mod tests {
             "--selinux-enabled=true",
             "--rootless=true",
             "--default-runtime=runsc",
-            "--bridge=none",
             "--storage-opt=overlay2.size=1G",
-            "--default-network-opt=bridge=com.docker.network.bridge.enable_icc=false",
         ];
         assert_eq!(arguments.len(), UNSUPPORTED.len());
         for argument in arguments {
@@ -163,8 +151,8 @@ mod tests {
 
     #[test]
     fn values_that_promise_nothing_are_accepted() {
-        let flags = "--userns-remap= --selinux-enabled=false --default-runtime runc --bridge docker0 --live-restore \
-                     --default-network-opt bridge=com.docker.network.driver.mtu=1400 --iptables=false";
+        let flags = "--userns-remap= --selinux-enabled=false --default-runtime runc --live-restore \
+                     --iptables=false";
         assert_eq!(parse(flags).unwrap(), parse("").unwrap());
     }
 

@@ -168,7 +168,7 @@ impl Inner {
         planned.spec.rootfs.volatile = true;
         planned.spec.mounts.retain(|known| mounts.iter().all(|mount| mount.target != known.target));
         planned.spec.mounts.extend(mounts);
-        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults.dns)?;
+        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults)?;
         mount_files(&dir.memory_files(), &stored.spec.files)?;
         self.keeper.create(&planned.spec)?;
         let attachment = self.keeper.attach(&planned.spec.id, false)?;

@@ -11,18 +11,20 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use shoal_image::Reference;
-use shoal_proto::model::{ContainerKey, DnsConfig, Id, Mount, MountKind, container_id};
+use shoal_proto::model::{ContainerKey, Id, Mount, MountKind, container_id};
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;
 
 use crate::engine::{Inner, host_name, runtime_id};
+use crate::environment::apply_defaults;
 use crate::etc_files::{check_values, hosts, hosts_of_host, own_addresses, own_names, resolv_conf, with_gateway};
 use crate::events::now;
+use crate::links::Link;
 use crate::memory_files::{mount_files, unmount_files};
 use crate::mounts::{MountContext, anonymous_name, image_volumes, mounts};
 use crate::plan::{ContainerPlan, HostResources, PlanInput, limit_rootfs, plan};
 use crate::stored::{SPEC_FILE, StoredSpec};
-use crate::{ContainerError, ContainerSpec, Engine, Owner, RunState, Sandbox};
+use crate::{ContainerDefaults, ContainerError, ContainerSpec, Engine, Owner, RunState, Sandbox};
 
 impl Engine {
     /// Creates a container without starting it, and returns its ID. A failure leaves no container behind.
@@ -72,10 +74,11 @@ impl Engine {
         self.release_endpoint(id).await?;
         let created = async {
             let sandbox = self.open_sandbox(id, &stored.spec).await?;
+            let links = self.open_links(id, &stored.spec, sandbox.as_ref()).await?;
             let _permit = self.inner.start_permits.acquire().await;
             self.blocking(move |inner| {
                 let id = &view.record.id;
-                inner.create_process(id, &stored, sandbox.as_ref()).or_else(|error| {
+                inner.create_process(id, &stored, sandbox.as_ref(), &links).or_else(|error| {
                     inner.delete_process(id)?;
                     inner.roots.dir(id).save(&view)?;
                     Err(error)
@@ -117,7 +120,7 @@ impl Inner {
         }
         let new_volumes = self.new_anonymous_volumes(stored);
         let created = self.index.reserve_name(&stored.spec.name, id).and_then(|_reservation| {
-            self.create_process(id, stored, stored.spec.sandbox.as_ref())?;
+            self.create_process(id, stored, stored.spec.sandbox.as_ref(), &[])?;
             self.publish(id, "create", BTreeMap::new());
             Ok(())
         });
@@ -148,20 +151,35 @@ impl Inner {
         volumes.iter().try_for_each(|name| Ok(self.volumes.remove(name)?))
     }
 
-    fn create_process(&self, id: &str, stored: &StoredSpec, sandbox: Option<&Sandbox>) -> Result<(), ContainerError> {
+    fn create_process(
+        &self,
+        id: &str,
+        stored: &StoredSpec,
+        sandbox: Option<&Sandbox>,
+        links: &[Link],
+    ) -> Result<(), ContainerError> {
         // The keeper may still know the previous run, or an attempt that a crash interrupted.
         self.delete_process(id)?;
         self.health.remove(id);
         let dir = self.roots.dir(id);
         let mut planned = self.plan(id, stored, sandbox, self.host_resources(&stored.spec)?)?;
         planned.spec.resources.block_devices = crate::volumes::block_devices(&stored.spec, &planned.record);
-        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults.dns)?;
+        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults)?;
+        for link in links {
+            self.edit_hosts(id, |_, _| false, &link.hosts_entry())?;
+            apply_defaults(
+                &mut planned.spec.process.env,
+                link.variables(&stored.spec.name),
+                &planned.record.config.env,
+            );
+        }
         mount_files(&dir.memory_files(), &stored.spec.files)?;
         dir.save_record(&planned.record)?;
         let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();
         self.index.insert(planned.record.clone(), RunState::Created { pid }, None);
         self.publish_volume_mounts(&planned.record);
         self.hold_new_sockets(&planned.record);
+        self.update_links_to(&planned.record);
         for warning in planned.warnings {
             tracing::warn!(container = planned.record.name, "{warning}");
         }
@@ -215,22 +233,20 @@ pub(crate) fn write_etc_files(
     spec: &ContainerSpec,
     sandbox: Option<&Sandbox>,
     hostname: &str,
-    default_dns: &DnsConfig,
+    defaults: &ContainerDefaults,
 ) -> Result<(), ContainerError> {
     fs::create_dir_all(directory).map_err(|error| ContainerError::file("create", directory, error))?;
     let names = own_names(hostname, spec.domainname.as_deref());
     check_values(&names, &spec.extra_hosts, &spec.dns)?;
+    let gateway = sandbox.map_or(Some(Ipv4Addr::LOCALHOST.into()), |sandbox| sandbox.host_gateway);
+    let gateways =
+        if defaults.host_gateway_ips.is_empty() { gateway.as_slice() } else { &defaults.host_gateway_ips[..] };
+    let extra = with_gateway(&spec.extra_hosts, gateways);
     let hosts = match sandbox {
-        Some(sandbox) => {
-            let addresses = own_addresses(&sandbox.interfaces, spec.owner.is_some());
-            hosts(&names, &addresses, &with_gateway(&spec.extra_hosts, sandbox.host_gateway))
-        }
-        None => {
-            let extra = with_gateway(&spec.extra_hosts, Some(Ipv4Addr::LOCALHOST.into()));
-            hosts_of_host(&read_host_file("/etc/hosts")?, &extra)
-        }
+        Some(sandbox) => hosts(&names, &own_addresses(&sandbox.interfaces, spec.owner.is_some()), &extra),
+        None => hosts_of_host(&read_host_file("/etc/hosts")?, &extra),
     };
-    let resolvers = resolv_conf(&read_host_file("/etc/resolv.conf")?, &spec.dns, default_dns, sandbox.is_none());
+    let resolvers = resolv_conf(&read_host_file("/etc/resolv.conf")?, &spec.dns, &defaults.dns, sandbox.is_none());
     for (file, text) in [("hosts", hosts), ("hostname", format!("{hostname}\n")), ("resolv.conf", resolvers)] {
         let path = directory.join(file);
         // Every user in the container must be able to read the file, whatever the daemon's umask is.

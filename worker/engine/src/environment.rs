@@ -18,6 +18,12 @@ pub(crate) fn environment(entries: &[String], hostname: &str, tty: bool) -> Vec<
     variables
 }
 
+/// Sets the variables that `entries`, the container's own, do not name.
+pub(crate) fn apply_defaults(variables: &mut Vec<String>, mut defaults: Vec<String>, entries: &[String]) {
+    defaults.retain(|default| !entries.iter().any(|own| name_of(own) == name_of(default)));
+    apply(variables, &defaults);
+}
+
 /// Applies entries in order: `NAME=value` sets a variable and `NAME` unsets it.
 pub(crate) fn apply(variables: &mut Vec<String>, entries: &[String]) {
     for entry in entries {

@@ -1,6 +1,5 @@
 //! Generates the text of a container's `/etc/hosts` and `/etc/resolv.conf`. This module does no I/O.
 
-use std::fmt::Write;
 use std::net::IpAddr;
 
 use shoal_network::ContainerInterface;
@@ -54,11 +53,19 @@ pub(crate) fn hosts(hostname: &str, addresses: &[IpAddr], extra: &[String]) -> S
          ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n",
     );
     add_extra(&mut text, extra);
-    for address in addresses {
-        // Writing to a string does not fail.
-        let _written = writeln!(text, "{address}\t{hostname}");
-    }
-    text
+    text + &entries(hostname, addresses)
+}
+
+/// One line of `/etc/hosts` for each address.
+pub(crate) fn entries(names: &str, addresses: &[IpAddr]) -> String {
+    addresses.iter().map(|address| [&address.to_string(), "\t", names, "\n"].concat()).collect()
+}
+
+/// Removes the entries for whose address and names `is_old` is true, and appends the lines in `new`.
+pub(crate) fn replace_entries(text: &str, is_old: impl Fn(&str, &str) -> bool, new: &str) -> String {
+    let kept =
+        text.lines().filter(|line| !line.split_once('\t').is_some_and(|(address, names)| is_old(address, names)));
+    kept.flat_map(|line| [line, "\n"]).chain([new]).collect()
 }
 
 /// `/etc/hosts` for a container on the host's network: the host's file and the extra hosts.
@@ -71,13 +78,13 @@ pub(crate) fn hosts_of_host(host: &str, extra: &[String]) -> String {
     text
 }
 
-/// Replaces `host-gateway` with the host's address. If the host is unreachable, those lines are dropped.
-pub(crate) fn with_gateway(extra: &[String], gateway: Option<IpAddr>) -> Vec<String> {
-    let line = |line: &String| match line.strip_prefix("host-gateway ") {
-        Some(names) => gateway.map(|gateway| format!("{gateway} {names}")),
-        None => Some(line.clone()),
+/// Replaces `host-gateway` with each of the host's addresses. If the host is unreachable, those lines are dropped.
+pub(crate) fn with_gateway(extra: &[String], gateways: &[IpAddr]) -> Vec<String> {
+    let lines = |line: &String| match line.strip_prefix("host-gateway ") {
+        Some(names) => gateways.iter().map(|gateway| format!("{gateway} {names}")).collect(),
+        None => vec![line.clone()],
     };
-    extra.iter().filter_map(line).collect()
+    extra.iter().flat_map(lines).collect()
 }
 
 fn add_extra(text: &mut String, extra: &[String]) {
@@ -156,6 +163,20 @@ mod tests {
         let text = hosts("web", &["10.0.0.3".parse().unwrap()], &["10.1.1.1  db  db.local".into(), String::new()]);
         assert!(text.ends_with("10.1.1.1\tdb db.local\n10.0.0.3\tweb\n"), "{text}");
         assert_eq!(hosts_of_host("127.0.0.1 localhost", &["1.2.3.4 a".into()]), "127.0.0.1 localhost\n1.2.3.4\ta\n");
+    }
+
+    #[test]
+    fn host_gateway_stands_for_each_address() {
+        let extra = ["host-gateway host".to_owned(), "10.0.0.9 db".to_owned()];
+        let gateways = ["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()];
+        assert_eq!(with_gateway(&extra, &gateways), ["192.0.2.1 host", "2001:db8::1 host", "10.0.0.9 db"]);
+        assert_eq!(with_gateway(&extra, &[]), ["10.0.0.9 db"]);
+    }
+
+    #[test]
+    fn replacing_an_entry_keeps_the_other_lines() {
+        let text = replace_entries("10.0.0.2\tdb\n# mine\n10.0.0.9 db", |_, names| names == "db", "10.0.0.3\tdb\n");
+        assert_eq!(text, "# mine\n10.0.0.9 db\n10.0.0.3\tdb\n");
     }
 
     #[test]

@@ -133,6 +133,15 @@ impl Index {
         self.maps().entries.get(id)?.stored.clone()
     }
 
+    /// The containers that have a process and links, by ID.
+    pub(crate) fn live_with_links(&self) -> Vec<(String, Arc<StoredSpec>)> {
+        let linking = |(id, entry): (&String, &Entry)| {
+            let stored = entry.stored.as_ref().filter(|stored| !stored.spec.links.is_empty())?;
+            entry.state.borrow().has_process().then(|| (id.clone(), Arc::clone(stored)))
+        };
+        self.maps().entries.iter().filter_map(linking).collect()
+    }
+
     pub(crate) fn set_stored(&self, id: &str, stored: StoredSpec) {
         if let Some(entry) = self.maps().entries.get_mut(id) {
             entry.stored = Some(Arc::new(stored));

@@ -82,3 +82,5 @@ pub(crate) const MEMORY_BYTES_MIN: u64 = 6 << 20;
 pub(crate) const DEVICE_DIRECTORY_ENTRIES_MAX: usize = 30_000;
 /// The size of a CDI specification file. NVIDIA's have a few hundred KiB on the largest hosts.
 pub(crate) const CDI_SPEC_BYTES_MAX: u64 = 8 << 20;
+/// The size of an `/etc/hosts` that is updated while its container runs. The container can write to the file.
+pub(crate) const HOSTS_FILE_BYTES_MAX: u64 = 16 << 20;

@@ -4,25 +4,36 @@
 
 use shoal_network::{AttachmentNetwork, ContainerInterface, ContainerRef, EndpointConfig};
 
+use crate::etc_files::{entries, own_addresses, own_names};
 use crate::{ContainerError, ContainerSpec, Engine, Sandbox};
 
 impl Engine {
-    /// Connects a container to a network: immediately if it is running, otherwise when it starts.
+    /// Connects a container to a network: immediately if it is running, otherwise when it starts. If it is not running
+    /// and already names the network, its settings for that network are replaced.
     pub async fn connect(&self, reference: &str, config: EndpointConfig) -> Result<(), ContainerError> {
         let (id, networks) = (&self.resolve(reference)?, &self.inner.networks);
         let spec = self.check_connect(id, &config)?;
+        let new = with_hostname(&spec, &config);
         if self.has_process(id) {
-            networks.allocate_addresses(ContainerRef { id, name: &spec.name }, std::slice::from_ref(&config)).await?;
+            networks.allocate_addresses(ContainerRef { id, name: &spec.name }, std::slice::from_ref(&new)).await?;
         }
         let _lock = self.lock(id).await;
         // Another request may have connected it in the meantime.
-        let spec = self.check_connect(id, &config)?;
+        let mut spec = self.check_connect(id, &config)?;
         if self.has_process(id) {
-            let connected = networks.connect(ContainerRef { id, name: &spec.name }, &spec.networks, &config).await;
+            let connected = networks.connect(ContainerRef { id, name: &spec.name }, &endpoints(&spec), &new).await;
             let interfaces = connected.inspect_err(|_| networks.release_addresses(id, Some(config.network)))?;
             self.set_interfaces(id, interfaces).await?;
         }
-        self.update_stored(id, |stored| stored.spec.networks.push(config)).await
+        match spec.networks.iter_mut().find(|known| known.network == config.network) {
+            Some(known) => {
+                // An address may be reserved for a restart.
+                networks.release_addresses(id, Some(config.network));
+                *known = config;
+            }
+            None => spec.networks.push(config),
+        }
+        self.update_stored(id, |stored| stored.spec.networks = spec.networks).await
     }
 
     /// Disconnects a container from a network.
@@ -36,10 +47,24 @@ impl Engine {
         }
         if self.has_process(id) {
             let container = ContainerRef { id, name: &spec.name };
-            self.set_interfaces(id, networks.disconnect(container, &spec.networks, network).await?).await?;
+            self.set_interfaces(id, networks.disconnect(container, &endpoints(&spec), network).await?).await?;
         }
         networks.release_addresses(id, Some(network));
         self.update_stored(id, |stored| stored.spec.networks.retain(|config| config.network != network)).await
+    }
+
+    /// Disconnects the running containers from overlay networks, before the node leaves its swarm.
+    pub async fn disconnect_overlay_networks(&self) {
+        for view in self.inner.index.all().into_iter().filter(|view| view.state.has_process()) {
+            let id = &view.record.id;
+            let networks = self.spec(id).map(|spec| spec.networks).unwrap_or_default();
+            for config in networks.iter().filter(|config| matches!(config.network, AttachmentNetwork::Overlay(_))) {
+                if let Err(error) = self.disconnect(id, config.network).await {
+                    let error = &error as &dyn std::error::Error;
+                    tracing::warn!(container = id, error, "failed to disconnect a container from an overlay network");
+                }
+            }
+        }
     }
 
     pub(crate) fn has_process(&self, id: &str) -> bool {
@@ -51,7 +76,7 @@ impl Engine {
     pub(crate) async fn acquire_remote_resources(&self, id: &str) -> Result<(), ContainerError> {
         let Some(stored) = self.inner.index.stored(id).filter(|_| !self.has_process(id)) else { return Ok(()) };
         let container = ContainerRef { id, name: &stored.spec.name };
-        self.inner.networks.allocate_addresses(container, &stored.spec.networks).await?;
+        self.inner.networks.allocate_addresses(container, &endpoints(&stored.spec)).await?;
         self.mount_volumes(id, &stored).await
     }
 
@@ -62,7 +87,7 @@ impl Engine {
         }
         let nameservers = spec.dns.nameservers.iter().filter_map(|text| text.parse().ok()).collect();
         let container = ContainerRef { id, name: &spec.name };
-        let endpoint = self.inner.networks.open_endpoint(container, &spec.networks, &spec.ports, nameservers).await?;
+        let endpoint = self.inner.networks.open_endpoint(container, &endpoints(spec), &spec.ports, nameservers).await?;
         Ok(Some(Sandbox {
             namespace: endpoint.namespace,
             interfaces: endpoint.interfaces,
@@ -88,14 +113,28 @@ impl Engine {
     }
 
     async fn set_interfaces(&self, id: &str, interfaces: Vec<ContainerInterface>) -> Result<(), ContainerError> {
-        let id = id.to_owned();
-        self.blocking(move |inner| inner.update_record(&id, |record| record.network.interfaces = interfaces)).await
+        let (before, domain) = (self.inspect(id)?.record, self.spec(id).and_then(|spec| spec.domainname));
+        self.blocking(move |inner| {
+            let (id, own) = (&before.id, own_names(&before.hostname, domain.as_deref()));
+            let old = own_addresses(&before.network.interfaces, false);
+            let is_old = |address: &str, names: &str| names == own && address.parse().is_ok_and(|it| old.contains(&it));
+            if let Err(error) = inner.edit_hosts(id, is_old, &entries(&own, &own_addresses(&interfaces, false))) {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(container = id, error, "failed to update the container's addresses in /etc/hosts");
+            }
+            inner.update_record(id, |record| record.network.interfaces = interfaces)?;
+            if let Some(view) = inner.index.get(id) {
+                inner.update_links_to(&view.record);
+            }
+            Ok(())
+        })
+        .await
     }
 
     fn check_connect(&self, id: &str, config: &EndpointConfig) -> Result<ContainerSpec, ContainerError> {
         let spec = self.connectable_spec(id)?;
         self.inner.networks.check(config)?;
-        if spec.networks.iter().any(|known| known.network == config.network) {
+        if self.has_process(id) && spec.networks.iter().any(|known| known.network == config.network) {
             let network = self.inner.networks.name_of(config.network).unwrap_or_default();
             return Err(ContainerError::Connected { container: spec.name, network });
         }
@@ -119,4 +158,18 @@ impl Engine {
             _ => Ok(spec),
         }
     }
+}
+
+/// The spec's networks as they are set up.
+pub(crate) fn endpoints(spec: &ContainerSpec) -> Vec<EndpointConfig> {
+    spec.networks.iter().map(|config| with_hostname(spec, config)).collect()
+}
+
+/// A container's host name resolves like one of its aliases.
+fn with_hostname(spec: &ContainerSpec, config: &EndpointConfig) -> EndpointConfig {
+    let mut config = config.clone();
+    let is_new = |name: &String| *name != spec.name && !config.aliases.contains(name);
+    let hostname = spec.hostname.clone().filter(is_new);
+    config.aliases.extend(hostname);
+    config
 }

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::limits::DEPENDENCY_WAIT;
+use crate::networks::endpoints;
 use crate::{ContainerError, Engine, ExitInfo, RestartPolicy, RunState};
 
 /// The engine's background work.
@@ -66,7 +67,7 @@ impl Engine {
             let id = view.record.id.clone();
             let Some(spec) = self.spec(&id) else { continue };
             if view.state.has_process() && spec.has_endpoint() {
-                live.push((id, spec.name, spec.networks));
+                live.push((id, spec.name.clone(), endpoints(&spec)));
             } else if let RunState::Exited(exit) = view.state {
                 if spec.restart_policy == RestartPolicy::Always {
                     self.set_should_run(&id, true).await?;
@@ -95,7 +96,7 @@ impl Engine {
             self.remove_locked(id, true).await
         } else if restart.pending.is_some() || awaits_reboot {
             let released = self.release_endpoint(id).await;
-            self.inner.networks.reserve_addresses(ContainerRef { id, name: &spec.name }, &spec.networks);
+            self.inner.networks.reserve_addresses(ContainerRef { id, name: &spec.name }, &endpoints(spec));
             released
         } else {
             self.leave_networks(id).await

@@ -20,6 +20,7 @@ use shoal_runtime::state::Event;
 use tokio::sync::watch;
 
 use crate::engine::Inner;
+use crate::networks::endpoints;
 use crate::record::{ContainerDir, RECORD_FILE};
 use crate::runtime_events::state_of;
 use crate::stored::{SPEC_FILE, StoredSpec};
@@ -151,7 +152,7 @@ impl Engine {
         let endpoint = |id: String| match StoredSpec::load(&self.inner.roots.dir(&id).file(SPEC_FILE)) {
             Ok(stored) => {
                 let spec = stored?.spec;
-                spec.has_endpoint().then_some((id, spec.name, spec.networks))
+                spec.has_endpoint().then(|| (id, spec.name.clone(), endpoints(&spec)))
             }
             Err(_) => Some((id.clone(), id, Vec::new())),
         };

@@ -1,4 +1,4 @@
-//! Changes a container's settings after its creation: resource limits, the restart policy and links.
+//! Changes a container's settings after its creation: resource limits and the restart policy.
 //!
 //! Limits are applied to the cgroup before they are stored, so a value that the kernel rejects is never stored.
 
@@ -28,17 +28,6 @@ impl Engine {
         }
         self.inner.publish(&id, "update", BTreeMap::new());
         Ok(())
-    }
-
-    /// Removes the link that a container knows as `alias`.
-    pub async fn remove_link(&self, reference: &str, alias: &str) -> Result<(), ContainerError> {
-        let id = self.resolve(reference)?;
-        let _lock = self.lock(&id).await;
-        let has_alias = |link: &String| link.rsplit([':', '/']).next() == Some(alias);
-        if !self.spec(&id).is_some_and(|spec| spec.links.iter().any(has_alias)) {
-            return Err(ContainerError::NotFound(format!("{reference}/{alias}")));
-        }
-        self.update_stored(&id, |stored| stored.spec.links.retain(|link| !has_alias(link))).await
     }
 }
 

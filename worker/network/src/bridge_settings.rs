@@ -9,6 +9,8 @@ use shoal_proto::model::Cidr;
 pub struct BridgeSettings {
     /// `--default-address-pool`: where the subnets of local bridges come from. IPv4 has built-in pools if none is given.
     pub address_pools: Vec<AddressPool>,
+    /// Cleared by `--bridge none`. Containers then get no interface for the `bridge` network.
+    pub has_default_network: bool,
     /// `--bip`: the default bridge's own IPv4 address and prefix length.
     pub bridge_address: Option<Cidr>,
     /// `--ip`: the host address of ports that are published on the default bridge without an address.
@@ -28,6 +30,7 @@ impl Default for BridgeSettings {
     fn default() -> Self {
         Self {
             address_pools: Vec::new(),
+            has_default_network: true,
             bridge_address: None,
             default_host_ip: None,
             mtu: None,

@@ -171,6 +171,25 @@ pub struct InterfaceOptions {
     /// On the host's bridge: the interface is for egress only, and is isolated from the other containers on the bridge.
     #[serde(rename = "apart")]
     pub isolated: bool,
+    /// Among the interfaces with a gateway, the one with the highest priority has the default route.
+    pub gateway_priority: i64,
+}
+
+/// A legacy link on the default bridge. It allows connections to another container despite `--icc=false`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BridgeLink {
+    /// The ID of the linked container.
+    pub container: String,
+    /// The ports that it exposes.
+    pub ports: Vec<PortRange>,
+}
+
+/// Consecutive ports, including `last`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortRange {
+    pub protocol: PortProtocol,
+    pub first: u16,
+    pub last: u16,
 }
 
 /// What an interface is attached to.

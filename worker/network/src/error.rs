@@ -1,12 +1,12 @@
 //! Errors of the network data path. Each message says what the user can do about it.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use shoal_proto::model::{Cidr, NetworkId, PortProtocol};
 
-use crate::NetworkScope;
+use crate::{HostPort, NetworkScope};
 
 /// An error from configuring the data path.
 #[derive(Debug, thiserror::Error)]
@@ -32,15 +32,22 @@ pub enum NetworkError {
         container: String,
     },
     /// The host port is already in use.
-    #[error("host port {port}/{} is already in use by {holder}: choose another port or stop the holder", protocol_name(*protocol))]
+    #[error("{summary}: host port {port}/{} is already in use by {holder}: choose another port or stop the holder", protocol_name(*protocol))]
     PortTaken {
+        /// Docker's text for the conflict.
+        summary: String,
         port: u16,
         protocol: PortProtocol,
         /// The container or host process that uses the port.
         holder: String,
     },
+    /// A port is to be published on an address that the host lacks.
+    #[error(
+        "failed to bind host port {0}: cannot assign requested address: use one of this host's addresses, or omit it"
+    )]
+    UnknownHostAddress(String),
     /// The subnet overlaps another network.
-    #[error("Pool overlaps with other one on this address space: {wanted} overlaps {taken}")]
+    #[error("invalid pool request: Pool overlaps with other one on this address space: {wanted} overlaps {taken}")]
     Overlap {
         /// The requested subnet.
         wanted: Cidr,
@@ -52,7 +59,7 @@ pub enum NetworkError {
     AddressTaken(IpAddr),
     /// Every subnet of the address pools is in use.
     #[error(
-        "could not find an available, non-overlapping address pool: every subnet of {0} overlaps a route or a network of this host; remove unused networks or add a --default-address-pool"
+        "all predefined address pools have been fully subnetted: every subnet of {0} overlaps a route or a network of this host; remove unused networks or add a --default-address-pool"
     )]
     PoolsExhausted(String),
     /// The container is already connected to the network, or is not connected to it.
@@ -67,7 +74,11 @@ pub enum NetworkError {
     #[error("container {0} has no network endpoint on this host")]
     UnknownEndpoint(String),
     /// All addresses in the subnet are allocated.
-    #[error("no free addresses in {0}: stop containers or give the bridge a larger subnet")]
+    #[error(
+        "no available IPv{version} addresses on this network's address pools: {subnet} is full; stop containers or use a larger subnet",
+        version = if .0.address.is_ipv4() { 4 } else { 6 },
+        subnet = .0
+    )]
     AddressesExhausted(Cidr),
     /// The bridge has the kernel's maximum of 1,023 ports.
     #[error(
@@ -112,6 +123,32 @@ pub enum NetworkError {
     ScopeClosed(NetworkScope),
     #[error("the network thread has stopped")]
     Stopped,
+}
+
+impl NetworkError {
+    /// A container or service of this daemon publishes the port.
+    pub(crate) fn port_allocated(port: &HostPort, holder: &str) -> Self {
+        let summary = format!("Bind for {} failed: port is already allocated", socket_of(port));
+        Self::PortTaken { summary, port: port.published, protocol: port.protocol, holder: holder.to_owned() }
+    }
+
+    /// Another process has bound the port.
+    pub(crate) fn port_bound(port: &HostPort, holder: String) -> Self {
+        let summary = format!("failed to bind host port {}: address already in use", binding_of(port));
+        Self::PortTaken { summary, port: port.published, protocol: port.protocol, holder }
+    }
+
+    pub(crate) fn unknown_host_address(port: &HostPort) -> Self {
+        Self::UnknownHostAddress(binding_of(port))
+    }
+}
+
+fn socket_of(port: &HostPort) -> SocketAddr {
+    SocketAddr::new(port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.published)
+}
+
+fn binding_of(port: &HostPort) -> String {
+    format!("{}/{}", socket_of(port), protocol_name(port.protocol))
 }
 
 pub(super) fn protocol_name(protocol: PortProtocol) -> &'static str {

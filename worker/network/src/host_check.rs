@@ -90,7 +90,7 @@ fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
         HostCheck::optional(
             "isolation on the gateway bridge",
             "use a kernel with NF_TABLES_BRIDGE; without it, containers on different networks can reach each other",
-            install(scratch, &isolation_rules("shoal")),
+            install(scratch, &isolation_rules("shoal", &[])),
         ),
         HostCheck::optional(
             "probe replies from the kernel",

@@ -53,15 +53,15 @@ pub use bridge_settings::{AddressPool, BridgeSettings};
 pub use cleanup::{CleanupReport, clean_up};
 pub use config::{Mechanism, NetworkConfig, NetworkScope, SwarmConfig, Tag, UnknownMechanism, tag_of_link};
 pub use desired::{
-    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceOptions, LocalMedium,
-    LocalNetwork, LocalSubnet, MacAddress, MacAddressError, NetworkKind, NetworkPlanInput, Peer, PublishedPort,
-    PublishedService, TunnelEnd, VirtualService,
+    Attachment, AttachmentNetwork, Backend, BridgeLink, Endpoint, EndpointRequest, HostPort, InterfaceOptions,
+    LocalMedium, LocalNetwork, LocalSubnet, MacAddress, MacAddressError, NetworkKind, NetworkPlanInput, Peer,
+    PortRange, PublishedPort, PublishedService, TunnelEnd, VirtualService,
 };
 pub use error::NetworkError;
 pub use host::{
     ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig, HostNetworkError, HostNetworks, LocalMember,
     LocalNetworkRecord, LocalNetworkSpec, LocalNetworkView, NetworkEvent, PortRequest, RequestedAttachments,
-    SwarmNetworks,
+    SwarmNetworks, supports_option,
 };
 pub use host_check::{HostCheck, check_host};
 pub use host_routes::{host_routes, host_routes_changed_from};

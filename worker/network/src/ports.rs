@@ -41,16 +41,8 @@ pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
             port.published = chosen;
             Ok(HeldPort { _sockets: sockets })
         }
-        Err(Errno::EADDRINUSE) => Err(NetworkError::PortTaken {
-            port: port.published,
-            protocol: port.protocol,
-            holder: describe_holder(port.protocol, port.published),
-        }),
-        Err(Errno::EADDRNOTAVAIL) => Err(NetworkError::Invalid {
-            field: "host ip of a published port",
-            value: address.to_string(),
-            remedy: "use one of this host's addresses, or omit it",
-        }),
+        Err(Errno::EADDRINUSE) => Err(NetworkError::port_bound(port, describe_holder(port.protocol, port.published))),
+        Err(Errno::EADDRNOTAVAIL) => Err(NetworkError::unknown_host_address(port)),
         Err(error) => {
             Err(NetworkError::Kernel { step: format!("bind {address}:{}", port.published), source: error.into() })
         }

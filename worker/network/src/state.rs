@@ -17,7 +17,7 @@ use shoal_proto::model::{Cidr, NetworkId};
 
 use super::firewall::IpFamily;
 use super::plan::{EndpointLayout, LocalRecord, OverlayRecord};
-use super::{AttachmentNetwork, Endpoint, EndpointRequest, NetworkError, NetworkScope};
+use super::{AttachmentNetwork, BridgeLink, Endpoint, EndpointRequest, NetworkError, NetworkScope};
 
 /// The files of one scope.
 #[derive(Debug)]
@@ -50,6 +50,8 @@ pub(super) struct EndpointRecord {
     pub(super) layout: EndpointLayout,
     /// Whether the endpoint is fully set up in the kernel.
     pub(super) complete: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) bridge_links: Vec<BridgeLink>,
     /// Derived from the directory that contains the file.
     #[serde(skip)]
     pub(super) scope: NetworkScope,

@@ -165,19 +165,16 @@ impl Endpoints for SwarmEndpoints {
         }
         let (mut on_demand_networks, mut default_ip) = (Vec::new(), None);
         for attachment in &plan.per_host {
-            let (instance, host_ip) = self.networks.host().instantiate(attachment).map_err(|error| fatal(&error))?;
+            let (instance, host_ip) = self.networks.instantiate(attachment).await.map_err(|error| fatal(&error))?;
             on_demand_networks.push(instance);
             default_ip = default_ip.or(host_ip);
             let (network, address) = (AttachmentNetwork::Local(attachment.network), None);
             attachments.push(Attachment { network, address, options: interface_options(plan, attachment.network)? });
         }
-        if plan.bridge {
-            let is_only_network = attachments.is_empty();
-            attachments.push(if is_only_network {
-                Attachment::plain(AttachmentNetwork::Bridge, None)
-            } else {
-                Attachment::gateway_bridge()
-            });
+        if plan.bridge && !attachments.is_empty() {
+            attachments.push(Attachment::gateway_bridge());
+        } else if plan.bridge && self.networks.host().settings().has_default_network {
+            attachments.push(Attachment::plain(AttachmentNetwork::Bridge, None));
         }
         let request = EndpointRequest {
             container_id: container.to_owned(),
@@ -272,7 +269,7 @@ fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<Strin
 /// An invalid request fails permanently. Anything else, such as a port in use or a kernel error, may succeed on a retry.
 fn failure(error: NetworkError) -> Failure {
     match error {
-        NetworkError::Invalid { .. } => fatal(&error),
+        NetworkError::Invalid { .. } | NetworkError::UnknownHostAddress(_) => fatal(&error),
         _ => temporary(&error),
     }
 }

@@ -112,7 +112,7 @@ fn foreground(fixture: &Fixture) {
     let taken = fixture.docker(&["run", "--name", "app_db_1", shell, "true"]).expect_failure();
     assert!(taken.contains("is already in use by container"), "{taken}");
     let running = fixture.docker(&["rm", "app_db_1"]).expect_failure();
-    assert!(running.contains("You cannot remove a running container"), "{running}");
+    assert!(running.contains("container is running: stop the container before removing or force remove"), "{running}");
     assert_eq!(
         fixture.docker(&["ps", "-aq", "--filter", "status=exited"]).ok(),
         "",
@@ -331,7 +331,7 @@ fn standalone_containers_survive_swarm_init_and_leave() {
     fixture.docker(&["service", "create", "-d", "--name", "mesh", "-p", "8081:80", &fixture.web]).ok();
     wait_for("the service responds", TIMEOUT, || fixture.swarm.hosts[0].get(&address, 8081));
     let task = fixture.docker(&["ps", "-q", "--filter", "is-task=true"]);
-    let error = fixture.docker(&["rm", "-f", task.ok()]).expect_failure();
+    let error = fixture.docker(&["rename", task.ok(), "other"]).expect_failure();
     assert!(error.contains("belongs to a service"), "{error}");
     fixture.docker(&["network", "create", "-d", "overlay", "closed"]).ok();
     let closed = fixture.docker(&["run", "--rm", "--network", "closed", &fixture.web]).expect_failure();

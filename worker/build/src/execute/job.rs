@@ -150,6 +150,8 @@ impl Job {
                     link_local: Vec::new(),
                     mac: None,
                     options: BTreeMap::new(),
+                    links: Vec::new(),
+                    gateway_priority: 0,
                 });
             }
             Network::Default => {}

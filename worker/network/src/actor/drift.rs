@@ -29,7 +29,7 @@ impl Actor {
             plan.steps.extend(self.desired_network_plan(&network, present)?.steps);
         }
         let interfaces = self.endpoints.values().flat_map(|endpoint| &endpoint.layout.interfaces);
-        // A standalone container keeps its interfaces when the node leaves the swarm, but their bridges are gone.
+        // An interface that was still connected when the node left the swarm has lost its bridge.
         let interfaces = interfaces
             .filter(|interface| !interface.detached)
             .filter(|interface| !matches!(interface.network, AttachmentNetwork::Overlay(id) if !self.networks.contains_key(&id)));

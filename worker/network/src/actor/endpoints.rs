@@ -76,6 +76,7 @@ impl Actor {
             request,
             layout,
             complete: false,
+            bridge_links: Vec::new(),
             scope,
         };
         let container = record.request.container_id.clone();
@@ -85,7 +86,7 @@ impl Actor {
         self.endpoints.insert(container.clone(), record);
         self.held_ports.insert(container.clone(), held);
         let result = self.executor.perform(&plan);
-        let result = if endpoint.host_ports.is_empty() {
+        let result = if endpoint.host_ports.is_empty() && !self.has_link_rules(&container) {
             result
         } else {
             result.and_then(|()| self.data_path(scope)?.update_rules())
@@ -117,11 +118,12 @@ impl Actor {
 
     pub(super) fn remove_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
         self.config.dns_sockets.remove(container);
+        let is_linked = self.has_link_rules(container);
         let Some(known) = self.endpoints.remove(container) else { return Ok(()) };
         self.held_ports.remove(container);
         let mut path = self.data_path(known.scope)?;
         path.forget_vip_namespace(container);
-        let rules = if known.endpoint.host_ports.is_empty() { Ok(()) } else { path.update_rules() };
+        let rules = if known.endpoint.host_ports.is_empty() && !is_linked { Ok(()) } else { path.update_rules() };
         let interfaces = &known.layout.interfaces;
         let removed = rules
             .and_then(|()| self.swarm_path().map_or(Ok(()), |mut path| path.remove_from_fast_path(interfaces)))
@@ -381,7 +383,7 @@ impl Actor {
         request: &EndpointRequest,
         layout: &EndpointLayout,
     ) -> Result<(Vec<HostPort>, Vec<HeldPort>), NetworkError> {
-        let is_on_bridge = layout.primary().is_some_and(|primary| primary.network == AttachmentNetwork::Bridge);
+        let is_on_bridge = layout.port_interface().is_some_and(|target| target.network == AttachmentNetwork::Bridge);
         let default_ip =
             self.config.bridges.default_host_ip.filter(|_| is_on_bridge && !request.uses_bridge_as_gateway());
         let mut ports = request.host_ports.clone();
@@ -389,8 +391,7 @@ impl Actor {
         for port in &mut ports {
             port.host_ip = port.host_ip.or(default_ip).filter(|address| !address.is_unspecified());
             if let Some(holder) = self.container_publishing(port) {
-                let (port, protocol) = (port.published, port.protocol);
-                return Err(NetworkError::PortTaken { port, protocol, holder: format!("container {holder}") });
+                return Err(NetworkError::port_allocated(port, &format!("container {holder}")));
             }
             // Any service that still publishes this port is being removed; otherwise the managers would not have
             // assigned it to a container.

@@ -13,9 +13,9 @@ use super::{Actor, Job};
 use crate::limits::COMMAND_QUEUE_LENGTH;
 use crate::notifications::Notifications;
 use crate::{
-    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, Fallbacks, LocalNetwork, NetworkConfig, NetworkError,
-    NetworkPlanInput, NetworkScope, Peer, ProbeSockets, PublishedService, ResolverSockets, SwarmConfig, TunnelKeys,
-    VirtualService,
+    Attachment, AttachmentNetwork, BridgeLink, Endpoint, EndpointRequest, Fallbacks, LocalNetwork, NetworkConfig,
+    NetworkError, NetworkPlanInput, NetworkScope, Peer, ProbeSockets, PublishedService, ResolverSockets, SwarmConfig,
+    TunnelKeys, VirtualService,
 };
 
 /// The network thread of a daemon. It ends when this handle and all its [`Networks`] are dropped.
@@ -179,6 +179,27 @@ impl Networks {
     /// Fails if the pools are exhausted.
     pub async fn free_subnet(&self, ipv4: bool, taken: Vec<Cidr>) -> Result<Cidr, NetworkError> {
         self.call(move |actor, scope| actor.free_subnet(scope, ipv4, taken)).await
+    }
+
+    /// Returns the subnet of this host's instance of a swarm-scoped network. It is chosen as by
+    /// [`Networks::free_subnet`], and stays the same until the instance is removed.
+    pub(crate) async fn instance_subnet(
+        &self,
+        network: NetworkId,
+        ipv4: bool,
+        taken: Vec<Cidr>,
+    ) -> Result<Cidr, NetworkError> {
+        self.call(move |actor, scope| actor.instance_subnet(scope, (network, ipv4), taken)).await
+    }
+
+    /// Replaces a container's links on the default bridge. Succeeds if it has no endpoint.
+    pub(crate) async fn set_bridge_links(
+        &self,
+        container_id: &str,
+        links: Vec<BridgeLink>,
+    ) -> Result<(), NetworkError> {
+        let container = container_id.to_owned();
+        self.call(move |actor, _| actor.set_bridge_links(&container, links)).await
     }
 
     /// Creates a host-local network and returns the name of its bridge.

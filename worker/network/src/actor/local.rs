@@ -26,6 +26,8 @@ pub(super) struct LocalNetworks {
     pub(super) networks: BTreeMap<NetworkId, LocalRecord>,
     /// The most recently allocated address, keyed by network and whether it is IPv4.
     last_allocated: BTreeMap<(NetworkId, bool), IpAddr>,
+    /// The subnets chosen for instances of swarm-scoped networks, which may not exist yet. Keyed in the same way.
+    chosen: BTreeMap<(NetworkId, bool), Cidr>,
 }
 
 impl LocalNetworks {
@@ -41,8 +43,24 @@ impl Actor {
         ipv4: bool,
         mut taken: Vec<Cidr>,
     ) -> Result<Cidr, NetworkError> {
-        taken.extend(self.local_subnets(scope, None));
+        taken.extend(self.local_subnets(scope, None).chain(self.locals.chosen.values().copied()));
         subnet_from_pools(&self.config.bridges, &mut self.executor, ipv4, taken)
+    }
+
+    pub(super) fn instance_subnet(
+        &mut self,
+        scope: NetworkScope,
+        (id, ipv4): (NetworkId, bool),
+        taken: Vec<Cidr>,
+    ) -> Result<Cidr, NetworkError> {
+        let existing = self.locals.networks.get(&id).and_then(|local| local.spec.subnet_in(ipv4));
+        if let Some(subnet) = existing.map(|part| part.subnet).or_else(|| self.locals.chosen.get(&(id, ipv4)).copied())
+        {
+            return Ok(subnet);
+        }
+        let subnet = self.free_subnet(scope, ipv4, taken)?;
+        self.locals.chosen.insert((id, ipv4), subnet);
+        Ok(subnet)
     }
 
     pub(super) fn ensure_local(&mut self, scope: NetworkScope, spec: LocalNetwork) -> Result<String, NetworkError> {
@@ -86,6 +104,7 @@ impl Actor {
         }
         self.locals.networks.remove(&id);
         self.locals.last_allocated.retain(|(network, _), _| *network != id);
+        self.locals.chosen.retain(|(network, _), _| *network != id);
         self.save_networks()
     }
 

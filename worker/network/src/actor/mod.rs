@@ -10,6 +10,7 @@
 mod address_change;
 mod adopted;
 mod bridge_address;
+mod bridge_links;
 mod drift;
 mod endpoints;
 mod fallbacks;

@@ -12,8 +12,8 @@ use super::verify::{NO_ISOLATION, Trigger, compare};
 use crate::config::NetworkScope;
 use crate::error::protocol_name;
 use crate::firewall::{
-    Change, FamilyPort, FoundTable, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, IpFamily, PortGroup, PortKey,
-    REFUSED_PORTS, SERVICES, SourceRange, TARGET_PORTS, Target, isolation_rules, probe_reply_rules, verdicts,
+    Change, FamilyPort, FoundTable, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, IpFamily, LinkException, PortGroup,
+    PortKey, REFUSED_PORTS, SERVICES, SourceRange, TARGET_PORTS, Target, isolation_rules, probe_reply_rules, verdicts,
 };
 use crate::netlink::{
     FoundChain, LegacyFilter, chains, generation, host_ports, input_rules, legacy_filters, published,
@@ -44,6 +44,8 @@ pub(super) struct KnownRules {
     generation: Option<u32>,
     /// The number of transactions that this thread has committed since then. Each increments the generation by one.
     commits: u32,
+    /// The exceptions in the bridge-family table.
+    exceptions: Vec<LinkException>,
     /// Whether the kernel rejected the bridge-family table.
     pub(super) lacks_bridge_table: bool,
     /// The interface index of the bridge for which the probe reply rule was last installed.
@@ -86,6 +88,11 @@ impl DataPath<'_> {
     pub(super) fn update_rules(&mut self) -> Result<(), NetworkError> {
         self.commit_rules(self.desired_rules())?;
         self.rules.verdicts_current = true;
+        if self.rules.exceptions != self.rules.rules.exceptions {
+            let table = isolation_rules(&self.tag.table(), &self.rules.rules.exceptions);
+            self.executor.perform(&NetworkPlan::on_host([Step::Firewall(table)]))?;
+            self.rules.exceptions.clone_from(&self.rules.rules.exceptions);
+        }
         self.update_loopback_nat()?;
         self.update_mesh()
     }
@@ -185,7 +192,7 @@ impl DataPath<'_> {
         transaction.changes.truncate(2);
         self.executor.perform(&NetworkPlan::on_host([Step::Firewall(transaction)]))?;
         self.remove_loopback_nat()?;
-        let mut isolation = isolation_rules(&self.tag.table());
+        let mut isolation = isolation_rules(&self.tag.table(), &[]);
         isolation.changes.truncate(2);
         if let Err(failure) = self.executor.commit(&isolation) {
             tracing::debug!(error = %failure.error, "failed to remove the bridge-family table");
@@ -200,7 +207,8 @@ impl DataPath<'_> {
 
     /// Creates the bridge isolation table unless it is intact. Returns its name if it was created.
     fn ensure_isolation_table(&mut self, found: &[FoundChain]) -> Option<String> {
-        let desired = isolation_rules(&self.tag.table());
+        self.rules.exceptions = self.link_exceptions();
+        let desired = isolation_rules(&self.tag.table(), &self.rules.exceptions);
         let rules = desired.changes.iter().filter(|change| matches!(change, Change::Rule(_))).count();
         let intact = found.iter().any(|chain| chain.table == desired.table && chain.uses as usize == rules);
         let result = (!intact).then(|| self.executor.commit(&desired))?;
@@ -344,6 +352,7 @@ impl DataPath<'_> {
             ranges: self.source_ranges(),
             locals: self.local_ranges(),
             isolated: self.isolated_bridges(),
+            exceptions: self.link_exceptions(),
             host_ports,
             services,
             tunnel: self.tunnel_guard(),
@@ -386,12 +395,11 @@ impl DataPath<'_> {
         ranges
     }
 
-    /// Returns the DNAT targets of ports that individual containers publish, one for each address of the primary
-    /// interface.
+    /// Returns the DNAT targets of ports that individual containers publish, one for each IP family.
     fn host_port_targets(&self) -> BTreeMap<(Option<IpAddr>, FamilyPort), Target> {
         let mut dnat = BTreeMap::new();
         for endpoint in self.endpoints() {
-            let addresses = || endpoint.layout.primary().into_iter().flat_map(Interface::addresses);
+            let addresses = || endpoint.layout.port_interface().into_iter().flat_map(Interface::addresses);
             for port in &endpoint.endpoint.host_ports {
                 let host = port.host_ip.filter(|host| !host.is_unspecified());
                 for Cidr { address, .. } in addresses() {

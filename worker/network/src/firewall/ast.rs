@@ -162,7 +162,9 @@ pub(crate) enum Match {
     DestinationPort(u16),
     /// The destination port is between these two, inclusive.
     DestinationPorts(u16, u16),
+    SourcePorts(u16, u16),
     SourcePortNot(u16),
+    EtherType(u16),
     /// The packet has a non-zero mark.
     Marked,
     /// The packet has this mark.
@@ -398,6 +400,8 @@ impl fmt::Display for Match {
             Self::DestinationPort(port) => write!(out, "th dport {port}"),
             Self::DestinationPorts(first, last) => write!(out, "th dport {first}-{last}"),
             Self::SourceAmong(family, set) => write!(out, "{family} saddr @{set}"),
+            Self::SourcePorts(first, last) => write!(out, "th sport {first}-{last}"),
+            Self::EtherType(ethertype) => write!(out, "ether type {ethertype:#x}"),
             Self::SourcePortNot(port) => write!(out, "th sport != {port}"),
             Self::InGroup(group) => write!(out, "iifgroup {group:#x}"),
             Self::OutGroup(group) => write!(out, "oifgroup {group:#x}"),

@@ -11,6 +11,7 @@ use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::ast::ElementValue;
 use super::ipv6_loopback::LOOPBACK_REPLY_MARK;
+use super::isolation::LinkException;
 use super::local::{LOOPBACK6, LocalRange, local_rules};
 use super::service_ports::{for_family, group_changes};
 use super::{
@@ -41,6 +42,8 @@ pub(crate) struct HostRules {
     pub(crate) locals: Vec<LocalRange>,
     /// Bridges whose containers must not reach each other, not even by using the host as a router.
     pub(crate) isolated: BTreeSet<String>,
+    /// The connections that legacy links allow on those bridges.
+    pub(crate) exceptions: Vec<LinkException>,
     /// The ports of individual containers, by host address (`None` means all addresses).
     pub(crate) host_ports: BTreeMap<(Option<IpAddr>, FamilyPort), Target>,
     /// The ports of services. No port is in two groups.
@@ -95,7 +98,8 @@ impl HostRules {
     /// [`VipRules::difference`](super::VipRules::difference) for why there are three.
     pub(crate) fn difference(&self, newer: &HostRules, table: &str) -> [Transaction; 3] {
         let [mut changes, elements, removed] = self.port_changes(newer);
-        if (&self.ranges, &self.locals, &self.isolated) != (&newer.ranges, &newer.locals, &newer.isolated) {
+        let has_same_isolation = self.isolated == newer.isolated && self.exceptions == newer.exceptions;
+        if self.ranges != newer.ranges || self.locals != newer.locals || !has_same_isolation {
             changes.extend(
                 ["guard", "entering", "leaving", ANTI_SPOOF_CHAIN]
                     .map(|name| Change::ChainEmptied { name: name.to_owned() }),
@@ -269,6 +273,8 @@ impl HostRules {
                 Action::Drop,
             ));
         }
+        let linked = self.exceptions.iter().flat_map(LinkException::packets);
+        changes.extend(linked.map(|matches| rule("entering", matches, Action::Accept)));
         for link in &self.isolated {
             let matches = vec![Match::InLink(link.clone()), Match::OutLink(link.clone())];
             changes.push(rule("entering", matches, Action::Drop));

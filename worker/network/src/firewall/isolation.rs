@@ -3,26 +3,107 @@
 //! Bridge port isolation is not suitable: it also blocks packets that br_netfilter has DNATed to a neighbour's
 //! published port, and it applies only if both ports are isolated.
 
+use std::net::IpAddr;
+
+use shoal_proto::model::Cidr;
+
 use super::{Action, ChainHook, Change, Family, Hook, Match, Rule, Transaction};
+use crate::PortRange;
 
 /// The interface group of isolated containers' veths.
 pub(crate) const ISOLATED_GROUP: u32 = 0x5b00_0000;
 
+/// An exception to the isolation: a client may connect to these ports of a server on the same bridge, over IPv4.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LinkException {
+    pub(crate) bridge: String,
+    /// The bridge port and the address.
+    pub(crate) client: (String, IpAddr),
+    pub(crate) server: (String, IpAddr),
+    pub(crate) ports: Vec<PortRange>,
+}
+
+impl LinkException {
+    /// The packets to accept in the host's table, through which br_netfilter sends bridged packets too. That table
+    /// already accepts replies.
+    pub(super) fn packets(&self) -> impl Iterator<Item = Vec<Match>> {
+        self.ports.iter().map(|ports| {
+            vec![
+                Match::InLink(self.bridge.clone()),
+                Match::Ipv4,
+                Match::SourceIn(Cidr::host(self.client.1)),
+                Match::DestinationIn(Cidr::host(self.server.1)),
+                Match::Transport(ports.protocol),
+                Match::DestinationPorts(ports.first, ports.last),
+            ]
+        })
+    }
+
+    /// The frames to accept in the bridge table, which has no connection tracking.
+    fn frames(&self) -> Vec<Vec<Match>> {
+        let (client, server) = (&self.client.0, &self.server.0);
+        let between = |from: &String, to: &String, ethertype, transport: &[Match]| {
+            let link = [Match::InLink(from.clone()), Match::OutLink(to.clone()), Match::EtherType(ethertype)];
+            [&link[..], transport].concat()
+        };
+        let mut frames = vec![between(client, server, ARP, &[]), between(server, client, ARP, &[])];
+        for &PortRange { protocol, first, last } in &self.ports {
+            let transport = || Match::Transport(protocol);
+            frames.push(between(client, server, IPV4, &[transport(), Match::DestinationPorts(first, last)]));
+            frames.push(between(server, client, IPV4, &[transport(), Match::SourcePorts(first, last)]));
+        }
+        frames
+    }
+}
+
 /// Recreates the table, whose name is derived from the host's `table`. The first two changes on their own delete it.
-pub(crate) fn isolation_rules(table: &str) -> Transaction {
-    let rule = |matches, action| Change::Rule(Rule { chain: CHAIN.to_owned(), matches: vec![matches], action });
+pub(crate) fn isolation_rules(table: &str, exceptions: &[LinkException]) -> Transaction {
+    let rule = |matches, action| Change::Rule(Rule { chain: CHAIN.to_owned(), matches, action });
     // Run before br_netfilter, after which every frame appears to be addressed to the host.
     let hook = Some(ChainHook { hook: Hook::Forward, priority: -200, is_nat: false });
-    let changes = vec![
+    let mut changes = vec![
         Change::Table,
         Change::TableRemoved,
         Change::Table,
         Change::Chain { name: CHAIN.to_owned(), hook },
-        rule(Match::SentToHost, Action::Accept),
-        rule(Match::InGroup(ISOLATED_GROUP), Action::Drop),
-        rule(Match::OutGroup(ISOLATED_GROUP), Action::Drop),
+        rule(vec![Match::SentToHost], Action::Accept),
     ];
+    changes.extend(exceptions.iter().flat_map(LinkException::frames).map(|matches| rule(matches, Action::Accept)));
+    changes.push(rule(vec![Match::InGroup(ISOLATED_GROUP)], Action::Drop));
+    changes.push(rule(vec![Match::OutGroup(ISOLATED_GROUP)], Action::Drop));
     Transaction { family: Family::Bridge, table: format!("{table}-apart"), changes }
 }
 
 const CHAIN: &str = "bridging";
+const IPV4: u16 = 0x0800;
+const ARP: u16 = 0x0806;
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::PortProtocol;
+
+    use super::*;
+
+    #[test]
+    fn a_link_opens_only_the_exposed_ports() {
+        let exception = LinkException {
+            bridge: "br".to_owned(),
+            client: ("web".to_owned(), IpAddr::from([10, 0, 0, 2])),
+            server: ("db".to_owned(), IpAddr::from([10, 0, 0, 3])),
+            ports: vec![PortRange { protocol: PortProtocol::Tcp, first: 80, last: 81 }],
+        };
+        let text = isolation_rules("t", &[exception]).to_string();
+        let rules: Vec<&str> =
+            text.lines().filter_map(|line| line.strip_prefix("add rule bridge t-apart bridging ")).collect();
+        let expected = [
+            "meta pkttype host accept",
+            "iifname web oifname db ether type 0x806 accept",
+            "iifname db oifname web ether type 0x806 accept",
+            "iifname web oifname db ether type 0x800 meta l4proto tcp th dport 80-81 accept",
+            "iifname db oifname web ether type 0x800 meta l4proto tcp th sport 80-81 accept",
+            "iifgroup 0x5b000000 drop",
+            "oifgroup 0x5b000000 drop",
+        ];
+        assert_eq!(rules, expected);
+    }
+}

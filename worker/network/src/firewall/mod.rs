@@ -44,7 +44,7 @@ pub(super) use forwarding::{
 pub(super) use host::{HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, SourceRange, Target, TunnelGuard};
 pub(super) use host_deny_rules::{Conditions, FoundRule, FoundTable, FoundVerdict, PortVerdict, verdicts};
 pub(super) use ipv6_loopback::{loopback_reply_rules, loopback_reply_table};
-pub(super) use isolation::{ISOLATED_GROUP, isolation_rules};
+pub(super) use isolation::{ISOLATED_GROUP, LinkException, isolation_rules};
 pub(super) use local::LocalRange;
 pub(super) use probe_replies::{PROBE_CHAIN, probe_reply_rules};
 pub(super) use service_ports::{FamilyPort, PortGroup, PortKey, REFUSED_PORTS, SERVICES, TARGET_PORTS};

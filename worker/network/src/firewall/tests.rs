@@ -148,6 +148,7 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
     inputs.prop_map(move |(count, masquerades_clients, host_ports, services, tunnel, overlay_port, locals)| HostRules {
         verdicts: port_verdicts(&services, count),
         ranges: all[..count].iter().map(|range| SourceRange { masquerades_clients, ..range.clone() }).collect(),
+        exceptions: Vec::new(),
         isolated: overlay_port.map(|_| "c".to_owned()).into_iter().collect(),
         locals,
         host_ports,

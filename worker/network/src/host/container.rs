@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::model::{AttachmentSpec, Cidr, EndpointOptions, Labels};
 
 use super::error::HostNetworkError;
+use crate::resolver::LinkAlias;
 use crate::{AttachmentNetwork, HostPort, MacAddress};
 
 /// A standalone container.
@@ -34,6 +35,12 @@ pub struct EndpointConfig {
     /// Driver options for the interface, as the user gave them.
     #[serde(default)]
     pub options: Labels,
+    /// `CONTAINER:ALIAS`: names by which only this container resolves others on the network.
+    #[serde(default)]
+    pub links: Vec<String>,
+    /// The network with the highest priority provides the default route.
+    #[serde(default)]
+    pub gateway_priority: i64,
 }
 
 /// A container's network namespace.
@@ -112,6 +119,14 @@ impl EndpointConfig {
     pub(super) fn dns_names(&self, container: ContainerRef<'_>) -> Vec<String> {
         let short_id = container.id.chars().take(12).collect();
         [container.name.to_owned(), short_id].into_iter().chain(self.aliases.clone()).collect()
+    }
+
+    /// The default bridge has no DNS names, so links have no effect on it.
+    pub(super) fn link_aliases(&self) -> impl Iterator<Item = LinkAlias> {
+        self.links.iter().filter_map(|link| {
+            let (name, alias) = link.split_once(':')?;
+            Some(LinkAlias { network: self.network.id()?, alias: alias.to_owned(), name: name.to_owned() })
+        })
     }
 
     /// The request for the managers, if this is an overlay network. `held` is the address that the container already has.

@@ -137,6 +137,13 @@ impl DriverOptions {
     }
 }
 
+/// Whether a driver supports this option with this value.
+#[must_use]
+pub fn supports_option(driver: LocalDriver, key: &str, value: &str) -> bool {
+    let options = [(key.to_owned(), value.to_owned())].into();
+    DriverOptions::parse(&LocalNetworkSpec { driver, options, ..LocalNetworkSpec::default() }).is_ok()
+}
+
 fn invalid(key: &str, value: &str, remedy: &str) -> HostNetworkError {
     HostNetworkError::invalid(format!("option {key}"), value, remedy)
 }

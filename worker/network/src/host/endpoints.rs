@@ -4,6 +4,7 @@
 //! external traffic and published ports. Calls for different containers may run concurrently. The caller must serialize
 //! the calls for one container.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -16,8 +17,8 @@ use super::ports::{PortRequest, first_choice, next_choice};
 use super::{HostNetworks, LocalMember};
 use crate::resolver::Scope;
 use crate::{
-    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceOptions, LocalMedium, NetworkError,
-    NetworkPlanInput, NetworkScope,
+    Attachment, AttachmentNetwork, BridgeLink, Endpoint, EndpointRequest, HostPort, InterfaceOptions, LocalMedium,
+    NetworkError, NetworkPlanInput, NetworkScope,
 };
 
 impl HostNetworks {
@@ -38,7 +39,7 @@ impl HostNetworks {
                 let value = config.mac.map_or_else(|| format!("{addresses:?}"), |mac| mac.to_string());
                 return Err(HostNetworkError::invalid("address", value, remedy));
             }
-            AttachmentNetwork::Bridge if !addresses.is_empty() => return Err(HostNetworkError::AddressNeedsSubnet),
+            AttachmentNetwork::Bridge if !addresses.is_empty() => return Err(HostNetworkError::AddressNeedsNetwork),
             AttachmentNetwork::Bridge if !config.aliases.is_empty() => return Err(HostNetworkError::AliasNeedsNetwork),
             AttachmentNetwork::Bridge => return Ok(()),
         };
@@ -54,12 +55,7 @@ impl HostNetworks {
             let mut subnets = subnets.filter(|subnet| subnet.address.is_ipv4() == address.is_ipv4()).peekable();
             let first = *subnets.peek().ok_or(HostNetworkError::AddressNeedsSubnet)?;
             if !subnets.any(|subnet| subnet.contains(address)) {
-                let field = if address.is_ipv4() { "IPv4Address" } else { "IPv6Address" };
-                return Err(HostNetworkError::invalid(
-                    field,
-                    address.to_string(),
-                    format!("use an address in {first}"),
-                ));
+                return Err(HostNetworkError::AddressOutsideSubnet { address, subnet: first });
             }
         }
         Ok(())
@@ -107,9 +103,11 @@ impl HostNetworks {
         ports: &[PortRequest],
         nameservers: Vec<IpAddr>,
     ) -> Result<ContainerEndpoint, HostNetworkError> {
+        let configs = &self.enabled(configs);
+        let external = configs.iter().filter_map(|config| Some((config, self.external_access(config.network)?)));
         // As in Docker, a container that is only on internal networks publishes no ports.
-        let requests: Vec<PortRequest> = match configs.iter().find_map(|config| self.external_access(config.network)) {
-            Some(ExternalAccess { host_ip }) => {
+        let requests: Vec<PortRequest> = match external.min_by_key(|(config, _)| Reverse(config.gateway_priority)) {
+            Some((_, ExternalAccess { host_ip })) => {
                 ports.iter().map(|port| PortRequest { host_ip: port.host_ip.or(host_ip), ..*port }).collect()
             }
             None => Vec::new(),
@@ -119,7 +117,7 @@ impl HostNetworks {
             match self.try_open_endpoint(container, configs, ports.clone(), nameservers.clone()).await {
                 Err(HostNetworkError::Kernel(NetworkError::PortTaken { port, protocol, .. }))
                     if next_choice(&mut ports, &requests, (protocol, port)) => {}
-                Err(error) => return self.close_endpoint(container.id).await.and(Err(error)),
+                Err(error) => return self.close_endpoint(container.id).await.and(Err(name_endpoint(error, container))),
                 Ok(endpoint) => return Ok(endpoint),
             }
         }
@@ -145,6 +143,14 @@ impl HostNetworks {
         Ok(())
     }
 
+    /// Replaces the links of a container on the default bridge. They last as long as its endpoint.
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects a step.
+    pub async fn set_bridge_links(&self, container: &str, links: Vec<BridgeLink>) -> Result<(), HostNetworkError> {
+        Ok(self.local().await?.networks.set_bridge_links(container, links).await?)
+    }
+
     /// Changes a container's DNS name.
     pub fn rename(&self, container: &str, name: &str) {
         for members in self.state().members.values_mut() {
@@ -166,7 +172,8 @@ impl HostNetworks {
         current: &[EndpointConfig],
         new: &EndpointConfig,
     ) -> Result<Vec<ContainerInterface>, HostNetworkError> {
-        let all: Vec<EndpointConfig> = current.iter().chain([new]).cloned().collect();
+        self.check_enabled(new.network)?;
+        let all = [self.enabled(current), vec![new.clone()]].concat();
         // This comes first, because the new network may be the default bridge itself.
         self.remove_unused_gateway(container.id, &all).await?;
         let (attachment, overlay) = self.attachment(container, new).await?;
@@ -187,7 +194,9 @@ impl HostNetworks {
         current: &[EndpointConfig],
         network: AttachmentNetwork,
     ) -> Result<Vec<ContainerInterface>, HostNetworkError> {
-        let rest: Vec<EndpointConfig> = current.iter().filter(|config| config.network != network).cloned().collect();
+        self.check_enabled(network)?;
+        let mut rest = self.enabled(current);
+        rest.retain(|config| config.network != network);
         let disconnected = self.local().await?.networks.disconnect(container.id, network).await?;
         let removed = self.remove_unused_gateway(container.id, &rest).await?;
         let added = self.add_missing_gateway(container.id, &rest).await?;
@@ -222,7 +231,7 @@ impl HostNetworks {
                     self.inner.attachments.request(request);
                 }
             }
-            scopes.push((id, self.add_member(container, configs, endpoint)));
+            scopes.push((id, self.add_member(container, &self.enabled(configs), endpoint)));
         }
         // Queries have waited in the sockets, so all names must be known before the first one is answered.
         for (id, scope) in scopes {
@@ -234,6 +243,19 @@ impl HostNetworks {
     /// Ends the restore. Only the containers in `active`, which are running or will be restarted, keep overlay addresses.
     pub fn finish_restore(&self, active: &BTreeSet<String>) {
         self.inner.attachments.finish_restore(active);
+    }
+
+    /// With `--bridge none`, there is no `bridge` network.
+    fn check_enabled(&self, network: AttachmentNetwork) -> Result<(), HostNetworkError> {
+        if network == AttachmentNetwork::Bridge && !self.settings().has_default_network {
+            return Err(HostNetworkError::NotFound("bridge".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// The networks on which a container gets an interface.
+    fn enabled(&self, configs: &[EndpointConfig]) -> Vec<EndpointConfig> {
+        configs.iter().filter(|config| self.check_enabled(config.network).is_ok()).cloned().collect()
     }
 
     async fn try_open_endpoint(
@@ -273,8 +295,7 @@ impl HostNetworks {
         let taken =
             ports.iter().find_map(|port| Some((port, state.service_ports.get(&(port.protocol, port.published))?)));
         let Some((port, service)) = taken else { return Ok(()) };
-        let holder = format!("service {service}, which publishes it on every host");
-        Err(NetworkError::PortTaken { port: port.published, protocol: port.protocol, holder })
+        Err(NetworkError::port_allocated(port, &format!("service {service}, which publishes it on every host")))
     }
 
     /// Describes an interface for the actor. For an overlay network, also returns the network's definition.
@@ -284,8 +305,9 @@ impl HostNetworks {
         config: &EndpointConfig,
     ) -> Result<(Attachment, Option<NetworkPlanInput>), HostNetworkError> {
         let EndpointOptions { name, sysctls: settings } = config.interface_options()?;
-        let (extra_addresses, mac) = (config.link_local.clone(), config.mac);
-        let options = InterfaceOptions { extra_addresses, mac, name, settings, ..InterfaceOptions::default() };
+        let (extra_addresses, mac, gateway_priority) = (config.link_local.clone(), config.mac, config.gateway_priority);
+        let options =
+            InterfaceOptions { extra_addresses, mac, name, settings, gateway_priority, ..InterfaceOptions::default() };
         let mut attachment = Attachment { network: config.network, address: None, options };
         if let Some(request) = config.attachment_request(container, None) {
             let (address, overlay) = self.inner.attachments.allocate(request).await?;
@@ -360,7 +382,9 @@ impl HostNetworks {
 
     /// Records a container as a member of its networks. Returns what it may resolve.
     fn add_member(&self, container: ContainerRef<'_>, configs: &[EndpointConfig], endpoint: &Endpoint) -> Scope {
-        let mut scope = Scope { networks: Vec::new(), nameservers: endpoint.nameservers.clone(), has_egress: false };
+        let links = configs.iter().flat_map(EndpointConfig::link_aliases).collect();
+        let mut scope =
+            Scope { networks: Vec::new(), links, nameservers: endpoint.nameservers.clone(), has_egress: false };
         for &(network, address) in &endpoint.addresses {
             let mut state = self.state();
             scope.networks.extend(network.id());
@@ -414,6 +438,16 @@ impl HostNetworks {
 struct ExternalAccess {
     /// The host address for ports that specify none.
     host_ip: Option<IpAddr>,
+}
+
+/// Docker names the container in an error about its ports.
+fn name_endpoint(error: HostNetworkError, ContainerRef { id, name }: ContainerRef<'_>) -> HostNetworkError {
+    match error {
+        HostNetworkError::Kernel(source @ (NetworkError::PortTaken { .. } | NetworkError::UnknownHostAddress(_))) => {
+            HostNetworkError::Publish { name: name.to_owned(), id: id.to_owned(), source: Box::new(source) }
+        }
+        other => other,
+    }
 }
 
 fn address_on(addresses: &[(AttachmentNetwork, Cidr)], network: AttachmentNetwork) -> Option<Cidr> {

@@ -1,7 +1,10 @@
 //! Errors of local network management and of connecting standalone containers. Messages are Docker's where it has one.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
+
+use shoal_proto::model::Cidr;
 
 use crate::NetworkError;
 
@@ -28,8 +31,17 @@ pub enum HostNetworkError {
     Invalid { field: String, value: String, remedy: String },
     #[error("user specified IP address is supported only when connecting to networks with user configured subnets")]
     AddressNeedsSubnet,
-    #[error("network-scoped alias is supported only for containers in user defined networks")]
+    #[error("user specified IP address is supported on user defined networks only")]
+    AddressNeedsNetwork,
+    #[error("no configured subnet contains IP address {address}: use an address in {subnet}")]
+    AddressOutsideSubnet { address: IpAddr, subnet: Cidr },
+    #[error("network-scoped aliases are only supported for user-defined networks")]
     AliasNeedsNetwork,
+    /// A container's ports cannot be published.
+    #[error(
+        "failed to set up container networking: driver failed programming external connectivity on endpoint {name} ({id})"
+    )]
+    Publish { name: String, id: String, source: Box<NetworkError> },
     /// The managers did not allocate an address on an overlay network.
     #[error("Could not attach to network {network}: {reason}")]
     AttachFailed { network: String, reason: String },

@@ -5,7 +5,7 @@
 //! addresses on overlay networks, and `swarm` is the agent's interface to the swarm scope.
 //!
 //! A network is stored on disk before it is created in the kernel. The default bridge is created only when a standalone
-//! container or a local network needs it, or when the daemon has bridge settings.
+//! container or a local network needs it, when it is inspected, or when the daemon has bridge settings.
 
 mod attachments;
 mod container;
@@ -19,6 +19,7 @@ mod swarm;
 
 pub use attachments::RequestedAttachments;
 pub use container::{ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig};
+pub use driver_options::supports_option;
 pub use error::HostNetworkError;
 pub use ports::PortRequest;
 pub use spec::{LocalNetworkRecord, LocalNetworkSpec};
@@ -26,18 +27,16 @@ pub use swarm::SwarmNetworks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use shoal_proto::model::{AssignmentSet, Cidr, HostAttachment, Id, NetworkId, PortProtocol, Timestamp};
+use shoal_proto::model::{AssignmentSet, Cidr, Id, NetworkId, PortProtocol, Timestamp};
 use tokio::sync::{OnceCell, watch};
 
 use crate::resolver::{LocalNames, Resolver};
 use crate::{
-    AttachmentNetwork, BridgeSettings, DnsSockets, LocalNetwork, MacAddress, NetworkActor, NetworkConfig, NetworkError,
-    Networks,
+    AttachmentNetwork, BridgeSettings, DnsSockets, MacAddress, NetworkActor, NetworkConfig, NetworkError, Networks,
 };
 use attachments::Attachments;
 use driver_options::DriverOptions;
@@ -149,10 +148,24 @@ impl HostNetworks {
     /// # Errors
     /// Fails if the settings cannot be applied, which should stop the daemon from starting.
     pub async fn apply_bridge_settings(&self) -> Result<(), HostNetworkError> {
-        if self.inner.config.bridges != BridgeSettings::default() {
+        let BridgeSettings { has_default_network, .. } = *self.settings();
+        if *self.settings() != (BridgeSettings { has_default_network, ..BridgeSettings::default() }) {
             self.local().await?;
         }
         Ok(())
+    }
+
+    #[must_use]
+    pub fn settings(&self) -> &BridgeSettings {
+        &self.inner.config.bridges
+    }
+
+    /// Creates the default bridge unless it exists.
+    ///
+    /// # Errors
+    /// Fails if no subnet is free or the kernel rejects a step.
+    pub async fn ensure_bridge(&self) -> Result<(), HostNetworkError> {
+        self.local().await.map(drop)
     }
 
     /// All local networks, sorted by name.
@@ -282,38 +295,6 @@ impl HostNetworks {
             AttachmentNetwork::Local(id) => self.state().networks.get(&id).map(|record| record.spec.name.clone()),
             AttachmentNetwork::Overlay(id) => self.inner.attachments.name_of(id),
         }
-    }
-
-    /// Builds this host's instance of a swarm-scoped bridge, macvlan or ipvlan network from its config-only network.
-    /// Also returns the network's `host_binding_ipv4` option.
-    ///
-    /// # Errors
-    /// Fails if the config-only network is missing or has no subnet, or if its subnet overlaps a local network.
-    pub fn instantiate(&self, attachment: &HostAttachment) -> Result<(LocalNetwork, Option<IpAddr>), HostNetworkError> {
-        let config = self.config_only_network(&attachment.config.configuration)?;
-        let spec = LocalNetworkSpec {
-            name: attachment.name.clone(),
-            driver: attachment.config.driver,
-            internal: attachment.internal,
-            config_from: Some(attachment.config.configuration.clone()),
-            ..LocalNetworkSpec::default()
-        };
-        let spec = spec.with_config(&config)?;
-        if spec.needs_subnet(true) || spec.needs_subnet(false) {
-            let reason = format!(
-                "configuration network {:?} needs a subnet for each of its IP versions: create it again with --subnet",
-                config.name
-            );
-            return Err(HostNetworkError::Configuration(reason));
-        }
-        let subnets = spec.subnets(None, None);
-        for taken in self.subnets() {
-            if let Some(own) = subnets.iter().find(|own| own.subnet.overlaps(&taken)) {
-                return Err(NetworkError::Overlap { wanted: own.subnet, taken }.into());
-            }
-        }
-        let host_ip = DriverOptions::parse(&spec)?.host_binding.map(IpAddr::V4);
-        Ok((LocalNetworkRecord::new(attachment.network, now(), spec, &subnets).desired()?, host_ip))
     }
 
     fn config_only_network(&self, name: &str) -> Result<LocalNetworkSpec, HostNetworkError> {

@@ -30,6 +30,8 @@ pub struct LocalNetworkSpec {
     pub gateway: Option<IpAddr>,
     #[serde(rename = "further")]
     pub extra_subnets: Vec<IpamConfig>,
+    /// Options for the IPAM driver. As in Docker, the built-in one only reports them back.
+    pub ipam_options: Labels,
     /// The IP versions to enable, in addition to those of the subnets above.
     pub families: AddressFamilies,
     /// Docker's auxiliary addresses, by host name. They are never allocated automatically.
@@ -61,9 +63,9 @@ impl LocalNetworkSpec {
     /// Validates the name and the combination of fields.
     pub(super) fn check(&self) -> Result<(), HostNetworkError> {
         let valid_start = self.name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
-        let valid_characters = self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+        let valid_characters = self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.- ".contains(&byte));
         if !valid_start || !valid_characters || self.name.len() > NAME_LENGTH_MAX {
-            let remedy = "use at most 63 letters, digits, '_', '.' and '-', starting with a letter or digit";
+            let remedy = "use at most 63 letters, digits, spaces, '_', '.' and '-', starting with a letter or digit";
             return Err(HostNetworkError::invalid("network name", &self.name, remedy));
         }
         if self.config_only && (self.internal || self.attachable) {
@@ -191,7 +193,7 @@ impl LocalNetworkRecord {
     }
 }
 
-/// A unique local /64 (RFC 4193) built from random bits.
+/// A unique local /64 (RFC 4193) built from the given bits.
 pub(super) fn random_ipv6_subnet(bits: u64) -> Cidr {
     let site = u128::from(bits >> 8 | 0xfd << 56) << 64;
     Cidr { address: IpAddr::V6(Ipv6Addr::from(site)), prefix: 64 }

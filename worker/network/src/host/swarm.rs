@@ -5,17 +5,20 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use shoal_proto::model::{
-    AttachmentId, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId, PublishMode, ServiceEndpoints,
-    ServiceId, ServiceSet, StandaloneAttachment,
+    AttachmentId, Cidr, HostAttachment, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId, PublishMode,
+    ServiceEndpoints, ServiceId, ServiceSet, StandaloneAttachment,
 };
 use tokio::sync::watch;
 
-use super::HostNetworks;
 use super::attachments::RequestedAttachments;
+use super::driver_options::DriverOptions;
+use super::error::HostNetworkError;
+use super::spec::{LocalNetworkRecord, LocalNetworkSpec, random_ipv6_subnet};
+use super::{HostNetworks, now};
 use crate::resolver::{NamedNetwork, Resolver, Scope, Zones};
 use crate::{
-    AttachmentNetwork, Backend, Endpoint, EndpointRequest, NetworkError, NetworkPlanInput, Networks, PublishedPort,
-    PublishedService, SwarmConfig, VirtualService,
+    AttachmentNetwork, Backend, Endpoint, EndpointRequest, LocalNetwork, NetworkError, NetworkPlanInput, Networks,
+    PublishedPort, PublishedService, SwarmConfig, VirtualService,
 };
 
 /// The swarm scope of this host's networks, from joining a swarm until [`SwarmNetworks::teardown`].
@@ -109,6 +112,73 @@ impl SwarmNetworks {
         self.networks.set_services(published, vips).await
     }
 
+    /// Describes this host's instance of a swarm-scoped bridge, macvlan or ipvlan network. Also returns the network's
+    /// `host_binding_ipv4` option.
+    ///
+    /// # Errors
+    /// Fails if its config-only network is missing or has no subnet, or if its subnet overlaps a local network.
+    pub async fn instantiate(
+        &self,
+        attachment: &HostAttachment,
+    ) -> Result<(LocalNetwork, Option<IpAddr>), HostNetworkError> {
+        let (id, spec) = (attachment.network, self.instance_spec(attachment)?);
+        let subnets =
+            spec.subnets(self.missing_subnet(id, &spec, true).await?, self.missing_subnet(id, &spec, false).await?);
+        for taken in self.host.subnets() {
+            if let Some(own) = subnets.iter().find(|own| own.subnet.overlaps(&taken)) {
+                return Err(NetworkError::Overlap { wanted: own.subnet, taken }.into());
+            }
+        }
+        let host_ip = DriverOptions::parse(&spec)?.host_binding.map(IpAddr::V4);
+        Ok((LocalNetworkRecord::new(id, now(), spec, &subnets).desired()?, host_ip))
+    }
+
+    fn instance_spec(&self, attachment: &HostAttachment) -> Result<LocalNetworkSpec, HostNetworkError> {
+        let spec = LocalNetworkSpec {
+            name: attachment.name.clone(),
+            driver: attachment.config.driver,
+            internal: attachment.internal,
+            ..LocalNetworkSpec::default()
+        };
+        if let Some(own) = &attachment.spec {
+            return Ok(LocalNetworkSpec {
+                options: own.driver_options.clone(),
+                extra_subnets: own.ipam.clone(),
+                families: own.families,
+                reserved: own.reserved.clone(),
+                ..spec
+            });
+        }
+        let name = &attachment.config.configuration;
+        let spec = spec.with_config(&self.host.config_only_network(name)?)?;
+        if spec.needs_subnet(true) || spec.needs_subnet(false) {
+            return Err(HostNetworkError::Configuration(format!(
+                "configuration network {name:?} needs a subnet for each of its IP versions: create it again with --subnet"
+            )));
+        }
+        Ok(spec)
+    }
+
+    /// Chooses a subnet if the spec lacks one for an IP version that it has. All tasks on this host get the same one.
+    async fn missing_subnet(
+        &self,
+        id: NetworkId,
+        spec: &LocalNetworkSpec,
+        ipv4: bool,
+    ) -> Result<Option<Cidr>, NetworkError> {
+        if !spec.needs_subnet(ipv4) {
+            return Ok(None);
+        }
+        if self.host.settings().pools(ipv4).is_empty() {
+            // The ID is random.
+            let bits = id.to_string().bytes().fold(0, |bits: u64, byte| bits.rotate_left(5) ^ u64::from(byte));
+            return Ok(Some(random_ipv6_subnet(bits)));
+        }
+        let mut taken = self.host.subnets();
+        taken.extend(self.names().values().flat_map(|network| network.subnets.iter().copied()));
+        self.networks.instance_subnet(id, ipv4, taken).await.map(Some)
+    }
+
     /// Creates a task's endpoint and starts answering its DNS queries.
     pub async fn create_endpoint(&self, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
         let container = request.container_id.clone();
@@ -146,6 +216,7 @@ impl SwarmNetworks {
         let networks = || endpoint.addresses.iter().map(|(network, _)| *network);
         let scope = Scope {
             networks: networks().filter_map(AttachmentNetwork::id).collect(),
+            links: Vec::new(),
             nameservers: endpoint.nameservers.clone(),
             has_egress: !endpoint.no_egress
                 && networks().any(|network| !matches!(network, AttachmentNetwork::Overlay(_))),

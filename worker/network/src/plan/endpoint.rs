@@ -1,5 +1,6 @@
 //! Plans for containers' namespaces and interfaces.
 
+use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -97,14 +98,30 @@ impl EndpointLayout {
         self.interfaces.iter().filter(|one| !one.is_shared()).flat_map(Interface::gateways).next()
     }
 
-    /// Returns the interface that has the default route and receives traffic for host ports.
+    /// Returns the interface that has the default route.
     pub(crate) fn primary(&self) -> Option<&Interface> {
-        let has = |wanted: fn(&InterfaceRole) -> bool| self.interfaces.iter().find(|one| wanted(&one.role));
-        has(|role| matches!(role, InterfaceRole::Ingress { .. }))
-            .or_else(|| has(|role| matches!(role, InterfaceRole::Bridge { .. })))
-            .or_else(|| has(|role| matches!(role, InterfaceRole::Local { internal: false, .. })))
-            .or_else(|| has(|role| matches!(role, InterfaceRole::Shared { .. })))
+        preferred(self.interfaces.iter())
     }
+
+    /// Returns the interface that receives traffic for host ports. The host cannot reach a macvlan or ipvlan interface.
+    pub(crate) fn port_interface(&self) -> Option<&Interface> {
+        preferred(self.interfaces.iter().filter(|one| !one.is_shared())).or_else(|| self.primary())
+    }
+}
+
+/// Chooses among the interfaces with a gateway: by gateway priority, then by role, then by position.
+fn preferred<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Option<&'a Interface> {
+    let ranked = interfaces.filter_map(|interface| {
+        let rank = match interface.role {
+            InterfaceRole::Ingress { .. } => 0,
+            InterfaceRole::Bridge { .. } => 1,
+            InterfaceRole::Local { internal: false, .. } => 2,
+            InterfaceRole::Shared { .. } => 3,
+            InterfaceRole::Local { .. } | InterfaceRole::Overlay => return None,
+        };
+        Some(((Reverse(interface.options.gateway_priority), rank), interface))
+    });
+    ranked.min_by_key(|(order, _)| *order).map(|(_, interface)| interface)
 }
 
 /// Creates a container's namespace and interfaces.

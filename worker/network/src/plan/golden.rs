@@ -334,6 +334,7 @@ fn rules() {
         ],
         locals: Vec::new(),
         isolated: BTreeSet::new(),
+        exceptions: Vec::new(),
         host_ports: BTreeMap::from([
             ((None, tcp(9000)), target(5)),
             ((Some(address("192.168.77.1")), (IpFamily::V4, (PortProtocol::Udp, 53))), target(6)),

@@ -9,7 +9,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use shoal_proto::model::NetworkId;
 
 use super::limits::{ANSWER_BYTES, DATAGRAM_BYTES, MESSAGE_BYTES, TTL_TASK};
-use super::zones::Zones;
+use super::zones::{LinkAlias, Zones};
 
 /// The size of the DNS header, which precedes the question.
 pub(super) const HEADER: usize = 12;
@@ -32,9 +32,15 @@ pub(super) enum Transport {
     Tcp,
 }
 
-/// Answers a query from a container on the networks `on`. `shift` rotates the addresses, so that
+/// Answers a query from a container on the networks `on` that has `links`. `shift` rotates the addresses, so that
 /// clients that use the first one spread over all of them.
-pub(super) fn answer(query: &[u8], zones: &Zones, on: &[NetworkId], transport: Transport, shift: usize) -> Verdict {
+pub(super) fn answer(
+    query: &[u8],
+    zones: &Zones,
+    (on, links): (&[NetworkId], &[LinkAlias]),
+    transport: Transport,
+    shift: usize,
+) -> Verdict {
     let Ok(message) = Message::from_vec(query) else { return Verdict::Drop };
     if message.metadata.message_type != MessageType::Query {
         return Verdict::Drop;
@@ -61,7 +67,7 @@ pub(super) fn answer(query: &[u8], zones: &Zones, on: &[NetworkId], transport: T
     }
     // A task's host name may also be a real domain, so only its address records are answered here.
     let by_hostname = || zones.find_host(on, &name).filter(|_| question.query_type().is_ip_addr());
-    let Some(found) = zones.find(on, &name).or_else(by_hostname) else {
+    let Some(found) = zones.find_linked(links, &name).or_else(|| zones.find(on, &name)).or_else(by_hostname) else {
         return if zones.any_pending(on) { unknown() } else { Verdict::Forward };
     };
     let mut data: Vec<RData> =
@@ -256,7 +262,7 @@ pub(super) mod tests {
     }
 
     fn resolve(name: &str, kind: RecordType) -> String {
-        match answer(&query(name, kind), &zones(), &[network(1)], Transport::Udp, 0) {
+        match answer(&query(name, kind), &zones(), (&[network(1)], &[]), Transport::Udp, 0) {
             Verdict::Answer(bytes) => {
                 let message = Message::from_vec(&bytes).unwrap();
                 assert_eq!(message.metadata.id, 7);
@@ -284,10 +290,11 @@ pub(super) mod tests {
     fn names_get_servfail_until_the_zones_are_known() {
         let mut zones = Zones::default();
         zones.set_swarm(None);
-        let code = |name: &str| match answer(&query(name, RecordType::A), &zones, &[network(1)], Transport::Udp, 0) {
-            Verdict::Answer(bytes) => Some(Message::from_vec(&bytes).unwrap().metadata.response_code),
-            _ => None,
-        };
+        let code =
+            |name: &str| match answer(&query(name, RecordType::A), &zones, (&[network(1)], &[]), Transport::Udp, 0) {
+                Verdict::Answer(bytes) => Some(Message::from_vec(&bytes).unwrap().metadata.response_code),
+                _ => None,
+            };
         assert_eq!(code("web."), Some(ResponseCode::ServFail));
         assert_eq!(code("tasks.web."), Some(ResponseCode::ServFail));
         assert_eq!(code("example.org."), None);
@@ -302,7 +309,7 @@ pub(super) mod tests {
     fn a_response_has_as_many_addresses_as_fit() {
         let tasks: Vec<[u8; 4]> = (1..=34).map(|last| [10, 0, 1, last]).collect();
         let (zones, request) = (zones_of(service("web", None, &tasks)), query("tasks.web.", RecordType::A));
-        let over = |transport| decoded(answer(&request, &zones, &[network(1)], transport, 0));
+        let over = |transport| decoded(answer(&request, &zones, (&[network(1)], &[]), transport, 0));
         let summary = |message: Message| (message.answers.len(), message.metadata.truncation);
         assert_eq!(summary(over(Transport::Udp)), (30, true));
         assert_eq!(summary(over(Transport::Tcp)), (34, false));
@@ -325,15 +332,15 @@ pub(super) mod tests {
         fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600), cut in any::<prop::sample::Index>()) {
             let zones = zones();
             for transport in [Transport::Udp, Transport::Tcp] {
-                answer(&bytes, &zones, &[network(1)], transport, 1);
+                answer(&bytes, &zones, (&[network(1)], &[]), transport, 1);
                 let mut real = query("tasks.web.", RecordType::A);
                 let index = cut.index(real.len());
                 real[index] ^= bytes.first().copied().unwrap_or(1);
-                if let Verdict::Answer(response) = answer(&real, &zones, &[network(1)], transport, 1) {
+                if let Verdict::Answer(response) = answer(&real, &zones, (&[network(1)], &[]), transport, 1) {
                     prop_assert!(response.len() <= MESSAGE_BYTES);
                 }
                 real.truncate(index);
-                answer(&real, &zones, &[network(1)], transport, 1);
+                answer(&real, &zones, (&[network(1)], &[]), transport, 1);
                 is_answer_to(&real, &bytes);
                 is_nxdomain(&bytes);
             }

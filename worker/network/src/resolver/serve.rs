@@ -22,7 +22,7 @@ use super::limits::{
 use super::resolv_conf::PORT;
 use super::sockets::ResolverSockets;
 use super::upstream::{Servers, Upstream, UpstreamFailures};
-use super::zones::{LocalNames, Zones};
+use super::zones::{LinkAlias, LocalNames, Zones};
 
 /// The handle to the resolver. It is cheap to clone, and the resolver stops when the last one is dropped.
 #[derive(Debug, Clone)]
@@ -36,6 +36,8 @@ pub(crate) struct Resolver {
 pub(crate) struct Scope {
     /// The container's networks, in lookup order.
     pub(crate) networks: Vec<NetworkId>,
+    /// They take precedence over the networks' names.
+    pub(crate) links: Vec<LinkAlias>,
     /// The container's own upstream servers. If empty, the host's are used.
     pub(crate) nameservers: Vec<IpAddr>,
     /// Whether the container has external connectivity, and may therefore resolve external names.
@@ -170,7 +172,7 @@ impl ContainerLookup {
     fn resolve_local(&self, query: &[u8], transport: Transport) -> Verdict {
         let shift = self.shared.rotation.fetch_add(1, Ordering::Relaxed);
         let zones = self.shared.zones.borrow();
-        match answer(query, &zones, &self.scope.networks, transport, shift) {
+        match answer(query, &zones, (&self.scope.networks, &self.scope.links), transport, shift) {
             Verdict::Forward if !self.scope.has_egress && self.scope.nameservers.is_empty() => {
                 failure(query, transport)
             }
@@ -347,7 +349,8 @@ mod tests {
             table.inherit("c", namespace, udp.into(), tcp.into()).unwrap();
             let (sockets, upstream) = (table.open("c", namespace).unwrap(), NameServer::start().await);
             let resolver = Resolver::with_upstream(Upstream::new("/nonexistent".into(), vec![upstream.address()]));
-            let scope = Scope { networks: vec![network(1)], nameservers: Vec::new(), has_egress: true };
+            let scope =
+                Scope { networks: vec![network(1)], links: Vec::new(), nameservers: Vec::new(), has_egress: true };
             resolver.attach("c", Arc::clone(&sockets), scope).await;
             Self { resolver, upstream, sockets, client }
         }

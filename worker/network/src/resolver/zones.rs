@@ -32,6 +32,14 @@ pub(crate) struct LocalNames {
     pub(crate) addresses: BTreeSet<IpAddr>,
 }
 
+/// A name that one container has for another on a network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LinkAlias {
+    pub(crate) network: NetworkId,
+    pub(crate) alias: String,
+    pub(crate) name: String,
+}
+
 /// A network's name and subnets.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NamedNetwork {
@@ -137,6 +145,12 @@ impl Zones {
     /// one.
     pub(crate) fn find(&self, on: &[NetworkId], name: &str) -> Option<&Addresses> {
         self.find_among(|zone| &zone.names, on, name)
+    }
+
+    /// Looks up the container that one of `links` calls `name`.
+    pub(crate) fn find_linked(&self, links: &[LinkAlias], name: &str) -> Option<&Addresses> {
+        let mut named = links.iter().filter(|link| link.alias.eq_ignore_ascii_case(name.trim_end_matches('.')));
+        named.find_map(|link| self.find(&[link.network], &link.name))
     }
 
     /// Like [`find`](Self::find), for the host names of tasks.
@@ -328,6 +342,16 @@ pub(super) mod tests {
         for (on, name) in [(1, "web.back"), (2, "db"), (1, "front"), (1, ".front"), (1, ""), (3, "web")] {
             assert_eq!(found(&[on], name), ["unknown"], "{name} on {on}");
         }
+    }
+
+    #[test]
+    fn a_link_resolves_its_target_on_its_own_network() {
+        let link =
+            |on, name: &str| LinkAlias { network: network(on), alias: "Store".to_owned(), name: name.to_owned() };
+        let zones = zones();
+        assert_eq!(zones.find_linked(&[link(2, "db"), link(1, "db")], "store."), zones.find(&[network(1)], "db"));
+        assert_eq!(zones.find_linked(&[link(2, "db")], "store"), None);
+        assert_eq!(zones.find_linked(&[link(1, "db")], "db"), None);
     }
 
     #[test]

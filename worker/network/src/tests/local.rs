@@ -153,7 +153,7 @@ async fn a_port_on_loopback_is_reachable_only_from_the_host() {
     // An address that the host does not have is rejected rather than replaced by the wildcard.
     let foreign = port(Some(Ipv4Addr::new(192, 168, 77, 9)), 8081);
     let refused = networks.create_endpoint(request("b", vec![on(1)], vec![foreign])).await.unwrap_err();
-    assert!(matches!(refused, NetworkError::Invalid { field: "host ip of a published port", .. }), "{refused}");
+    assert!(matches!(refused, NetworkError::UnknownHostAddress(_)), "{refused}");
     networks.teardown().await.unwrap();
 }
 

@@ -115,11 +115,9 @@ impl Program {
                 self.load_address(*family, Side::Destination);
                 self.add("lookup", vec![text(1, set), number(2, FIRST)]);
             }
-            Match::DestinationPort(port) => {
-                self.load_payload(PAYLOAD_TRANSPORT, 2, 2, FIRST);
-                self.compare(true, &port.to_be_bytes());
-            }
-            Match::DestinationPorts(first, last) => self.match_destination_ports(*first, *last),
+            Match::DestinationPort(port) => self.payload_is(PAYLOAD_TRANSPORT, 2, *port),
+            Match::DestinationPorts(first, last) => self.match_ports(2, *first, *last),
+            Match::SourcePorts(first, last) => self.match_ports(0, *first, *last),
             Match::SourceAmong(family, set) => {
                 self.load_address(*family, Side::Source);
                 self.add("lookup", vec![text(1, set), number(2, FIRST)]);
@@ -128,9 +126,9 @@ impl Program {
                 self.load_payload(PAYLOAD_TRANSPORT, 0, 2, FIRST);
                 self.compare(false, &port.to_be_bytes());
             }
+            Match::EtherType(ethertype) => self.payload_is(PAYLOAD_LINK, 12, *ethertype),
             Match::FrameStartsWith(ethertype, start) => {
-                self.load_payload(PAYLOAD_LINK, 12, 2, FIRST);
-                self.compare(true, &ethertype.to_be_bytes());
+                self.payload_is(PAYLOAD_LINK, 12, *ethertype);
                 self.load_payload(PAYLOAD_NETWORK, 0, 8, FIRST);
                 self.compare(true, start);
             }
@@ -213,10 +211,16 @@ impl Program {
         }
     }
 
-    fn match_destination_ports(&mut self, first: u16, last: u16) {
+    fn payload_is(&mut self, base: u32, offset: u32, value: u16) {
+        self.load_payload(base, offset, 2, FIRST);
+        self.compare(true, &value.to_be_bytes());
+    }
+
+    /// Matches the port at `offset` in the transport header.
+    fn match_ports(&mut self, offset: u32, first: u16, last: u16) {
         const AT_MOST: u32 = 3;
         const AT_LEAST: u32 = 5;
-        self.load_payload(PAYLOAD_TRANSPORT, 2, 2, FIRST);
+        self.load_payload(PAYLOAD_TRANSPORT, offset, 2, FIRST);
         for (operator, port) in [(AT_LEAST, first), (AT_MOST, last)] {
             self.add("cmp", vec![number(1, FIRST), number(2, operator), nest(3, &[bytes(1, &port.to_be_bytes())])]);
         }

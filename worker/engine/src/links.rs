@@ -1,0 +1,232 @@
+//! Legacy links between containers on the default bridge: entries in `/etc/hosts`, environment variables, and access
+//! to the exposed ports despite `--icc=false`.
+//!
+//! The variables are fixed when the linking container starts. The hosts entry follows the linked container's address.
+//! A link to a container that has been removed is ignored. On other networks, links are DNS aliases in `shoal-network`.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use shoal_network::{BridgeLink, ContainerInterface, PortRange};
+use shoal_proto::model::PortProtocol;
+
+use crate::engine::Inner;
+use crate::{ContainerError, ContainerRecord, ContainerSpec, ContainerView, Engine, Owner, Sandbox};
+
+/// A link to a running container.
+#[derive(Debug)]
+pub(crate) struct Link {
+    alias: String,
+    address: IpAddr,
+    target: Arc<ContainerRecord>,
+}
+
+impl Engine {
+    /// Removes the link that a container knows as `alias`. A running process keeps its environment variables.
+    pub async fn remove_link(&self, reference: &str, alias: &str) -> Result<(), ContainerError> {
+        let id = self.resolve(reference)?;
+        let _lock = self.lock(&id).await;
+        let has_alias = |link: &String| link.split_once(':').is_some_and(|(_, own)| own == alias);
+        let spec = self.spec(&id).filter(|spec| spec.links.iter().any(has_alias));
+        let mut spec = spec.ok_or_else(|| ContainerError::NotFound(format!("{reference}/{alias}")))?;
+        spec.links.retain(|link| !has_alias(link));
+        self.update_stored(&id, |stored| stored.spec.links.clone_from(&spec.links)).await?;
+        if !self.has_process(&id) {
+            return Ok(());
+        }
+        self.allow_links(&id, &spec).await?;
+        let alias = alias.to_owned();
+        self.blocking(move |inner| inner.edit_hosts(&id, |_, names| is_entry_of(&alias, names), "")).await
+    }
+
+    /// Resolves the links of a container that is about to start, and lets it reach their ports.
+    pub(crate) async fn open_links(
+        &self,
+        id: &str,
+        spec: &ContainerSpec,
+        sandbox: Option<&Sandbox>,
+    ) -> Result<Vec<Link>, ContainerError> {
+        if spec.links.is_empty() || sandbox.and_then(|sandbox| bridge_address(&sandbox.interfaces)).is_none() {
+            return Ok(Vec::new());
+        }
+        let link = |(alias, view): (&str, ContainerView)| {
+            let name = &view.record.name;
+            if !view.state.is_running() {
+                return Err(ContainerError::Conflict(format!(
+                    "Cannot link to a non running container: /{name} AS /{}/{alias}: start {name} first",
+                    spec.name
+                )));
+            }
+            // Tasks are on another bridge.
+            let address =
+                bridge_address(&view.record.network.interfaces).filter(|_| view.record.owner != Owner::Client);
+            let address = address.ok_or_else(|| {
+                ContainerError::Conflict(format!(
+                    "Cannot link to /{name}, as it does not belong to the default network: connect both to one network"
+                ))
+            })?;
+            Ok(Link { alias: alias.to_owned(), address, target: view.record })
+        };
+        let links = self.link_targets(spec).into_iter().map(link).collect::<Result<_, _>>()?;
+        self.allow_links(id, spec).await?;
+        Ok(links)
+    }
+
+    async fn allow_links(&self, id: &str, spec: &ContainerSpec) -> Result<(), ContainerError> {
+        let access = |(_, view): (&str, ContainerView)| BridgeLink {
+            container: view.record.id.clone(),
+            ports: port_ranges(&view.record.config.exposed_ports),
+        };
+        let links = self.link_targets(spec).into_iter().map(access).collect();
+        Ok(self.inner.networks.set_bridge_links(id, links).await?)
+    }
+
+    fn link_targets<'a>(&self, spec: &'a ContainerSpec) -> Vec<(&'a str, ContainerView)> {
+        bridge_links(spec).filter_map(|(id, alias)| Some((alias, self.inner.index.get(id)?))).collect()
+    }
+}
+
+impl Inner {
+    /// Writes a container's current address into `/etc/hosts` of the containers that link to it. Their files are theirs
+    /// to change, so a failure is only logged.
+    pub(crate) fn update_links_to(&self, target: &ContainerRecord) {
+        let Some(address) = bridge_address(&target.network.interfaces) else { return };
+        for (id, stored) in self.index.live_with_links() {
+            for (_, alias) in bridge_links(&stored.spec).filter(|(linked, _)| *linked == target.id) {
+                let entry = hosts_entry(alias, address, target);
+                if let Err(error) = self.edit_hosts(&id, |_, names| is_entry_of(alias, names), &entry) {
+                    let error = &error as &dyn std::error::Error;
+                    tracing::warn!(container = id, error, "failed to update a link's address in /etc/hosts");
+                }
+            }
+        }
+    }
+}
+
+impl Link {
+    pub(crate) fn hosts_entry(&self) -> String {
+        hosts_entry(&self.alias, self.address, &self.target)
+    }
+
+    /// The variables that describe the link to the container named `own_name`.
+    pub(crate) fn variables(&self, own_name: &str) -> Vec<String> {
+        let config = &self.target.config;
+        variables((own_name, &self.alias), self.address, &port_ranges(&config.exposed_ports), &config.env)
+    }
+}
+
+/// The ID and the alias of each link.
+fn bridge_links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, &str)> {
+    let is_on_bridge = matches!(spec.network_mode.as_str(), "default" | "bridge");
+    spec.links.iter().filter(move |_| is_on_bridge).filter_map(|link| link.split_once(':'))
+}
+
+fn bridge_address(interfaces: &[ContainerInterface]) -> Option<IpAddr> {
+    interfaces.iter().find(|interface| interface.network == "bridge").map(|interface| interface.address.address)
+}
+
+/// The alias, then the linked container's host name and name.
+fn hosts_entry(alias: &str, address: IpAddr, target: &ContainerRecord) -> String {
+    let name = if target.name == alias { String::new() } else { format!(" {}", target.name) };
+    format!("{address}\t{alias} {}{name}\n", target.hostname)
+}
+
+/// An `--add-host` entry for the same name differs in that it has no second name.
+fn is_entry_of(alias: &str, names: &str) -> bool {
+    names.split_once(' ').is_some_and(|(first, _)| first == alias)
+}
+
+const PROTOCOLS: [(&str, PortProtocol); 3] =
+    [("tcp", PortProtocol::Tcp), ("sctp", PortProtocol::Sctp), ("udp", PortProtocol::Udp)];
+
+/// Joins consecutive `PORT[-PORT][/PROTOCOL]` entries. The result is ordered by [`PROTOCOLS`], then by port.
+fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
+    let mut ranges: Vec<PortRange> = Vec::new();
+    for (name, protocol) in PROTOCOLS {
+        let bounds = |entry: &String| {
+            let (ports, _) = Some(entry.split_once('/').unwrap_or((entry, "tcp")))
+                .filter(|(_, own)| own.eq_ignore_ascii_case(name))?;
+            let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+            Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
+        };
+        let mut all: Vec<(u16, u16)> = exposed.iter().filter_map(bounds).collect();
+        all.sort_unstable();
+        for (first, last) in all {
+            match ranges.last_mut().filter(|range| range.protocol == protocol && first <= range.last.saturating_add(1))
+            {
+                Some(range) => range.last = range.last.max(last),
+                None => ranges.push(PortRange { protocol, first, last }),
+            }
+        }
+    }
+    ranges
+}
+
+fn variables((own_name, alias): (&str, &str), address: IpAddr, ports: &[PortRange], env: &[String]) -> Vec<String> {
+    let mut variables = Vec::new();
+    for &PortRange { protocol, first, last } in ports {
+        let scheme = PROTOCOLS.iter().find(|(_, known)| *known == protocol).map_or("tcp", |(name, _)| *name);
+        let key = |port: u16| format!("PORT_{port}_{}", scheme.to_uppercase());
+        let url = |port: u16| format!("{scheme}://{address}:{port}");
+        if variables.is_empty() {
+            variables.push(format!("PORT={}", url(first)));
+        }
+        for port in first..=last {
+            let parts = [
+                format!("={}", url(port)),
+                format!("_ADDR={address}"),
+                format!("_PORT={port}"),
+                format!("_PROTO={scheme}"),
+            ];
+            variables.extend(parts.map(|part| key(port) + &part));
+        }
+        for (bound, port) in [("START", first), ("END", last)].into_iter().filter(|_| first < last) {
+            variables.push(format!("{}_{bound}={}", key(first), url(port)));
+            variables.push(format!("{}_PORT_{bound}={port}", key(first)));
+        }
+    }
+    variables.push(format!("NAME=/{own_name}/{alias}"));
+    let is_shared = |entry: &&String| entry.split_once('=').is_some_and(|(name, _)| !matches!(name, "HOME" | "PATH"));
+    variables.extend(env.iter().filter(is_shared).map(|entry| format!("ENV_{entry}")));
+    let prefix = alias.to_uppercase().replace('-', "_");
+    variables.into_iter().map(|variable| format!("{prefix}_{variable}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consecutive_ports_are_joined_and_tcp_comes_first() {
+        let ranges = port_ranges(&["53/udp", "81/tcp", "80", "82-90/tcp", "65535/tcp", "http"].map(str::to_owned));
+        let found: Vec<_> = ranges.iter().map(|range| (range.protocol, range.first, range.last)).collect();
+        assert_eq!(
+            found,
+            [(PortProtocol::Tcp, 80, 90), (PortProtocol::Tcp, 65535, 65535), (PortProtocol::Udp, 53, 53)]
+        );
+    }
+
+    #[test]
+    fn variables_describe_the_ports_and_the_environment() {
+        let ports = port_ranges(&["80/tcp", "81/tcp"].map(str::to_owned));
+        let env = ["PATH=/bin", "USER=a=b", "UNSET"].map(str::to_owned);
+        let expected = [
+            "MY_DB_PORT=tcp://10.0.0.2:80",
+            "MY_DB_PORT_80_TCP=tcp://10.0.0.2:80",
+            "MY_DB_PORT_80_TCP_ADDR=10.0.0.2",
+            "MY_DB_PORT_80_TCP_PORT=80",
+            "MY_DB_PORT_80_TCP_PROTO=tcp",
+            "MY_DB_PORT_81_TCP=tcp://10.0.0.2:81",
+            "MY_DB_PORT_81_TCP_ADDR=10.0.0.2",
+            "MY_DB_PORT_81_TCP_PORT=81",
+            "MY_DB_PORT_81_TCP_PROTO=tcp",
+            "MY_DB_PORT_80_TCP_START=tcp://10.0.0.2:80",
+            "MY_DB_PORT_80_TCP_PORT_START=80",
+            "MY_DB_PORT_80_TCP_END=tcp://10.0.0.2:81",
+            "MY_DB_PORT_80_TCP_PORT_END=81",
+            "MY_DB_NAME=/web/my-db",
+            "MY_DB_ENV_USER=a=b",
+        ];
+        assert_eq!(variables(("web", "my-db"), IpAddr::from([10, 0, 0, 2]), &ports, &env), expected);
+    }
+}
