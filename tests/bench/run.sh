@@ -3,6 +3,7 @@
 # run on this machine, and prints the tables of docs/performance.md. As root, on Debian 12 or Ubuntu with Rust.
 # Usage: tests/bench/run.sh [--shoal-alone] [--short] [NAME...]
 #   scale first-answer failover    beside docker.io
+#   engine                         run, build, push, save and pull, beside docker.io
 #   encryption                     an encrypted network beside a clear one
 #   data-path                      or parts of it: throughput connections in-a-row resolver updates cut barrier
 # Without daemons, each alone:
@@ -25,6 +26,11 @@ done
 if [ ${#missing[@]} -gt 0 ]; then
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+fi
+if [ -z "${SHOAL_DOCKER_PLUGINS:-}" ] && command -v micromamba >/dev/null; then
+    export SHOAL_DOCKER_PLUGINS=$PWD/target/buildx-0.34.1
+    [ -x "$SHOAL_DOCKER_PLUGINS/bin/docker-buildx" ] ||
+        micromamba create --yes --quiet --prefix "$SHOAL_DOCKER_PLUGINS" --channel conda-forge docker-buildx=0.34.1
 fi
 cargo build --release --locked
 exec target/release/shoal-bench "$@"

@@ -15,6 +15,11 @@ pub(crate) fn resident_kib(pid: &str) -> u64 {
     field(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(), "VmRSS:")
 }
 
+/// Returns the highest resident set size of a process in KiB, since it started or since `clear_refs` reset the value.
+pub(crate) fn peak_resident_kib(pid: &str) -> u64 {
+    field(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(), "VmHWM:")
+}
+
 /// Returns the PIDs of processes whose command line contains all of `words`. Callers identify an engine's processes by
 /// its directory.
 fn processes_with(words: &[&str]) -> Vec<String> {

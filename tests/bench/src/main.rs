@@ -4,8 +4,10 @@
 
 mod data_path;
 mod encryption;
+mod engine;
 mod footprint;
 mod growth;
+mod interrupt;
 mod measure;
 mod measurement;
 mod table;
@@ -19,19 +21,23 @@ fn main() {
     let mut flag =
         |name| selected.iter().position(|word| word == name).map(|position| selected.remove(position)).is_some();
     let (shoal_only, short) = (flag("--shoal-alone"), flag("--short"));
-    let known: Vec<&str> = measure::ALL.iter().map(|measurement| measurement.name).chain(data_path::names()).collect();
+    let known: Vec<&str> = measure::ALL
+        .iter()
+        .map(|measurement| measurement.name)
+        .chain(data_path::names())
+        .chain([engine::NAME])
+        .collect();
     if let Some(unknown) = selected.iter().find(|name| !known.contains(&name.as_str())) {
         eprintln!("unknown benchmark {unknown}; available benchmarks: {}", known.join(", "));
         std::process::exit(2);
     }
+    let engines: &[Engine] = if shoal_only { &[Engine::Shoal] } else { &[Engine::Docker, Engine::Shoal] };
     let mut table = Table::new();
     for measurement in measure::ALL {
         if !selected.is_empty() && !selected.iter().any(|name| name == measurement.name) {
             continue;
         }
-        for engine in
-            [Engine::Docker, Engine::Shoal].into_iter().filter(|engine| !shoal_only || *engine == Engine::Shoal)
-        {
+        for &engine in engines {
             eprintln!("measuring {} with {engine:?}", measurement.name);
             for (row, value) in (measurement.run)(engine) {
                 table.add(row, engine, value);
@@ -41,5 +47,9 @@ fn main() {
     if !table.is_empty() {
         println!("{table}");
     }
-    data_path::measure(&selected, if short { RunLength::Short } else { RunLength::Full });
+    let length = if short { RunLength::Short } else { RunLength::Full };
+    data_path::measure(&selected, length);
+    if selected.is_empty() || selected.iter().any(|name| name == engine::NAME) {
+        engine::measure(engines, length);
+    }
 }

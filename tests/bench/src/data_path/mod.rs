@@ -12,7 +12,6 @@ mod connections;
 mod cpu_usage;
 mod failures;
 mod haproxy;
-mod interrupt;
 mod limits;
 mod load;
 mod partition;
@@ -28,6 +27,8 @@ mod updates;
 
 use table::Figures;
 use testbed::Testbed;
+
+use crate::interrupt;
 
 /// How long the benchmarks run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
