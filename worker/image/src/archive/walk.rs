@@ -199,14 +199,13 @@ fn xattr(handle: impl AsFd, key: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
     read_sized(|buffer| rustix::fs::getxattr(&path, key, buffer))
 }
 
-/// Calls listxattr or getxattr. Most files have no attributes, so the size is queried before a buffer is allocated.
+/// Calls listxattr or getxattr. Most results are small, so the largest buffer is allocated only when it is needed.
 fn read_sized(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Option<Vec<u8>>, Errno> {
-    let outcome = read(&mut []).and_then(|size| {
-        // The value may grow between the calls.
-        let mut buffer = vec![0; if size == 0 { 0 } else { XATTR_BYTES_MAX }];
-        let length = if size == 0 { 0 } else { read(&mut buffer)? };
-        Ok(buffer[..length].to_vec())
-    });
+    let read_into = |buffer: &mut [u8]| read(buffer).map(|length| buffer[..length].to_vec());
+    let outcome = match read_into(&mut [0; 256]) {
+        Err(Errno::RANGE) => read_into(&mut vec![0; XATTR_BYTES_MAX]),
+        outcome => outcome,
+    };
     match outcome {
         Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(None),
         outcome => outcome.map(Some),
