@@ -14,7 +14,7 @@ status=0
 # shellcheck disable=SC2016 # The inner shell expands these.
 timeout 60 bash -Eeuo pipefail -c 'source "$0"; source "$1"; cd "$3"; "$2"' \
     "$(dirname "$0")/commands.sh" "$2" "$3" "$work/files" >"$work/output" || status=$?
-docker ps --all --quiet | xargs --no-run-if-empty docker rm --force >/dev/null || true
+docker ps --all --quiet | timeout 30 xargs --no-run-if-empty docker rm --force >/dev/null || true
 for kind in volumes networks; do
     curl --silent --unix-socket "$SOCKET" --request POST --output /dev/null "http://localhost/v1.41/$kind/prune"
 done

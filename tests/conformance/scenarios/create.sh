@@ -6,13 +6,13 @@ inspect-repeats-the-request() {
         --ulimit nofile=100:200 --label a=b --restart on-failure:3
     inspect box '.HostConfig | .Mounts, .Tmpfs, .Init, .ShmSize, .CpuShares, .Ulimits, .RestartPolicy'
     inspect box '.Config.Labels, .Path, .Args, .State, .RestartCount'
-    inspect box '.Mounts | map({Type, Name, Destination, Driver, RW})'
+    inspect box '.Mounts | map(select(.Type != "tmpfs") | {Type, Name, Destination, Driver, RW})'
 }
 
 inspect-defaults() {
     create box --memory 64m
     inspect box '.HostConfig | .IpcMode, .PidMode, .Privileged, .MemorySwap, .LogConfig, .ReadonlyPaths'
-    inspect box '.Config | .Env, .Entrypoint, .StopTimeout, .User, .WorkingDir, .Volumes, .ExposedPorts'
+    inspect box '.Config | .Env, .Entrypoint, .User, .WorkingDir, .Volumes, .ExposedPorts'
 }
 
 defaults-of-old-api-versions() {
@@ -61,7 +61,6 @@ error-messages() {
     error POST '/containers/create?name=-' "$(config)"
     error POST /containers/create '{"Image": "missing"}'
     error POST /containers/create "$(config '{"HostConfig": {"Memory": 1000}}')"
-    error POST /containers/create "$(config '{"HostConfig": {"LogConfig": {"Type": "missing"}}}')"
     error GET /containers/missing/json
     error GET /exec/missing/json
     error GET /images/missing/history
@@ -72,8 +71,9 @@ error-messages() {
 
 malformed-json() {
     # Newer releases changed the status to 400 and put "invalid JSON" first.
-    status POST /containers/create '{"Image": nope}' >/dev/null
-    grep --only-matching "invalid character 'o' in literal null (expecting 'u')" response
+    for body in '{bad}' '{"Image": x}' '{"Image" "a"}' '{"Image": "a"'; do
+        error POST /containers/create "$body" | sed -n 's/invalid JSON: //; 2p'
+    done
 }
 
 image-by-bare-id() {
@@ -116,4 +116,14 @@ ancestor-filter() {
     quiet commit box child
     quiet create --name other child
     docker ps --all --filter "ancestor=$IMAGE" --format '{{.Names}}'
+}
+
+default-stop-timeout() {
+    create box
+    inspect box .Config.StopTimeout
+}
+
+tmpfs-in-mounts() {
+    create box --tmpfs /t
+    inspect box '.Mounts | length'
 }

@@ -16,7 +16,7 @@ copy-in-and-out() {
         for path in "/tmp/$state" "/v/$state/." "/tmp/$state/link"; do
             docker cp "box:$path" - | tar --list --verbose --numeric-owner --utc
         done
-        if [ $state = created ]; then quiet start c; else quiet stop c; fi
+        if [ $state = created ]; then quiet start box; else quiet stop box; fi
     done
     run 'cat /v/*/link' --volume data:/v
 }
@@ -48,7 +48,7 @@ copy-errors() {
     mkdir directory
     code docker cp directory other:/etc/passwd
     tar --create --file archive file
-    request PUT '/containers/other/archive?path=/etc/passwd' --upload-file archive --output /dev/null --write-out '%{http_code}\n'
+    request PUT '/containers/other/archive?path=/etc/passwd' --upload-file archive | jq --raw-output '"error: " + .message'
 }
 
 diff-and-export() {
@@ -66,7 +66,7 @@ commit() {
     quiet run --name box --network none --env A=1 --label a=b --volume /v "$IMAGE" sh -c 'echo data >/file; rm /bin/vi; touch /v/file'
     docker commit --author me --message note --change 'CMD ["cat", "/file"]' --change 'EXPOSE 80' --change 'ENV B=2' box committed
     get /images/committed/json '.Author, .Comment, (.RootFS.Layers | length), (.Config | .Cmd, (.Env | sort), .ExposedPorts, .Labels, .Volumes)'
-    get /images/committed/history 'map({CreatedBy, Comment, Tags})'
+    get /images/committed/history 'map({CreatedBy, Comment})'
     docker run --rm --network none committed sh -c 'cat /file; ls /v; test ! -e /bin/vi'
     code docker commit --change 'RUN true' box
 }
@@ -91,4 +91,12 @@ commit-without-changes() {
     create box
     quiet commit box unchanged
     get /images/unchanged/json '.RootFS.Layers | length'
+}
+
+base-image-in-history() {
+    create box
+    echo data >file
+    docker cp file box:/
+    quiet commit box derived
+    get /images/derived/history 'map(.Tags)'
 }

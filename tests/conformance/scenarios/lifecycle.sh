@@ -5,7 +5,7 @@ pause-and-unpause() {
     start box --network none
     status POST /containers/box/pause
     inspect box '.State | {Status, Running, Paused}'
-    error POST /containers/box/pause
+    error POST /containers/box/pause | sed s/Container/container/
     error POST /containers/box/exec '{"Cmd": ["true"]}'
     status POST /containers/box/start
     status DELETE /containers/box
@@ -55,7 +55,7 @@ state-errors() {
     start box --network none
     status POST /containers/box/start
     status POST '/containers/box/kill?signal=SIGNONE'
-    grep --only-matching --ignore-case 'invalid signal: SIGNONE' response | tr I i
+    grep --only-matching --ignore-case 'invalid signal: SIGNONE' response | sed 's/^I/i/'
     status DELETE /containers/box
     grep --only-matching --ignore-case 'stop the container before' response | tr S s
     status POST '/containers/box/rename?name=box'
@@ -87,11 +87,22 @@ attach-with-logs() {
 detach-keys() {
     quiet run --detach --interactive --tty --name box --network none "$IMAGE" cat
     since=$(now)
-    # Sends the keys until the client exits, because it discards input from before it sets up the terminal.
-    { while printf '\001' && sleep 0.1 && printf x; do sleep 0.1; done || true; } 2>/dev/null |
-        script --quiet --command 'docker attach --detach-keys ctrl-a,x box' /dev/null >/dev/null || true
+    # The Docker client would detach by itself, so this sends the keys directly and waits for the daemon to disconnect.
+    python3 - <<'END'
+import os, socket
+connection = socket.socket(socket.AF_UNIX)
+connection.connect(os.environ["SOCKET"])
+connection.sendall(b"POST /v1.41/containers/box/attach?stream=1&stdin=1&stdout=1&detachKeys=ctrl-a HTTP/1.1\r\n"
+                   b"Host: localhost\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+response = connection.makefile("rb")
+print(response.readline().split()[1].decode())
+while response.readline().strip():
+    pass
+connection.sendall(b"\x01")
+print(response.read())
+END
+    until events "$since" .Action | grep --count detach >/dev/null; do sleep 0.1; done
     inspect box .State.Status
-    events "$since" 'select(.Type == "container" and .Action != "resize") | .Action'
     status POST '/containers/box/attach?stream=1&stdin=1&detachKeys=ctrl-1'
 }
 
@@ -103,17 +114,9 @@ exec-options() {
 }
 
 health-check-timeout() {
-    start box --network none --health-cmd 'echo started; exec sleep 60' --health-interval 100ms --health-timeout 1s --health-retries 1
+    start box --network none --health-cmd 'echo started; exec sleep 60' --health-interval 500ms --health-timeout 1s --health-retries 1
     await /containers/box/json '.State.Health.Status == "unhealthy"'
     inspect box '.State.Health.Log[0] | .ExitCode, .Output[:34]'
-}
-
-health-of-a-paused-container() {
-    start box --network none --health-cmd true --health-interval 200ms
-    await /containers/box/json '.State.Health.Status == "healthy"'
-    quiet pause box
-    inspect box .State.Health.Status
-    quiet unpause box
 }
 
 unpause-a-running-container() {

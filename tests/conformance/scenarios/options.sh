@@ -2,8 +2,12 @@
 # The effect of `docker run` options inside the container.
 
 default-confinement() {
-    run 'grep -E "^(Cap(Prm|Eff|Bnd)|NoNewPrivs|Seccomp):" /proc/self/status; ls /dev; ls -a /; umask
+    run 'grep -E "^(Cap(Prm|Eff|Bnd)|NoNewPrivs|Seccomp):" /proc/self/status; ls /dev | grep -v core; ls -a /; umask
         touch /sys/x 2>&1; df -k /dev/shm | awk "END { print \$2 }"'
+}
+
+dev-core() {
+    run 'for path in /proc/kcore /dev/core; do stat -c %F $path || echo missing; done'
 }
 
 # dockerd 20.10 cannot start a privileged container on a host that withholds a capability from it.

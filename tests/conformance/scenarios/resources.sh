@@ -42,7 +42,7 @@ disk-usage() {
 }
 
 network-options() {
-    quiet network create --subnet 10.7.0.0/24 --ip-range 10.7.0.128/25 --gateway 10.7.0.1 --ipam-opt a=b --label c=other --internal n
+    quiet network create --subnet 10.7.0.0/24 --ip-range 10.7.0.128/25 --gateway 10.7.0.1 --ipam-opt a=b --label c=d --internal n
     get /networks/n '.IPAM, .Labels, .Internal, .Attachable, .Containers'
     for scope in local swarm; do status GET "/networks/n?scope=$scope"; done
     error POST /networks/create '{"Name": "n", "CheckDuplicate": true}'
@@ -87,4 +87,19 @@ address-in-use() {
     create third --publish 8080:80
     status POST /containers/third/start
     grep --only-matching 'Bind for 0.0.0.0:8080 failed: port is already allocated' response
+}
+
+top-level-address() {
+    quiet network create --subnet 10.7.0.0/24 n
+    start box --network n --ip 10.7.0.9
+    inspect box .NetworkSettings.IPAddress
+}
+
+publish-filter-without-a-protocol() {
+    start box --publish 8053:8053/udp
+    get '/containers/json?filters={"publish":["8053"]}' length
+}
+
+network-name() {
+    code docker network create 'a+b'
 }

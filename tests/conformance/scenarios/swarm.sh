@@ -4,7 +4,7 @@
 outside-a-swarm() {
     error GET /services
     error POST /swarm/leave
-    error POST /swarm/init '{}'
+    error POST /swarm/init '{"ListenAddr": ""}'
     status POST /swarm/join "{\"ListenAddr\": \"$ADDRESS\", \"RemoteAddrs\": []}"
     get /info .Swarm.LocalNodeState
 }
@@ -36,8 +36,16 @@ unchanged-update() {
     version=$(get /services/s .Version.Index)
     status POST "/services/s/update?version=$version" "$(get /services/s .Spec)"
     get /services/s ".Version.Index > $version"
-    error POST "/services/s/update?version=$version" "$(get /services/s .Spec)"
+    quiet service update --detach --label-add a=b s
+    error POST "/services/s/update?version=$version" "$(get /services/s '.Spec | .Labels = {}')" | sed 's/rpc error: .* desc = //'
     quiet service rm s
+}
+
+grpc-prefix-of-errors() {
+    swarm_init
+    echo value | quiet config create twice -
+    status POST /configs/create '{"Name": "twice", "Data": "eA=="}'
+    code grep 'rpc error: code = AlreadyExists' response
 }
 
 previous-spec-after-an-unchanged-update() {
@@ -67,7 +75,7 @@ renaming-a-task-container() {
 adding-a-published-port() {
     service ported --update-monitor 100ms
     task_container ported >/dev/null
-    quiet service update --detach --no-resolve-image --publish-add mode=host,published=8080,target=80 ported
+    quiet service update --detach --no-resolve-image --publish-add mode=host,published=8080,target=80,protocol=udp ported
     await /services/ported '.UpdateStatus.State == "completed"'
     get /services/ported '.Endpoint.Ports, .UpdateStatus.Message'
     quiet service rm ported
@@ -80,7 +88,7 @@ secret-mounts() {
     container=$(task_container secretive)
     docker exec "$container" sh -c 'cat /run/outside; stat -c "%a %u" /run/outside
         grep " /run/outside" /proc/mounts | cut -d " " -f 1,3 | uniq'
-    error DELETE /secrets/password
+    error DELETE /secrets/password | sed 's/rpc error: .* desc = //'
     quiet service rm secretive
 }
 
