@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 bin=$(readlink -f "${1:-../../../target/debug}")
 missing=()
-for pair in qemu-system-x86_64:qemu-system-x86 cpio:cpio depmod:kmod; do
+for pair in qemu-system-x86_64:qemu-system-x86 cpio:cpio depmod:kmod docker:docker.io; do
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 dpkg-query -s busybox-static >/dev/null 2>&1 || missing+=(busybox-static)
@@ -33,7 +33,8 @@ PATH=$PATH:/usr/sbin:/sbin depmod -b "$root" "$version"
 cp /bin/busybox "$root/bin/"
 cp "$bin"/{shoald,shoal,shoal-runtime} "$root/shoal/"
 strip "$root"/shoal/*
-ldd "$bin/shoald" "$bin/shoal" "$bin/shoal-runtime" | grep -o '/[^ ]*' | grep '^/lib' | sort -u | while read -r library; do
+cp "$(command -v docker)" "$here/engine.sh" "$root/shoal/"
+{ ldd "$root"/shoal/* 2>/dev/null || true; } | grep -o '/[^ ]*' | grep '^/lib' | sort -u | while read -r library; do
     mkdir -p "$root$(dirname "$library")"
     cp -L "$library" "$root$library"
 done
