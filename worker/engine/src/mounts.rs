@@ -411,7 +411,7 @@ mod tests {
         );
         let options = VolumeOptions { driver: "nfs".into(), ..VolumeOptions::default() };
         let foreign = Mount::new(MountKind::Volume { source: "a".into(), options }, "/a");
-        assert!(error_for(vec![foreign]).contains("'nfs'"));
+        assert!(error_for(vec![foreign]).contains("plugin \"nfs\" not found"));
         assert_eq!(volumes.list().unwrap(), []);
     }
 

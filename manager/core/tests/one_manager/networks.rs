@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use shoal_manager_core::cron::SCHEDULE;
 use shoal_manager_core::{Input, RequestId, SessionId};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AddressFamilies, AttachmentAllocation, AttachmentId, AttachmentSpec, Availability, Cidr, ControlError,
     ControlErrorKind, ControlReply, ControlRequest, HostAttachment, Id, IpamConfig, Labels, LocalDriver, LocalNetwork,
@@ -137,6 +138,7 @@ fn standalone_containers_attach_only_to_attachable_networks() {
 #[test]
 fn node_local_networks_use_per_host_configuration() {
     let mut host = Host::swarm();
+    host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
     let per_host =
         |configuration: &str| PerHost { driver: LocalDriver::Macvlan, configuration: configuration.to_owned() };
     let node_local = |configuration: &str| NetworkSpec {

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, ControlReply, ControlRequest, FileTarget, Labels, Mount, MountKind, Rollback,
-    SecretDriver, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec,
-    SecretOrConfigTarget, SensitiveBytes, ServiceMode, ServiceSpec, TaskState, TmpfsOptions, Version,
+    ControlError, ControlErrorKind, ControlReply, ControlRequest, FileTarget, Labels, Mount, MountKind,
+    NodeDescription, Rollback, SecretDriver, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef,
+    SecretOrConfigSpec, SecretOrConfigTarget, SensitiveBytes, ServiceMode, ServiceSpec, TaskState, TmpfsOptions,
+    Version,
 };
 
-use super::host::{Host, get, web};
+use super::host::{Host, description, get, web};
 use shoal_manager_core::Input;
 
 fn spec(name: &str, data: &[u8]) -> SecretOrConfigSpec {
@@ -299,6 +301,7 @@ fn content_update_creates_a_new_version_with_the_same_name() {
 #[test]
 fn invalid_references_are_all_reported_together() {
     let mut host = Host::swarm();
+    host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
     let key = create(&mut host, SecretOrConfigKind::Secret, spec("key", b"one")).unwrap();
     let conf = create(&mut host, SecretOrConfigKind::Config, spec("conf", b"two")).unwrap();
     let mut requested = service_with(&[

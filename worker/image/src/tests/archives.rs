@@ -130,7 +130,7 @@ async fn malformed_archives_are_rejected_and_leave_nothing() {
             },
             "unpacked layer is corrupt",
         ),
-        ("hostile", old_docker_save(&malicious, &[]), "escapes the layer"),
+        ("hostile", old_docker_save(&malicious, &[]), "\"../../evil\" is outside of the archive"),
         ("outside", missing, "\"etc/passwd\" is missing"),
         ("symlink loop", link_loop, "is missing"),
         (

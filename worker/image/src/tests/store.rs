@@ -112,14 +112,14 @@ async fn a_used_image_stays_until_its_container_is_gone() {
     store.remove_rootfs(container).unwrap();
     store.remove_rootfs(container).unwrap();
     assert!(!directory.exists());
-    assert_eq!(store.remove(id.as_str(), false).await.unwrap(), [Removed::Deleted(id.clone())]);
-    assert_no_leftovers(scratch.path(), 0);
-    assert!(matches!(store.prepare_rootfs(container, &id), Err(ImageError::NoSuchImage(_))));
-    assert!(!directory.exists());
     for bad in ["", "..", "a/b", ".hidden", &"x".repeat(200)] {
         assert!(matches!(store.prepare_rootfs(bad, &id), Err(ImageError::ContainerId(_))), "{bad}");
         assert!(matches!(store.remove_rootfs(bad), Err(ImageError::ContainerId(_))), "{bad}");
     }
+    assert_eq!(store.remove(id.as_str(), false).await.unwrap(), [Removed::Deleted(id.clone())]);
+    assert_no_leftovers(scratch.path(), 0);
+    assert!(matches!(store.prepare_rootfs(container, &id), Err(ImageError::NoSuchImage(_))));
+    assert!(!directory.exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
