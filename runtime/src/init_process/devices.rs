@@ -20,7 +20,9 @@ pub(super) fn populate(dev: &OwnedFd, planned: &[DeviceNode]) -> Result<(), Star
         mknodat(dev, *name, FileType::CharacterDevice, Mode::from_raw_mode(0o666), makedev(*major, *minor))
             .at(Stage::Device, || format!("/dev/{name}"))?;
     }
-    for (name, target) in LINKS {
+    // Not every kernel has the file. This runs before pivot_root, so the path resolves on the host.
+    let core = Path::new("/proc/kcore").exists().then_some(&("core", "/proc/kcore"));
+    for (name, target) in LINKS.iter().chain(core) {
         symlinkat(*target, dev, *name).at(Stage::Device, || format!("/dev/{name}"))?;
     }
     for name in DIRECTORIES {
@@ -57,7 +59,6 @@ const LINKS: &[(&str, &str)] = &[
     ("stdin", "/proc/self/fd/0"),
     ("stdout", "/proc/self/fd/1"),
     ("stderr", "/proc/self/fd/2"),
-    ("core", "/proc/kcore"),
     ("ptmx", "pts/ptmx"),
 ];
 

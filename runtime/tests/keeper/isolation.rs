@@ -28,6 +28,7 @@ fn container_has_its_own_namespaces_and_devices() {
     for node in ["null", "zero", "full", "random", "urandom", "tty", "pts", "shm", "mqueue", "ptmx"] {
         assert!(output.lines().any(|line| line == node), "no /dev/{node} in {output}");
     }
+    assert_eq!(output.lines().any(|line| line == "core"), Path::new("/proc/kcore").exists(), "{output}");
     assert!(fixture.path("c/upper/made").exists());
     assert!(!fixture.path("c/merged/made").exists(), "the root file system should not be mounted on the host");
 }
