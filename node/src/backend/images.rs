@@ -68,7 +68,14 @@ impl ImageBackend for Daemon {
     }
 
     async fn image_history(&self, name: &str) -> Result<Vec<ImageHistoryItem>, ApiError> {
-        self.images().inspect(name).map(|image| history(&image)).map_err(|error| image_error(&error))
+        let image = self.images().inspect(name).map_err(|error| image_error(&error))?;
+        let mut steps = history(&image);
+        // Only a commit records a parent, and it adds one step to its parent's history.
+        let parent = |child: &ImageRecord| self.images().inspect(child.parent.as_ref()?.as_str()).ok();
+        for (step, image) in steps.iter_mut().zip(std::iter::successors(Some(image), parent)) {
+            (step.id, step.tags) = (image.id.to_string(), image.repo_tags);
+        }
+        Ok(steps)
     }
 
     async fn inspect_distribution(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
@@ -248,12 +255,8 @@ fn history(image: &ImageRecord) -> Vec<ImageHistoryItem> {
             comment: step.comment.clone(),
             ..ImageHistoryItem::default()
         })
-        .rev()
         .collect();
-    if let Some(last) = steps.first_mut() {
-        last.id = image.id.to_string();
-        last.tags.clone_from(&image.repo_tags);
-    }
+    steps.reverse();
     steps
 }
 
@@ -308,7 +311,7 @@ fn image_config(config: image::ContainerConfig) -> types::ImageConfig {
     types::ImageConfig {
         user: config.user,
         exposed_ports: keys(config.exposed_ports),
-        env: config.env,
+        env: (!config.env.is_empty()).then_some(config.env),
         entrypoint: config.entrypoint,
         cmd: config.cmd,
         healthcheck,

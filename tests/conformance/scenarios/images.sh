@@ -32,7 +32,7 @@ load-a-broken-archive() {
 import() {
     create box
     docker export box | docker import --message note --change 'CMD ["echo", "imported"]' - imported:1
-    get /images/imported:1/json '.Comment, .Config.Cmd, (.Config.Env | length), (.RootFS.Layers | length)'
+    get /images/imported:1/json '.Comment, .Config.Cmd, .Config.Env, (.RootFS.Layers | length)'
     docker run --rm --network none imported:1 /bin/cat /etc/group
 }
 

@@ -74,7 +74,7 @@ pub struct ImageConfig {
     /// `80/tcp`.
     #[serde(skip_serializing_if = "unset")]
     pub exposed_ports: BTreeMap<String, Empty>,
-    pub env: Vec<String>,
+    pub env: Option<Vec<String>>,
     pub entrypoint: Option<Vec<String>>,
     pub cmd: Option<Vec<String>>,
     #[serde(skip_serializing_if = "unset")]

@@ -154,6 +154,9 @@ fn changes_are_listed_exported_and_committed() {
         fixture.swarm.cli(0, &["commit", "-a", "me", "-m", "why", "-c", "WORKDIR /etc", "app", &name]).ok();
         let format = "{{.Author}},{{.Comment}},{{.Config.Volumes}},{{.Config.Cmd}}";
         assert_eq!(fixture.ok(&format!("inspect -f {format} saved:{state}")), "me,why,map[/data:{}],[sleep 1000]");
+        let history = fixture.ok(&format!("history --quiet --no-trunc {name}"));
+        let ids = [fixture.ok(&format!("inspect -f {{{{.Id}}}} {name}")), fixture.ok("inspect -f {{.Image}} app")];
+        assert_eq!(history.lines().take(2).collect::<Vec<_>>(), ids);
         let script = "echo $KEPT $PWD $(cat /new) $(stat -c %h /same) $(stat -c %a group) $(ls /bin | grep -cx vi)";
         let run = format!("run --rm --pull never --network none saved:{state} -- {script}");
         assert_eq!(fixture.ok(&run), "yes /etc new 2 600 0");
