@@ -24,6 +24,13 @@ const PREDEFINED: [(&str, &str); 3] = [("bridge", "bridge"), ("host", "host"), (
 impl NetworkBackend for Daemon {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
         check_filters(&filters)?;
+        // The bridge gets its subnet when it is created. Without it, the other networks are still listed.
+        let is_listed = |(name, driver)| name == "bridge" && matches_filters(&local_network(name, driver), &filters);
+        if self.predefined().any(is_listed)
+            && let Err(error) = self.worker.networks().ensure_bridge().await
+        {
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to create the default bridge");
+        }
         let mut networks: Vec<NetworkResource> =
             self.predefined().map(|(name, driver)| self.predefined_network(name, driver, false)).collect();
         let dangling = filters.values("dangling").next().map(|value| matches!(value, "true" | "1"));

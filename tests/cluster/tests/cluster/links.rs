@@ -77,6 +77,11 @@ impl Fixture {
 #[test]
 fn a_link_on_the_default_bridge_names_a_container_and_opens_its_exposed_ports() {
     let mut fixture = Fixture::new();
+    let mut curl = fixture.swarm.hosts[0].command("curl");
+    curl.args(["-s", "--noproxy", "*", "--unix-socket"]).arg(fixture.swarm.hosts[0].socket());
+    let list = curl.arg("http://localhost/networks").output().expect("failed to run curl").stdout;
+    let list = String::from_utf8_lossy(&list);
+    assert!(list.contains(r#""Subnet":"172.17.0.0/16""#), "{list}");
     let bridge = fixture.docker("network inspect bridge -f", &["{{range .IPAM.Config}}{{.Gateway}}{{end}}"]);
     assert_eq!(bridge.ok(), "172.17.0.1", "a fresh daemon should show the bridge's addresses");
     fixture.serve("db", "--hostname base --expose 80 -e USER=ann -e LEVEL=1");
