@@ -181,6 +181,7 @@ fn failure(response: &Response<Bytes>, action: &'static str) -> Error {
                 if text.is_empty() { status.canonical_reason().unwrap_or("no message").to_owned() } else { text }
             },
         );
+    let message = message.trim_end_matches(ErrorResponse::OUT_OF_SEQUENCE_SUFFIX).to_owned();
     Error::Api { action, status: status.as_u16(), message }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use std::collections::BTreeMap;
 
+use shoal_api::types::ErrorResponse;
 use shoal_api::{ApiError, ErrorKind};
 use shoal_manager::{LogLines, ManagerHandle, check_request_version, needs_version_check};
 use shoal_proto::model::{
@@ -265,7 +266,8 @@ pub(super) fn to_api_error(error: ControlError) -> ApiError {
         // Docker clients recognize "update out of sequence" by its text in a 500 response.
         ControlErrorKind::OutOfSequence | ControlErrorKind::Internal => ErrorKind::System,
     };
-    ApiError::new(kind, error.message)
+    let suffix = if error.kind == ControlErrorKind::OutOfSequence { ErrorResponse::OUT_OF_SEQUENCE_SUFFIX } else { "" };
+    ApiError::new(kind, error.message + suffix)
 }
 
 fn unexpected(reply: &ControlReply) -> ApiError {
@@ -277,4 +279,19 @@ fn unexpected(reply: &ControlReply) -> ApiError {
 /// Converts a request validation error to a 400 response.
 pub(super) fn bad_request(error: ValidationError) -> ApiError {
     ApiError::invalid_parameter(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_conflict_ends_with_dockers_text() {
+        let message = |kind| to_api_error(ControlError::new(kind, "cause")).message;
+        assert_eq!(
+            message(ControlErrorKind::OutOfSequence),
+            "cause; rpc error: code = Unknown desc = update out of sequence"
+        );
+        assert_eq!(message(ControlErrorKind::Internal), "cause");
+    }
 }

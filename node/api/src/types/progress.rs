@@ -12,6 +12,11 @@ pub struct ErrorResponse {
     pub message: String,
 }
 
+impl ErrorResponse {
+    /// Ends the message of a version conflict. Clients retry on Docker's text, and some look for it at the end.
+    pub const OUT_OF_SEQUENCE_SUFFIX: &str = "; rpc error: code = Unknown desc = update out of sequence";
+}
+
 /// `{"Id": ...}`, the response to exec create.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
