@@ -75,5 +75,9 @@ pub(crate) const UNREADABLE_FIELDS_MAX: usize = 8;
 /// long a silent container holds the descriptors of a client that has gone.
 pub(crate) const DISCONNECT_POLL: Duration = Duration::from_secs(1);
 
+/// The idle time before the first TCP keepalive probe, and between probes, in seconds. Only a probe reveals that the
+/// client of a silent stream has gone. The value is Go's default, which dockerd uses.
+pub(crate) const TCP_KEEPALIVE_SECONDS: u32 = 15;
+
 /// Largest WebSocket message from a client, which is buffered whole. Terminals send a key or a paste at a time.
 pub(crate) const WEBSOCKET_MESSAGE_BYTES_MAX: usize = 1 << 20;

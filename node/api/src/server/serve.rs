@@ -13,6 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,7 @@ use super::listen::Listener;
 use super::request_line::LenientRequestLine;
 use super::tls::ServerTls;
 use crate::backend::Backend;
-use crate::limits::{ACCEPT_RETRY_PAUSE, DRAIN_DEADLINE, IDLE_TIMEOUT};
+use crate::limits::{ACCEPT_RETRY_PAUSE, DRAIN_DEADLINE, IDLE_TIMEOUT, TCP_KEEPALIVE_SECONDS};
 
 /// Serves `backend` on all `listeners` until `shutdown` is cancelled, then drains. Returns within a few seconds of
 /// that.
@@ -161,6 +162,9 @@ impl Listener {
             Self::Tcp(listener, tls) => {
                 let (stream, peer) = listener.accept().await?;
                 stream.set_nodelay(true)?;
+                setsockopt(&stream, sockopt::KeepAlive, &true)?;
+                setsockopt(&stream, sockopt::TcpKeepIdle, &TCP_KEEPALIVE_SECONDS)?;
+                setsockopt(&stream, sockopt::TcpKeepInterval, &TCP_KEEPALIVE_SECONDS)?;
                 let accepted = match tls {
                     Some(tls) => Accepted::Tls(stream, peer, tls.clone()),
                     None => Accepted::Plain(Box::new(stream)),

@@ -181,7 +181,8 @@ impl Output {
                     length => self.send(FrameStream::Stderr, &err_chunk[..length]).await?,
                 },
                 () = &mut finished, if is_drained => return Ok(()),
-                // EOF does not tell a half-close from a disconnect. An empty write does, on a Unix socket.
+                // EOF does not tell a half-close from a disconnect. An empty write does: at once on a Unix socket, and
+                // after a reset or a failed keepalive over TCP.
                 _ = poll_due => self.to_client.write(&[]).await.map(drop)?,
             }
         }
