@@ -92,11 +92,13 @@ fn find_heredocs(text: &str) -> Vec<Heredoc> {
     }
     let heredoc = |(index, word): (usize, &Range<usize>)| {
         let rest = text[word.clone()].trim_start_matches(|char: char| char.is_ascii_digit()).strip_prefix("<<")?;
+        // In shell arithmetic, it is a shift.
+        if text[..word.start].rfind("$((") > text[..word.start].rfind("))") {
+            return None;
+        }
         let (strips_tabs, attached) = rest.strip_prefix('-').map_or((false, rest), |rest| (true, rest));
         let (delimiter, end) = if attached.is_empty() {
-            // A number after a space is more likely the operand of a shift.
-            let is_name = |next: &&Range<usize>| !text[next.start..].starts_with(|char: char| char.is_ascii_digit());
-            words.get(index + 1).filter(is_name).map(|next| (&text[next.clone()], next.end))?
+            words.get(index + 1).map(|next| (&text[next.clone()], next.end))?
         } else {
             (attached, word.end)
         };

@@ -37,11 +37,13 @@ pub(crate) struct Instruction {
     pub(crate) line: usize,
     /// The instruction on one line, with its keyword in upper case.
     pub(crate) text: String,
-    /// Names and values. A Boolean flag without a value has `true`.
-    flags: Vec<(String, String)>,
+    flags: Flags,
     pub(crate) heredocs: Vec<Heredoc>,
     pub(crate) kind: Kind,
 }
+
+/// Names, and values without quotes. A Boolean flag without a value has `true`.
+type Flags = Vec<(String, String)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -212,10 +214,11 @@ fn parse_line(line: &LogicalLine, escape: char) -> Result<Instruction, BuildErro
             for (index, heredoc) in line.heredocs.iter().enumerate().rev() {
                 masked.replace_range(heredoc.marker.clone(), &mask(index));
             }
-            let source = format!("# escape={escape}\nFROM scratch\n{masked}");
+            let (flags, rest) = split_flags(&keyword, split_keyword(&masked).1, escape)?;
+            let source = format!("# escape={escape}\nFROM scratch\n{} {rest}", split_keyword(&masked).0);
             let parsed = syntax::parse(&source).map_err(|error| syntax_error(&error))?;
             let parsed = parsed.instructions.get(1).ok_or_else(|| unknown_instruction(&keyword))?;
-            (convert(parsed, line).ok_or_else(|| unknown_instruction(&keyword))?, flags(parsed)?)
+            (convert(parsed, line).ok_or_else(|| unknown_instruction(&keyword))?, flags)
         }
     };
     Ok(Instruction { line: line.number, text, flags, heredocs: line.heredocs.clone(), kind })
@@ -281,34 +284,39 @@ fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind>
     }))
 }
 
-/// Checks an instruction's flags against the ones that it has.
-fn flags(parsed: &syntax::Instruction<'_>) -> Result<Vec<(String, String)>, BuildError> {
-    use syntax::Instruction as Parsed;
-    let (given, known): (&[syntax::Flag<'_>], &str) = match parsed {
-        Parsed::From(from) => (&from.options, "platform"),
-        Parsed::Run(run) => (&run.options, "mount network security device"),
-        Parsed::Copy(copy) => (&copy.options, "from chown chmod link parents exclude"),
-        Parsed::Add(add) => (&add.options, "chown chmod link exclude checksum unpack keep-git-dir"),
-        Parsed::Healthcheck(check) => (&check.options, "interval timeout start-period start-interval retries"),
-        _ => return Ok(Vec::new()),
+/// Returns an instruction's flags and the arguments that follow them. The parser would end a flag at a quoted space.
+fn split_flags<'a>(keyword: &str, arguments: &'a str, escape: char) -> Result<(Flags, &'a str), BuildError> {
+    let known = match keyword {
+        "FROM" => "platform",
+        "RUN" => "mount network security device",
+        "COPY" => "from chown chmod link parents exclude",
+        "ADD" => "chown chmod link exclude checksum unpack keep-git-dir",
+        "HEALTHCHECK" => "interval timeout start-period start-interval retries",
+        _ => return Ok((Vec::new(), arguments)),
     };
-    let mut flags: Vec<(String, String)> = Vec::new();
-    for flag in given {
-        let name = string(&flag.name);
+    let mut flags = Flags::new();
+    for word in words::word_ranges(arguments, escape) {
+        let Some(flag) = arguments[word.clone()].strip_prefix("--") else {
+            return Ok((flags, &arguments[word.start..]));
+        };
+        let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
         if !known.split(' ').any(|known| known == name) {
             return Err(BuildError::invalid(format!("unknown flag: --{name}")));
         }
-        if !matches!(name.as_str(), "mount" | "device" | "exclude") && flags.iter().any(|(other, _)| *other == name) {
+        if !matches!(name, "mount" | "device" | "exclude") && flags.iter().any(|(other, _)| other == name) {
             return Err(BuildError::invalid(format!("duplicate flag specified: --{name}")));
         }
-        let value = match &flag.value {
-            Some(value) => string(value),
-            None if matches!(name.as_str(), "link" | "parents" | "unpack" | "keep-git-dir") => "true".to_owned(),
+        let value = match value {
+            Some(value) => value.replace(['"', '\''], ""),
+            None if matches!(name, "link" | "parents" | "unpack" | "keep-git-dir") => "true".to_owned(),
             None => return Err(BuildError::invalid(format!("missing a value on flag: --{name}"))),
         };
-        flags.push((name, value));
+        flags.push((name.to_owned(), value));
     }
-    Ok(flags)
+    if flags.is_empty() {
+        return Ok((flags, arguments));
+    }
+    Err(BuildError::invalid(format!("{keyword} has no arguments after its flags: add them, or close an open quote")))
 }
 
 fn string(parsed: &syntax::UnescapedString<'_>) -> String {

@@ -44,9 +44,17 @@ fn heredocs_are_found_anywhere_outside_quotes() {
     assert_eq!((heredoc.name.as_str(), heredoc.content().as_str(), word.as_str()), ("C", "c\n", "d"));
     assert_eq!(parsed[2].line, 10);
 
-    for command in ["echo '<<A' \"a <<B\"", "echo $((1 << 2)) $((1<<n))", "cat <<<a"] {
+    for command in ["echo '<<A' \"a <<B\"", "echo $((1 << 2)) $((1<<n)) $(( (a + 1) << n ))", "cat <<<a"] {
         assert_eq!(instructions(&format!("RUN {command}"))[0].kind, shell(command));
     }
+}
+
+#[test]
+fn flag_values_may_be_quoted() {
+    let parsed =
+        instructions("RUN --mount=target=\"/a b\"\t--network='none' c --d\nHEALTHCHECK --timeout=\"1s\" CMD e");
+    assert_eq!((parsed[0].flag("mount"), parsed[0].flag("network")), (Some("target=/a b"), Some("none")));
+    assert_eq!((&parsed[0].kind, parsed[1].flag("timeout")), (&shell("c --d"), Some("1s")));
 }
 
 #[test]
@@ -65,6 +73,7 @@ fn errors_name_the_line() {
         ("FROM a\nRUN \\\n --form=b c", Some(2), "unknown flag: --form"),
         ("FROM a\nCOPY --from b c", Some(2), "missing a value on flag: --from"),
         ("FROM a\nCOPY --link --link b c", Some(2), "duplicate flag"),
+        ("FROM a\nRUN --mount=target=\"/b c", Some(2), "close an open quote"),
         ("FROM a\nRUN <<A\nb", Some(2), "unterminated heredoc A"),
         ("FROM a\nONBUILD FROM b", Some(2), "FROM isn't allowed as an ONBUILD trigger"),
         ("FROM a\nONBUILD WALK", Some(2), "unknown instruction: WALK"),
