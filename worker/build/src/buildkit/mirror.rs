@@ -94,6 +94,11 @@ impl Mirror {
         true
     }
 
+    /// Makes the next transfer a complete one.
+    pub(super) fn forget(&mut self) {
+        self.files = Vec::new();
+    }
+
     /// Records the result of a complete transfer.
     pub(super) fn remember(&mut self, key: &str, entries: &[Listed]) {
         let stored = |listed: &Listed| {

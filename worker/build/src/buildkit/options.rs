@@ -41,6 +41,10 @@ pub(super) struct SourceOptions {
     pub(super) session_ids: BTreeMap<String, String>,
     /// Replaces the session's shared key for a named context.
     pub(super) shared_keys: BTreeMap<String, String>,
+    /// Describes the client's Git checkout. `localdir:NAME` is the path of a directory in it.
+    pub(super) checkout: BTreeMap<String, String>,
+    /// Whether to transfer files even if they look unchanged.
+    pub(super) ignores_mirrors: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -71,6 +75,7 @@ impl Options {
             }
         }
 
+        options.sources.ignores_mirrors = options.request.cache == CacheMode::Ignore;
         options.sources.may_have_policy = !solve.policy_session_id.is_empty();
         let has_policy = options.sources.may_have_policy && options.sources.url.is_none();
         if has_policy || !solve.source_policy.is_empty() || solve.proxy_network {
@@ -112,8 +117,7 @@ impl Options {
                 self.request.contexts.insert(name.to_owned(), named_context(name, &value)?);
                 return Ok(());
             }
-            // Describes the client's Git checkout, for attestations. buildx always sends it.
-            ("vcs", _) => return Ok(()),
+            ("vcs", _) => &mut self.sources.checkout,
             ("attest", _) => return Err(unsupported(&format!("the attestation {name:?}"), "turn attestations off")),
             _ => return Err(unknown_option(&format!("{prefix}:{name}"))),
         };

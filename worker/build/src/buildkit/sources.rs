@@ -116,6 +116,17 @@ impl Sources {
         transfer.receive(pack.into(), vertex, &format!("transferring {name}:")).await?.into_context()
     }
 
+    /// The paths are part of the key, so that builds of different parts of a directory do not evict each other.
+    ///
+    /// The shared key has only the last component of the directory's path. A checkout of `a/app` and `b/app` can give
+    /// different files the same size and time, so the path in the checkout tells them apart.
+    fn mirror_key(&self, directory: &str, paths: &[String]) -> String {
+        let name = format!("localdir:{directory}");
+        let shared_key = self.options.shared_keys.get(&name).map_or(&*self.client.shared_key, String::as_str);
+        let parts = (shared_key, self.options.checkout.get(&name), directory, paths);
+        shoal_image::Digest::sha256(format!("{parts:?}").as_bytes()).to_string()
+    }
+
     /// Fetches `paths` of a context, transferring only the files that its mirror lacks.
     async fn fetch_context(&self, directory: &str, paths: &[String], vertex: &Vertex) -> Result<Context, BuildError> {
         let excludes = match &self.excludes {
@@ -127,11 +138,11 @@ impl Sources {
         };
         let mut transfer = self.list(directory, paths, &excludes).await?;
 
-        // The paths are part of the key, so that builds of different parts of a directory do not evict each other.
-        let shared_key = self.options.shared_keys.get(&format!("localdir:{directory}"));
-        let shared_key = shared_key.map_or(&*self.client.shared_key, String::as_str);
-        let key = shoal_image::Digest::sha256(format!("{:?}", (shared_key, directory, paths)).as_bytes()).to_string();
+        let key = self.mirror_key(directory, paths);
         let mut mirror = self.shared.mirrors.get(&key).lock_owned().await;
+        if self.options.ignores_mirrors {
+            mirror.forget();
+        }
         let images = self.shared.builder.images();
         let cache = images.cache_directory(CacheKind::Context, &mirror.number.to_string(), "build context").await?;
         let (mut entries, path, open_key) = (transfer.entries, cache.path().to_owned(), key.clone());
