@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::sync::{Mutex, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use shoal_engine::Engine;
-use shoal_image::{Digest, Downloaded, ImageStore};
+use shoal_image::{Digest, Downloaded, ImageStore, LayerChain};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
@@ -18,10 +18,37 @@ pub(crate) struct Host {
     pub(crate) images: ImageStore,
     pub(crate) step_permits: Semaphore,
     /// The locks of exclusive cache mounts, by ID.
-    pub(crate) cache_locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    pub(crate) cache_locks: NamedLocks<()>,
+    /// The steps of the running builds, by cache key. A step is locked while it runs.
+    pub(crate) steps: NamedLocks<Option<Outcome>>,
     /// The digests of files in layers, by the digest of the chain and the query.
     pub(crate) source_digests: Mutex<HashMap<Digest, [u8; 32]>>,
     pub(crate) tasks: TaskTracker,
+}
+
+/// The result of a step.
+#[derive(Debug, Clone)]
+pub(crate) struct Outcome {
+    pub(crate) chain: LayerChain,
+    /// When the step ran. It is part of the image, so a cached step keeps it.
+    pub(crate) created: String,
+    pub(crate) cached: bool,
+}
+
+pub(crate) type Lock<T> = Arc<tokio::sync::Mutex<T>>;
+
+/// Locks by name. Each exists, with its value, as long as it is referenced.
+#[derive(Debug, Default)]
+pub(crate) struct NamedLocks<T>(Mutex<HashMap<String, Weak<tokio::sync::Mutex<T>>>>);
+
+impl<T: Default> NamedLocks<T> {
+    pub(crate) fn get(&self, name: &str) -> Lock<T> {
+        let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock: Lock<T> = locks.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(name.to_owned(), Arc::downgrade(&lock));
+        lock
+    }
 }
 
 impl Host {
@@ -30,7 +57,8 @@ impl Host {
             engine,
             images,
             step_permits: Semaphore::new(CONCURRENT_STEPS_MAX),
-            cache_locks: Mutex::default(),
+            cache_locks: NamedLocks::default(),
+            steps: NamedLocks::default(),
             source_digests: Mutex::default(),
             tasks: TaskTracker::new(),
         }

@@ -74,6 +74,11 @@ pub(crate) fn select(tree: &dyn Tree, query: &Query) -> Result<Vec<Selection>, B
 }
 
 impl Query {
+    /// Selects one path, in which wildcard characters stand for themselves.
+    pub(crate) fn literal(path: &str) -> Self {
+        Self { path: path.replace('[', "[[]").replace('*', "[*]").replace('?', "[?]"), ..Self::default() }
+    }
+
     pub(crate) fn full_path(&self) -> String {
         let full = join(self.path.as_bytes(), self.include.as_deref().unwrap_or_default().as_bytes());
         String::from_utf8_lossy(&full).into_owned()
@@ -258,6 +263,15 @@ mod tests {
         assert_eq!(selected("", None, &["src"]).unwrap(), "[a.txt b.md empty link]");
         assert_eq!(selected("*.none", None, &[]).unwrap(), "");
         assert_eq!(selected("src/none", None, &[]).unwrap_err().message, "stat src/none: file does not exist");
+    }
+
+    #[test]
+    fn a_literal_query_has_no_wildcards() {
+        let files = context(&["[id]", "i", "a*?", "abc"]).unwrap();
+        for name in ["[id]", "a*?"] {
+            let found = select(&files, &Query::literal(name)).unwrap();
+            assert_eq!(found.iter().map(|one| one.name.as_slice()).collect::<Vec<_>>(), [name.as_bytes()]);
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::{fs, io};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use shoal_image::{ContainerConfig, Digest, ImageId, ImageRecord, Platform, Rootfs};
 use shoal_network::ContainerRef;
 use shoal_proto::model::{ContainerKey, Id, LogDriver, container_id};
@@ -101,7 +101,7 @@ impl Engine {
     /// Forwards one stream until the step exits.
     ///
     /// The keeper never blocks a container: it closes the pipe of a reader that falls behind. The stream is then
-    /// attached again, so a slow client loses output but does not fail the build.
+    /// attached again, so a slow receiver loses output but does not fail the build.
     async fn forward(
         &self,
         id: &str,
@@ -112,14 +112,11 @@ impl Engine {
         let failed = |error| ContainerError::file("read the output of", id, error);
         loop {
             if let Some(source) = source {
-                let (mut pipe, mut buffer) = (pipe::Receiver::from_owned_fd(source).map_err(failed)?, BytesMut::new());
-                loop {
-                    buffer.reserve(READ_BYTES);
-                    if pipe.read_buf(&mut buffer).await.map_err(failed)? == 0 {
-                        break;
-                    }
+                let (mut pipe, mut buffer) =
+                    (pipe::Receiver::from_owned_fd(source).map_err(failed)?, vec![0; READ_BYTES]);
+                while let count @ 1.. = pipe.read(&mut buffer).await.map_err(failed)? {
                     // The step goes on even if nobody listens.
-                    let _unheard = output.send((stream, buffer.split().freeze())).await;
+                    let _unheard = output.send((stream, Bytes::copy_from_slice(&buffer[..count]))).await;
                 }
             }
             let step_id = id.to_owned();
@@ -128,7 +125,7 @@ impl Engine {
                 Ok(attachment) if stream == OutputStream::Stdout => Some(attachment.stdout),
                 Ok(attachment) => attachment.stderr,
             };
-            let _unheard = output.send((stream, Bytes::from_static(DROPPED))).await;
+            let _unheard = output.send((stream, Bytes::from_static(OUTPUT_DROPPED))).await;
         }
     }
 }
@@ -236,4 +233,5 @@ fn no_image() -> ImageRecord {
 const PREFIX: &str = "build-";
 /// The capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;
-const DROPPED: &[u8] = b"\n[some output was dropped because it came faster than the client read it]\n";
+/// Marks a gap in the output of a build step.
+pub const OUTPUT_DROPPED: &[u8] = b"\n[some output was dropped because it came faster than the client read it]\n";

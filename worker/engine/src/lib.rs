@@ -55,7 +55,7 @@ mod unreadable;
 mod update;
 mod volumes;
 
-pub use build_steps::{BuildStep, StepNetwork};
+pub use build_steps::{BuildStep, OUTPUT_DROPPED, StepNetwork};
 pub use engine::{Engine, EngineParts, Notification};
 pub use error::ContainerError;
 pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};

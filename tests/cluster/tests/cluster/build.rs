@@ -279,6 +279,9 @@ fn downloads_are_verified_and_errors_name_the_line() {
         let error = project.build("").expect_failure();
         assert!(error.contains(reason) && error.contains("(Dockerfile line 3)"), "{instruction}: {error}");
     }
+    project.write("Dockerfile", "FROM BASE\nUSER added-later\nWORKDIR /work");
+    project.build("-t app").ok();
+    assert_eq!(project.shell("stat -c %u /work"), "0");
     project.write("Dockerfile", "FROM BASE\nRUN echo $((6 * 7)) problems; exit 3");
     let failed = project.build("--quiet");
     assert!(failed.code == 3 && failed.expect_failure().contains("42 problems"), "{failed:?}");

@@ -96,6 +96,8 @@ fn docker_build_goes_through_buildx() {
     assert_contains(&project.ok("docker buildx inspect"), &["running", "linux/"]);
     assert_contains(&project.ok("docker buildx ls"), &["default", "running"]);
     rebuilds_transfer_only_what_changed(&project);
+    no_cache_transfers_files_that_look_unchanged(&project);
+    concurrent_targets_run_a_common_step_once(&project);
     options_reach_the_steps(&project);
     input_may_come_from_stdin(&project);
     files_are_exported(&project);
@@ -145,6 +147,28 @@ fn rebuilds_transfer_only_what_changed(project: &Project) {
     assert_contains(&project.progress(build), &[" compiling\n", "transferring context: 9B"]);
     assert_eq!(project.ok("docker run --rm app head -n 1 /out"), "new text");
     assert_contains(&project.progress("docker build --no-cache-filter first ."), &[" compiling\n"]);
+}
+
+fn no_cache_transfers_files_that_look_unchanged(project: &Project) {
+    project.write("dated/Dockerfile", "FROM scratch\nCOPY version /\n");
+    for (version, flags) in [("1", ""), ("2", "--no-cache")] {
+        project.write("dated/version", version);
+        project.ok(&format!("touch -d @1000.5 dated/version; docker build {flags} --output ../dated dated"));
+        assert_eq!(project.ok("cat ../dated/version"), version);
+    }
+}
+
+fn concurrent_targets_run_a_common_step_once(project: &Project) {
+    project.write(
+        "baked/Dockerfile",
+        "FROM SHELL_IMAGE AS common\nRUN sleep 1 && cat /proc/sys/kernel/random/uuid > /id\n\
+         FROM common AS a\nRUN touch /a\nFROM common AS b\nRUN touch /b\n",
+    );
+    let targets =
+        r#"{"target": {"a": {"target": "a", "tags": ["baked:a"]}, "b": {"target": "b", "tags": ["baked:b"]}}}"#;
+    project.write("baked/docker-bake.json", targets);
+    project.ok("cd baked; docker buildx bake a b");
+    assert_eq!(project.ok("docker run --rm baked:a cat /id"), project.ok("docker run --rm baked:b cat /id"));
 }
 
 fn options_reach_the_steps(project: &Project) {

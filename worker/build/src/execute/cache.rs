@@ -1,33 +1,29 @@
-//! Finds the results of steps by key: in this build, in the build cache, and in the histories of `--cache-from` images.
+//! Finds the results of steps by key: in the build cache, in the histories of `--cache-from` images, and in the builds
+//! that are running.
+//!
+//! Stages often begin alike, and Compose and bake build several targets of one Dockerfile at once. Such a step runs
+//! once, so that the images share its layer and the next build finds the result that all of them used.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::Serialize;
-use shoal_image::{Digest, HistoryEntry, ImageStore, LayerChain, NewCacheRecord};
-use tokio::sync::OnceCell;
+use shoal_image::{Digest, HistoryEntry, LayerChain, NewCacheRecord};
+use tokio_util::sync::CancellationToken;
 
 use crate::error::BuildError;
+use crate::host::{Host, Lock, NamedLocks, Outcome};
 use crate::request::{BuildRequest, CacheMode};
 
 pub(super) struct Cache {
-    images: ImageStore,
+    host: Arc<Host>,
+    cancel: CancellationToken,
     uses_records: bool,
     /// The history entries of the `--cache-from` images, each with the layers up to it.
     imported: Vec<(HistoryEntry, LayerChain)>,
-    /// Stages often begin alike. If each ran such a step, the next build would find only one of the results.
-    in_build: Mutex<HashMap<Digest, OutcomeCell>>,
-    records: Mutex<Vec<NewCacheRecord>>,
-}
-
-type OutcomeCell = Arc<OnceCell<Result<Outcome, BuildError>>>;
-
-#[derive(Debug, Clone)]
-pub(super) struct Outcome {
-    pub(super) chain: LayerChain,
-    /// When the step ran. It is part of the image, so a cached step keeps it.
-    pub(super) created: String,
-    pub(super) cached: bool,
+    /// Takes the place of [`Host::steps`] for the steps that must not use the results of other builds.
+    private_steps: NamedLocks<Option<Outcome>>,
+    /// The steps that ran. Their locks keep the results available until the records are saved.
+    ran: Mutex<Vec<(NewCacheRecord, Lock<Option<Outcome>>)>>,
 }
 
 /// Hashes a step's inputs.
@@ -44,8 +40,12 @@ pub(super) fn history_comment(key: &Digest, result: &LayerChain) -> String {
 }
 
 impl Cache {
-    pub(super) async fn open(images: &ImageStore, request: &BuildRequest) -> Result<Self, BuildError> {
-        let mut imported = Vec::new();
+    pub(super) async fn open(
+        host: Arc<Host>,
+        request: &BuildRequest,
+        cancel: CancellationToken,
+    ) -> Result<Self, BuildError> {
+        let (images, mut imported) = (&host.images, Vec::new());
         for record in request.cache_from.iter().filter_map(|name| images.inspect(name).ok()) {
             let ((chain, config), mut layers) = (images.open_image(&record.id).await?, 0);
             for entry in config.history {
@@ -55,8 +55,8 @@ impl Cache {
                 }
             }
         }
-        let (in_build, records) = Default::default();
-        Ok(Self { images: images.clone(), uses_records: request.cache == CacheMode::Use, imported, in_build, records })
+        let (private_steps, ran) = Default::default();
+        Ok(Self { host, cancel, uses_records: request.cache == CacheMode::Use, imported, private_steps, ran })
     }
 
     /// Returns the known result of a step on `base`, or awaits `work` and records its result under `description`.
@@ -67,33 +67,35 @@ impl Cache {
         ignores_cache: bool,
         work: impl Future<Output = Result<Outcome, BuildError>>,
     ) -> Result<Outcome, BuildError> {
-        let cell =
-            Arc::clone(self.in_build.lock().unwrap_or_else(PoisonError::into_inner).entry(key.clone()).or_default());
-        let find_or_run = || async {
-            if !ignores_cache && let Some(outcome) = self.find(key, base) {
-                return Ok(outcome);
-            }
-            let outcome = work.await?;
-            self.records.lock().unwrap_or_else(PoisonError::into_inner).push(NewCacheRecord {
-                key: key.clone(),
-                description: description.to_owned(),
-                created: outcome.created.clone(),
-                base: base.clone(),
-                chain: outcome.chain.clone(),
-            });
-            Ok(outcome)
+        let steps = if self.uses_records && !ignores_cache { &self.host.steps } else { &self.private_steps };
+        let lock = steps.get(key.as_str());
+        let mut result = self.cancel.run_until_cancelled(lock.lock()).await.ok_or_else(BuildError::cancelled)?;
+        if !ignores_cache && let Some(outcome) = self.find(key, base) {
+            return Ok(outcome);
+        }
+        if let Some(outcome) = result.clone() {
+            return Ok(Outcome { cached: true, ..outcome });
+        }
+        let outcome = result.insert(work.await?).clone();
+        let record = NewCacheRecord {
+            key: key.clone(),
+            description: description.to_owned(),
+            created: outcome.created.clone(),
+            base: base.clone(),
+            chain: outcome.chain.clone(),
         };
-        cell.get_or_init(find_or_run).await.clone()
+        self.ran.lock().unwrap_or_else(PoisonError::into_inner).push((record, Arc::clone(&lock)));
+        Ok(outcome)
     }
 
     /// Returns the records of the steps that ran. Imported results have none, because only this build trusts them.
-    pub(super) fn take_records(&self) -> Vec<NewCacheRecord> {
-        std::mem::take(&mut self.records.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(super) fn records(&self) -> Vec<NewCacheRecord> {
+        self.ran.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|(record, _)| record.clone()).collect()
     }
 
     fn find(&self, key: &Digest, base: &LayerChain) -> Option<Outcome> {
         if self.uses_records
-            && let Some(hit) = self.images.cached(key, base)
+            && let Some(hit) = self.host.images.cached(key, base)
         {
             return Some(Outcome { chain: hit.chain, created: hit.created, cached: true });
         }

@@ -116,7 +116,12 @@ pub(super) async fn create_directory(
         if writer.is_directory(path.as_bytes()) {
             return Ok(());
         }
-        Writer { owner: Some(accounts::owner(&root, &user)?), ..writer }.create_directories(&path)
+        let owner = match accounts::owner(&root, &user) {
+            // A later step may add the user. As in Docker, the directory then belongs to root.
+            Err(error) if error.kind == ErrorKind::Invalid => None,
+            owner => Some(owner?),
+        };
+        Writer { owner, ..writer }.create_directories(&path)
     };
     blocking(create).await?;
     workspace.commit(job, chain).await

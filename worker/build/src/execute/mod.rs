@@ -8,6 +8,7 @@ mod bases;
 mod cache;
 mod copy;
 mod job;
+mod output;
 mod run;
 mod workspace;
 mod write;
@@ -19,12 +20,12 @@ use shoal_image::{Digest, HistoryEntry, ImageConfig, ImageId, LayerChain, timest
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use self::cache::{Cache, Outcome, history_comment};
+use self::cache::{Cache, history_comment};
 use self::job::{Client, Job, Snapshot};
 use crate::dockerfile;
 use crate::error::{BuildError, ErrorKind};
 use crate::events::{Event, Step};
-use crate::host::Host;
+use crate::host::{Host, Outcome};
 use crate::plan::{Action, Origin, PlannedStep, Stage};
 use crate::request::{BuildRequest, Session};
 
@@ -47,11 +48,11 @@ pub(crate) async fn build(
     let client = Client { session, events, cancel };
     let file = dockerfile::parse(&request.dockerfile)?;
     let (plan, bases) = client.unless_cancelled(bases::resolve(&host.images, &file, &request, &client)).await?;
-    let cache = Cache::open(&host.images, &request).await?;
+    let cache = Cache::open(Arc::clone(&host), &request, client.cancel.clone()).await?;
     let job = Job::new(host, request, client, (plan, bases), cache);
     let built = run_stages(&job).await;
 
-    let (images, records) = (job.host.images.clone(), job.cache.take_records());
+    let (images, records) = (job.host.images.clone(), job.cache.records());
     let may_leave_garbage = !records.is_empty() || built.is_err() || job.request.squash;
     let (saved, ()) = join(images.save_cache(records), job.close_networks()).await;
     let tasks = job.host.tasks.clone();

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::Arc;
 
 use futures_util::future::join;
 use shoal_engine::{BuildStep, ContainerSpec, MemoryFile};
@@ -14,15 +14,15 @@ use shoal_image::archive::{Entry, EntryKind, ExtractOptions, Extractor, Root};
 use shoal_image::{CacheDirectory, CacheKind, LayerChain, Rootfs};
 use shoal_runtime::spec::{self as runtime, BindMount, OverlayMount, TmpfsMount};
 use shoal_runtime::state::ExitStatus;
-use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
+use tokio::sync::{OwnedMutexGuard, mpsc};
 
-use super::cache;
 use super::copy::{Files, Input, digest_bytes, files_input};
 use super::job::Job;
 use super::workspace::{UPPER, Workspace, mount_read_only};
 use super::write::Writer;
+use super::{cache, output};
 use crate::error::{BuildError, ErrorKind};
-use crate::events::{Event, Step};
+use crate::events::Step;
 use crate::host::blocking;
 use crate::limits::RELAY_QUEUE;
 use crate::paths::rooted;
@@ -34,9 +34,7 @@ pub(super) async fn inputs(job: &Job, run: &RunCommand) -> Result<Vec<Input>, Bu
     let mut inputs = Vec::new();
     for (from, source) in run.binds() {
         inputs.push(match from {
-            Origin::Context(_) => {
-                files_input(job, from, &Query { path: source.to_owned(), ..Query::default() }).await?
-            }
+            Origin::Context(_) => files_input(job, from, &Query::literal(source)).await?,
             _ => Input { digest: digest_bytes(&cache::key(&job.snapshot(from).await?.chain.id())?), files: None },
         });
     }
@@ -86,12 +84,8 @@ async fn run_container(
     step: &Arc<Step>,
 ) -> Result<ExitStatus, BuildError> {
     let network = job.take_network(run.network).await?;
-    let (sender, mut receiver) = mpsc::channel(RELAY_QUEUE);
-    let relay = async {
-        while let Some((stream, data)) = receiver.recv().await {
-            job.client.send(Event::Output { step: Arc::clone(step), stream, data }).await;
-        }
-    };
+    let (sender, receiver) = mpsc::channel(RELAY_QUEUE);
+    let relay = output::relay(&job.client, step, receiver);
     let (exit, ()) =
         join(job.host.engine.run_build_step(container, &network, sender, job.client.cancel.cancelled()), relay).await;
     job.return_network(run.network, network);
@@ -148,14 +142,7 @@ async fn lock_caches(job: &Job, run: &RunCommand) -> Vec<OwnedMutexGuard<()>> {
     });
     let (ids, mut guards) = (ids.collect::<BTreeSet<_>>(), Vec::new());
     for id in ids {
-        let lock = {
-            let mut locks = job.host.cache_locks.lock().unwrap_or_else(PoisonError::into_inner);
-            locks.retain(|_, lock| lock.strong_count() > 0);
-            let lock: Arc<Mutex<()>> = locks.get(&id).and_then(Weak::upgrade).unwrap_or_default();
-            locks.insert(id, Arc::downgrade(&lock));
-            lock
-        };
-        guards.push(lock.lock_owned().await);
+        guards.push(job.host.cache_locks.get(&id).lock_owned().await);
     }
     guards
 }
@@ -208,7 +195,10 @@ impl Mounts<'_> {
             (self.workspace.create(&format!("bind{}", self.prepared.len()))?, self.job.client.cancel.clone());
         let copy = move || {
             let [selection] = files.selections.as_slice() else {
-                return Err(BuildError::invalid("the source of a bind mount must match exactly one file or directory"));
+                return Err(BuildError::new(
+                    ErrorKind::NotFound,
+                    "the source of a bind mount is not in the build context",
+                ));
             };
             let root = Root::open(&directory).map_err(BuildError::io("open a temporary directory"))?;
             Writer { root: &root, owner: None, chmod: None, cancel: &cancel }.copy(

@@ -27,6 +27,7 @@ use crate::dockerfile::{Dockerfile, Kind, Scope};
 use crate::error::BuildError;
 use crate::events::Step;
 use crate::request::BuildRequest;
+use crate::select::Query;
 
 pub(crate) enum Planned {
     Ready(Plan),
@@ -150,8 +151,8 @@ impl Plan {
                     paths.extend(copy.sources.iter().filter_map(CopySource::path_to_transfer));
                 }
                 Action::Run(run) => {
-                    paths
-                        .extend(run.binds().filter(|(from, _)| **from == context).map(|(_, source)| source.to_owned()));
+                    let sources = run.binds().filter(|(from, _)| **from == context);
+                    paths.extend(sources.map(|(_, source)| Query::literal(source).path));
                 }
                 _ => {}
             }
