@@ -36,6 +36,9 @@ pub(crate) struct BuildArgs {
     /// Set build-time variables
     #[arg(long, value_name = "list", value_parser = variable)]
     build_arg: Vec<String>,
+    /// Local images to use instead of the build cache
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    cache_from: Vec<String>,
     /// Name of the Dockerfile, or - for STDIN (default "PATH/Dockerfile")
     #[arg(short, long, value_name = "string")]
     file: Option<String>,
@@ -54,6 +57,9 @@ pub(crate) struct BuildArgs {
     /// Set the target platform
     #[arg(long, value_name = "string")]
     platform: Option<String>,
+    /// Accepted for compatibility ("auto", "plain"); the output is always plain
+    #[arg(long = "progress", value_name = "string", value_parser = ["auto", "plain"])]
+    _progress: Option<String>,
     /// Always attempt to pull a newer version of each base image
     #[arg(long)]
     pull: bool,
@@ -101,6 +107,7 @@ fn request<'a>(args: &BuildArgs, client: &'a Client) -> Result<Call<'a>, Error> 
         .post("/build", BUILD)
         .query("buildargs", json!(variables).to_string())
         .query("labels", json!(to_map(&args.label)).to_string())
+        .query("cachefrom", json!(args.cache_from).to_string())
         .query_if("target", args.target.as_ref())
         .query_if("platform", args.platform.as_ref())
         .query_if("networkmode", args.network.as_ref())

@@ -152,6 +152,9 @@ fn an_image_is_built_pushed_and_saved() {
     let output = shell.ok(&format!("{build} --target first -t app --label a=b --iidfile id app"));
     assert!(output.contains("word hidden 1\n") && output.ends_with("Successfully tagged app:latest"), "{output}");
     assert_eq!(shell.ok(&format!("{build} --target first --label a=b -q app")), shell.ok("cat id"));
+    let rebuild = format!("{build} --target first --label a=b --progress plain --cache-from");
+    assert!(shell.ok(&format!("{rebuild} absent,app app")).contains("Using cache"));
+    assert!(!shell.ok(&format!("{rebuild} absent app")).contains("Using cache"));
     assert_eq!(shell.ok("shoal run --rm --pull never app ls -A /src"), "main");
     shell.fails(&format!("{build} -q --iidfile id app"), 7, "broken");
     shell.ok("test ! -e id");
