@@ -76,10 +76,7 @@ pub(crate) async fn system(args: SystemPruneArgs, client: &Client) -> Result<u8,
     let mut targets = vec![Target::Containers, Target::Networks];
     targets.extend(args.volumes.then_some(Target::Volumes));
     targets.push(Target::Images { all: args.all });
-    // Cache entries have no labels.
-    if !filters.keys().any(|key| key.starts_with("label")) {
-        targets.push(Target::BuildCache { all: args.all, keep: None });
-    }
+    targets.push(Target::BuildCache { all: args.all, keep: None });
     prune(&targets, &args.flags, client).await
 }
 

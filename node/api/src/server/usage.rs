@@ -11,7 +11,7 @@ use super::version::ApiVersion;
 use super::version_gates;
 use crate::error::{ApiError, ErrorKind};
 use crate::limits::STATS_INTERVAL;
-use crate::types::{ContainerStats, Timestamp};
+use crate::types::{BuildCachePruneResponse, ContainerStats, Timestamp};
 use crate::usage::{BuildCachePruneQuery, DiskUsageQuery};
 
 /// Without `stream`, returns one sample, which includes the previous CPU reading unless `one-shot` is set. Otherwise
@@ -87,11 +87,11 @@ pub(super) async fn prune_volumes(
 /// `unused-for` is an older name for the filter `until`, and `keep-storage` for `reserved-space`.
 pub(super) async fn prune_build_cache(State(app): State<App>, params: Params) -> HandlerResult {
     const FIELDS: [&str; 7] = ["description", "id", "inuse", "parent", "private", "shared", "type"];
-    let filters = params.filters(&[FIELDS.as_slice(), &["until", "unused-for"]].concat())?;
+    let filters = params.filters(&[FIELDS.as_slice(), &["label", "label!", "until", "unused-for"]].concat())?;
     if filters.contains("until") && filters.contains("unused-for") {
         return Err(ApiError::invalid_parameter(r#"conflicting filters: "until" and "unused-for": use only until"#));
     }
-    if let Some(key) = filters.keys().find(|key| filters.values(key).count() > 1) {
+    if let Some(key) = filters.keys().find(|key| !key.starts_with("label") && filters.values(key).count() > 1) {
         return Err(ApiError::invalid_parameter(format!("filters expect only one value, but {key} has several")));
     }
     let until = filters.values("until").chain(filters.values("unused-for")).next().map(|text| {
@@ -111,5 +111,9 @@ pub(super) async fn prune_build_cache(State(app): State<App>, params: Params) ->
         max_used_space: bytes("max-used-space")?,
         min_free_space: bytes("min-free-space")?,
     };
+    // Cache records have no labels, so `label` matches none of them and `label!` matches all.
+    if filters.contains("label") {
+        return response::json(&BuildCachePruneResponse::default());
+    }
     response::json(&app.backend.prune_build_cache(query).await?)
 }

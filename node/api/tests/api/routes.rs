@@ -68,3 +68,13 @@ const COMMON_HEADERS: &[(&str, &str)] = &[
     ("ostype", "linux"),
     ("docker-experimental", "false"),
 ];
+
+#[tokio::test]
+async fn label_filters_treat_the_build_cache_as_unlabelled() {
+    let server = TestServer::start().await;
+    for (key, prunes) in [("label", 0), ("label!", 1)] {
+        let line = format!("POST /build/prune?filters=%7B%22{key}%22:[%22a%22,%22b=c%22]%7D");
+        assert_eq!(wire::send(&server.socket, &line, &[], b"").await.status, "200 OK", "{key}");
+        assert_eq!(server.fake.take_calls().len(), prunes, "{key}");
+    }
+}
