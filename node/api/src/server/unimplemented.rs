@@ -10,7 +10,7 @@ pub(super) fn error_for(method: &Method, path: &str) -> Option<ApiError> {
     let (_, pattern, advice) = UNIMPLEMENTED_ROUTES
         .iter()
         .find(|(allowed, pattern, _)| *allowed == method.as_str() && matches(pattern, path))?;
-    Some(ApiError::not_implemented(format!("{method} {pattern} is not supported by Shoal yet: {advice}")))
+    Some(ApiError::not_implemented(format!("{method} {pattern} is not supported by Shoal: {advice}")))
 }
 
 /// Compares a path segment by segment. `{}` matches one segment, and `{*}` matches one or more.
@@ -50,7 +50,7 @@ mod tests {
     fn errors_name_the_route_and_an_alternative() {
         let error = error_for(&Method::POST, "/plugins/10.0.0.1:5000/a/b/push").unwrap();
         assert_eq!(error.kind.status(), 501);
-        assert!(error.message.starts_with("POST /plugins/{*} is not supported by Shoal yet: "), "{error}");
+        assert!(error.message.starts_with("POST /plugins/{*} is not supported by Shoal: "), "{error}");
         assert!(error_for(&Method::POST, "/containers/a/checkpoints").unwrap().message.contains("in a volume"));
     }
 
