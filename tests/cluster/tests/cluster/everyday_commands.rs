@@ -82,7 +82,7 @@ fn run_relays_streams_signals_and_exit_codes() {
     let typed = |keys: &str, flags: &str| {
         let line = format!("stty rows 31 cols 97; shoal run -it {flags} $IMAGE sh");
         let typist = format!(
-            "until grep -qs '/ #' screen; do sleep 0.1; done; printf '{keys}'; until [ -e ended ]; do sleep 0.1; done"
+            "until grep -qs ' # ' screen; do sleep 0.1; done; printf '{keys}'; until [ -e ended ]; do sleep 0.1; done"
         );
         shell
             .run(&format!("rm -f screen ended; ({typist}) | (trap 'touch ended' EXIT; script -qefc \"{line}\" screen)"))
@@ -96,25 +96,29 @@ fn run_relays_streams_signals_and_exit_codes() {
 #[test]
 fn containers_are_controlled_copied_measured_and_pruned() {
     let shell = Shell::new();
-    let id = shell.ok("shoal create -q --name c --cidfile id -m 64m -v /data $IMAGE sleep 600");
+    let id = shell.ok("shoal create -q --name cc --cidfile id -m 64m -v /data $IMAGE sleep 600");
     assert_eq!(shell.ok("cat id"), id);
-    assert_eq!(shell.ok("shoal start c c; shoal pause c; shoal unpause c; shoal restart -t 0 c"), "c\nc\nc\nc\nc");
+    assert_eq!(
+        shell.ok("shoal start cc cc; shoal pause cc; shoal unpause cc; shoal restart -t 0 cc"),
+        "cc\ncc\ncc\ncc\ncc"
+    );
     let stats = shell.ok("shoal stats --no-stream --format '{{.Name}} {{.PIDs}} {{.MemUsage}}'");
-    assert!(stats.starts_with("c 1 ") && stats.ends_with("/ 64MiB"), "{stats}");
+    assert!(stats.starts_with("cc 1 ") && stats.ends_with("/ 64MiB"), "{stats}");
 
     shell.write("tree/sub/file", "text");
-    shell
-        .ok("ln -s sub/file tree/link; shoal cp tree c:/data; shoal cp tree/. c:/merged; shoal cp -L tree/link c:/one");
-    assert_eq!(shell.ok("shoal exec c cat /data/tree/link /merged/sub/file /one"), "texttexttext");
-    shell.ok("shoal cp c:/data/tree back; diff -r --no-dereference tree back");
-    assert_eq!(shell.ok("shoal cp -L c:/merged/link .; stat -c %F link; cat link"), "regular file\ntext");
-    assert_eq!(shell.ok("shoal cp c:/one - | shoal cp - c:/data; shoal cp c:/data/one - | tar -xO"), "text");
-    shell.fails("shoal cp tree c:/one", 1, "cannot copy directory");
-    shell.fails("shoal cp c:/missing .", 1, "/missing");
+    shell.ok(
+        "ln -s sub/file tree/link; shoal cp tree cc:/data; shoal cp tree/. cc:/merged; shoal cp -L tree/link cc:/one",
+    );
+    assert_eq!(shell.ok("shoal exec cc cat /data/tree/link /merged/sub/file /one"), "texttexttext");
+    shell.ok("shoal cp cc:/data/tree back; diff -r --no-dereference tree back");
+    assert_eq!(shell.ok("shoal cp -L cc:/merged/link .; stat -c %F link; cat link"), "regular file\ntext");
+    assert_eq!(shell.ok("shoal cp cc:/one - | shoal cp - cc:/data; shoal cp cc:/data/one - | tar -xO"), "text");
+    shell.fails("shoal cp tree cc:/one", 1, "cannot copy directory");
+    shell.fails("shoal cp cc:/missing .", 1, "/missing");
     shell.fails("shoal cp tree gone:/", 1, "No such container");
 
-    shell.fails("shoal rm c", 1, "running");
-    assert_eq!(shell.ok("shoal kill c; shoal wait c; shoal stop c"), "c\n137\nc");
+    shell.fails("shoal rm cc", 1, "running");
+    assert_eq!(shell.ok("shoal kill cc; shoal wait cc; shoal stop cc"), "cc\n137\ncc");
     shell.fails("shoal create --name once $IMAGE sh -c 'echo output; exit 5'; shoal start -a once", 5, "output");
     assert_eq!(shell.ok("shoal rm -f gone once"), "once");
 
