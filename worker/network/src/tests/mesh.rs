@@ -308,7 +308,7 @@ pub(super) fn connect_and_reset(port: u16, to: SocketAddr) -> (u16, String) {
     (stream.local_addr().unwrap().port(), greeting.split(' ').next().unwrap_or_default().to_owned())
 }
 
-fn shareable(port: Option<u16>) -> OwnedFd {
+pub(super) fn shareable(port: Option<u16>) -> OwnedFd {
     let socket = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).unwrap();
     setsockopt(&socket, sockopt::ReuseAddr, &true).unwrap();
     let address = SockaddrIn::new(0, 0, 0, 0, port.unwrap_or_default());
@@ -316,7 +316,7 @@ fn shareable(port: Option<u16>) -> OwnedFd {
     socket
 }
 
-fn connect_socket(socket: &OwnedFd, to: SocketAddr) {
+pub(super) fn connect_socket(socket: &OwnedFd, to: SocketAddr) {
     nix::sys::socket::connect(socket.as_raw_fd(), &SockaddrStorage::from(to)).unwrap();
 }
 

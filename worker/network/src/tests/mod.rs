@@ -17,6 +17,7 @@ mod port_ranges;
 mod scopes;
 mod sctp;
 mod single;
+mod source_ports;
 mod tunnel_loop;
 mod verify;
 mod vip;

@@ -255,7 +255,7 @@ SECTION("classifier") int receive(struct __sk_buff *packet)
 			note(&tuple, known, flags);
 	} else if (!opens) {
 		return into(packet, to);
-	} else if (!remember(&tuple, &asked, &flow, apart)) {
+	} else if (!remember(&tuple, &asked, &flow, apart || is_from_this_host(packet, &tuple))) {
 		return DROP;
 	}
 	int changed = error ? change_quoted_client(packet, &tuple, flow.port) :

@@ -109,6 +109,16 @@ INLINE u16 other_port(const struct tuple *tuple, u32 tries)
 	return NET16(port);
 }
 
+/* Whether a packet that another host forwarded has one of this host's addresses as its source. nftables forwards this
+ * host's connections to its own addresses, and `flows` does not have those, so their source ports must stay free. Also
+ * true for a client that this host has no route to, which only changes the port that the task sees. */
+INLINE int is_from_this_host(struct __sk_buff *packet, const struct tuple *tuple)
+{
+	struct route route = {};
+	ask_route(&route, packet->ifindex, &tuple->to, &tuple->from);
+	return find_route(packet, &route, sizeof(route), 0) == NOT_ROUTED;
+}
+
 /* Notes by which host a client came to a task; `flow` says as which port the task is to see it: another one at once where
  * it is `apart`. */
 INLINE int remember(const struct tuple *tuple, const struct address *asked, struct flow *flow, int apart)
