@@ -56,7 +56,7 @@ endpoints-before-the-start() {
     create box --network n --ip 10.7.0.9
     docker network connect --ip 10.8.0.9 --alias other --driver-opt a=b m box
     inspect box '.NetworkSettings.Networks | map_values({IPAMConfig, IPAddress}), .m.DriverOpts, .m.Aliases[0]'
-    code docker network connect --ip 10.7.0.10 n box
+    code docker network connect --ip 10.7.0.9 n box
     quiet start box
     inspect box '.NetworkSettings.Networks | map_values({IPAMConfig, IPAddress, IPPrefixLen, Gateway})'
     code docker network connect n box
