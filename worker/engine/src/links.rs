@@ -57,7 +57,7 @@ impl Engine {
                     spec.name
                 )));
             }
-            // Tasks are on another bridge.
+            // A container with an owner is on another bridge.
             let address =
                 bridge_address(&view.record.network.interfaces).filter(|_| view.record.owner != Owner::Client);
             let address = address.ok_or_else(|| {
