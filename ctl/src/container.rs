@@ -1,7 +1,7 @@
 //! `shoal container`: the containers of one node.
 //!
-//! `options` and `ports` convert flags to the request that `create` sends. `run` starts a container and attaches to it
-//! through `streams`, which `exec` shares. `lifecycle` has the commands that only name containers.
+//! `options`, `network_options` and `ports` convert flags to the request that `create` sends. `run` starts a container
+//! and attaches to it through `streams`, which `exec` shares. `lifecycle` has the commands that only name containers.
 
 mod command;
 mod copy;
@@ -10,6 +10,7 @@ mod exec;
 mod lifecycle;
 mod list;
 mod logs;
+mod network_options;
 mod options;
 mod ports;
 mod run;

@@ -77,7 +77,7 @@ async fn authenticate(client: &Client, credentials: &AuthConfig) -> Result<AuthS
     client.post("/auth", "log in").json(credentials).fetch().await
 }
 
-/// Takes them from the flags, and prompts for what is missing.
+/// Reads the credentials from the flags, and prompts for any that are missing.
 fn username_and_password(args: &LoginArgs) -> Result<(String, String), Error> {
     let invalid = |message| Err(Error::usage(message, "use --username NAME --password-stdin"));
     let password = match (&args.password, args.password_stdin) {

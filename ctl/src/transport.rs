@@ -3,7 +3,8 @@
 //! `select` chooses the daemon from flags, the environment and Docker's contexts (`config`). The result is an `endpoint`:
 //! an address (`host`) that is reached directly, over `tls` or through `ssh`. `client` speaks HTTP to it, `call` builds
 //! one request, and `stream` reads streaming responses. `stdin` reads standard input, and `registry_auth` supplies
-//! registry credentials, which `credential_store` saves and erases.
+//! registry credentials, which `credential_store` saves and erases. `proxy_variables` supplies the proxy settings for
+//! containers and builds.
 
 pub(crate) mod call;
 pub(crate) mod client;
@@ -11,6 +12,7 @@ mod config;
 pub(crate) mod credential_store;
 pub(crate) mod endpoint;
 pub(crate) mod host;
+mod proxy_variables;
 pub(crate) mod registry_auth;
 pub(crate) mod select;
 mod ssh;

@@ -53,7 +53,8 @@ enum PullPolicy {
 }
 
 pub(super) async fn create(args: ContainerCreateArgs, client: &Client) -> Result<u8, Error> {
-    print_line(&args.flags.create(&args.options.into_request(false)?, client).await?)?;
+    let request = args.options.into_request(false, client.endpoint())?;
+    print_line(&args.flags.create(&request, client).await?)?;
     Ok(EXIT_SUCCESS)
 }
 

@@ -3,30 +3,32 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use shoal_api::types::{
-    ContainerConfig, ContainerCreateRequest, DeviceMapping, DeviceRequest, Empty, EndpointIpamConfig, EndpointSettings,
-    HostConfig, LogConfig, MountType, RestartPolicyConfig, Ulimit,
+    ContainerConfig, ContainerCreateRequest, DeviceMapping, DeviceRequest, Empty, HostConfig, LogConfig, MountType,
+    RestartPolicyConfig, Ulimit,
 };
 use shoal_syntax::host_access::Device;
 
-use super::ports::{Ports, exposed, published};
+use super::network_options::NetworkOptions;
 use crate::error::Error;
-use crate::flags::attachment::{AttachmentError, NetworkFlag};
 use crate::flags::capability::normalize;
 use crate::flags::csv::{CsvError, fields, invalid_value, key_value};
-use crate::flags::host_entry::{HostEntry, ip_address, search_domain};
 use crate::flags::mount::MountFlag;
-use crate::flags::pair::{Pair, environment, label, log_option, to_map, variable};
+use crate::flags::pair::{Pair, environment, label, labels, log_option, to_map, variable};
 use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
 use crate::flags::ulimit::UlimitFlag;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::service::HealthFlags;
 use crate::terminal::size;
+use crate::transport::Endpoint;
 
 #[derive(Args, Debug)]
 pub(super) struct ContainerOptions {
+    /// Attach only to these streams ("stdin", "stdout", "stderr")
+    #[arg(short, long, value_name = "list", ignore_case = true)]
+    attach: Vec<StandardStream>,
     /// Overwrite the default ENTRYPOINT of the image
     #[arg(long, value_name = "string")]
     entrypoint: Option<String>,
@@ -44,10 +46,13 @@ pub(super) struct ContainerOptions {
     init: Option<bool>,
     /// Keep STDIN open even if not attached
     #[arg(short, long)]
-    pub(super) interactive: bool,
+    interactive: bool,
     /// Set metadata on a container
     #[arg(short, long, value_name = "list", value_parser = label)]
     label: Vec<Pair>,
+    /// Read in a file of labels
+    #[arg(long, value_name = "list")]
+    label_file: Vec<PathBuf>,
     /// Logging driver for the container
     #[arg(long, value_name = "string")]
     log_driver: Option<String>,
@@ -59,7 +64,7 @@ pub(super) struct ContainerOptions {
     restart: Option<RestartPolicyConfig>,
     /// Remove the container and its anonymous volumes when it exits
     #[arg(long)]
-    pub(super) rm: bool,
+    rm: bool,
     /// Signal to stop the container
     #[arg(long, value_name = "string")]
     stop_signal: Option<String>,
@@ -68,7 +73,7 @@ pub(super) struct ContainerOptions {
     stop_timeout: Option<i64>,
     /// Allocate a pseudo-TTY
     #[arg(short, long)]
-    pub(super) tty: bool,
+    tty: bool,
     /// Username or UID (format: "<name|uid>[:<group|gid>]")
     #[arg(short, long, value_name = "string")]
     user: Option<String>,
@@ -90,41 +95,11 @@ pub(super) struct ContainerOptions {
     image_and_command: Vec<String>,
 }
 
-#[derive(Args, Debug)]
-struct NetworkOptions {
-    /// Add a custom host-to-IP mapping (host:ip)
-    #[arg(long, value_name = "list")]
-    add_host: Vec<HostEntry>,
-    /// Set custom DNS servers
-    #[arg(long, value_name = "list", value_parser = ip_address)]
-    dns: Vec<String>,
-    /// Set DNS options
-    #[arg(long, alias = "dns-opt", value_name = "list")]
-    dns_option: Vec<String>,
-    /// Set custom DNS search domains
-    #[arg(long, value_name = "list", value_parser = search_domain)]
-    dns_search: Vec<String>,
-    /// Expose a port or a range of ports
-    #[arg(long, value_name = "list", value_parser = exposed)]
-    expose: Vec<Ports>,
-    /// IPv4 address on the first network
-    #[arg(long, value_name = "string")]
-    ip: Option<String>,
-    /// IPv6 address on the first network
-    #[arg(long, value_name = "string")]
-    ip6: Option<String>,
-    /// Connect the container to a network
-    #[arg(long, alias = "net", value_name = "network", value_parser = network)]
-    network: Vec<NetworkFlag>,
-    /// Add an alias for the container on the first network
-    #[arg(long, alias = "net-alias", value_name = "list")]
-    network_alias: Vec<String>,
-    /// Publish a container's port to the host (format: "[[ADDRESS:]HOST_PORT:]PORT[/PROTOCOL]")
-    #[arg(short, long, value_name = "list", value_parser = published)]
-    publish: Vec<Ports>,
-    /// Publish all exposed ports to random ports
-    #[arg(short = 'P', long)]
-    publish_all: bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum StandardStream {
+    Stdin,
+    Stdout,
+    Stderr,
 }
 
 #[derive(Args, Debug)]
@@ -135,6 +110,9 @@ struct StorageOptions {
     /// Mount the container's root file system as read only
     #[arg(long)]
     read_only: bool,
+    /// Options for the writable layer (format: "size=BYTES")
+    #[arg(long, value_name = "list")]
+    storage_opt: Vec<Pair>,
     /// Mount a tmpfs directory (format: "PATH[:OPTIONS]")
     #[arg(long, value_name = "list")]
     tmpfs: Vec<String>,
@@ -148,6 +126,15 @@ struct StorageOptions {
 
 #[derive(Args, Debug)]
 struct ResourceOptions {
+    /// Parent cgroup for the container
+    #[arg(long, value_name = "string")]
+    cgroup_parent: Option<String>,
+    /// Length of a CPU scheduling period, in microseconds
+    #[arg(long, value_name = "int")]
+    cpu_period: Option<i64>,
+    /// CPU time per period, in microseconds
+    #[arg(long, value_name = "int")]
+    cpu_quota: Option<i64>,
     /// CPU shares (relative weight)
     #[arg(short, long, value_name = "int")]
     cpu_shares: Option<i64>,
@@ -157,6 +144,9 @@ struct ResourceOptions {
     /// CPUs in which to allow execution (0-3, 0,1)
     #[arg(long, value_name = "string")]
     cpuset_cpus: Option<String>,
+    /// Memory nodes in which to allow execution (0-3, 0,1)
+    #[arg(long, value_name = "string")]
+    cpuset_mems: Option<String>,
     /// Memory limit
     #[arg(short, long, value_name = "bytes")]
     memory: Option<Bytes>,
@@ -166,6 +156,12 @@ struct ResourceOptions {
     /// Limit for memory plus swap (-1 = unlimited swap)
     #[arg(long, value_name = "bytes")]
     memory_swap: Option<SwapBytes>,
+    /// Disable the OOM killer
+    #[arg(long)]
+    oom_kill_disable: Option<bool>,
+    /// Adjust the OOM score (-1000 to 1000)
+    #[arg(long, value_name = "int")]
+    oom_score_adj: Option<i64>,
     /// Limit the number of processes (-1 = unlimited)
     #[arg(long, value_name = "int")]
     pids_limit: Option<i64>,
@@ -185,9 +181,15 @@ struct SecurityOptions {
     /// Drop Linux capabilities
     #[arg(long, value_name = "list")]
     cap_drop: Vec<String>,
+    /// Cgroup namespace to use ("host", "private")
+    #[arg(long, value_name = "string")]
+    cgroupns: Option<String>,
     /// Add a host device or a CDI device to the container
     #[arg(long, value_name = "list")]
     device: Vec<Device>,
+    /// Allow access to devices (format: "TYPE MAJOR:MINOR PERMISSIONS")
+    #[arg(long, value_name = "list")]
+    device_cgroup_rule: Vec<String>,
     /// GPUs to add to the container: "all", a number, or "device=ID"
     #[arg(long, value_name = "gpu-request", value_parser = gpus)]
     gpus: Vec<DeviceRequest>,
@@ -216,7 +218,7 @@ struct SecurityOptions {
 
 impl ContainerOptions {
     /// Reads the files that the flags name, and builds the request. A detached container's input outlives its clients.
-    pub(super) fn into_request(self, detached: bool) -> Result<ContainerCreateRequest, Error> {
+    pub(super) fn into_request(self, detached: bool, endpoint: &Endpoint) -> Result<ContainerCreateRequest, Error> {
         let restart_policy = self.restart.unwrap_or(RestartPolicyConfig { name: "no".into(), maximum_retry_count: 0 });
         if self.rm && restart_policy.name != "no" {
             return Err(Error::usage(
@@ -224,22 +226,30 @@ impl ContainerOptions {
                 "omit one of them",
             ));
         }
+        if detached && !self.attach.is_empty() {
+            return Err(Error::usage(
+                "conflicting options: cannot specify both --attach and --detach",
+                "omit one of them",
+            ));
+        }
+        let attach_stdin = !detached && (self.interactive || self.attach.contains(&StandardStream::Stdin));
+        let attaches_output = |stream| !detached && (self.attach.is_empty() || self.attach.contains(&stream));
         let mut words = self.image_and_command.into_iter();
         let mut config = ContainerConfig {
             image: words.next().unwrap_or_default(),
             cmd: listed(words.collect()),
             entrypoint: self.entrypoint.map(|program| vec![program]),
-            env: environment(&self.env_file, &self.env)?,
+            env: endpoint.with_proxy_variables(environment(&self.env_file, &self.env)?)?,
             hostname: self.hostname.unwrap_or_default(),
             user: self.user.unwrap_or_default(),
             working_dir: self.workdir.unwrap_or_default(),
-            labels: to_map(&self.label),
+            labels: labels(&self.label_file, &self.label)?,
             tty: self.tty,
             open_stdin: self.interactive,
-            stdin_once: self.interactive && !detached,
-            attach_stdin: self.interactive && !detached,
-            attach_stdout: !detached,
-            attach_stderr: !detached,
+            stdin_once: self.interactive && attach_stdin,
+            attach_stdin,
+            attach_stdout: attaches_output(StandardStream::Stdout),
+            attach_stderr: attaches_output(StandardStream::Stderr),
             stop_signal: self.stop_signal.unwrap_or_default(),
             stop_timeout: self.stop_timeout,
             ..ContainerConfig::default()
@@ -258,52 +268,6 @@ impl ContainerOptions {
         self.storage.apply(&mut request)?;
         self.security.apply(&mut request.host_config)?;
         Ok(request)
-    }
-}
-
-impl NetworkOptions {
-    fn apply(mut self, request: &mut ContainerCreateRequest) -> Result<(), Error> {
-        let ports = self.expose.iter().chain(&self.publish).flat_map(|ports| &ports.0);
-        request.config.exposed_ports = ports.map(|(port, _)| (port.clone(), Empty {})).collect();
-        let host = &mut request.host_config;
-        for (port, binding) in self.publish.into_iter().flat_map(|ports| ports.0) {
-            host.port_bindings.entry(port).or_default().push(binding);
-        }
-        host.publish_all_ports = self.publish_all;
-        host.extra_hosts = listed(self.add_host.iter().map(|it| format!("{}:{}", it.name, it.address)).collect());
-        (host.dns, host.dns_options, host.dns_search) =
-            (listed(self.dns), listed(self.dns_option), listed(self.dns_search));
-
-        if self.network.is_empty() {
-            self.network.push(NetworkFlag { target: "default".into(), ..NetworkFlag::default() });
-        }
-        host.network_mode.clone_from(&self.network[0].target);
-        self.network[0].aliases.extend(self.network_alias);
-        let mut addresses = (self.ip.is_some() || self.ip6.is_some()).then(|| EndpointIpamConfig {
-            ipv4_address: self.ip.unwrap_or_default(),
-            ipv6_address: self.ip6.unwrap_or_default(),
-            ..EndpointIpamConfig::default()
-        });
-        let endpoints = &mut request.networking_config.endpoints_config;
-        for network in self.network {
-            let settings = EndpointSettings {
-                ipam_config: addresses.take(),
-                aliases: listed(network.aliases),
-                driver_opts: Some(network.driver_options).filter(|options| !options.is_empty()),
-                ..EndpointSettings::default()
-            };
-            if endpoints.insert(network.target.clone(), settings).is_some() {
-                return Err(Error::usage(
-                    format!("network {:?} is specified multiple times", network.target),
-                    "name it once",
-                ));
-            }
-        }
-        // The network mode already says this, and modes such as `host` have no endpoint.
-        if endpoints.len() == 1 {
-            endpoints.retain(|_, settings| *settings != EndpointSettings::default());
-        }
-        Ok(())
     }
 }
 
@@ -326,6 +290,7 @@ impl StorageOptions {
         }
         let tmpfs = self.tmpfs.iter().map(|text| text.split_once(':').unwrap_or((text, "")));
         host.tmpfs = tmpfs.map(|(path, options)| (path.to_owned(), options.to_owned())).collect();
+        host.storage_opt = to_map(&self.storage_opt);
         host.volumes_from = listed(self.volumes_from);
         host.readonly_rootfs = self.read_only;
         Ok(())
@@ -337,12 +302,18 @@ impl ResourceOptions {
         let bytes = |amount: Option<Bytes>| amount.map_or(0, |amount| amount.0);
         let ulimits: BTreeMap<_, _> = self.ulimit.into_iter().map(|it| (it.name, (it.soft, it.hard))).collect();
         HostConfig {
+            cgroup_parent: self.cgroup_parent.unwrap_or_default(),
+            cpu_period: self.cpu_period.unwrap_or_default(),
+            cpu_quota: self.cpu_quota.unwrap_or_default(),
             cpu_shares: self.cpu_shares.unwrap_or_default(),
             nano_cpus: self.cpus.map_or(0, |cpus| cpus.0),
             cpuset_cpus: self.cpuset_cpus.unwrap_or_default(),
+            cpuset_mems: self.cpuset_mems.unwrap_or_default(),
             memory: bytes(self.memory),
             memory_reservation: bytes(self.memory_reservation),
             memory_swap: self.memory_swap.map_or(0, |swap| swap.0),
+            oom_kill_disable: self.oom_kill_disable,
+            oom_score_adj: self.oom_score_adj.unwrap_or_default(),
             pids_limit: self.pids_limit,
             shm_size: bytes(self.shm_size),
             ulimits: listed(ulimits.into_iter().map(|(name, (soft, hard))| Ulimit { name, hard, soft }).collect()),
@@ -374,6 +345,7 @@ impl SecurityOptions {
             });
         }
         host.device_requests = listed(requests);
+        host.device_cgroup_rules = listed(self.device_cgroup_rule);
         for option in self.security_opt {
             match option.split_once(['=', ':']) {
                 Some(("systempaths", "unconfined")) => {
@@ -390,6 +362,7 @@ impl SecurityOptions {
             [self.cap_add, self.cap_drop].map(|names| listed(Vec::from_iter(normalize(&names))));
         host.group_add = listed(self.group_add);
         [host.ipc_mode, host.pid_mode, host.uts_mode] = [self.ipc, self.pid, self.uts].map(Option::unwrap_or_default);
+        host.cgroup_ns_mode = self.cgroupns.unwrap_or_default();
         host.privileged = self.privileged;
         host.sysctls = to_map(&self.sysctl);
         Ok(())
@@ -397,7 +370,7 @@ impl SecurityOptions {
 }
 
 /// An empty list is sent as `null`, so that the image's or the daemon's default applies.
-fn listed<T>(items: Vec<T>) -> Option<Vec<T>> {
+pub(super) fn listed<T>(items: Vec<T>) -> Option<Vec<T>> {
     (!items.is_empty()).then_some(items)
 }
 
@@ -415,15 +388,6 @@ fn host_path(source: &str) -> Result<String, Error> {
         }
     }
     Ok(path.to_string_lossy().into_owned())
-}
-
-fn network(text: &str) -> Result<NetworkFlag, String> {
-    text.parse().map_err(|error| match error {
-        AttachmentError::Address(key) => {
-            format!("shoal does not have the field {key}: use --ip, --ip6 or the Docker CLI")
-        }
-        other => other.to_string(),
-    })
 }
 
 fn restart_policy(text: &str) -> Result<RestartPolicyConfig, &'static str> {

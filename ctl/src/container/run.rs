@@ -3,7 +3,7 @@
 //! The attach and the wait are in place before the start, so a short-lived container loses neither output nor its code.
 
 use clap::Args;
-use shoal_api::types::{ContainerInspect, ContainerWaitResponse};
+use shoal_api::types::{ContainerConfig, ContainerInspect, ContainerWaitResponse};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 
@@ -50,15 +50,20 @@ pub(crate) struct StartArgs {
 
 pub(super) async fn run(args: RunArgs, client: &Client) -> Result<u8, Error> {
     let ContainerCreateArgs { flags, options } = args.create;
-    let (tty, interactive, auto_remove) = (options.tty, options.interactive && !args.detach, options.rm);
+    let request = options.into_request(args.detach, client.endpoint())?;
+    let ContainerConfig { tty, attach_stdin: interactive, attach_stdout: stdout, attach_stderr: stderr, .. } =
+        request.config;
+    let auto_remove = request.host_config.auto_remove;
     check_terminal(tty, interactive)?;
-    let id = flags.create(&options.into_request(args.detach)?, client).await?;
+    let id = flags.create(&request, client).await?;
     let outcome = if args.detach {
         let started = start_container(client, &id).await;
         print_line(&id).and(started).map(|()| EXIT_SUCCESS)
     } else {
         let (detach_keys, forward_signals) = (args.detach_keys, args.sig_proxy.unwrap_or(true));
-        Foreground { id: &id, tty, interactive, auto_remove, detach_keys, forward_signals }.start(client).await
+        Foreground { id: &id, tty, interactive, stdout, stderr, auto_remove, detach_keys, forward_signals }
+            .start(client)
+            .await
     };
     if auto_remove && matches!(outcome, Err(Error::Api { .. })) {
         // The container never ran. The daemon may have removed it already.
@@ -82,8 +87,10 @@ pub(super) async fn start(args: StartArgs, client: &Client) -> Result<u8, Error>
     let ContainerInspect { id, config, host_config, .. } = inspect(client, name).await?;
     let (tty, interactive, auto_remove) = (config.tty, args.interactive && config.open_stdin, host_config.auto_remove);
     check_terminal(tty, interactive)?;
-    let detach_keys = args.detach_keys;
-    Foreground { id: &id, tty, interactive, auto_remove, detach_keys, forward_signals: true }.start(client).await
+    let (stdout, stderr, detach_keys, forward_signals) = (true, true, args.detach_keys, true);
+    Foreground { id: &id, tty, interactive, stdout, stderr, auto_remove, detach_keys, forward_signals }
+        .start(client)
+        .await
 }
 
 fn check_terminal(tty: bool, interactive: bool) -> Result<(), FlagError> {
@@ -103,6 +110,8 @@ struct Foreground<'a> {
     id: &'a str,
     tty: bool,
     interactive: bool,
+    stdout: bool,
+    stderr: bool,
     auto_remove: bool,
     detach_keys: Option<String>,
     forward_signals: bool,
@@ -112,8 +121,10 @@ impl Foreground<'_> {
     /// Returns the container's exit code, or success if the user detached.
     async fn start(&self, client: &Client) -> Result<u8, Error> {
         let path = |operation: &str| format!("/containers/{}/{operation}", self.id);
-        let attach = client.post(path("attach"), ATTACH).query("stream", "1").query("stdout", "1").query("stderr", "1");
-        let attach = attach.query_if("stdin", self.interactive.then_some("1"));
+        let attach = client.post(path("attach"), ATTACH).query("stream", "1");
+        let attach = [("stdin", self.interactive), ("stdout", self.stdout), ("stderr", self.stderr)]
+            .into_iter()
+            .fold(attach, |attach, (stream, is_attached)| attach.query_if(stream, is_attached.then_some("1")));
         let (_, connection) = attach.query_if("detachKeys", self.detach_keys.as_ref()).hijack().await?;
         let condition = if self.auto_remove { "removed" } else { "next-exit" };
         let waiting = client.post(path("wait"), WAIT).query("condition", condition).response().await?;

@@ -101,7 +101,7 @@ pub(crate) fn variable_name(variable: &str) -> &str {
 pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> Result<Vec<String>, Error> {
     let mut all = Vec::new();
     for path in files {
-        all.extend(environment_file(path.as_ref())?);
+        all.extend(read_pairs(path.as_ref(), inherited)?);
     }
     all.extend(variables.iter().map(|variable| with_inherited_value(variable)));
     let mut later = BTreeSet::new();
@@ -111,13 +111,25 @@ pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> R
     Ok(all)
 }
 
+/// Builds the labels from `--label-file` and `--label`. The last value of a key wins, and the files come first.
+pub(crate) fn labels(files: &[impl AsRef<Path>], labels: &[Pair]) -> Result<BTreeMap<String, String>, Error> {
+    let mut all = Vec::new();
+    for path in files {
+        let lines = read_pairs(path.as_ref(), |name| Some(name.to_owned()))?;
+        all.extend(lines.iter().flat_map(|line| line.parse::<Pair>()));
+    }
+    all.extend_from_slice(labels);
+    Ok(to_map(&all))
+}
+
 /// Fills in a missing value from this process's environment. A variable that is unset there stays a bare name.
 pub(crate) fn with_inherited_value(variable: &str) -> String {
     let own = variable.contains('=').then(|| variable.to_owned());
     own.or_else(|| inherited(variable)).unwrap_or_else(|| variable.to_owned())
 }
 
-fn environment_file(path: &Path) -> Result<Vec<String>, Error> {
+/// Reads the `name=value` lines of a file. `complete` replaces or drops a line that has only a name.
+fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<String>, Error> {
     let (text, mut encoding_error) = input::read_commented_text(path, SPEC_BYTES_MAX)?;
     // Otherwise a file with CR line endings would be one variable, or one comment.
     let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
@@ -139,7 +151,7 @@ fn environment_file(path: &Path) -> Result<Vec<String>, Error> {
         if let Some(source) = error {
             return Err(Error::EnvironmentFile { path: path.to_owned(), line: index + 1, source });
         }
-        variables.extend(if line.contains('=') { Some(line.to_owned()) } else { inherited(line) });
+        variables.extend(if line.contains('=') { Some(line.to_owned()) } else { complete(line) });
     }
     Ok(variables)
 }

@@ -48,6 +48,9 @@ pub(crate) struct BuildArgs {
     /// Set metadata for an image
     #[arg(long, value_name = "list", value_parser = label)]
     label: Vec<Pair>,
+    /// Accepted for compatibility; the image is always stored on the daemon's host
+    #[arg(long = "load")]
+    _load: bool,
     /// Set the networking mode for the RUN instructions
     #[arg(long, value_name = "string")]
     network: Option<String>,
@@ -66,6 +69,9 @@ pub(crate) struct BuildArgs {
     /// Suppress the build output and print image ID on success
     #[arg(short, long)]
     quiet: bool,
+    /// Accepted for compatibility; the containers of steps are always removed
+    #[arg(long = "rm", alias = "force-rm")]
+    _rm: bool,
     /// Secret for RUN --mount=type=secret (format: "id=NAME[,src=PATH|env=VARIABLE]")
     #[arg(long, value_name = "list", value_parser = SecretFlag::parse)]
     secret: Vec<SecretFlag>,
@@ -101,7 +107,8 @@ pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error>
 
 fn request<'a>(args: &BuildArgs, client: &'a Client) -> Result<Call<'a>, Error> {
     // An argument without a value here or in the environment keeps the Dockerfile's default.
-    let variables: Vec<String> = args.build_arg.iter().map(|text| with_inherited_value(text)).collect();
+    let variables = args.build_arg.iter().map(|text| with_inherited_value(text)).collect();
+    let variables = client.endpoint().with_proxy_variables(variables)?;
     let variables: BTreeMap<&str, &str> = variables.iter().filter_map(|text| text.split_once('=')).collect();
     let mut call = client
         .post("/build", BUILD)

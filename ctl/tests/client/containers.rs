@@ -51,6 +51,9 @@ fn create_sends_the_same_request_as_docker() {
         "--privileged --cap-add NET_ADMIN --cap-drop ALL --group-add 7 --ipc host --pid host --uts host",
         "--device /dev/null:/dev/other:r --device vendor.example/class=name --gpus all --sysctl net.a=1",
         "--gpus device=0 --security-opt no-new-privileges --security-opt seccomp=unconfined --no-healthcheck",
+        "-a STDERR --link db --link cache:c --domainname example --storage-opt size=1g --cgroupns host",
+        "-i -a stdin --network a --network b --link db:store --mac-address 02:00:00:00:00:01",
+        "--cpu-quota 5000 --cpu-period 10000 --cpuset-mems 0 --cgroup-parent /p --oom-kill-disable --oom-score-adj -5",
     ] {
         let [theirs, ours] = [&docker(), Path::new(SHOAL)].map(|program| {
             let mut command = fake.client(program);
@@ -68,6 +71,29 @@ fn create_sends_the_same_request_as_docker() {
 }
 
 #[test]
+fn create_reads_label_files_and_proxy_settings() {
+    let fake = FakeDaemon::start(respond);
+    let (labels, config) = (fake.socket().with_file_name("labels"), fake.socket().with_file_name("config.json"));
+    std::fs::write(&labels, "# note\na=file\nb=file\nFROM_CALLER\n").unwrap();
+    let create = |proxies: Value| {
+        std::fs::write(&config, json!({"proxies": proxies}).to_string()).unwrap();
+        let flags = "-l a=flag -e http_proxy= --device-cgroup-rule".split(' ');
+        let mut command = fake.client(Path::new(SHOAL));
+        command.args(["create", "--label-file"]).arg(&labels).args(flags).args(["c 1:3 r", "web"]);
+        assert!(command.output().unwrap().status.success());
+        fake.take().pop().unwrap().json()
+    };
+    let mut proxies = json!({"default": {"httpProxy": "http://p", "noProxy": "n", "ftpProxy": ""}});
+    let request = create(proxies.clone());
+    assert_eq!(request["Labels"], json!({"a": "flag", "b": "file", "FROM_CALLER": ""}));
+    assert_eq!(request["HostConfig"]["DeviceCgroupRules"], json!(["c 1:3 r"]));
+    assert_eq!(request["Env"], json!(["http_proxy=", "HTTP_PROXY=http://p", "NO_PROXY=n", "no_proxy=n"]));
+
+    proxies[format!("unix://{}", fake.socket().display())] = json!({"allProxy": "own"});
+    assert_eq!(create(proxies)["Env"], json!(["http_proxy=", "ALL_PROXY=own", "all_proxy=own"]));
+}
+
+#[test]
 fn run_exits_with_125_for_its_own_failures() {
     let fake = FakeDaemon::start(respond);
     for (line, message) in [
@@ -75,6 +101,7 @@ fn run_exits_with_125_for_its_own_failures() {
         ("container run --pull never r.invalid/missing", "error: failed to create the container"),
         ("run --pull sometimes web", "use one of always, missing, never"),
         ("run --rm --restart always web", "cannot specify both --restart and --rm"),
+        ("run -d -a stdout web", "cannot specify both --attach and --detach"),
         ("run -p 1-2:3-5 web", "invalid ranges"),
         ("run -p host:1:2 web", "invalid IP address: host"),
         ("run --blkio-weight 10 web", "use the Docker CLI"),

@@ -68,6 +68,7 @@ fn run_relays_streams_signals_and_exit_codes() {
     assert_eq!((first.code, first.out.as_str()), (3, "box b\n"), "{first:?}");
     assert!(first.err.starts_with("Unable to find image") && first.err.ends_with("warning\n"), "{first:?}");
     assert_eq!(shell.ok("seq 100000 | shoal container run --rm -i $IMAGE wc -l"), "100000");
+    assert_eq!(shell.ok("shoal run --rm -a stderr $IMAGE sh -c 'echo out; echo err >&2' 2>&1"), "err");
     shell.fails("shoal run --rm $REGISTRY/missing", 125, "failed to pull");
     shell.fails("shoal run --rm $IMAGE /etc/passwd", 126, "permission denied");
     shell.fails("shoal run --rm $IMAGE nope", 127, "not found");
@@ -156,7 +157,7 @@ fn an_image_is_built_pushed_and_saved() {
     let output = shell.ok(&format!("{build} --target first -t app --label a=b --iidfile id app"));
     assert!(output.contains("word hidden 1\n") && output.ends_with("Successfully tagged app:latest"), "{output}");
     assert_eq!(shell.ok(&format!("{build} --target first --label a=b -q app")), shell.ok("cat id"));
-    let rebuild = format!("{build} --target first --label a=b --progress plain --cache-from");
+    let rebuild = format!("{build} --target first --label a=b --progress plain --load --rm --force-rm --cache-from");
     assert!(shell.ok(&format!("{rebuild} absent,app app")).contains("Using cache"));
     assert!(!shell.ok(&format!("{rebuild} absent app")).contains("Using cache"));
     assert_eq!(shell.ok("shoal run --rm --pull never app ls -A /src"), "main");

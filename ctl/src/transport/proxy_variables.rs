@@ -1,0 +1,36 @@
+//! The `proxies` of `config.json`, which become environment variables of containers and arguments of builds.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::endpoint::Endpoint;
+use crate::error::Error;
+use crate::flags::pair::variable_name;
+
+#[derive(Default, Deserialize)]
+struct Settings {
+    /// By the daemon's address, or `default`.
+    proxies: Option<BTreeMap<String, Value>>,
+}
+
+impl Endpoint {
+    /// Adds the proxy settings for this daemon, in upper and lower case, except for names that `variables` has already.
+    pub(crate) fn with_proxy_variables(&self, mut variables: Vec<String>) -> Result<Vec<String>, Error> {
+        let proxies = self.config.settings::<Settings>()?.proxies.unwrap_or_default();
+        let Some(proxy) = proxies.get(&self.host.to_string()).or(proxies.get("default")) else { return Ok(variables) };
+        for kind in ["http", "https", "ftp", "all", "no"] {
+            let Some(value) = proxy[format!("{kind}Proxy")].as_str().filter(|value| !value.is_empty()) else {
+                continue;
+            };
+            let lower = format!("{kind}_proxy");
+            for name in [lower.to_ascii_uppercase(), lower] {
+                if variables.iter().all(|variable| variable_name(variable) != name) {
+                    variables.push(format!("{name}={value}"));
+                }
+            }
+        }
+        Ok(variables)
+    }
+}
