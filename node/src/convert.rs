@@ -50,7 +50,7 @@ pub use ca::{RootCas, rotation_target};
 pub use cluster::{cluster_info, cluster_spec, join_tokens};
 pub use container_commit::commit_config;
 pub use container_create::{CreateContext, has_interfaces, host_entry, normalize_networking, standalone_spec};
-pub use container_inspect::{ContainerFacts, container_inspect, container_summary};
+pub use container_inspect::{ContainerFacts, container_inspect, container_summary, health_config};
 pub use container_resources::{UpdateError, resource_spec, updated_spec};
 pub use container_state::{container_status, health_status};
 pub use dry_run::{forecast, survival, what_if};

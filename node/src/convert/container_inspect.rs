@@ -8,6 +8,7 @@ use shoal_api::types::{
     HostConfig, LogConfig, MountPoint, PortBinding, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
 };
 use shoal_engine::{ContainerRecord, ContainerSpec, ContainerView, Health, MASKED_PATHS, READONLY_PATHS, SHM_SIZE};
+use shoal_image::Healthcheck;
 use shoal_network::AttachmentNetwork;
 use shoal_proto::model::Timestamp;
 
@@ -21,7 +22,7 @@ use super::endpoint::api_endpoints;
 use super::standalone_inspect::add_standalone_spec;
 use super::validation::timestamp;
 
-/// What is known about a container.
+/// The inputs of a container's list entry and inspect output.
 pub struct ContainerFacts<'a> {
     pub view: &'a ContainerView,
     /// `None` for a task's container.
@@ -151,21 +152,21 @@ fn config(record: &ContainerRecord) -> types::ContainerConfig {
         working_dir: clean_path(&merged.working_dir),
         entrypoint: merged.entrypoint.clone(),
         labels: merged.labels.clone(),
-        healthcheck: merged.healthcheck.clone().map(|check| HealthConfig {
-            test: check.test,
-            interval: check.interval,
-            timeout: check.timeout,
-            start_period: check.start_period,
-            start_interval: check.start_interval,
-            retries: check.retries,
-        }),
+        healthcheck: merged.healthcheck.clone().map(health_config),
         stop_signal: merged.stop_signal.clone(),
         stop_timeout: i64::try_from(record.stop_timeout_s).ok(),
         ..types::ContainerConfig::default()
     }
 }
 
-/// Returns what the record knows of `HostConfig`, which is all that a task's container has.
+/// Converts the health check of an image, or of a container after merging it with the image's.
+#[must_use]
+pub fn health_config(check: Healthcheck) -> HealthConfig {
+    let Healthcheck { test, interval, timeout, start_period, start_interval, retries } = check;
+    HealthConfig { test, interval, timeout, start_period, start_interval, retries }
+}
+
+/// Returns the part of `HostConfig` that the record holds, which is all that a task's container has.
 fn host_config(view: &ContainerView) -> HostConfig {
     fn listed<T>(items: impl IntoIterator<Item = T>) -> Option<Vec<T>> {
         Some(Vec::from_iter(items)).filter(|items| !items.is_empty())

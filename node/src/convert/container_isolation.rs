@@ -66,7 +66,7 @@ pub(super) fn set_security(spec: &mut ContainerSpec, host: &HostConfig) -> Resul
 fn set_security_option(spec: &mut ContainerSpec, option: &str) -> Result<(), ValidationError> {
     let (name, value) = option.split_once(['=', ':']).map_or((option, None), |(name, value)| (name, Some(value)));
     let invalid = |remedy: &str| {
-        // Docker's number tells whether the option has a value.
+        // The number in Docker's message depends on whether the option has a value.
         let number = if value.is_some() { 2 } else { 1 };
         ValidationError::text(format!("invalid --security-opt {number}: {option:?}: {remedy}"))
     };

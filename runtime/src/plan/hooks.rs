@@ -9,7 +9,7 @@ use super::path::require_absolute;
 use crate::failure::Failure;
 use crate::spec::{ContainerId, ContainerSpec, Hook, HookStage, Hooks};
 
-/// The hooks of one container, with everything that they are told except its PID.
+/// The hooks of one container, with all of their input except its PID.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HookPlan {
     id: ContainerId,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// A container's hooks and what they are told about it.
+/// A container's hooks and the state that they receive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hooks {
     /// An existing directory on the host. The runtime writes a `config.json` there, in which hooks look up the root.

@@ -1,4 +1,4 @@
-//! OCI hooks: their order, their namespaces, what they are told, and their failures.
+//! OCI hooks: their order, their namespaces, their input, and their failures.
 
 use std::collections::BTreeMap;
 use std::fs;

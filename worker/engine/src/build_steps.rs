@@ -115,7 +115,7 @@ impl Engine {
                 let (mut pipe, mut buffer) =
                     (pipe::Receiver::from_owned_fd(source).map_err(failed)?, vec![0; READ_BYTES]);
                 while let count @ 1.. = pipe.read(&mut buffer).await.map_err(failed)? {
-                    // The step goes on even if nobody listens.
+                    // The step continues even if the receiver is gone.
                     let _unheard = output.send((stream, Bytes::copy_from_slice(&buffer[..count]))).await;
                 }
             }

@@ -1,6 +1,6 @@
 //! Changes `/etc/hosts` of a container that has a process.
 //!
-//! The file is bind-mounted, so it is rewritten in place. It is in the exec root and is generated anew for each run.
+//! The file is bind-mounted, so it is rewritten in place. It is in the exec root and is regenerated for each run.
 //! Lines that the container added are kept.
 
 use std::fs::OpenOptions;

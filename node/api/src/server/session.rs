@@ -181,7 +181,7 @@ impl Output {
                     length => self.send(FrameStream::Stderr, &err_chunk[..length]).await?,
                 },
                 () = &mut finished, if is_drained => return Ok(()),
-                // EOF does not tell a half-close from a disconnect. An empty write does: at once on a Unix socket, and
+                // EOF may be a half-close or a disconnect. An empty write shows which: at once on a Unix socket, and
                 // after a reset or a failed keepalive over TCP.
                 _ = poll_due => self.to_client.write(&[]).await.map(drop)?,
             }
