@@ -7,6 +7,7 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
@@ -35,11 +36,17 @@ pub fn mount(lower: &[PathBuf], upper: Option<Upper<'_>>) -> io::Result<OwnedFd>
     if let ([only], None) = (lower, upper) {
         return Ok(open_directory(only)?);
     }
-    match mount_detached(lower, upper) {
-        // `lowerdir+` needs Linux 6.8.
-        Err(Errno::INVAL) => in_private_namespace(|| mount_and_detach(lower, upper)),
-        outcome => Ok(outcome?),
+    // `lowerdir+` needs Linux 6.8. Older kernels log each attempt, so remember the result.
+    static NEEDS_MOUNT_POINT: AtomicBool = AtomicBool::new(false);
+    if !NEEDS_MOUNT_POINT.load(Ordering::Relaxed) {
+        match mount_detached(lower, upper) {
+            Err(Errno::INVAL) => {}
+            outcome => return Ok(outcome?),
+        }
     }
+    let root = in_private_namespace(|| mount_and_detach(lower, upper))?;
+    NEEDS_MOUNT_POINT.store(true, Ordering::Relaxed);
+    Ok(root)
 }
 
 /// Mount options. Directories are named by descriptor, because the kernel limits the length of options.
