@@ -21,7 +21,7 @@ check "memory reservation" "$(cgroup memory.low)" 33554432
 check "block I/O limits" "$(cgroup io.max)" "7:0 rbps=1048576 wbps=max riops=max wiops=50"
 check "readable device" "$(shoal exec limits sh -c 'head -c 3 /dev/disk | wc -c')" 3
 check "device without write access" "$(shoal exec limits sh -c 'echo x >/dev/disk' 2>&1 | grep -c permitted)" 1
-check "device rule" "$(shoal run --rm --device-cgroup-rule 'b 7:* rm' shell:1 sh -c 'mknod /d b 7 0; head -c 3 /d | wc -c')" 3
+check "device rule" "$(docker run --rm --device-cgroup-rule 'b 7:* rm' shell:1 sh -c 'mknod /d b 7 0; head -c 3 /d | wc -c')" 3
 check "privileged" "$(shoal run --rm --privileged shell:1 sh -c 'head -c 3 /dev/loop0 | wc -c')" 3
 
 docker update --memory 48m --cpu-quota 10000 --pids-limit 30 limits >/dev/null
