@@ -11,6 +11,7 @@
 //! - The values of secrets exist only in memory.
 //! - Nothing is synced until the build ends.
 
+mod budget;
 mod builder;
 pub mod buildkit;
 mod context;

@@ -6,6 +6,15 @@ pub(crate) const DOCKERFILE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) const INSTRUCTIONS_MAX: usize = 10_000;
 /// Maximum length of an expanded word or here-document. Each `ENV a=$a$a` doubles the length.
 pub(crate) const EXPANSION_BYTES_MAX: usize = 4 << 20;
+/// Maximum memory that planning allocates. A few lines can copy a long value for each word, step or stage. A real plan
+/// takes less than a megabyte.
+pub(crate) const PLAN_BYTES_MAX: usize = 128 << 20;
+/// Added to each piece of a value's `Debug` output. A string in a list has four, for its header and its allocation.
+pub(crate) const PLAN_PIECE_OVERHEAD_BYTES: usize = 12;
+/// What a compiled wildcard pattern takes in memory for each byte of its text.
+pub(crate) const PATTERN_BYTES_PER_BYTE: usize = 32;
+/// What an entry of an image's history takes in memory, apart from its instruction.
+pub(crate) const HISTORY_ENTRY_OVERHEAD_BYTES: usize = 256;
 /// Maximum nesting of `${a:-${b}}`, which is parsed recursively.
 pub(crate) const EXPANSION_DEPTH_MAX: usize = 32;
 /// Maximum entries in a build context, whose index takes about 400 bytes for each.

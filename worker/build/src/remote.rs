@@ -13,9 +13,23 @@ pub(crate) fn is_git(source: &str) -> bool {
 }
 
 /// Returns the name under which `ADD` stores a download in a directory.
-pub(crate) fn file_name(url: &str) -> &str {
-    let name = without_query(url).split('/').skip(3).filter(|name| !matches!(*name, "" | "." | "..")).last();
-    name.unwrap_or("__unnamed__")
+pub(crate) fn file_name(url: &str) -> String {
+    let path = without_query(url).splitn(4, '/').nth(3).unwrap_or_default();
+    // Decoding comes first, so that an escaped slash or dot cannot be part of the name.
+    let path = percent_decode(path).unwrap_or_else(|| path.to_owned());
+    path.rsplit('/').find(|name| !matches!(*name, "" | "." | "..")).unwrap_or("__unnamed__").to_owned()
+}
+
+/// Returns `None` if an escape is malformed, or the result cannot be a path.
+fn percent_decode(text: &str) -> Option<String> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok().filter(|byte| *byte != 0)?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
 }
 
 fn without_query(url: &str) -> &str {
@@ -34,5 +48,8 @@ mod tests {
         assert!(!is_git("https://host/a.git/archive.tar") && !is_git("vendor/a.git"));
         assert_eq!(file_name("https://host/a/b.tar?c=/d"), "b.tar");
         assert_eq!(file_name("https://host/.."), "__unnamed__");
+        for (path, name) in [("a%20b%2B1.deb", "a b+1.deb"), ("..%2Fa/%2e%2e", "a"), ("a%00", "a%00"), ("5%", "5%")] {
+            assert_eq!(file_name(&format!("https://host/{path}")), name);
+        }
     }
 }

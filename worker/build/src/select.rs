@@ -74,7 +74,7 @@ pub(crate) fn select(tree: &dyn Tree, query: &Query) -> Result<Vec<Selection>, B
 }
 
 impl Query {
-    /// Selects one path, in which wildcard characters stand for themselves.
+    /// Selects one path, in which wildcard characters are literal.
     pub(crate) fn literal(path: &str) -> Self {
         Self { path: path.replace('[', "[[]").replace('*', "[*]").replace('?', "[?]"), ..Self::default() }
     }

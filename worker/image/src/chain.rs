@@ -24,8 +24,8 @@ use super::{
 /// A stack of layers in the store. Clones share its lease.
 #[derive(Debug, Clone)]
 pub struct LayerChain {
-    /// Bottom layer first.
-    pub(super) layers: Vec<StoredLayer>,
+    /// Bottom layer first. Shared, because a build keeps clones for each of its steps.
+    pub(super) layers: Arc<[StoredLayer]>,
     paths: Paths,
     _lease: Arc<Lease>,
 }
@@ -43,7 +43,7 @@ impl TempDir {
 
 impl LayerChain {
     pub(super) fn new(inner: &Inner, layers: Vec<StoredLayer>, lease: Lease) -> Self {
-        Self { layers, paths: inner.paths.clone(), _lease: Arc::new(lease) }
+        Self { layers: layers.into(), paths: inner.paths.clone(), _lease: Arc::new(lease) }
     }
 
     /// Returns the OCI chain ID, or `None` for the empty chain.
@@ -86,9 +86,7 @@ impl LayerChain {
     /// Returns the chain of the bottom `layers` layers.
     #[must_use]
     pub fn prefix(&self, layers: usize) -> Self {
-        let mut prefix = self.clone();
-        prefix.layers.truncate(layers);
-        prefix
+        Self { layers: self.layers.iter().take(layers).cloned().collect(), ..self.clone() }
     }
 
     /// Returns the chain IDs, bottom first, that this chain has with one more layer.
@@ -101,7 +99,7 @@ impl LayerChain {
 
     /// Returns this chain with one more layer, on which the caller holds a lease.
     pub(super) fn with(&self, inner: &Inner, layer: StoredLayer) -> Self {
-        let layers = [self.layers.clone(), vec![layer]].concat();
+        let layers = [self.layers.to_vec(), vec![layer]].concat();
         let lease = inner.leases.take(layers.iter().flat_map(StoredLayer::digests));
         Self::new(inner, layers, lease)
     }

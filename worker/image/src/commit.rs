@@ -117,7 +117,7 @@ impl Installer {
         let staged = StagedImage {
             document: ConfigDocument::parse(&config)?,
             config,
-            layers: chain.layers.clone(),
+            layers: chain.layers.to_vec(),
             manifest: None,
             names: names.clone(),
             source: ImageSource::Local { parent },

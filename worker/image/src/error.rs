@@ -213,7 +213,7 @@ pub enum ImageError {
         limit: String,
     },
     /// The disk is full.
-    #[error("no space left on the disk that holds {}: free some space (remove unused images) and try again", path.display())]
+    #[error("no space left on the disk that holds {}: free some space (remove unused images, or prune the build cache) and try again", path.display())]
     DiskFull {
         /// A path on the full disk.
         path: PathBuf,

@@ -4,7 +4,7 @@
 //! pulled. Failing that, the unpacked layers are packed again. That gives other diff IDs, so the result is a copy of the
 //! image with a new ID, and the caller must tell the user.
 
-use std::fs;
+use std::{fs, sync::Arc};
 
 use serde_json::json;
 
@@ -113,7 +113,7 @@ pub(super) const DOCKER_LAYER: &str = "application/vnd.docker.image.rootfs.diff.
 
 impl ImageStore {
     /// Fails if a platform is given and the image is for another. `name` is used in the error.
-    pub(super) fn check_platform(&self, name: &str, id: &ImageId, wanted: Option<&Platform>) -> Result<(), ImageError> {
+    pub fn check_platform(&self, name: &str, id: &ImageId, wanted: Option<&Platform>) -> Result<(), ImageError> {
         let actual = self.snapshot().images.get(id).map(|image| image.document.platform.clone());
         match wanted.zip(actual) {
             Some((wanted, actual)) if wanted.rank(&actual).is_none() => {
@@ -152,7 +152,7 @@ impl ImageStore {
         self.blocking(move |inner| {
             let (image, chain) = inner.lease_image(&id)?;
             let mut layers = Vec::new();
-            for layer in &chain.layers {
+            for layer in chain.layers.iter() {
                 let Some(blob) = layer.blob.clone().filter(|blob| blob.is_present(&inner.paths)) else {
                     return Ok(Err(layers.len()));
                 };
@@ -197,7 +197,7 @@ pub(super) async fn restore_archives(
     let inner = &installer.store.inner;
     let (_, mut chain) = inner.lease_image(&id)?;
     let (mut leases, mut outcome) = (Vec::new(), Ok(()));
-    for layer in &mut chain.layers {
+    for layer in Arc::make_mut(&mut chain.layers) {
         if layer.blob.as_ref().is_some_and(|blob| blob.is_present(&inner.paths)) {
             continue;
         }
@@ -221,7 +221,7 @@ pub(super) async fn restore_archives(
         files::sync_filesystem(&inner.paths.layers())?;
         let mut writer = inner.index.write();
         let Some(image) = writer.snapshot().images.get(&id).cloned() else { return Ok(()) };
-        let stored = StoredImage { layers: chain.layers.clone(), ..image.stored.clone() };
+        let stored = StoredImage { layers: chain.layers.to_vec(), ..image.stored.clone() };
         writer.add(Image::new(stored, image.document.clone()), &[])
     });
     record.await.and(outcome)

@@ -27,8 +27,11 @@ struct Project {
 
 impl Project {
     fn new() -> Self {
+        Self::on(Swarm::unjoined(1))
+    }
+
+    fn on(swarm: Swarm) -> Self {
         let prefix = std::env::var("SHOAL_DOCKER_PLUGINS").expect("SHOAL_DOCKER_PLUGINS is not set");
-        let swarm = Swarm::unjoined(1);
         let registry = swarm.start_registry();
         let shell = registry.push_shell("shell", "1");
         let project = Self { registry, swarm, shell, directory: tempfile::tempdir().unwrap() };
@@ -353,4 +356,13 @@ fn compose_builds_and_runs_a_project() {
 
     project.ok("docker compose down -v");
     assert_eq!(project.ok("docker ps -aq; docker volume ls -q; docker network ls -q --filter name=shop"), "");
+}
+
+#[test]
+fn a_context_that_does_not_fit_leaves_the_disk_free() {
+    let project = Project::on(Swarm::on_small_disk(64));
+    project.write("Dockerfile", "FROM SHELL_IMAGE\nCOPY large /\n");
+    let error = project.run("truncate --size 80M large; docker buildx build .").expect_failure();
+    assert_contains(&error, &["failed to store the build context", "No space left on device"]);
+    project.ok("printf 'FROM %s\\nRUN head -c 4000000 /dev/zero > /file\\n' $SHELL_IMAGE | docker buildx build -");
 }

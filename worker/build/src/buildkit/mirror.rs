@@ -17,6 +17,8 @@ use sha2::{Digest as _, Sha256};
 use super::limits::{MIRROR_FILES_MAX, MIRRORS_MAX};
 use super::listing::Listed;
 
+const PACK: &str = "pack";
+
 type Shared = Arc<tokio::sync::Mutex<Mirror>>;
 
 /// The mirrors by key, most recently used first.
@@ -58,7 +60,7 @@ struct Stored {
 impl Mirror {
     /// Opens the pack in `directory`, and gives each file its place in it. Unchanged files also get their digest.
     pub(super) fn open(&mut self, directory: &Path, key: &str, entries: &mut [Listed]) -> io::Result<File> {
-        let path = directory.join("pack");
+        let path = directory.join(PACK);
         let mut options = File::options();
         options.read(true).write(true);
         // The pack is missing if the cache was pruned.
@@ -97,6 +99,14 @@ impl Mirror {
     /// Makes the next transfer a complete one.
     pub(super) fn forget(&mut self) {
         self.files = Vec::new();
+    }
+
+    /// Removes the pack after a failed transfer, which may have filled the disk.
+    pub(super) fn discard(&mut self, directory: &Path) {
+        self.forget();
+        if let Err(error) = std::fs::remove_file(directory.join(PACK)) {
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove an incomplete build context");
+        }
     }
 
     /// Records the result of a complete transfer.

@@ -153,8 +153,9 @@ impl Sources {
         })
         .await?;
 
-        let received = transfer.receive(pack, vertex, "transferring context:").await?;
+        let (received, path) = (transfer.receive(pack, vertex, "transferring context:").await, cache.path().to_owned());
         blocking(move || {
+            let received = received.inspect_err(|_| mirror.discard(&path))?;
             mirror.remember(&key, &received.entries);
             received.into_context()
         })

@@ -6,8 +6,9 @@ use std::str::Chars;
 
 use shoal_syntax::wildcard::Pattern;
 
+use crate::budget::Budget;
 use crate::error::BuildError;
-use crate::limits::{EXPANSION_BYTES_MAX, EXPANSION_DEPTH_MAX};
+use crate::limits::{EXPANSION_BYTES_MAX, EXPANSION_DEPTH_MAX, PATTERN_BYTES_PER_BYTE};
 
 /// Splits text at whitespace that is neither quoted nor escaped. The words keep their quotes.
 pub(crate) fn word_ranges(text: &str, escape: char) -> Vec<Range<usize>> {
@@ -36,15 +37,17 @@ pub(crate) fn word_ranges(text: &str, escape: char) -> Vec<Range<usize>> {
 pub(crate) struct Scope {
     pub(crate) escape: char,
     pub(crate) variables: BTreeMap<String, String>,
+    /// Each expansion is charged to it.
+    pub(crate) budget: Budget,
 }
 
 impl Scope {
     /// An entry of `env`, in the form `NAME=value`, hides the argument of the same name.
-    pub(crate) fn new(escape: char, args: &BTreeMap<String, String>, env: &[String]) -> Self {
+    pub(crate) fn new(escape: char, args: &BTreeMap<String, String>, env: &[String], budget: &Budget) -> Self {
         let mut variables = args.clone();
         let pairs = env.iter().filter_map(|entry| entry.split_once('='));
         variables.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        Self { escape, variables }
+        Self { escape, variables, budget: budget.clone() }
     }
 
     /// Expands variables and removes quotes and escapes. Whitespace is kept.
@@ -82,7 +85,10 @@ impl Expander<'_> {
     fn run(mut self) -> Result<String, BuildError> {
         let start: String = self.chars.clone().take(80).collect();
         let expanded = self.until(None, Escapes::Remove);
-        expanded.map_err(|reason| BuildError::invalid(format!("failed to process {start:?}: {reason}")))
+        let expanded =
+            expanded.map_err(|reason| BuildError::invalid(format!("failed to process {start:?}: {reason}")))?;
+        self.scope.budget.charge(expanded.len())?;
+        Ok(expanded)
     }
 
     /// Expands up to and including `end`, or to the end of the text.
@@ -159,12 +165,12 @@ impl Expander<'_> {
             return Ok(value.unwrap_or_default());
         }
         if operator.starts_with('/') {
-            let pattern = Pattern::for_text(&self.until(Some('/'), Escapes::Keep)?);
+            let pattern = self.pattern('/')?;
             let replacement = self.until(Some('}'), Escapes::Remove)?;
             return replace(&value.unwrap_or_default(), &pattern, &replacement, operator == "//");
         }
         if operator.starts_with(['#', '%']) {
-            let pattern = Pattern::for_text(&self.until(Some('}'), Escapes::Keep)?);
+            let pattern = self.pattern('}')?;
             return Ok(trim(&value.unwrap_or_default(), &pattern, operator).to_owned());
         }
         let word = self.until(Some('}'), Escapes::Remove)?;
@@ -177,6 +183,13 @@ impl Expander<'_> {
             _ if word.is_empty() => Err(format!("{name}: is not allowed to be {state}")),
             _ => Err(format!("{name}: {word}")),
         }
+    }
+
+    /// Expands and compiles a pattern, up to and including `end`.
+    fn pattern(&mut self, end: char) -> Result<Pattern, String> {
+        let text = self.until(Some(end), Escapes::Keep)?;
+        self.scope.budget.charge(text.len() * PATTERN_BYTES_PER_BYTE).map_err(|error| error.message)?;
+        Ok(Pattern::for_text(&text))
     }
 
     /// Reads a variable's name. As in a shell, `$1x` is `${1}x`, and `$@` and the like are names too.
@@ -245,7 +258,8 @@ mod tests {
     use super::*;
 
     fn scope(escape: char) -> Scope {
-        Scope::new(escape, &BTreeMap::new(), &["A=one".into(), "EMPTY=".into(), "FILE=src/lib.tar.gz".into()])
+        let env = ["A=one".into(), "EMPTY=".into(), "FILE=src/lib.tar.gz".into()];
+        Scope::new(escape, &BTreeMap::new(), &env, &Budget::default())
     }
 
     #[test]
@@ -284,7 +298,12 @@ mod tests {
             let message = scope('\\').expand(text).unwrap_err().message;
             assert!(message.contains(reason), "{text}: {message}");
         }
-        let large = Scope::new('\\', &BTreeMap::from([("A".to_owned(), "a".repeat(EXPANSION_BYTES_MAX))]), &[]);
+        let large = Scope::new(
+            '\\',
+            &BTreeMap::from([("A".to_owned(), "a".repeat(EXPANSION_BYTES_MAX))]),
+            &[],
+            &Budget::default(),
+        );
         assert!(large.expand("$A$A").unwrap_err().message.contains("longer than"));
     }
 

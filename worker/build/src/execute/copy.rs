@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use shoal_image::archive::{Entry, EntryKind, Root};
+use shoal_image::archive::{Entry, EntryKind};
 use shoal_image::{Digest, LayerChain};
 
 use super::job::Job;
@@ -89,11 +89,7 @@ pub(super) async fn execute(
         (Arc::clone(&workspace), chain.clone(), copy.clone(), job.client.cancel.clone());
     let write = move || {
         let owner = copy.chown.as_deref().map(|text| accounts::owner(&mount_read_only(&lower)?, text)).transpose()?;
-        let root = if copy.link {
-            Root::open(&directories.create(UPPER)?).map_err(BuildError::io("open the step's layer"))?
-        } else {
-            directories.mount(&lower, UPPER)?.0
-        };
+        let (root, _) = directories.mount(&lower, UPPER)?;
         write_sources(&Writer { root: &root, owner, chmod: copy.chmod.as_ref(), cancel: &cancel }, &copy, &sources)
     };
     blocking(write).await?;
@@ -135,11 +131,7 @@ fn write_sources(writer: &Writer<'_>, copy: &CopyFiles, sources: &[(Files, bool)
                 continue;
             }
             let is_one_of_several_files = count > 1 && selection.top.kind != EntryKind::Directory;
-            if is_one_of_several_files
-                && !copy.into_directory
-                && !copy.link
-                && !writer.is_directory(copy.destination.as_bytes())
-            {
+            if is_one_of_several_files && !copy.into_directory && !writer.is_directory(copy.destination.as_bytes()) {
                 let rule = "the destination must be a directory and end with a /";
                 return Err(BuildError::invalid(format!(
                     "When using COPY or ADD with more than one source file, {rule}"

@@ -32,7 +32,7 @@ pub(super) struct Job {
 
 type ContextCell = Arc<OnceCell<Result<Arc<Context>, BuildError>>>;
 
-/// The connection to whoever requested the build.
+/// The connection to the client that requested the build.
 pub(super) struct Client {
     pub(super) session: Arc<dyn Session>,
     pub(super) events: mpsc::Sender<Event>,

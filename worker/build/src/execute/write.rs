@@ -86,7 +86,10 @@ impl Writer<'_> {
         }
         let Ok(input) = decoder(tree.open(source).map_err(unreadable(source))?) else { return Ok(false) };
         let mut archive = TarReader::new(BufReader::with_capacity(BUFFER_BYTES, input));
-        let Ok(mut next @ Some(_)) = archive.next_entry() else { return Ok(false) };
+        let first = archive.next_entry();
+        if !archive.is_tar() {
+            return Ok(false);
+        }
         self.create_directories(destination)?;
         let target = self.resolve(destination)?;
         let mut extractor = Extractor::new(self.root, &rooted(&target), self.options());
@@ -97,6 +100,7 @@ impl Writer<'_> {
                 shoal_fs::chain(error)
             ))
         };
+        let mut next = first.map_err(|error| malformed(&error))?;
         while let Some(entry) = next {
             self.check_cancelled()?;
             if !self.is_link_to_directory(&entry, &join(&target, entry.path.strip_suffix(b"/").unwrap_or(&entry.path)))
@@ -209,5 +213,19 @@ mod tests {
             ["all/plain", "all/same", "out/inner"].map(|path| fs::metadata(root.path().join(path)).unwrap());
         assert_eq!((plain.ino(), plain.uid(), inner.uid()), (same.ino(), 9, 3));
         assert!(!root.path().join("not").exists());
+    }
+
+    #[test]
+    fn an_archive_that_cannot_be_extracted_is_not_copied_instead() {
+        let (source, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut archive = TarWriter::new(Vec::new());
+        archive.append(&Entry::new(EntryKind::File, "c"), io::empty()).unwrap();
+        let mut bytes = archive.finish().unwrap();
+        // Makes the entry sparse. The name changes by as much as the type, so the checksum stays valid.
+        (bytes[0], bytes[156]) = (b'c' - (b'S' - b'0'), b'S');
+        fs::write(source.path().join("a.tar"), bytes).unwrap();
+        let tree = Root::open(source.path()).unwrap();
+        let result = with_writer(root.path(), None, |writer| writer.unpack(&tree, &selection(&tree, "a.tar"), "/"));
+        assert!(result.unwrap_err().message.contains("sparse files are not supported"));
     }
 }

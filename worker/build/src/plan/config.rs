@@ -6,6 +6,7 @@ use shoal_image::{ContainerConfig, Healthcheck, ImageConfig};
 use shoal_runtime::signal::Signal;
 use shoal_syntax::duration;
 
+use crate::budget::Budget;
 use crate::dockerfile::{Command, Instruction, Kind, Scope, Setting, parse_instructions};
 use crate::error::BuildError;
 use crate::paths::absolute;
@@ -15,12 +16,17 @@ use crate::paths::absolute;
 /// # Errors
 /// Fails if an instruction is malformed or would change files. The configuration may then be partly changed.
 pub fn apply_changes(config: &mut ImageConfig, changes: &[String]) -> Result<(), BuildError> {
-    let mut editor = Editor::default();
+    let (mut editor, budget) = (Editor::default(), Budget::default());
     for instruction in parse_instructions(&changes.join("\n"), '\\')? {
         let Kind::Config(setting) = &instruction.kind else {
             return Err(BuildError::invalid(format!("{} is not a valid change command", instruction.keyword())));
         };
-        editor.apply(config, &instruction, setting, &Scope::new('\\', &BTreeMap::new(), &config.config.env))?;
+        editor.apply(
+            config,
+            &instruction,
+            setting,
+            &Scope::new('\\', &BTreeMap::new(), &config.config.env, &budget),
+        )?;
     }
     Ok(())
 }

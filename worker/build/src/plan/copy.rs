@@ -9,6 +9,7 @@ use super::draft::{StagePlanner, check_literal_source};
 use super::{Action, Origin, parse_bool};
 use crate::dockerfile::{Instruction, Scope, Source};
 use crate::error::BuildError;
+use crate::limits::PATTERN_BYTES_PER_BYTE;
 use crate::paths::{absolute, relative};
 use crate::remote::{is_git, is_http};
 use crate::select::Query;
@@ -26,8 +27,6 @@ pub(crate) struct CopyFiles {
     /// `USER[:GROUP]`, as names or numbers.
     pub(crate) chown: Option<String>,
     pub(crate) chmod: Option<Chmod>,
-    /// Copies into an empty directory, which is then laid over the stage.
-    pub(crate) link: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -40,7 +39,7 @@ pub(crate) enum CopySource {
 impl CopyFiles {
     pub(crate) fn everything(from: Origin) -> Self {
         let sources = vec![CopySource::Files { query: Query::default(), unpack: false }];
-        Self { from, sources, destination: "/".to_owned(), into_directory: true, chown: None, chmod: None, link: false }
+        Self { from, sources, destination: "/".to_owned(), into_directory: true, chown: None, chmod: None }
     }
 }
 
@@ -79,6 +78,10 @@ pub(super) fn plan_copy(
         checksum: text("checksum")?.as_deref().map(parse_checksum).transpose()?,
         excludes: instruction.flag_values("exclude").map(|value| scope.expand(value)).collect::<Result<_, _>>()?,
     };
+    // As with Docker's classic image store, `--link` changes nothing. A layer that is made without the stage's files
+    // would replace symlinks such as `/bin`, and reset the modes of directories such as `/tmp`.
+    boolean("link")?;
+    scope.budget.charge(options.excludes.iter().map(String::len).sum::<usize>() * PATTERN_BYTES_PER_BYTE)?;
     Matcher::new(&options.excludes)?;
     let mut history = vec![if is_add { "ADD" } else { "COPY" }.to_owned()];
     for name in ["from", "chown", "chmod"] {
@@ -89,6 +92,7 @@ pub(super) fn plan_copy(
         match source {
             Source::Word(word) => {
                 let word = scope.expand(word)?;
+                scope.budget.charge_for(&options.excludes)?;
                 planned.push(options.source(&word)?);
                 history.push(word);
             }
@@ -114,7 +118,6 @@ pub(super) fn plan_copy(
         into_directory: matches!(destination.rsplit('/').next(), Some("" | "." | "..")),
         chown: text("chown")?,
         chmod: text("chmod")?.as_deref().map(Chmod::parse).transpose()?,
-        link: boolean("link")?.unwrap_or(false),
     };
     Ok((format!("{} {destination}", history.join(" ")), Action::Copy(copy)))
 }

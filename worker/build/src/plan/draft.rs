@@ -18,6 +18,8 @@ pub(super) struct Draft {
     pub(super) error: Option<BuildError>,
     /// The arguments that have a value. Stages that are based on this one inherit them.
     pub(super) args: BTreeMap<String, String>,
+    /// The size of its history entries and those of the stages below it. Each stage that is built has its own copy.
+    pub(super) history_bytes: usize,
 }
 
 pub(super) struct StagePlanner<'a> {
@@ -58,6 +60,7 @@ impl StagePlanner<'_> {
             }
             (None, None) => self.image(name),
         };
+        self.inputs.budget.charge_for(&origin)?;
         self.draft.uses.push((origin.clone(), self.line));
         Ok(origin)
     }

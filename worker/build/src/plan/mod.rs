@@ -23,6 +23,7 @@ use shoal_image::{ImageConfig, Platform};
 
 use self::draft::Draft;
 use self::stage::arguments;
+use crate::budget::Budget;
 use crate::dockerfile::{Dockerfile, Kind, Scope};
 use crate::error::BuildError;
 use crate::events::Step;
@@ -101,9 +102,10 @@ struct Inputs<'a> {
     /// The predefined arguments and those before the first `FROM`.
     globals: BTreeMap<String, String>,
     target: usize,
+    budget: Budget,
 }
 
-/// Errors and missing images count only in the stages that the target needs.
+/// Errors and missing images count only in the stages that the target needs. Memory counts in all.
 pub(crate) fn plan(
     file: &Dockerfile,
     request: &BuildRequest,
@@ -113,10 +115,12 @@ pub(crate) fn plan(
         Some(name) => file.stage_named(name).ok_or_else(|| no_such_target(file, name))?,
         None => file.stages.len() - 1,
     };
-    let inputs = Inputs { file, request, images, globals: global_args(file, request, target)?, target };
+    let budget = Budget::default();
+    let inputs =
+        Inputs { file, request, images, globals: global_args(file, request, target, &budget)?, target, budget };
     let mut drafts = Vec::new();
     for _ in 0..=target {
-        let draft = Draft::plan(&inputs, &drafts);
+        let draft = Draft::plan(&inputs, &drafts)?;
         drafts.push(draft);
     }
     let (mut needed, mut missing) = (BTreeSet::from([target]), HashMap::new());
@@ -179,6 +183,7 @@ fn global_args(
     file: &Dockerfile,
     request: &BuildRequest,
     target: usize,
+    budget: &Budget,
 ) -> Result<BTreeMap<String, String>, BuildError> {
     request.platform.iter().try_for_each(check_platform)?;
     let (host, mut globals) = (Platform::host(), BTreeMap::new());
@@ -193,7 +198,7 @@ fn global_args(
     }
     for instruction in &file.global_args {
         let Kind::Arg(text) = &instruction.kind else { continue };
-        let mut scope = Scope::new(file.escape, &globals, &[]);
+        let mut scope = Scope::new(file.escape, &globals, &[], budget);
         let declared =
             arguments(text, &mut scope, &request.args, &globals).map_err(|error| error.at(instruction.line))?;
         globals.extend(declared.into_iter().filter_map(|(name, value)| Some((name, value?))));

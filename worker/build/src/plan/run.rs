@@ -141,6 +141,8 @@ pub(super) fn plan_run(
     }
     for text in instruction.flag_values("mount") {
         text.split(',').filter_map(|field| field.strip_prefix("from=")).try_for_each(check_literal_source)?;
+        // A relative target is joined to the working directory.
+        scope.budget.charge(run.working_dir.len())?;
         add_mount(stage, &mut run, &scope.expand(text)?)?;
     }
     let args = if args.is_empty() { String::new() } else { format!("|{} {} ", args.len(), args.join(" ")) };

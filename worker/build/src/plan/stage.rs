@@ -13,11 +13,12 @@ use super::{Action, Inputs, Origin, PlannedStep, Stage, check_platform};
 use crate::dockerfile::{Instruction, Kind, Scope, Setting, parse_instructions};
 use crate::error::{BuildError, printable};
 use crate::events::Step;
+use crate::limits::HISTORY_ENTRY_OVERHEAD_BYTES;
 use crate::request::CacheMode;
 
 impl Draft {
-    /// Plans the stage that follows `earlier`.
-    pub(super) fn plan(inputs: &Inputs<'_>, earlier: &[Self]) -> Self {
+    /// Plans the stage that follows `earlier`. Fails only if the budget is used up: the draft holds any other error.
+    pub(super) fn plan(inputs: &Inputs<'_>, earlier: &[Self]) -> Result<Self, BuildError> {
         let (source, request) = (&inputs.file.stages[earlier.len()], inputs.request);
         let name = source.name.clone().unwrap_or_else(|| format!("stage-{}", earlier.len()));
         let ignores_cache = request.cache == CacheMode::Ignore
@@ -25,11 +26,14 @@ impl Draft {
         let from = Step { stage: name, text: printable(&source.from.text), line: source.from.line, ..Step::default() };
         let config = ImageConfig::scratch(request.platform.clone().unwrap_or_else(Platform::host));
         let stage = Stage { base: Origin::Scratch, from, steps: Vec::new(), config, ignores_cache };
-        let draft = Self { stage, uses: Vec::new(), error: None, args: BTreeMap::new() };
+        let draft = Self { stage, uses: Vec::new(), error: None, args: BTreeMap::new(), history_bytes: 0 };
         let (platform, line) = (request.platform.clone(), source.from.line);
         let mut planner = StagePlanner { inputs, earlier, draft, editor: Editor::default(), platform, line };
         planner.draft.error = planner.plan().err().map(|error| error.at(planner.line));
-        planner.draft
+        let (budget, draft) = (&inputs.budget, planner.draft);
+        let charged = budget.charge_for(&(&draft.stage.config, &draft.args, &draft.error));
+        charged.and_then(|()| budget.charge(draft.history_bytes)).map_err(|error| error.at(planner.line))?;
+        Ok(draft)
     }
 }
 
@@ -58,14 +62,14 @@ impl StagePlanner<'_> {
             self.draft.stage.config.config.labels.extend(labels.clone());
             let text = labels.iter().fold("LABEL".to_owned(), |text, (name, value)| format!("{text} {name}={value}"));
             self.line = 0;
-            self.push(&text, text.clone(), Action::None);
+            self.push(&text, text.clone(), Action::None)?;
         }
         Ok(())
     }
 
     fn plan_base(&mut self) -> Result<(), BuildError> {
         let (inputs, source) = (self.inputs, &self.inputs.file.stages[self.earlier.len()]);
-        let scope = Scope::new(inputs.file.escape, &inputs.globals, &[]);
+        let scope = Scope::new(inputs.file.escape, &inputs.globals, &[], &inputs.budget);
         let name = scope.expand(&source.base)?;
         if name.is_empty() {
             return Err(BuildError::invalid(format!("base name ({}) should not be blank", source.base)));
@@ -79,6 +83,7 @@ impl StagePlanner<'_> {
         }
         let stage = inputs.file.stage_named(&name).filter(|index| *index < self.earlier.len());
         let base = self.named_context(&name).or(stage.map(Origin::Stage)).unwrap_or_else(|| self.image(&name));
+        inputs.budget.charge_for(&base)?;
         self.draft.uses.push((base.clone(), self.line));
         match &base {
             Origin::Scratch => {}
@@ -88,11 +93,11 @@ impl StagePlanner<'_> {
             Origin::Stage(index) => {
                 let parent = &self.earlier[*index];
                 (self.draft.stage.config, self.draft.args) = (parent.stage.config.clone(), parent.args.clone());
+                self.draft.history_bytes = parent.history_bytes;
             }
             Origin::Context(_) => {
                 let text = format!("COPY --from={name} . /");
-                self.push(&text, text.clone(), Action::Copy(CopyFiles::everything(base)));
-                return Ok(());
+                return self.push(&text, text.clone(), Action::Copy(CopyFiles::everything(base)));
             }
         }
         self.draft.stage.base = base;
@@ -100,7 +105,7 @@ impl StagePlanner<'_> {
     }
 
     fn plan_instruction(&mut self, instruction: &Instruction, escape: char) -> Result<(), BuildError> {
-        let mut scope = Scope::new(escape, &self.draft.args, &self.config().config.env);
+        let mut scope = Scope::new(escape, &self.draft.args, &self.config().config.env, &self.inputs.budget);
         let (created_by, action) = match &instruction.kind {
             Kind::From { .. } => return Err(BuildError::invalid("FROM isn't allowed as an ONBUILD trigger")),
             Kind::Arg(text) => {
@@ -124,13 +129,16 @@ impl StagePlanner<'_> {
                 (created_by, if matches!(setting, Setting::Workdir(_)) { workdir() } else { Action::None })
             }
         };
-        self.push(&instruction.text, created_by, action);
-        Ok(())
+        self.push(&instruction.text, created_by, action)
     }
 
-    fn push(&mut self, text: &str, created_by: String, action: Action) {
+    fn push(&mut self, text: &str, created_by: String, action: Action) -> Result<(), BuildError> {
         let step = Step { text: printable(text), line: self.line, ..self.draft.stage.from.clone() };
-        self.draft.stage.steps.push(PlannedStep { step, created_by, action });
+        self.draft.history_bytes += created_by.len() + HISTORY_ENTRY_OVERHEAD_BYTES;
+        let planned = PlannedStep { step, created_by, action };
+        self.inputs.budget.charge_for(&planned)?;
+        self.draft.stage.steps.push(planned);
+        Ok(())
     }
 }
 
@@ -153,6 +161,7 @@ pub(super) fn arguments(
             (None, Some(default)) => Some(scope.expand(default)?),
             (given, _) => given.or(inherited.get(&name)).cloned(),
         };
+        scope.budget.charge_for(&value)?;
         // A later default in the same instruction may use it.
         scope.variables.extend(value.clone().map(|value| (name.clone(), value)));
         declared.push((name, value));

@@ -227,7 +227,7 @@ fn copy_sources_and_destinations_are_normalized() {
     };
     let copy = last_copy("WORKDIR /w\nCOPY --chown=$BASE --chmod=$NONE --link ../a ./b/ .");
     assert_eq!(copy.sources, [files("a", None, false), files("b", None, false)]);
-    assert_eq!((copy.destination.as_str(), copy.into_directory, copy.link), ("/w", true, true));
+    assert_eq!((copy.destination.as_str(), copy.into_directory), ("/w", true));
     assert_eq!((copy.chown.as_deref(), copy.chmod), (Some("env"), None));
     assert_eq!(
         last_copy("COPY --parents ./a/b c/./d/* /").sources,
@@ -296,4 +296,34 @@ fn changes_edit_only_the_configuration() {
         apply_changes(&mut image, &strings(&["run x"])).unwrap_err().message,
         "RUN is not a valid change command"
     );
+}
+
+#[test]
+fn a_short_dockerfile_cannot_multiply_a_large_value() {
+    // `a` has 1 MiB.
+    let large = format!("FROM scratch AS large\nARG a={}\n{}", "x".repeat(1 << 10), "ARG a=$a$a\n".repeat(10));
+    let plan = |text: &str| plan_with(&format!("{large}{text}"), &BuildRequest::default());
+    plan("RUN x\nFROM large\nRUN y").unwrap();
+    let chained = (1..2000).map(|stage| format!("FROM s{} AS s{stage}\nUSER a\n", stage - 1)).collect::<Vec<_>>();
+    for text in [
+        "RUN x\n".repeat(200),
+        "FROM large\n".repeat(200),
+        format!("LABEL{}", " b=$a".repeat(200)),
+        format!("ARG{}", " a".repeat(200)),
+        format!("COPY --exclude=$a{} /", " b".repeat(200)),
+        format!("COPY{} b /", " --exclude=$a".repeat(5)),
+        format!("USER {}{}", "${b/$a/".repeat(5), "}".repeat(5)),
+        format!("WORKDIR $a\nRUN{} x", " --mount=type=tmpfs,target=b".repeat(200)),
+        format!("FROM scratch AS ports\nEXPOSE 1-65535\n{}", "FROM ports\n".repeat(200)),
+        format!("FROM scratch AS s0\n{}", chained.concat()),
+    ] {
+        let error = plan(&text).map(drop).unwrap_err();
+        assert!(error.message.contains("more than 128 MiB of memory") && error.line.is_some(), "{text:.40}: {error}");
+    }
+}
+
+#[test]
+fn a_long_dockerfile_with_many_variables_fits_in_memory() {
+    let variables = (0..200).map(|name| format!("ENV V{name}={}\n", "x".repeat(100))).collect::<Vec<_>>();
+    assert_eq!(target(&(variables.concat() + &"RUN x\n".repeat(1000))).steps.len(), 1200);
 }

@@ -24,6 +24,7 @@ pub struct TarReader<R> {
     padding: u64,
     /// Bytes of the source that were read so far.
     position: u64,
+    is_tar: bool,
 }
 
 /// Overrides from the pax and GNU headers that precede an entry.
@@ -40,12 +41,17 @@ struct Extension {
 
 impl<R: Read> TarReader<R> {
     pub fn new(source: R) -> Self {
-        Self { source, data: 0, padding: 0, position: 0 }
+        Self { source, data: 0, padding: 0, position: 0, is_tar: false }
     }
 
     /// Returns the offset in the source. Before any of an entry's data is read, this is where the data starts.
     pub fn position(&self) -> u64 {
         self.position
+    }
+
+    /// Returns whether a header had a valid checksum. An error is then not due to the source being another kind of file.
+    pub fn is_tar(&self) -> bool {
+        self.is_tar
     }
 
     /// The next entry; `None` at the end.
@@ -58,6 +64,7 @@ impl<R: Read> TarReader<R> {
             if !checksum_is_valid(&block) {
                 return Err(malformed(&header.path_bytes(), "its header checksum is wrong"));
             }
+            self.is_tar = true;
             let size =
                 field(&block, SIZE_AT).ok_or_else(|| malformed(&header.path_bytes(), "its size is not a number"))?;
             match block[TYPE_AT] {

@@ -110,7 +110,7 @@ impl ImageStore {
             let mut steps = self.inner.steps.lock();
             let step = steps.by_key.get_mut(key).filter(|step| step.base.as_ref() == base.id())?;
             step.usage.touch();
-            let (layers, created) = ([base.layers.as_slice(), step.layers.as_slice()].concat(), step.created.clone());
+            let (layers, created) = ([&*base.layers, step.layers.as_slice()].concat(), step.created.clone());
             steps.unsaved_since.get_or_insert_with(Instant::now);
             let digests = layers.iter().flat_map(StoredLayer::digests).collect();
             Some(((layers, created), digests))

@@ -27,7 +27,7 @@ use crate::{
     store::ImageStore,
 };
 
-/// A downloaded file, and what the server said about it.
+/// A downloaded file, and the metadata from its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Downloaded {
     pub digest: Digest,

@@ -33,7 +33,7 @@ use crate::{
 pub(crate) struct BlobSource {
     /// The file that it is read from, for messages.
     pub(crate) path: PathBuf,
-    /// `None` if only the upload can tell.
+    /// `None` if it is not known before the upload.
     pub(crate) digest: Option<Digest>,
     pub(crate) open: UploadBody,
 }
