@@ -244,6 +244,9 @@ pub trait ImageBackend: Send + Sync + 'static {
 
     async fn inspect_image(&self, name: &str) -> Result<ImageInspect, ApiError>;
 
+    /// Fails unless the image exists and is for the platform, which is `OS/ARCHITECTURE[/VARIANT]`.
+    async fn check_image_platform(&self, name: &str, platform: &str) -> Result<(), ApiError>;
+
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError>;
 
     /// Adds a name to an image. An empty tag means `latest`.

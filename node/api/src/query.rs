@@ -119,6 +119,8 @@ pub struct ImageListQuery {
     pub all: bool,
     /// Keys: before, dangling, label, reference, since, until.
     pub filters: Filters,
+    /// The earliest time of the `until` filter.
+    pub until: Option<Timestamp>,
     /// Fill `SharedSize`.
     pub shared_size: bool,
 }

@@ -1,11 +1,12 @@
 //! API backend for local images and registries.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{
-    self, AuthConfig, DistributionInspect, Filters, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary,
+    self, AuthConfig, DistributionInspect, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary,
     ProgressMessage,
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
@@ -41,7 +42,7 @@ impl ImageBackend for Daemon {
     }
 
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError> {
-        let filters = image_filters(&query.filters)?;
+        let filters = image_filters(&query)?;
         let records = self.images().list(&filters).map_err(|error| image_error(&error))?;
         let shared_sizes = if query.shared_size { self.images().shared_sizes() } else { BTreeMap::new() };
         let containers = self.worker.containers().list();
@@ -54,16 +55,25 @@ impl ImageBackend for Daemon {
     }
 
     async fn inspect_image(&self, name: &str) -> Result<ImageInspect, ApiError> {
-        self.images().inspect(name).map(inspect).map_err(|error| image_error(&error))
+        let record = self.images().inspect(name).map_err(|error| image_error(&error))?;
+        let layers = self.images().layers(&record.id).map_err(|error| image_error(&error))?;
+        Ok(ImageInspect { graph_driver: graph_driver(&layers), ..inspect(record) })
+    }
+
+    async fn check_image_platform(&self, name: &str, platform: &str) -> Result<(), ApiError> {
+        let (images, platform) = (self.images(), parse_platform(platform)?);
+        let checked = images.inspect(name).and_then(|image| images.check_platform(name, &image.id, platform.as_ref()));
+        checked.map_err(|error| image_error(&error))
     }
 
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError> {
-        let removed = self.images().remove(name, query.force).await.map_err(|error| image_error(&error))?;
+        let removed = self.images().remove(name, query.force).await.map_err(|error| self.removal_error(&error))?;
         Ok(removed.into_iter().map(delete_item).collect())
     }
 
     async fn tag_image(&self, name: &str, repository: &str, tag: &str) -> Result<(), ApiError> {
         let reference = parse(&with_tag(repository, tag))?;
+        check_unambiguous(&reference)?;
         self.images().tag(name, &reference).await.map_err(|error| image_error(&error))
     }
 
@@ -90,6 +100,15 @@ impl ImageBackend for Daemon {
 }
 
 impl Daemon {
+    /// Clients match on whether the container that uses an image is running or stopped, which the store does not know.
+    fn removal_error(&self, error: &ImageError) -> ApiError {
+        let ImageError::InUse { image, container } = error else { return image_error(error) };
+        let is_running = self.worker.containers().inspect(container).is_ok_and(|view| view.is_active());
+        let state = if is_running { "running" } else { "stopped" };
+        let reason = format!("image is being used by {state} container {container}");
+        ApiError::new(ErrorKind::Conflict, format!("conflict: unable to delete {image} (must be forced) - {reason}"))
+    }
+
     /// Checks credentials against a registry. Clients give the registry as a host or a URL; empty means the default
     /// registry.
     pub(super) async fn log_in(&self, auth: AuthConfig) -> Result<(), ApiError> {
@@ -148,7 +167,18 @@ pub(super) fn new_name(repository: &str, tag: &str) -> Result<Option<Reference>,
     if name.digest().is_some() || repository.contains('@') {
         return Err(ApiError::invalid_parameter(format!("cannot import digest reference {repository}: use a tag")));
     }
+    check_unambiguous(&name)?;
     Ok(Some(name))
+}
+
+/// A name such as `sha256:0123` would hide the image whose ID begins that way.
+fn check_unambiguous(name: &Reference) -> Result<(), ApiError> {
+    if name.familiar_name() == "sha256" {
+        return Err(ApiError::invalid_parameter(
+            "refusing to create an ambiguous tag using digest algorithm as name: use a repository other than sha256",
+        ));
+    }
+    Ok(())
 }
 
 pub(super) fn parse_platform(text: &str) -> Result<Option<image::Platform>, ApiError> {
@@ -206,7 +236,7 @@ fn push_result(progress: &image::Progress) -> Option<ProgressMessage> {
     })
 }
 
-fn image_filters(filters: &Filters) -> Result<ImageFilters, ApiError> {
+fn image_filters(ImageListQuery { filters, until, .. }: &ImageListQuery) -> Result<ImageFilters, ApiError> {
     let all = |key: &str| filters.values(key).map(str::to_owned).collect::<Vec<_>>();
     let dangling = match filters.values("dangling").next() {
         None => None,
@@ -217,19 +247,13 @@ fn image_filters(filters: &Filters) -> Result<ImageFilters, ApiError> {
             return Err(ApiError::invalid_parameter(text));
         }
     };
-    let until = match filters.values("until").next() {
-        None => None,
-        Some(text) => Some(text.parse().map_err(|_| {
-            ApiError::invalid_parameter(format!("invalid filter 'until={text}': expected a Unix timestamp"))
-        })?),
-    };
     Ok(ImageFilters {
         reference: all("reference"),
         dangling,
         label: all("label"),
-        before: filters.values("before").next().map(str::to_owned),
-        since: filters.values("since").next().map(str::to_owned),
-        until,
+        before: all("before"),
+        since: all("since"),
+        until: until.map(|time| time.unix_nanos()),
     })
 }
 
@@ -298,16 +322,17 @@ fn inspect(record: ImageRecord) -> ImageInspect {
     }
 }
 
+/// Takes the layers' directories, top first.
+fn graph_driver(layers: &[PathBuf]) -> types::GraphDriver {
+    let mut paths = layers.iter().map(|path| path.display().to_string());
+    let directories = [("UpperDir", paths.next().unwrap_or_default()), ("LowerDir", Vec::from_iter(paths).join(":"))];
+    let data = directories.into_iter().filter(|(_, path)| !path.is_empty()).map(|(key, path)| (key.to_owned(), path));
+    types::GraphDriver { name: "overlay2".to_owned(), data: data.collect() }
+}
+
 fn image_config(config: image::ContainerConfig) -> types::ImageConfig {
     let keys = |names: Vec<String>| names.into_iter().map(|name| (name, types::Empty {})).collect();
-    let healthcheck = config.healthcheck.map(|check| types::HealthConfig {
-        test: check.test,
-        interval: check.interval,
-        timeout: check.timeout,
-        start_period: check.start_period,
-        start_interval: check.start_interval,
-        retries: check.retries,
-    });
+    let healthcheck = config.healthcheck.map(crate::convert::health_config);
     types::ImageConfig {
         user: config.user,
         exposed_ports: keys(config.exposed_ports),
@@ -315,12 +340,12 @@ fn image_config(config: image::ContainerConfig) -> types::ImageConfig {
         entrypoint: config.entrypoint,
         cmd: config.cmd,
         healthcheck,
-        volumes: keys(config.volumes),
+        volumes: (!config.volumes.is_empty()).then(|| keys(config.volumes)),
         working_dir: config.working_dir,
         labels: config.labels.into_iter().collect(),
         stop_signal: config.stop_signal,
         shell: config.shell.unwrap_or_default(),
-        on_build: config.on_build.unwrap_or_default(),
+        on_build: config.on_build,
     }
 }
 

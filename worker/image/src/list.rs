@@ -1,27 +1,27 @@
 //! Lists images with Docker's filters.
 //!
-//! Works on an index snapshot and does no I/O. As in Docker, values of one filter are ORed, while different filters and
-//! all labels are ANDed.
+//! Works on an index snapshot and does no I/O. As in Docker, an image must match one of the `reference` patterns, and
+//! every value of the other filters.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{digest::ImageId, error::ImageError, record::ImageRecord, reference::Reference, store::ImageStore};
 
 /// Which images to list; the default is all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageFilters {
-    /// Patterns (`*`, `?`, `[a-z]`) of familiar names, with or without a tag.
+    /// Patterns (`*`, `?`, `[a-z]`) of familiar or full names, with or without a tag.
     pub reference: Vec<String>,
-    /// `true` selects only untagged images, `false` only tagged ones.
+    /// `true` selects only untagged images, `false` only those with a tag or a digest.
     pub dangling: Option<bool>,
     /// `key` or `key=value`.
     pub label: Vec<String>,
-    /// Built before this image (name or id).
-    pub before: Option<String>,
-    /// Built after this image (name or id).
-    pub since: Option<String>,
-    /// Built before this Unix time, in seconds.
-    pub until: Option<i64>,
+    /// Built before these images (names or IDs).
+    pub before: Vec<String>,
+    /// Built after these images (names or IDs).
+    pub since: Vec<String>,
+    /// Built before this Unix time, in nanoseconds.
+    pub until: Option<i128>,
 }
 
 impl ImageStore {
@@ -31,22 +31,23 @@ impl ImageStore {
     /// # Errors
     /// Fails if the image named by `before` or `since` does not exist.
     pub fn list(&self, filters: &ImageFilters) -> Result<Vec<ImageRecord>, ImageError> {
-        let created = |name: &Option<String>| -> Result<Option<i64>, ImageError> {
-            name.as_deref().map(|name| self.inspect(name).map(|record| record.created_seconds())).transpose()
+        let created = |names: &[String]| -> Result<Vec<Option<i128>>, ImageError> {
+            names.iter().map(|name| Ok(self.inspect(name)?.created_nanos())).collect()
         };
-        let (before, since) = (created(&filters.before)?, created(&filters.since)?);
+        let before = created(&filters.before)?.into_iter().flatten().chain(filters.until).min();
+        let since = created(&filters.since)?.into_iter().flatten().max();
         let snapshot = self.snapshot();
         let mut records: Vec<ImageRecord> = snapshot.records().collect();
         records.retain_mut(|record| {
-            let built = record.created_seconds();
+            let built = record.created_nanos().unwrap_or(0);
+            let (has_tag, has_digest) = (!record.repo_tags.is_empty(), !record.repo_digests.is_empty());
             before.is_none_or(|limit| built < limit)
                 && since.is_none_or(|limit| built > limit)
-                && filters.until.is_none_or(|limit| built < limit)
-                && filters.dangling.is_none_or(|wanted| wanted == record.repo_tags.is_empty())
+                && filters.dangling.is_none_or(|wanted| if wanted { !has_tag } else { has_tag || has_digest })
                 && filters.label.iter().all(|label| has_label(record, label))
                 && retain_matching_names(record, &filters.reference)
         });
-        records.sort_by(|a, b| (b.created_seconds(), &a.id).cmp(&(a.created_seconds(), &b.id)));
+        records.sort_by_cached_key(|record| (Reverse(record.created_nanos()), record.id.clone()));
         Ok(records)
     }
 
@@ -79,10 +80,9 @@ fn retain_matching_names(record: &mut ImageRecord, patterns: &[String]) -> bool 
         return true;
     }
     let matches = |familiar: &String| {
-        let name = Reference::parse(familiar).map(|reference| reference.familiar_name()).unwrap_or_default();
-        patterns
-            .iter()
-            .any(|pattern| glob(pattern.as_bytes(), familiar.as_bytes()) || glob(pattern.as_bytes(), name.as_bytes()))
+        let Ok(name) = Reference::parse(familiar) else { return false };
+        let forms = [familiar.clone(), name.familiar_name(), name.to_string(), name.name()];
+        patterns.iter().any(|pattern| forms.iter().any(|form| glob(pattern.as_bytes(), form.as_bytes())))
     };
     record.repo_tags.retain(matches);
     record.repo_digests.retain(matches);

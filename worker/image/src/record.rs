@@ -61,6 +61,11 @@ impl ImageRecord {
     pub fn created_seconds(&self) -> i64 {
         unix_seconds(self.created.as_deref().unwrap_or_default())
     }
+
+    /// Returns the build time in Unix nanoseconds, if it is known.
+    pub(super) fn created_nanos(&self) -> Option<i128> {
+        parse_time(self.created.as_deref()?).map(time::OffsetDateTime::unix_timestamp_nanos)
+    }
 }
 
 /// An OCI content descriptor.
@@ -216,8 +221,11 @@ fn malformed(error: serde_json::Error) -> ImageError {
 
 /// Converts an RFC 3339 timestamp to Unix seconds. Returns 0, like Docker's zero time, if it is invalid.
 pub(super) fn unix_seconds(text: &str) -> i64 {
-    time::OffsetDateTime::parse(text, &time::format_description::well_known::Rfc3339)
-        .map_or(0, time::OffsetDateTime::unix_timestamp)
+    parse_time(text).map_or(0, time::OffsetDateTime::unix_timestamp)
+}
+
+fn parse_time(text: &str) -> Option<time::OffsetDateTime> {
+    time::OffsetDateTime::parse(text, &time::format_description::well_known::Rfc3339).ok()
 }
 
 fn keys_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {

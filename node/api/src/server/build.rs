@@ -35,7 +35,12 @@ async fn build(State(app): State<App>, params: Params, headers: HeaderMap, body:
     let stopped = stream::once(async move { shutdown.is_cancelled() }).filter_map(|is_stopping| async move {
         is_stopping.then(|| ProgressMessage::failure("the build was cancelled because the daemon is stopping"))
     });
-    let lines = messages.take_until(app.shutdown.cancelled_owned()).chain(stopped).map(|message| {
+    let is_buildkit = params.text("version") == "2";
+    let lines = messages.take_until(app.shutdown.cancelled_owned()).chain(stopped).map(move |mut message| {
+        // Clients of BuildKit tell the image's ID from other `aux` messages by this name.
+        if is_buildkit && message.aux.is_some() {
+            "moby.image.id".clone_into(&mut message.id);
+        }
         let json = serde_json::to_string(&message).map_err(|error| ApiError::from_source(&error))?;
         Ok((json + "\r\n").into())
     });
@@ -92,11 +97,12 @@ fn check_supported(params: &Params) -> Result<(), ApiError> {
         return Err(ApiError::invalid_parameter(format!("unsupported isolation: {isolation:?}: use default")));
     }
     match params.text("version") {
-        "" | "1" if json::<Vec<Value>>(params, "outputs")?.is_empty() => Ok(()),
-        "" | "1" | "2" => Err(ApiError::not_implemented(
-            "POST /build does not support version=2 or outputs: use version=1, or build with buildx",
+        "2" if !params.text("session").is_empty() => Err(ApiError::not_implemented(
+            "POST /build does not support version=2 with a session: send the context in the body, or build with buildx",
         )),
-        version => Err(ApiError::invalid_parameter(format!("invalid version {version:?}: use 1"))),
+        "" | "1" | "2" if json::<Vec<Value>>(params, "outputs")?.is_empty() => Ok(()),
+        "" | "1" | "2" => Err(ApiError::not_implemented("POST /build does not support outputs: build with buildx")),
+        version => Err(ApiError::invalid_parameter(format!("invalid version {version:?}: use 1 or 2"))),
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) async fn push(
     params: &Params,
     auth: AuthConfig,
 ) -> HandlerResult {
-    let platform = if version.before(46) { String::new() } else { platform(params)? };
+    let platform = if version.before(46) { String::new() } else { platform(params, "platform")? };
     let request = PushRequest { image: name.to_owned(), tag: params.text("tag").to_owned(), platform, auth };
     response::progress(app.backend.push_image(request).await?, &app.shutdown).await
 }
@@ -39,7 +39,7 @@ pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, par
     if names.is_empty() {
         return Err(ApiError::invalid_parameter("names is empty: specify the images to save"));
     }
-    let platform = if version.before(48) { String::new() } else { platform(params)? };
+    let platform = if version.before(48) { String::new() } else { platform(params, "platform")? };
     let chunks = app.backend.save_images(names, &platform).await?;
     let shutdown = app.shutdown.clone();
     let chunks = chunks
@@ -60,7 +60,7 @@ pub(super) async fn load(
     body: Body,
 ) -> HandlerResult {
     let archive = upload(&app, body);
-    let platform = if version.before(48) { String::new() } else { platform(&params)? };
+    let platform = if version.before(48) { String::new() } else { platform(&params, "platform")? };
     let messages = app.backend.load_image(archive, &platform, params.flag_or("quiet", true)).await;
     let messages = stream::iter([messages]).try_flatten();
     let messages = messages.map(|message| Ok(message.unwrap_or_else(|error| ProgressMessage::failure(error.message))));
@@ -115,9 +115,9 @@ fn flag_filter(filters: &Filters, key: &'static str) -> Result<Option<bool>, Api
     Ok(filters.values(key).next().map(|value| matches!(value, "true" | "1")))
 }
 
-/// Converts the `platform` parameter from an OCI platform in JSON to `OS/ARCHITECTURE[/VARIANT]`.
-fn platform(params: &Params) -> Result<String, ApiError> {
-    let text = match params.all("platform").as_slice() {
+/// Converts a parameter from an OCI platform in JSON to `OS/ARCHITECTURE[/VARIANT]`.
+pub(super) fn platform(params: &Params, name: &str) -> Result<String, ApiError> {
+    let text = match params.all(name).as_slice() {
         [] => return Ok(String::new()),
         [text] if text.is_empty() => return Ok(String::new()),
         [text] => text.clone(),

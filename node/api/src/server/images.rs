@@ -7,12 +7,13 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 
 use super::app::App;
-use super::params::{Params, RegistryAuth};
+use super::params::{Params, RegistryAuth, parse_time};
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
 use super::{image_transfer, usage, version_gates};
 use crate::error::ApiError;
 use crate::query::{ImageListQuery, ImageRemoveQuery, PullRequest};
+use crate::types::{Filters, Timestamp};
 
 pub(super) fn routes() -> Router<App> {
     Router::new()
@@ -24,11 +25,12 @@ pub(super) fn routes() -> Router<App> {
 }
 
 async fn list(State(app): State<App>, Extension(version): Extension<ApiVersion>, params: Params) -> HandlerResult {
-    let query = ImageListQuery {
-        all: params.flag("all"),
-        filters: params.filters(&["before", "dangling", "label", "reference", "since", "until"])?,
-        shared_size: params.flag("shared-size"),
-    };
+    let mut filters = params.filters(&["before", "dangling", "label", "reference", "since", "until"])?;
+    if version.before(25) && !filters.contains("reference") && !params.text("filter").is_empty() {
+        filters.insert("reference", params.text("filter"));
+    }
+    let until = until(&filters)?;
+    let query = ImageListQuery { all: params.flag("all"), filters, until, shared_size: params.flag("shared-size") };
     let mut images = app.backend.list_images(query).await?;
     for image in &mut images {
         version_gates::image_summary(version, image);
@@ -37,6 +39,26 @@ async fn list(State(app): State<App>, Extension(version): Extension<ApiVersion>,
         }
     }
     response::json(&images)
+}
+
+fn until(filters: &Filters) -> Result<Option<Timestamp>, ApiError> {
+    let now = Timestamp(time::OffsetDateTime::now_utc());
+    let times = filters.values("until").map(|text| {
+        parse_time(text, now).ok_or_else(|| {
+            ApiError::invalid_parameter(format!(
+                "invalid filter 'until={text}': expected a duration such as 24h, an RFC 3339 time or a Unix timestamp"
+            ))
+        })
+    });
+    Ok(times.collect::<Result<Vec<_>, _>>()?.into_iter().min_by_key(Timestamp::unix_nanos))
+}
+
+/// Fails if the parameter `key` names a platform that the image is not for.
+async fn check_platform(app: &App, image: &str, params: &Params, key: &str) -> Result<(), ApiError> {
+    match image_transfer::platform(params, key)?.as_str() {
+        "" => Ok(()),
+        platform => app.backend.check_image_platform(image, platform).await,
+    }
 }
 
 /// Handles pull and import.
@@ -71,12 +93,20 @@ async fn read(
         None if rest == "search" => image_transfer::search(&app, &params, auth.unwrap_or_default()).await,
         None if rest == "get" => image_transfer::save(&app, version, params.all("names"), &params).await,
         Some((name, "get")) => image_transfer::save(&app, version, vec![name.to_owned()], &params).await,
-        Some((name, "history")) => response::json(&app.backend.image_history(name).await?),
+        Some((name, "history")) => {
+            if !version.before(48) {
+                check_platform(&app, name, &params, "platform").await?;
+            }
+            response::json(&app.backend.image_history(name).await?)
+        }
         Some((_, "attestations")) => Err(ApiError::not_implemented(
             "the legacy image store does not support attestations: like it, Shoal stores only the image itself; read \
              them from the registry",
         )),
         Some((name, "json")) => {
+            if !version.before(49) {
+                check_platform(&app, name, &params, "platform").await?;
+            }
             let mut image = app.backend.inspect_image(name).await?;
             version_gates::image_inspect(version, &mut image);
             response::json(&image)
@@ -102,7 +132,15 @@ async fn tag_or_push(
     }
 }
 
-async fn remove(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
+async fn remove(
+    State(app): State<App>,
+    Extension(version): Extension<ApiVersion>,
+    Path(name): Path<String>,
+    params: Params,
+) -> HandlerResult {
+    if !version.before(50) {
+        check_platform(&app, &name, &params, "platforms").await?;
+    }
     let query = ImageRemoveQuery { force: params.flag("force"), keep_parents: params.flag("noprune") };
     response::json(&app.backend.remove_image(&name, query).await?)
 }

@@ -18,7 +18,7 @@ pub(super) async fn ping(State(app): State<App>) -> Response {
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),
-        // Clients with buildx use it regardless. Version 2 would make the others send `POST /build?version=2`.
+        // Clients with buildx use it regardless. Version 2 would make the others send `POST /build` with a session.
         (HeaderName::from_static("builder-version"), "1"),
         (HeaderName::from_static("swarm"), swarm),
     ];

@@ -79,6 +79,10 @@ pub(super) fn image_summary(version: ApiVersion, image: &mut ImageSummary) {
 pub(super) fn image_inspect(version: ApiVersion, image: &mut ImageInspect) {
     if version.before(44) {
         image.virtual_size = Some(image.size);
+        image.created.get_or_insert_default();
+    }
+    if version.before(45) {
+        image.container_config = Some(image.config.clone());
     }
 }
 

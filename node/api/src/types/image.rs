@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::container::GraphDriver;
 use super::container_spec::HealthConfig;
 use super::embedded::Empty;
 use super::json::unset;
@@ -47,6 +48,9 @@ pub struct ImageInspect {
     pub comment: String,
     #[serde(skip_serializing_if = "unset")]
     pub created: Option<Timestamp>,
+    /// The same as `config`. The server sets it for clients before API 1.45.
+    #[serde(skip_serializing_if = "unset")]
+    pub container_config: Option<ImageConfig>,
     pub docker_version: String,
     pub author: String,
     pub config: ImageConfig,
@@ -59,6 +63,7 @@ pub struct ImageInspect {
     /// The same as `size`. The server sets it for clients before API 1.44.
     #[serde(skip_serializing_if = "unset")]
     pub virtual_size: Option<i64>,
+    pub graph_driver: GraphDriver,
     #[serde(rename = "RootFS")]
     pub root_fs: RootFs,
     pub metadata: ImageMetadata,
@@ -79,16 +84,14 @@ pub struct ImageConfig {
     pub cmd: Option<Vec<String>>,
     #[serde(skip_serializing_if = "unset")]
     pub healthcheck: Option<HealthConfig>,
-    #[serde(skip_serializing_if = "unset")]
-    pub volumes: BTreeMap<String, Empty>,
+    pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
     pub labels: StringMap,
     #[serde(skip_serializing_if = "unset")]
     pub stop_signal: String,
     #[serde(skip_serializing_if = "unset")]
     pub shell: Vec<String>,
-    #[serde(skip_serializing_if = "unset")]
-    pub on_build: Vec<String>,
+    pub on_build: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -105,8 +105,8 @@ ONBUILD RUN echo triggered > /triggered
 FROM parent
 ARG WORD=default
 ENV GREETING="hello $WORD"
-RUN mkdir /real && ln -s /real /link && rm /bin/yes
-COPY --chown=guest --chmod=640 *.txt /link/
+RUN mkdir -m 1777 /real && ln -s /real /link && rm /bin/yes
+COPY --link --chown=guest --chmod=640 *.txt /link/
 COPY --from=tools /out /tools
 COPY --parents src/./**/*.rs /code/
 COPY --link --exclude=*.rs src /assets
@@ -166,9 +166,12 @@ fn instructions_make_the_files_and_the_configuration() {
         "/assets/deep/lib.rs\n/assets/logo.png\n/bundle/src/deep/lib.rs\n/code/deep/lib.rs\n/code/main.rs\n/real/a.txt\n/real/b.txt"
     );
     assert_eq!(project.shell("stat -c '%a %u:%g' /real/a.txt; stat -c '%h %u' /tools/same"), "640 1000:1000\n2 1000");
+    assert_eq!(project.shell("stat -c '%a %u' /real; readlink /link"), "1777 0\n/real");
     assert_eq!(project.shell("stat -c %u /tools /home/guest /home/guest/mine"), "1000\n1000\n1000");
 
-    project.post("squash=1&extrahosts=extra.test:192.0.2.1", "");
+    let response = project.post("version=2&squash=1&extrahosts=extra.test:192.0.2.1", "");
+    let aux = format!(r#"{{"id":"moby.image.id","aux":{{"ID":"{}"}}}}"#, project.inspect("{{.Id}}"));
+    assert!(response.contains(&aux), "{response}");
     assert_eq!(project.inspect("{{len .RootFS.Layers}}"), "2");
     assert_eq!(project.shell("test ! -e /bin/yes; cat /tools/tool"), "tool");
     assert_eq!(project.swarm.cli_ok("ps --all --quiet"), "");

@@ -62,6 +62,17 @@ fn an_imported_image_runs_is_counted_and_is_pruned() {
     assert_eq!(swarm.cli_ok(&format!("run --name user {image}")), "imported");
     assert_eq!(swarm.cli_ok("images --quiet --no-trunc"), id);
 
+    let old = |filter: &str| swarm.cli_ok(&format!("images --quiet --no-trunc --filter until={filter}"));
+    assert_eq!([old("24h"), old("2999-01-01T00:00:00Z")], ["", id.as_str()]);
+    for command in ["inspect", "history", "rm"] {
+        let error = swarm.cli(0, &["image", command, "--platform", "linux/s390x", &image]).expect_failure();
+        assert!(error.contains("does not match the specified platform"), "{command}: {error}");
+    }
+    assert!(swarm.cli(0, &["rmi", &id]).expect_failure().contains("being used by stopped container"));
+    assert!(swarm.cli(0, &["tag", &image, "sha256:0123"]).expect_failure().contains("ambiguous tag"));
+    let top = swarm.cli(0, &["image", "inspect", "--format", "{{.GraphDriver.Data.UpperDir}}", &image]);
+    assert!(fs::exists(format!("{}/busybox", top.ok())).unwrap());
+
     let images = || swarm.cli_ok("system df --format {{.Active}},{{.Reclaimable}}").lines().next().unwrap().to_owned();
     assert_eq!(images(), "1,0B (0%)");
     swarm.cli_ok(&format!("tag {image} {spare}"));

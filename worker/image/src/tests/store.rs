@@ -70,13 +70,34 @@ async fn filters_pick_images() {
     let count = |filters: ImageFilters| store.list(&filters).unwrap().len();
     let by = |reference: &str| ImageFilters { reference: vec![reference.into()], ..ImageFilters::default() };
     assert_eq!([by("web"), by("web:1"), by("w*:?"), by("other")].map(count), [1, 1, 1, 0]);
+    assert_eq!([by("docker.io/library/web"), by("docker.io/library/web:1"), by("docker.io/*")].map(count), [1, 1, 0]);
     let labelled = |label: &str| ImageFilters { label: vec![label.into()], ..ImageFilters::default() };
     assert_eq!([labelled("made"), labelled("made=test"), labelled("made=x"), labelled("x")].map(count), [1, 1, 0, 0]);
     let dangling = |dangling| ImageFilters { dangling: Some(dangling), ..ImageFilters::default() };
     assert_eq!([dangling(false), dangling(true)].map(count), [1, 0]);
     assert_eq!(count(ImageFilters { until: Some(0), ..ImageFilters::default() }), 0);
-    assert_eq!(count(ImageFilters { before: Some(id.to_string()), ..ImageFilters::default() }), 0);
-    assert!(store.list(&ImageFilters { since: Some("missing".into()), ..ImageFilters::default() }).is_err());
+    assert_eq!(count(ImageFilters { before: vec![id.to_string()], ..ImageFilters::default() }), 0);
+    assert!(store.list(&ImageFilters { since: vec!["missing".into()], ..ImageFilters::default() }).is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn images_of_the_same_second_are_ordered_and_filtered() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (store, base) = with_image(scratch.path(), &image("web")).await;
+    let mut ids = Vec::new();
+    for tenth in 1..=4 {
+        let (chain, mut config) = store.open_image(&base).await.unwrap();
+        config.created = Some(format!("2999-01-01T00:00:00.{tenth}Z"));
+        let new = crate::NewImage { chain, config, parent: None, names: Vec::new() };
+        ids.push(store.create_image(new).await.unwrap().to_string());
+    }
+    let list = |since: &[String], before: &[String]| -> Vec<String> {
+        let filters = ImageFilters { since: since.to_vec(), before: before.to_vec(), ..ImageFilters::default() };
+        store.list(&filters).unwrap().iter().map(|record| record.id.to_string()).collect()
+    };
+    assert_eq!(list(&ids[..1], &[]), [3, 2, 1].map(|index| ids[index].clone()));
+    assert_eq!(list(&ids[..2], &ids[3..]), ids[2..3]);
+    assert_eq!(list(&ids[..1], &ids[2..]), ids[1..2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

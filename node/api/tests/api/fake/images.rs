@@ -71,6 +71,11 @@ impl ImageBackend for Fake {
         })
     }
 
+    async fn check_image_platform(&self, name: &str, platform: &str) -> Result<(), ApiError> {
+        self.record(format!("check_image_platform({name}, {platform})"));
+        if platform == "linux/amd64" { Ok(()) } else { Err(ApiError::not_found("the image is for linux/amd64")) }
+    }
+
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError> {
         self.record(format!("remove_image({name}, {query:?})"));
         Ok(vec![ImageDeleteItem { untagged: name.into(), ..ImageDeleteItem::default() }])
