@@ -1,6 +1,6 @@
 //! Execs: commands that run inside a running container. Each is created, started once, and remembered after it exits.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -22,6 +22,7 @@ use tokio::net::unix::pipe;
 use tokio::sync::watch;
 
 use crate::engine::{Inner, runtime_id};
+use crate::history::History;
 use crate::limits::EXEC_HISTORY;
 use crate::process::all_capabilities;
 use crate::threads::Work;
@@ -101,9 +102,9 @@ pub(crate) struct Execs {
 
 #[derive(Debug)]
 struct ExecTable {
-    execs: BoundedMap<Exec>,
+    execs: History<Exec>,
     /// Exit codes that arrived before the keeper's reply to the start.
-    early: BoundedMap<i32>,
+    early: History<i32>,
 }
 
 #[derive(Debug)]
@@ -113,41 +114,10 @@ struct Exec {
     exited: watch::Sender<bool>,
 }
 
-/// A map that drops its oldest entry when it is full.
-#[derive(Debug)]
-struct BoundedMap<T> {
-    entries: BTreeMap<String, T>,
-    order: VecDeque<String>,
-    capacity: usize,
-}
-
-impl<T> BoundedMap<T> {
-    fn new(capacity: usize) -> Self {
-        Self { entries: BTreeMap::new(), order: VecDeque::new(), capacity }
-    }
-
-    fn insert(&mut self, key: String, value: T) {
-        while self.order.len() >= self.capacity {
-            if let Some(oldest) = self.order.pop_front() {
-                self.entries.remove(&oldest);
-            }
-        }
-        self.order.push_back(key.clone());
-        self.entries.insert(key, value);
-    }
-
-    fn get_mut(&mut self, key: &str) -> Option<&mut T> {
-        self.entries.get_mut(key)
-    }
-
-    fn iter(&self) -> impl Iterator<Item = (&String, &T)> {
-        self.entries.iter()
-    }
-}
-
 impl Default for Execs {
     fn default() -> Self {
-        let table = ExecTable { execs: BoundedMap::new(EXEC_HISTORY), early: BoundedMap::new(EXEC_HISTORY) };
+        let execs = History::new(EXEC_HISTORY, |exec: &Exec| exec.view.running);
+        let table = ExecTable { execs, early: History::new(EXEC_HISTORY, |_| false) };
         Self { table: Mutex::new(table) }
     }
 }
@@ -346,13 +316,12 @@ impl Inner {
     }
 
     fn finish_exec(&self, id: &str, code: i32) {
-        // The exec may have been dropped from the history.
-        let _forgotten = self.execs.with(id, |exec| {
+        // The client reads the exit code next, however long ago the exec started.
+        if let Some(exec) = self.execs.lock().execs.renew(id) {
             exec.view.running = false;
             exec.view.exit_code.get_or_insert(code);
             exec.exited.send_replace(true);
-            Ok(())
-        });
+        }
     }
 }
 

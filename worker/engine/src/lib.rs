@@ -28,6 +28,7 @@ mod exec;
 mod files;
 mod health;
 mod held;
+mod history;
 mod hosts_file;
 mod index;
 mod lifecycle;

@@ -37,7 +37,7 @@ pub(crate) const START_WAIT: Duration = Duration::from_secs(10);
 pub(crate) const PORTS_MAX: usize = 4096;
 /// Events kept for late and slow subscribers: a few minutes on a busy host.
 pub(crate) const EVENT_HISTORY: usize = 1024;
-/// Execs whose result is kept; the oldest is dropped first. Clients read the result right after the exit.
+/// Execs that are kept besides the running ones; the oldest is dropped first. Clients read the result right after the exit.
 pub(crate) const EXEC_HISTORY: usize = 1024;
 /// Health check results kept per container, as in Docker.
 pub(crate) const HEALTH_RESULTS_KEPT: usize = 5;
