@@ -1,6 +1,7 @@
 //! The container data that the keeper (the container supervisor) reports: state, exit status, resource usage and
 //! events.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -193,17 +194,23 @@ impl fmt::Display for ExecId {
 }
 
 /// A container's current resource usage. A value is `None` if the host's kernel does not track it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stats {
     /// Memory in use, including page cache, in bytes.
     pub memory_usage: Option<u64>,
     /// The reclaimable page cache in `memory_usage` (`total_inactive_file`), in bytes.
     pub memory_inactive_file: Option<u64>,
+    /// The counters of `memory.stat`, whose names depend on the cgroup version.
+    pub memory_counters: BTreeMap<String, u64>,
+    /// The highest `memory_usage` so far, in bytes. Only on cgroup v1, as in Docker.
+    pub memory_peak: Option<u64>,
     /// The effective memory limit in bytes, or `None` if unlimited.
     pub memory_limit: Option<u64>,
     /// CPU time since the container started, in nanoseconds.
     pub cpu_total: Option<u64>,
+    /// `cpu_total` for each CPU. Empty on cgroup v2.
+    pub cpu_each: Vec<u64>,
     /// CPU time in the kernel, in nanoseconds.
     pub cpu_kernel: Option<u64>,
     /// CPU time in user space, in nanoseconds.

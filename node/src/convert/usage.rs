@@ -23,11 +23,14 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
     let blocks = blocks
         .into_iter()
         .filter_map(|(op, value)| Some(BlkioEntry { op: op.to_owned(), value: value?, ..BlkioEntry::default() }));
+    // An older keeper reports no other memory counter.
+    let inactive = stats.memory_inactive_file.map(|bytes| ("inactive_file".to_owned(), bytes));
     ContainerStats {
         read: timestamp(sample.read),
         cpu_stats: CpuStats {
             cpu_usage: CpuUsage {
                 total_usage: or_zero(stats.cpu_total),
+                percpu_usage: stats.cpu_each,
                 usage_in_kernelmode: or_zero(stats.cpu_kernel),
                 usage_in_usermode: or_zero(stats.cpu_user),
             },
@@ -41,7 +44,8 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
         },
         memory_stats: MemoryStats {
             usage: or_zero(stats.memory_usage),
-            stats: stats.memory_inactive_file.map(|bytes| ("inactive_file".to_owned(), bytes)).into_iter().collect(),
+            max_usage: or_zero(stats.memory_peak),
+            stats: stats.memory_counters.into_iter().chain(inactive).collect(),
             limit: stats.memory_limit.unwrap_or(memory).min(memory),
         },
         pids_stats: PidsStats { current: or_zero(stats.pids), limit: or_zero(stats.pids_limit) },

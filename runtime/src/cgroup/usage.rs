@@ -1,5 +1,6 @@
 //! Reads a cgroup's usage, limits and OOM kills.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -36,8 +37,11 @@ fn v1(location: &CgroupLocation) -> Stats {
     Stats {
         memory_usage: number("memory", "memory.usage_in_bytes"),
         memory_inactive_file: keyed(&memory, "total_inactive_file"),
+        memory_counters: counters(&memory),
+        memory_peak: number("memory", "memory.max_usage_in_bytes"),
         memory_limit: number("memory", "memory.limit_in_bytes").filter(|limit| *limit < V1_NO_LIMIT),
         cpu_total: number("cpuacct", "cpuacct.usage"),
+        cpu_each: file("cpuacct", "cpuacct.usage_percpu").split_whitespace().flat_map(str::parse).collect(),
         cpu_kernel: ticks("system"),
         cpu_user: ticks("user"),
         cpu_periods: keyed(&cpu, "nr_periods"),
@@ -60,8 +64,11 @@ fn v2(location: &CgroupLocation) -> Stats {
     Stats {
         memory_usage: number("memory.current"),
         memory_inactive_file: keyed(&memory, "inactive_file"),
+        memory_counters: counters(&memory),
+        memory_peak: None,
         memory_limit: number("memory.max"),
         cpu_total: micros("usage_usec"),
+        cpu_each: Vec::new(),
         cpu_kernel: micros("system_usec"),
         cpu_user: micros("user_usec"),
         cpu_periods: keyed(&cpu, "nr_periods"),
@@ -77,6 +84,12 @@ fn v2(location: &CgroupLocation) -> Stats {
 /// Returns the number that follows `key` in a file of `key number` lines.
 fn keyed(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok())
+}
+
+/// Parses a file of `key number` lines.
+fn counters(text: &str) -> BTreeMap<String, u64> {
+    let pairs = text.lines().filter_map(|line| line.split_once(' '));
+    pairs.filter_map(|(key, number)| Some((key.to_owned(), number.trim().parse().ok()?))).collect()
 }
 
 /// Sums the number that follows `marker` on each per-device line. Returns `None` if no line matches.
@@ -104,6 +117,7 @@ mod tests {
         let text = "oom_kill_disable 0\nunder_oom 0\noom_kill 3\n";
         assert_eq!(keyed(text, "oom_kill"), Some(3));
         assert_eq!(keyed(text, "oom"), None);
+        assert_eq!(counters("anon 1\nfile 2\n"), [("anon".to_owned(), 1), ("file".to_owned(), 2)].into());
     }
 
     #[test]

@@ -47,6 +47,9 @@ pub struct CpuStats {
 #[serde(default)]
 pub struct CpuUsage {
     pub total_usage: u64,
+    /// Only on cgroup v1.
+    #[serde(skip_serializing_if = "unset")]
+    pub percpu_usage: Vec<u64>,
     pub usage_in_kernelmode: u64,
     pub usage_in_usermode: u64,
 }
@@ -66,7 +69,10 @@ pub struct ThrottlingData {
 pub struct MemoryStats {
     #[serde(skip_serializing_if = "unset")]
     pub usage: u64,
-    /// Contains `inactive_file`, the reclaimable page cache, which clients subtract from `usage`.
+    /// Only on cgroup v1.
+    #[serde(skip_serializing_if = "unset")]
+    pub max_usage: u64,
+    /// The cgroup's `memory.stat`. Clients subtract `inactive_file`, the reclaimable page cache, from `usage`.
     #[serde(skip_serializing_if = "unset")]
     pub stats: BTreeMap<String, u64>,
     /// The host's memory when the container has no limit.
