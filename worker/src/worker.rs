@@ -167,7 +167,7 @@ impl Membership {
         let tunnel_keys = scope.tunnel_keys();
         let attachments = saved.assignments.as_ref().map(|set| set.attachments.clone()).unwrap_or_default();
         let attachment_requests =
-            self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.should_run(id));
+            self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.may_run(id));
         let endpoints = SwarmEndpoints::new(networks);
         let runner = ActionRunner::new(
             Arc::new(images),

@@ -1,12 +1,13 @@
 //! Lists and inspects this node's containers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
 use shoal_api::types::{ContainerInspect, ContainerSummary, Filters, GraphDriver, PortSummary};
 use shoal_api::{ApiError, ContainerListQuery};
-use shoal_engine::{ContainerSpec, ContainerView, Owner, RunState};
+use shoal_engine::{ContainerSpec, ContainerView, HealthStatus, Owner, RunState};
 use shoal_proto::model::Timestamp;
 
 use super::Daemon;
@@ -55,7 +56,7 @@ impl Daemon {
             for (target, name) in spec.iter().flat_map(bridge_links) {
                 link_names.entry(target.to_owned()).or_default().push(name);
             }
-            if !filter.matches_record(view) {
+            if !filter.matches_record(view) || !self.has_ancestor(view, &query.filters) {
                 continue;
             }
             let (mut summary, health) = self.with_facts(view, spec.as_ref(), |facts| {
@@ -83,9 +84,29 @@ impl Daemon {
         describe: impl FnOnce(ContainerFacts<'_>) -> T,
     ) -> T {
         // The container may have just been removed.
-        let health = self.worker.containers().health(&view.record.id).unwrap_or_default();
+        let mut health = self.worker.containers().health(&view.record.id).unwrap_or_default();
+        // As in Docker, a container whose checks have stopped does not count as healthy.
+        if health.status != HealthStatus::None && (view.paused || view.state.is_finished()) {
+            health.status = HealthStatus::Unhealthy;
+        }
         let network_name = &|network| self.worker.networks().name_of(network);
         describe(ContainerFacts { view, spec, health, network_name })
+    }
+
+    /// Applies the `ancestor` filter, which matches the container's image and the parents of that image.
+    fn has_ancestor(&self, view: &ContainerView, filters: &Filters) -> bool {
+        let record = &view.record;
+        let parent = |id: &String| Some(self.images().inspect(id).ok()?.parent?.to_string());
+        let is_in_lineage = |wanted: String| {
+            let mut seen = BTreeSet::new();
+            let lineage = successors(Some(record.image_id.clone()), parent);
+            lineage.take_while(|id| seen.insert(id.clone())).any(|id| id == wanted)
+        };
+        filters.matches("ancestor", |name| {
+            name == record.image
+                || record.image.split('@').next() == Some(name)
+                || self.image_id(name).is_some_and(is_in_lineage)
+        })
     }
 
     fn image_id(&self, name: &str) -> Option<String> {
@@ -117,7 +138,6 @@ impl Daemon {
             includes_stopped: query.all || query.limit.is_some() || implies_all,
             before: created_at("before")?,
             since: created_at("since")?,
-            ancestors: filters.values("ancestor").filter_map(|name| self.image_id(name)).collect(),
             exit_codes: filters.values("exited").map(exit_code).collect::<Result<_, _>>()?,
             published: PortFilter::parse(filters, "publish", None)?,
             exposed: PortFilter::parse(filters, "expose", Some("tcp"))?,
@@ -137,8 +157,6 @@ struct ListFilter<'a> {
     includes_stopped: bool,
     before: Option<Timestamp>,
     since: Option<Timestamp>,
-    /// Image IDs.
-    ancestors: Vec<String>,
     exit_codes: Vec<i32>,
     published: Vec<PortFilter<'a>>,
     exposed: Vec<PortFilter<'a>>,
@@ -149,8 +167,6 @@ impl ListFilter<'_> {
     fn matches_record(&self, view: &ContainerView) -> bool {
         let (record, filters) = (&view.record, self.filters);
         let status = convert::container_status(view);
-        let image = record.image.split('@').next().unwrap_or_default();
-        let has_image = |name: &str| name == record.image || name == image || self.ancestors.contains(&record.image_id);
         let has_exit_code = matches!(&view.state, RunState::Exited(exit) if self.exit_codes.contains(&exit.code));
         let has_volume = |value: &str| {
             let mut mounts = record.mounts.iter();
@@ -168,7 +184,6 @@ impl ListFilter<'_> {
             && filters.matches_labels("label", &record.config.labels)
             && filters.matches_exact("status", status)
             && filters.matches("is-task", |value| matches!(value, "true" | "1") == (record.owner == Owner::Client))
-            && filters.matches("ancestor", has_image)
             && filters.matches("volume", has_volume)
     }
 

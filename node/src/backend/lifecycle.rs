@@ -146,7 +146,10 @@ impl LifecycleBackend for Daemon {
     }
 
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
-        let network = self.attachment_network(network).await?;
+        let network = match self.own_network(&request.container, network).await {
+            Some(own) => own,
+            None => self.attachment_network(network).await?,
+        };
         match self.engine_for(&request.container)?.disconnect(&request.container, network).await {
             Err(ContainerError::NotFound(_)) if request.force => Ok(()),
             outcome => outcome.map_err(container_error),
@@ -167,6 +170,15 @@ impl Daemon {
             Ok(_) | Err(ContainerError::NotFound(_)) => Ok(engine),
             Err(error) => Err(container_error(error)),
         }
+    }
+
+    /// Finds a network by the name or ID that inspecting the container shows. A stopped container can be connected to a
+    /// network that has been removed, and cannot start until it is disconnected.
+    async fn own_network(&self, container: &str, reference: &str) -> Option<AttachmentNetwork> {
+        let inspect = self.container_details(container, false).await.ok()?;
+        let wanted = inspect.network_settings.networks.get(reference).map_or(reference, |own| &own.network_id);
+        let is_wanted = |network: &AttachmentNetwork| network.id().is_some_and(|id| id.to_string() == wanted);
+        self.worker.containers().spec(&inspect.id)?.networks.iter().map(|config| config.network).find(is_wanted)
     }
 
     /// Resolves a network name or ID to a network that a standalone container may join.

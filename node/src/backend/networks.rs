@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use async_trait::async_trait;
 use shoal_api::types::{
-    Filters, HostVerification, IpamConfig, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse,
-    NetworkResource, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse,
+    EndpointResource, Filters, HostVerification, IpamConfig, NetworkCreateRequest, NetworkCreateResponse,
+    NetworkPruneResponse, NetworkResource, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse,
 };
 use shoal_api::{ApiError, ErrorKind, NetworkBackend, NetworkInspectQuery, PruneQuery};
 use shoal_network::{HostNetworkError, NetworkError};
@@ -203,6 +203,12 @@ impl Daemon {
         let networks = self.worker.networks();
         resource.ipam.driver = "default".to_owned();
         if name != "bridge" {
+            let views = if with_containers { self.worker.containers().list() } else { Vec::new() };
+            for view in views.iter().filter(|view| view.state.is_running() && view.record.network.mode == name) {
+                let (id, name) = (view.record.id.clone(), view.record.name.clone());
+                let endpoint = EndpointResource { name, endpoint_id: id.clone(), ..EndpointResource::default() };
+                resource.containers.insert(id, endpoint);
+            }
             return resource;
         }
         let settings = networks.settings();

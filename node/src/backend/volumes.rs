@@ -92,10 +92,22 @@ fn api_volume(volume: volumes::Volume) -> Volume {
 
 pub(super) fn volume_error(error: VolumeError) -> ApiError {
     let kind = match &error {
-        VolumeError::NotFound(_) => ErrorKind::NotFound,
-        VolumeError::Name(_) | VolumeError::Driver(_) | VolumeError::Option { .. } => ErrorKind::InvalidParameter,
+        VolumeError::NotFound(_) | VolumeError::Driver(_) => ErrorKind::NotFound,
+        VolumeError::Name(_) | VolumeError::Option { .. } => ErrorKind::InvalidParameter,
         VolumeError::OtherOptions { .. } | VolumeError::InUse(_) => ErrorKind::Conflict,
         _ => return container_error(error.into()),
     };
     ApiError::new(kind, ApiError::from_source(&error).message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_driver_is_not_found_except_for_a_container() {
+        let unknown = || VolumeError::Driver("nfs".into());
+        assert_eq!(volume_error(unknown()).kind, ErrorKind::NotFound);
+        assert_eq!(container_error(unknown().into()).kind, ErrorKind::InvalidParameter);
+    }
 }

@@ -6,10 +6,11 @@ use shoal_proto::model::Timestamp;
 
 use super::validation::timestamp;
 
-/// Returns Docker's status for a container: created, running, paused, restarting, exited or dead.
+/// Returns Docker's status for a container: created, running, paused, restarting, removing, exited or dead.
 #[must_use]
 pub fn container_status(view: &ContainerView) -> &'static str {
     match &view.state {
+        _ if view.removing => "removing",
         _ if view.restarting.is_some() => "restarting",
         RunState::Created { .. } => "created",
         RunState::Running { .. } if view.paused => "paused",
@@ -93,6 +94,7 @@ pub(super) fn status_text(view: &ContainerView, health: &Health, now: Timestamp)
         HealthStatus::Unhealthy => " (unhealthy)",
     };
     match (&view.restarting, &view.state) {
+        _ if view.removing => "Removal In Progress".to_owned(),
         (Some(exit), _) => format!("Restarting {}", since(exit)),
         (None, RunState::Created { .. }) => "Created".to_owned(),
         (None, RunState::Running { started_at, .. }) => format!("Up {}{suffix}", human_duration(now, *started_at)),
@@ -105,7 +107,9 @@ pub(super) fn status_text(view: &ContainerView, health: &Health, now: Timestamp)
 /// Formats a duration the way Docker does.
 fn human_duration(now: Timestamp, then: Timestamp) -> String {
     let seconds = now.since(then).as_secs();
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    // Only the hours are rounded.
+    let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);
+    let days = hours / 24;
     match seconds {
         0 => "Less than a second".to_owned(),
         1 => "1 second".to_owned(),
@@ -133,6 +137,7 @@ mod tests {
         assert_eq!(ago(61), "About a minute");
         assert_eq!(ago(300), "5 minutes");
         assert_eq!(ago(3700), "About an hour");
+        assert_eq!(ago(5400), "2 hours");
         assert_eq!(ago(86_400 * 3), "3 days");
         assert_eq!(ago(86_400 * 20), "2 weeks");
     }

@@ -51,13 +51,27 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
         let known: Vec<&str> = COLUMNS.iter().flat_map(|column| column.names).copied().collect();
         ValidationError::new("ps_args", value, format!("expected -ef, aux, or -o with any of {}", known.join(", ")))
     };
-    let words: Vec<&str> = arguments.split_whitespace().collect();
-    let selected = match words[..] {
-        [] | ["-ef" | "-f" | "ef" | "f" | "-e" | "-A"] | ["-e", "-f"] => FULL_FORMAT.to_owned(),
-        ["aux" | "-aux" | "ax" | "u"] => AUX.to_owned(),
-        ["-o" | "-eo" | "o", ..] if words.len() > 1 => words[1..].join(","),
-        _ => return Err(invalid(arguments)),
-    };
+    let (mut format, mut selected) = (FULL_FORMAT, Vec::new());
+    let mut words = arguments.split_whitespace();
+    while let Some(word) = words.next() {
+        if !selected.is_empty() && !word.starts_with('-') {
+            selected.push(word);
+            continue;
+        }
+        let letters = word.strip_prefix('-').unwrap_or(word);
+        let (flags, list) = letters.split_once('o').map_or((letters, None), |(flags, list)| (flags, Some(list)));
+        // Apart from `u`, these select processes or the width, and the list is always complete.
+        if !flags.chars().all(|flag| "Aaefuwx".contains(flag)) {
+            return Err(invalid(arguments));
+        }
+        match list {
+            Some("") => selected.push(words.next().ok_or_else(|| invalid(arguments))?),
+            Some(list) => selected.push(list),
+            None if flags.contains('u') || flags == "ax" => format = AUX,
+            None => {}
+        }
+    }
+    let selected = if selected.is_empty() { format.to_owned() } else { selected.join(",") };
     let column = |name: &str| COLUMNS.iter().find(|column| column.names.contains(&name)).ok_or_else(|| invalid(name));
     selected.split(',').filter(|name| !name.is_empty()).map(column).collect()
 }
@@ -179,13 +193,17 @@ mod tests {
                  root 42 45.0 1.0 8192 1024 pts/1 S Nov14 1-01:01:01 sleep 10",
             ),
             ("-o pid,comm", "PID COMMAND\n42 sleep"),
-            ("-eo pid -o etime", "-o"),
+            ("-eo pid -o comm", "PID COMMAND\n42 sleep"),
+            ("axo pid comm", "PID COMMAND\n42 sleep"),
+            ("-e -opid,comm -ww", "PID COMMAND\n42 sleep"),
         ] {
-            match render(arguments) {
-                Ok(text) => assert_eq!(text, expected),
-                Err(error) => assert!(error.contains(expected) && error.contains("ps_args"), "{error}"),
-            }
+            assert_eq!(render(arguments).unwrap(), expected);
         }
-        assert!(render("--forest").unwrap_err().contains("-ef, aux, or -o"));
+        for (arguments, same) in [("waux", "aux"), ("auxww", "aux"), ("-efww", ""), ("-e -f", "")] {
+            assert_eq!(render(arguments).unwrap(), render(same).unwrap());
+        }
+        for arguments in ["--forest", "--sort", "-o", "-o colour", "-L"] {
+            assert!(render(arguments).unwrap_err().contains("-ef, aux, or -o"), "{arguments}");
+        }
     }
 }

@@ -89,7 +89,7 @@ another-platform() {
 list-filters() {
     create web --label tier=web --expose 80
     create db --label tier=db --volume data:/v
-    for filter in label=tier=web name=db status=created status=running volume=data "ancestor=$IMAGE" before=db since=web; do
+    for filter in label=tier=web name=db 'name=^w.*b$' 'name=^/?(db|cache)$' 'name=[' status=created status=running volume=data "ancestor=$IMAGE" before=db since=web; do
         echo "$filter: $(docker ps --all --filter "$filter" --format '{{.Names}}' | xargs)"
     done
     status GET '/containers/json?filters={"missing":["1"]}'

@@ -72,6 +72,7 @@ exit-codes() {
     code run 'exit 7'
     code docker run --name box --network none "$IMAGE" /missing
     inspect box '.State | {Status, ExitCode}'
+    request POST /containers/box/wait | jq '.StatusCode, (.Error.Message | contains("/missing"))'
     status POST /containers/box/start
     code docker run --rm --network none "$IMAGE" /etc/passwd
 }
@@ -117,6 +118,20 @@ health-check-timeout() {
     start box --network none --health-cmd 'echo started; exec sleep 60' --health-interval 500ms --health-timeout 1s --health-retries 1
     await /containers/box/json '.State.Health.Status == "unhealthy"'
     inspect box '.State.Health.Log[0] | .ExitCode, .Output[:34]'
+}
+
+health-without-checks() {
+    start box --network none --health-cmd true --health-interval 200ms
+    for action in pause unpause stop; do
+        quiet "$action" box
+        if [ "$action" = unpause ]; then await /containers/box/json '.State.Health.Status == "healthy"'; fi
+        inspect box .State.Health.Status
+    done
+}
+
+top-arguments() {
+    start box --network none
+    for arguments in waux -efww axo+pid,comm -eo+pid+-o+args; do get "/containers/box/top?ps_args=$arguments" .Titles; done
 }
 
 unpause-a-running-container() {

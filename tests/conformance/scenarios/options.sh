@@ -60,6 +60,12 @@ links() {
     inspect web .HostConfig.Links
 }
 
+link-to-a-stopped-container() {
+    create db
+    create web --link db
+    status POST /containers/web/start
+}
+
 volumes-from() {
     create owner --volume data:/v --volume /anonymous
     run 'echo data >/v/file' --volumes-from owner

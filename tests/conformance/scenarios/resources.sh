@@ -7,6 +7,13 @@ default-bridge() {
     get /networks 'map([.Name, .Driver]) | sort'
 }
 
+containers-of-predefined-networks() {
+    for network in host none; do
+        start "on-$network" --network "$network"
+        get "/networks/$network" '.Containers | map({Name, IPv4Address})'
+    done
+}
+
 daemon-defaults() {
     create box
     inspect box '.HostConfig | .ShmSize, .CgroupnsMode, .IpcMode'
@@ -14,6 +21,12 @@ daemon-defaults() {
 
 backing-filesystem() {
     get /info '.DriverStatus[] | select(.[0] == "Backing Filesystem")'
+}
+
+stats-fields() {
+    start box --network none
+    get '/containers/box/stats?stream=0&one-shot=1' '(.cpu_stats.cpu_usage | keys), (.memory_stats | has("max_usage")),
+        (.memory_stats.stats | [has("cache", "rss", "anon", "file", "pgfault", "inactive_file")])'
 }
 
 volume-events() {
@@ -61,6 +74,17 @@ endpoints-before-the-start() {
     inspect box '.NetworkSettings.Networks | map_values({IPAMConfig, IPAddress, IPPrefixLen, Gateway})'
     code docker network connect n box
     status DELETE /networks/m
+}
+
+disconnect-from-a-removed-network() {
+    quiet network create n
+    start box --network n
+    quiet stop box
+    quiet network rm n
+    code docker start box
+    code docker network disconnect --force n box
+    docker network connect bridge box
+    code docker start box
 }
 
 mac-address() {

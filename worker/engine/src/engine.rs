@@ -179,9 +179,14 @@ impl Engine {
     }
 
     /// Whether a container without an owner was started, and has not been stopped on request since.
-    #[must_use]
-    pub fn should_run(&self, id: &str) -> bool {
+    pub(crate) fn should_run(&self, id: &str) -> bool {
         self.inner.index.stored(id).is_some_and(|stored| stored.should_run)
+    }
+
+    /// Whether a container should run, or is still running after its stop signal.
+    #[must_use]
+    pub fn may_run(&self, id: &str) -> bool {
+        self.should_run(id) || self.has_process(id)
     }
 
     /// The ID, key and state of each container that has an owner, including unreadable ones that were claimed.

@@ -27,6 +27,9 @@ pub enum ContainerError {
     /// The container's state or settings do not allow the request. The text is the whole message.
     #[error("{0}")]
     Conflict(String),
+    /// A conflict that Docker reports as an internal error. The text is the whole message.
+    #[error("{0}")]
+    Failed(String),
     /// A bad value for which Docker has its own wording. The text is the whole message.
     #[error("{0}")]
     InvalidRequest(String),

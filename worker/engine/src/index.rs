@@ -26,6 +26,7 @@ pub(crate) struct Entry {
     pub(crate) state: watch::Sender<RunState>,
     pub(crate) stored: Option<Arc<StoredSpec>>,
     pub(crate) paused: bool,
+    pub(crate) removing: bool,
     pub(crate) restart: RestartState,
     lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -59,7 +60,8 @@ impl Index {
         } else {
             let restart = RestartState::with_count(stored.as_ref().map_or(0, |stored| stored.restart_count));
             let (id, state, stored) = (record.id.clone(), watch::Sender::new(state), stored.map(Arc::new));
-            maps.entries.insert(id, Entry { record, state, stored, paused: false, restart, lock: Arc::default() });
+            let entry = Entry { record, state, stored, paused: false, removing: false, restart, lock: Arc::default() };
+            maps.entries.insert(id, entry);
         }
     }
 
@@ -174,6 +176,7 @@ impl Entry {
             record: Arc::clone(&self.record),
             state: self.state.borrow().clone(),
             paused: self.paused,
+            removing: self.removing,
             restarting: self.restart.restarting().cloned(),
             restart_count: self.restart.count,
         }

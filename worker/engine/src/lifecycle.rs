@@ -205,12 +205,16 @@ impl Engine {
     }
 
     pub(crate) async fn remove_locked(&self, id: &str, volumes: bool) -> Result<(), ContainerError> {
+        self.inner.index.with_entry(id, |entry| entry.removing = true);
         // A copy that does not end must not keep the container from being removed.
         let _stuck = self.close_files(id).await;
         // The network goes first, so that the ports are free when waiters learn of the removal.
         let disconnected = if self.inner.index.stored(id).is_some() { self.leave_networks(id).await } else { Ok(()) };
-        let id = id.to_owned();
-        self.blocking(move |inner| inner.remove(&id, volumes)).await.and(disconnected)
+        let container = id.to_owned();
+        let removed = self.blocking(move |inner| inner.remove(&container, volumes)).await;
+        // The entry still exists if the removal failed.
+        self.inner.index.with_entry(id, |entry| entry.removing = false);
+        removed.and(disconnected)
     }
 
     /// Waits until the container's recorded state is `reached`. The state follows the keeper's events, which another

@@ -52,7 +52,7 @@ impl Engine {
         let link = |(alias, view): (&str, ContainerView)| {
             let name = &view.record.name;
             if !view.state.is_running() {
-                return Err(ContainerError::Conflict(format!(
+                return Err(ContainerError::Failed(format!(
                     "Cannot link to a non running container: /{name} AS /{}/{alias}: start {name} first",
                     spec.name
                 )));
@@ -61,7 +61,7 @@ impl Engine {
             let address =
                 bridge_address(&view.record.network.interfaces).filter(|_| view.record.owner != Owner::Client);
             let address = address.ok_or_else(|| {
-                ContainerError::Conflict(format!(
+                ContainerError::Failed(format!(
                     "Cannot link to /{name}, as it does not belong to the default network: connect both to one network"
                 ))
             })?;

@@ -43,12 +43,15 @@ impl MountPoint {
 }
 
 impl Engine {
-    /// Copies the volumes and bind mounts of the containers in `volumes_from` into the spec, so that those containers
+    /// Copies the volumes, binds and image mounts of the containers in `volumes_from` into the spec, so that those containers
     /// may be removed. Of several mounts at one target, the last is used.
     pub(crate) fn inherit_mounts(&self, spec: &mut ContainerSpec) -> Result<(), ContainerError> {
+        let mut images: Vec<ImageMount> = Vec::new();
         for entry in &spec.volumes_from {
             let (reference, read_only) = parse_volumes_from(entry)?;
             let donor = self.inspect(reference).map_err(|error| ContainerError::InvalidRequest(error.to_string()))?;
+            images.retain(|known| !donor.record.mounts.iter().any(|point| is_same_path(&known.target, &point.target)));
+            images.extend(self.spec(&donor.record.id).into_iter().flat_map(|donor| donor.image_mounts));
             for point in &donor.record.mounts {
                 let Some(kind) = self.inner.inherited_kind(&donor.record, point)? else { continue };
                 let read_only = read_only || !point.writable;
@@ -56,6 +59,8 @@ impl Engine {
                 spec.inherited_mounts.push(Mount { read_only, ..Mount::new(kind, &point.target) });
             }
         }
+        images.retain(|image| !targets(&spec.mounts, spec).any(|target| is_same_path(target, &image.target)));
+        spec.image_mounts.extend(images);
         Ok(())
     }
 }

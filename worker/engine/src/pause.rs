@@ -34,7 +34,7 @@ impl Engine {
         let id = self.resolve(reference)?;
         let _lock = self.lock(&id).await;
         if !self.inspect(&id)?.paused {
-            return Err(ContainerError::Conflict(format!("Container {id} is not paused")));
+            return Err(ContainerError::Failed(format!("Container {id} is not paused")));
         }
         self.set_paused(&id, false).await.map(drop)
     }

@@ -234,6 +234,8 @@ pub struct ContainerView {
     pub state: RunState,
     /// The processes are frozen. The state is still [`RunState::Running`].
     pub paused: bool,
+    /// The container is being removed.
+    pub removing: bool,
     /// The exit after which the restart policy is about to start the container again.
     pub restarting: Option<ExitInfo>,
     /// Restarts by the restart policy since a client or a new daemon started the container.

@@ -74,6 +74,7 @@ impl Engine {
     }
 
     /// Sends a signal. After SIGKILL, returns when the container has exited and released its ports, as Docker does.
+    /// SIGKILL and the container's stop signal suspend the restart policy, like a stop.
     pub async fn kill(&self, reference: &str, signal: &str) -> Result<(), ContainerError> {
         let signal = parse_signal(signal)?;
         let view = self.inspect(reference)?;
@@ -81,18 +82,19 @@ impl Engine {
         if !view.is_active() {
             return self.kill_exited(id).await;
         }
-        if signal == Signal::KILL {
+        let own = Signal::parse(&view.record.config.stop_signal).ok();
+        // Other signals, such as SIGHUP for a reload, leave the restart policy in force.
+        if signal == Signal::KILL || signal == own.unwrap_or(STOP_SIGNAL) {
             let _lock = self.lock(&id).await;
             self.set_should_run(&id, false).await?;
             if self.cancel_restart(&id).await? {
                 return Ok(());
             }
         } else if view.restarting.is_some() {
-            return Err(ContainerError::Restarting(id));
+            return Ok(());
         }
         // As in Docker, a paused container stays paused only if it has a stop signal and this is a different one.
-        let thaws = signal == Signal::KILL
-            || Signal::parse(&view.record.config.stop_signal).ok().is_none_or(|own| own == signal);
+        let thaws = signal == Signal::KILL || own.is_none_or(|own| own == signal);
         let sent = self.blocking_as(Work::Signal, move |inner| {
             let id = &view.record.id;
             inner.publish_kill(id, signal);

@@ -28,7 +28,8 @@ pub(super) async fn create(
     }
     if DetachKeys::parse(&request.detach_keys).is_none() {
         let keys = request.detach_keys.escape_debug();
-        return Err(ApiError::invalid_parameter(format!("Invalid escape keys ({keys}) provided: {DETACH_KEYS_HINT}")));
+        // Docker has status 500 here, and 400 for an attach.
+        return Err(ApiError::system(format!("Invalid escape keys ({keys}) provided: {DETACH_KEYS_HINT}")));
     }
     let id = app.backend.create_exec(&container, request).await?;
     response::json_with(StatusCode::CREATED, &IdResponse { id })

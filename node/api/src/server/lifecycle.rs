@@ -19,7 +19,8 @@ use crate::fields;
 use crate::lifecycle::{ContainerRemoveQuery, StopQuery, WaitCondition};
 use crate::query::TerminalSize;
 use crate::types::{
-    ContainerUpdateResponse, ContainerWaitResponse, HostConfig, NetworkConnectRequest, NetworkDisconnectRequest,
+    ContainerUpdateResponse, ContainerWaitError, ContainerWaitResponse, HostConfig, NetworkConnectRequest,
+    NetworkDisconnectRequest,
 };
 
 pub(super) fn routes() -> Router<App> {
@@ -40,7 +41,12 @@ pub(super) fn routes() -> Router<App> {
         .route("/containers/{id}/resize", post(resize))
 }
 
-async fn start(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+async fn start(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+    if !params.text("checkpoint").is_empty() {
+        return Err(ApiError::not_implemented(
+            "checkpoints are not supported by Shoal: start the container without one",
+        ));
+    }
     app.backend.start_container(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
@@ -118,11 +124,20 @@ async fn wait(State(app): State<App>, Path(id): Path<String>, params: Params) ->
         }
     };
     let waiting = app.backend.wait_container(&id, condition).await?;
-    let document = waiting.map(|status_code| {
-        let document = serde_json::to_vec(&ContainerWaitResponse { status_code });
+    let shutdown = app.shutdown.clone();
+    let document = async move {
+        let status_code = waiting.await;
+        // Only a failed start has an error, and these are its exit codes.
+        let error = if (126..=128).contains(&status_code) { start_error(&app, &id).await } else { None };
+        let document = serde_json::to_vec(&ContainerWaitResponse { status_code, error });
         document.map(Bytes::from).map_err(|error| ApiError::from_source(&error))
-    });
-    Ok(response::streaming("application/json", document.into_stream().boxed(), &app.shutdown))
+    };
+    Ok(response::streaming("application/json", document.into_stream().boxed(), &shutdown))
+}
+
+async fn start_error(app: &App, id: &str) -> Option<ContainerWaitError> {
+    let message = app.backend.inspect_container(id, false).await.ok()?.state.error;
+    (!message.is_empty()).then_some(ContainerWaitError { message })
 }
 
 async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {

@@ -65,6 +65,15 @@ pub struct ContainerUpdateResponse {
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerWaitResponse {
     pub status_code: i64,
+    /// Why the container failed to start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<ContainerWaitError>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ContainerWaitError {
+    pub message: String,
 }
 
 /// `POST /networks/{id}/connect`.

@@ -42,7 +42,8 @@ impl Filters {
     /// # Errors
     /// Returns [`FilterError::Malformed`] for anything else.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
-        if text.is_empty() {
+        // Go encodes a nil map or list as `null`.
+        if text.is_empty() || text == "null" {
             return Ok(Self::default());
         }
         let malformed = |reason: String| FilterError::Malformed { reason };
@@ -50,6 +51,7 @@ impl Filters {
         let mut filters = Self::default();
         for (key, filter) in object {
             let values = match filter {
+                Value::Null => continue,
                 Value::Object(values) => values.into_iter().map(|(value, _)| value).collect(),
                 Value::Array(values) => values
                     .into_iter()
@@ -142,21 +144,12 @@ impl Filters {
         self.matches(key, |value| field == value)
     }
 
-    /// Returns true if `key` is absent or one of its values is a substring of `name`. As in Docker's regular
-    /// expressions, `^` and `$` anchor the value to the start and end. A leading slash is ignored.
+    /// Matches regular expressions against a name, with and without the leading slash of container names.
+    #[cfg(feature = "server")]
     #[must_use]
     pub fn matches_name(&self, key: &str, name: &str) -> bool {
-        self.matches(key, |value| {
-            let (begins, value) = value.strip_prefix('^').map_or((false, value), |rest| (true, rest));
-            let (ends, value) = value.strip_suffix('$').map_or((false, value), |rest| (true, rest));
-            let value = value.strip_prefix('/').unwrap_or(value);
-            match (begins, ends) {
-                (true, true) => name == value,
-                (true, false) => name.starts_with(value),
-                (false, true) => name.ends_with(value),
-                (false, false) => name.contains(value),
-            }
-        })
+        use super::name_pattern::is_match;
+        self.matches(key, |pattern| is_match(pattern, name) || is_match(pattern, &format!("/{name}")))
     }
 
     /// Returns true if `labels` matches none of the key's values, each of which is `LABEL` or `LABEL=VALUE`.
@@ -197,6 +190,7 @@ mod tests {
             ("^/overlay$", true),
             ("/overlay", true),
             ("^lay", false),
+            ("^/?(bridge|over.*)$", true),
         ] {
             let filters = Filters::parse(&format!("{{\"name\":[\"{filter}\"]}}")).unwrap();
             assert_eq!(filters.matches_name("name", "overlay"), expected, "{filter}");
@@ -210,7 +204,9 @@ mod tests {
         let lists = Filters::parse(r#"{"label":["c","a=b"]}"#).unwrap();
         assert_eq!(maps, lists);
         assert_eq!(maps.to_json(), r#"{"label":{"a=b":true,"c":true}}"#);
-        assert_eq!(Filters::parse("").unwrap(), Filters::default());
+        for empty in ["", "null", r#"{"label":null}"#] {
+            assert_eq!(Filters::parse(empty).unwrap(), Filters::default());
+        }
     }
 
     #[test]

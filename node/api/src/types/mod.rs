@@ -26,6 +26,8 @@ mod info;
 mod json;
 mod json_keys;
 mod mount;
+#[cfg(feature = "server")]
+mod name_pattern;
 mod network;
 mod node;
 mod port;
@@ -50,8 +52,8 @@ pub use container::{
 };
 pub use container_config::{ContainerConfig, HostConfig, LogConfig, PortBinding, RestartPolicyConfig};
 pub use container_create::{
-    ContainerCreateRequest, ContainerCreateResponse, ContainerUpdateResponse, ContainerWaitResponse,
-    NetworkConnectRequest, NetworkDisconnectRequest, NetworkingConfig,
+    ContainerCreateRequest, ContainerCreateResponse, ContainerUpdateResponse, ContainerWaitError,
+    ContainerWaitResponse, NetworkConnectRequest, NetworkDisconnectRequest, NetworkingConfig,
 };
 pub use container_devices::{DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice};
 pub use container_spec::{

@@ -230,7 +230,11 @@ fn images_and_the_volumes_of_other_containers_are_mounted() {
     fixture.fails("cp HOST/in/file viewer:/part/", "read-only");
     assert_eq!(fixture.ok("start -a viewer"), "a\na");
     fixture.fails("rmi assets:1", "conflict");
+    fixture.ok("create --name heir --network none --volumes-from viewer IMAGE cat /part/a");
     fixture.ok("rm viewer");
+    fixture.fails("rmi assets:1", "conflict");
+    assert_eq!(fixture.ok("start -a heir"), "a");
+    fixture.ok("rm heir");
     fixture.ok("rmi assets:1");
 
     fixture.ok("run --rm --network none -v named:/named IMAGE mkdir /named/empty");

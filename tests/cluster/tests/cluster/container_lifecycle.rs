@@ -155,21 +155,48 @@ fn a_pause_and_an_update_outlast_the_daemon() {
 }
 
 #[test]
-fn a_paused_container_keeps_its_health() {
+fn a_pause_suspends_the_health_check() {
     let fixture = Fixture::new(Swarm::unjoined(1));
     let check = |command| ["--health-cmd", command, "--health-interval", "100ms", "--health-retries", "10"];
     fixture.run("app", &check("test ! -e /sick"), IDLE);
     fixture.wait_inspect("app", "{{.State.Health.Status}}", "healthy");
     fixture.docker("pause app").ok();
-    // By the time this container has failed 20 checks, the paused one would be unhealthy too.
+    // By the time this container has failed 20 checks, the paused one would have failed some too.
     fixture.run("clock", &check("false"), IDLE);
     wait_until_eq("whether 20 checks have failed", TIMEOUT, &true, || {
         fixture.inspect("clock", "{{.State.Health.FailingStreak}}").parse().is_ok_and(|count: u32| count >= 20)
     });
-    assert_eq!(fixture.inspect("app", "{{.State.Status}},{{.State.Health.Status}}"), "paused,healthy");
+    let health = "{{.State.Health.Status}},{{.State.Health.FailingStreak}}";
+    assert_eq!(fixture.inspect("app", health), "unhealthy,0");
     fixture.docker("unpause app").ok();
+    assert_eq!(fixture.inspect("app", health), "healthy,0");
     fixture.docker("exec app touch /sick").ok();
     fixture.wait_inspect("app", "{{.State.Health.Status}}", "unhealthy");
+}
+
+#[test]
+fn only_the_stop_signal_suspends_the_restart_policy() {
+    let fixture = Fixture::new(Swarm::unjoined(1));
+    fixture.run("app", &["--restart", "always"], &format!("trap 'exit 1' HUP; {IDLE}"));
+    fixture.docker("kill -s HUP app").ok();
+    wait_until_eq("the log", TIMEOUT, &"ready\nready\n", || fixture.docker("logs app").out);
+    fixture.docker("kill -s TERM app").ok();
+    fixture.wait_inspect("app", "{{.State.Status}},{{.RestartCount}}", "exited,1");
+}
+
+#[test]
+fn a_container_is_listed_while_it_is_being_removed() {
+    let fixture = Fixture::new(Swarm::unjoined(1));
+    fixture.run("app", &[], "dd if=/dev/zero of=/large bs=1M count=16 2>/dev/null; echo done");
+    // The removal waits for this export, which nobody reads.
+    let mut export = UnixStream::connect(fixture.host().socket()).expect("failed to connect");
+    export.write_all(b"GET /containers/app/export HTTP/1.1\r\nHost: shoal\r\n\r\n").expect("failed to send");
+    read_until(&mut export, "\r\n\r\n");
+    let _removal = Follower::start(fixture.host().client_command(Client::Docker).args(["rm", "-f", "app"]));
+    let listed = |filter: &str| fixture.docker(&format!("ps -a --filter {filter} --format {{{{.Status}}}}")).out;
+    wait_until_eq("the status", TIMEOUT, &"Removal In Progress\n", || listed("status=removing"));
+    drop(export);
+    wait_until_eq("the status", TIMEOUT, &"", || listed("name=app"));
 }
 
 #[test]
