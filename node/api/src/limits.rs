@@ -82,5 +82,5 @@ pub(crate) const TCP_KEEPALIVE_SECONDS: u32 = 15;
 /// Largest WebSocket message from a client, which is buffered whole. Terminals send a key or a paste at a time.
 pub(crate) const WEBSOCKET_MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// Deepest nesting of groups in the regular expression of a `name` filter. Each repeated group multiplies the work.
-pub(crate) const NAME_PATTERN_DEPTH_MAX: usize = 4;
+/// Largest compiled regular expression of a `name` filter, in bytes. It is compiled for each object in the list.
+pub(crate) const NAME_PATTERN_BYTES_MAX: usize = 64 << 10;

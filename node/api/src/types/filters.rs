@@ -148,8 +148,12 @@ impl Filters {
     #[cfg(feature = "server")]
     #[must_use]
     pub fn matches_name(&self, key: &str, name: &str) -> bool {
-        use super::name_pattern::is_match;
-        self.matches(key, |pattern| is_match(pattern, name) || is_match(pattern, &format!("/{name}")))
+        self.matches(key, |pattern| {
+            let regex =
+                regex_lite::RegexBuilder::new(pattern).size_limit(crate::limits::NAME_PATTERN_BYTES_MAX).build();
+            // As in Docker, a malformed pattern matches nothing.
+            regex.is_ok_and(|regex| regex.is_match(name) || regex.is_match(&format!("/{name}")))
+        })
     }
 
     /// Returns true if `labels` matches none of the key's values, each of which is `LABEL` or `LABEL=VALUE`.

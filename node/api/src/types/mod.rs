@@ -26,8 +26,6 @@ mod info;
 mod json;
 mod json_keys;
 mod mount;
-#[cfg(feature = "server")]
-mod name_pattern;
 mod network;
 mod node;
 mod port;
