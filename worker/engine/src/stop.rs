@@ -74,7 +74,7 @@ impl Engine {
     }
 
     /// Sends a signal. After SIGKILL, returns when the container has exited and released its ports, as Docker does.
-    /// SIGKILL and the container's stop signal suspend the restart policy, like a stop.
+    /// SIGKILL and a stop signal that the container or its image sets suspend the restart policy, like a stop.
     pub async fn kill(&self, reference: &str, signal: &str) -> Result<(), ContainerError> {
         let signal = parse_signal(signal)?;
         let view = self.inspect(reference)?;
@@ -84,7 +84,7 @@ impl Engine {
         }
         let own = Signal::parse(&view.record.config.stop_signal).ok();
         // Other signals, such as SIGHUP for a reload, leave the restart policy in force.
-        if signal == Signal::KILL || signal == own.unwrap_or(STOP_SIGNAL) {
+        if signal == Signal::KILL || own == Some(signal) {
             let _lock = self.lock(&id).await;
             self.set_should_run(&id, false).await?;
             if self.cancel_restart(&id).await? {

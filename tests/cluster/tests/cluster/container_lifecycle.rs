@@ -177,7 +177,7 @@ fn a_pause_suspends_the_health_check() {
 #[test]
 fn only_the_stop_signal_suspends_the_restart_policy() {
     let fixture = Fixture::new(Swarm::unjoined(1));
-    fixture.run("app", &["--restart", "always"], &format!("trap 'exit 1' HUP; {IDLE}"));
+    fixture.run("app", &["--restart", "always", "--stop-signal", "TERM"], &format!("trap 'exit 1' HUP; {IDLE}"));
     fixture.docker("kill -s HUP app").ok();
     wait_until_eq("the log", TIMEOUT, &"ready\nready\n", || fixture.docker("logs app").out);
     fixture.docker("kill -s TERM app").ok();

@@ -72,8 +72,7 @@ fn compose_style_project(fixture: &Fixture) {
     fixture.run("app_db_1", &["--network", "app_default", "--network-alias", "db", "--hostname", "base"], &[]);
     let flags =
         ["--network", "app_default", "--network-alias", "api", "-p", "127.0.0.1:8080:80", "--restart", "always"];
-    // SIGTERM must not be its stop signal, which would suspend the restart policy.
-    fixture.run("app_api_1", &[&flags[..], &["--stop-signal", "KILL"]].concat(), &[]);
+    fixture.run("app_api_1", &flags, &[]);
     fixture.run("app_sh_1", &["--network", "app_default"], &["sleep", "1000"]);
     for name in ["db", "app_db_1", "app_db_1.app_default", "api"] {
         let output = fixture.http_get("app_sh_1", name).expect(name);
