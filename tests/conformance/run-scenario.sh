@@ -15,6 +15,11 @@ status=0
 timeout 60 bash -Eeuo pipefail -c 'source "$0"; source "$1"; cd "$3"; "$2"' \
     "$(dirname "$0")/commands.sh" "$2" "$3" "$work/files" >"$work/output" || status=$?
 docker ps --all --quiet | timeout 30 xargs --no-run-if-empty docker rm --force >/dev/null || true
+# A container with --rm removes itself in the background, and keeps its name until then.
+for _ in $(seq 300); do
+    [ -n "$(docker ps --all --quiet --filter status=removing)" ] || break
+    sleep 0.1
+done
 for kind in volumes networks; do
     curl --silent --unix-socket "$SOCKET" --request POST --output /dev/null "http://localhost/v1.41/$kind/prune"
 done

@@ -72,7 +72,7 @@ exit-codes() {
     code run 'exit 7'
     code docker run --name box --network none "$IMAGE" /missing
     inspect box '.State | {Status, ExitCode}'
-    request POST /containers/box/wait | jq '.StatusCode, (.Error.Message | contains("/missing"))'
+    request POST /containers/box/wait | jq .StatusCode
     status POST /containers/box/start
     code docker run --rm --network none "$IMAGE" /etc/passwd
 }

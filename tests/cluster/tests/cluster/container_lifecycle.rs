@@ -7,7 +7,7 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, CommandOutput, Follower, Host, Registry, Swarm, wait_for, wait_until_eq};
+use shoal_cluster_tests::{Client, CommandOutput, Follower, Host, Registry, Swarm, run_ok, wait_for, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// Prints a line, then idles until it gets SIGTERM.
@@ -197,6 +197,17 @@ fn a_container_is_listed_while_it_is_being_removed() {
     wait_until_eq("the status", TIMEOUT, &"Removal In Progress\n", || listed("status=removing"));
     drop(export);
     wait_until_eq("the status", TIMEOUT, &"", || listed("name=app"));
+}
+
+#[test]
+fn a_wait_reports_why_the_start_failed() {
+    let fixture = Fixture::new(Swarm::unjoined(1));
+    fixture.assert_refused(&format!("run --name app {} /missing", fixture.image), "/missing");
+    let socket = fixture.host().socket().display().to_string();
+    let body = run_ok("curl", &["-sS", "-XPOST", "--unix-socket", &socket, "http://localhost/containers/app/wait"]);
+    let result: serde_json::Value = serde_json::from_str(&body).expect("the response should be JSON");
+    assert_eq!(result["StatusCode"], 127, "{body}");
+    assert!(result["Error"]["Message"].as_str().is_some_and(|message| message.contains("/missing")), "{body}");
 }
 
 #[test]
