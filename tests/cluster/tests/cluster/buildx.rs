@@ -359,6 +359,7 @@ fn compose_builds_and_runs_a_project() {
 }
 
 #[test]
+#[ignore = "needs the prefix of buildx and Compose in SHOAL_DOCKER_PLUGINS"]
 fn a_context_that_does_not_fit_leaves_the_disk_free() {
     let project = Project::on(Swarm::on_small_disk(64));
     project.write("Dockerfile", "FROM SHELL_IMAGE\nCOPY large /\n");
