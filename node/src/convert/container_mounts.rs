@@ -1,6 +1,6 @@
 //! Converts a standalone container's mounts, which a request spreads over `Binds`, `Mounts`, `Tmpfs` and `Volumes`.
 //!
-//! The engine checks what depends on the host, such as whether a bind mount's source exists.
+//! The engine makes the checks that depend on the host, such as whether a bind mount's source exists.
 
 use shoal_api::types::{self, ContainerConfig, HostConfig, MountType};
 use shoal_engine::ImageMount;

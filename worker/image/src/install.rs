@@ -65,7 +65,7 @@ pub(super) struct StagedImage {
 pub(super) enum ImageSource {
     /// If the store has the image, the registry's manifest and archives replace the stored ones.
     Registry(PullOrigin),
-    /// It was loaded or made here. If the store has the image, only what that lacks is added.
+    /// Loaded or created on this host. If the image is already stored, only its missing parts are added.
     Local { parent: Option<ImageId> },
 }
 

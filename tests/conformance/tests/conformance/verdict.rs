@@ -1,4 +1,4 @@
-//! Decides whether the two runs of a scenario are as the manual says.
+//! Compares a scenario's results on dockerd and Shoal, allowing for the differences that the manual lists.
 
 use shoal_cluster_tests::CommandOutput;
 

@@ -327,7 +327,7 @@ fn strings(parsed: &[syntax::UnescapedString<'_>]) -> Vec<String> {
     parsed.iter().map(string).collect()
 }
 
-/// Stands for a here-document's marker, so that the parser does not look for the body.
+/// Replaces a here-document's marker, so that the parser does not look for the body.
 fn mask(index: usize) -> String {
     format!("{MASK}{index}{MASK}")
 }

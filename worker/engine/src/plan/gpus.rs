@@ -21,7 +21,7 @@ const VENDORS: [Vendor; 2] = [
     Vendor { drivers: &["amd"], kind: "amd.com/gpu", capabilities: &["gpu", "amd"] },
 ];
 
-/// Checks what does not depend on the host's devices.
+/// Validates the request without looking at the host's devices.
 pub(super) fn check_request(request: &DeviceRequest) -> Result<(), ContainerError> {
     let is_cdi = request.driver == "cdi";
     let message = if is_cdi && request.count != 0 {
@@ -42,7 +42,7 @@ fn is_qualified(name: &str) -> bool {
     name.split_once('=').is_some_and(|(kind, device)| kind.contains('/') && !device.is_empty())
 }
 
-/// Returns the qualified CDI names that a request stands for. `known` holds those of the host's devices.
+/// Returns the qualified CDI names that a request selects. `known` lists the names of the host's devices.
 pub(super) fn device_names(request: &DeviceRequest, known: &[&str]) -> Result<Vec<String>, ContainerError> {
     if request.driver == "cdi" {
         return Ok(request.device_ids.clone());
