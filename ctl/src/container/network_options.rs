@@ -100,7 +100,7 @@ impl NetworkOptions {
                 ));
             }
         }
-        // The network mode already says this, and modes such as `host` have no endpoint.
+        // The network mode already names the network, and modes such as `host` have no endpoint.
         if endpoints.len() == 1 {
             endpoints.retain(|_, settings| *settings != EndpointSettings::default());
         }

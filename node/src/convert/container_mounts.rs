@@ -44,7 +44,7 @@ pub(super) fn mounts(
     Ok(all)
 }
 
-/// Returns the mounts of images, without their IDs. As in Docker, they are read-only whatever the request says.
+/// Returns the mounts of images, without their IDs. As in Docker, they are always read-only.
 pub(super) fn image_mounts(host: &HostConfig) -> Vec<ImageMount> {
     let convert = |mount: &types::Mount| ImageMount {
         source: mount.source.clone(),

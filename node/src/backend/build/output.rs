@@ -78,7 +78,7 @@ impl Output {
         messages
     }
 
-    /// Stages run in parallel, so a line says which step it continues if that is not the last one shown.
+    /// Stages run in parallel, so the step is named again whenever the output switches to another step.
     fn of_step(&mut self, step: &Step, line: String) -> Vec<String> {
         if std::mem::replace(&mut self.current, step.number) == step.number {
             return vec![line];

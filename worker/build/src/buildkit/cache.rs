@@ -12,7 +12,7 @@ pub(super) async fn usage(images: &ImageStore, filters: &[String]) -> Result<Vec
     Ok(entries.into_iter().filter(|entry| filter.matches(entry)).map(record).collect())
 }
 
-/// Returns what was removed.
+/// Returns the removed cache records.
 pub(super) async fn prune(images: &ImageStore, request: PruneRequest) -> Result<Vec<UsageRecord>, Status> {
     let filter = Filter::parse(&request.filters)?;
     let bytes = |value: i64| {

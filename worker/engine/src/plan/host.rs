@@ -15,7 +15,7 @@ use super::resources::{DeviceNumbers, check_cpusets, plan_resources};
 use crate::engine::{Inner, runtime_id};
 use crate::{ContainerError, ContainerSpec, ContainerView, Engine, IpcMode};
 
-/// What a container takes from the host when it starts. The default is enough to validate a spec.
+/// The host resources that a container uses when it starts. The default is enough to validate a spec.
 #[derive(Debug, Default)]
 pub(crate) struct HostResources {
     pub(super) devices: DeviceEdits,
@@ -54,7 +54,7 @@ impl Engine {
 }
 
 impl Inner {
-    /// Looks up what a container needs in order to start now. Does no I/O unless the spec names devices.
+    /// Looks up the host resources for a container's start. Does no I/O unless the spec names devices.
     pub(crate) fn host_resources(&self, spec: &ContainerSpec) -> Result<HostResources, ContainerError> {
         let (nodes, rules) = host_devices(spec)?;
         let mut devices = DeviceEdits { nodes, rules, ..DeviceEdits::default() };

@@ -1,4 +1,4 @@
-//! The fake's side of BuildKit's upgraded connections. It writes what it was handed, and hangs up.
+//! The fake's side of BuildKit's upgraded connections. It echoes its arguments and closes the connection.
 
 use async_trait::async_trait;
 use shoal_api::{BuildKitBackend, BuildSession, UpgradedConnection};
