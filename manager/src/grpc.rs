@@ -38,6 +38,7 @@ use tonic::transport::Server;
 use tonic::{Request, Status};
 
 use crate::ca::Identity;
+use crate::config::ManagerConfig;
 use crate::driver::NodeAuth;
 use crate::handle::ManagerHandle;
 use crate::leader_client::{FORWARDED, LEADER};
@@ -45,7 +46,6 @@ use crate::limits::{
     DRAIN_TIMEOUT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, LEADER_WAIT, LOG_BATCH_BYTES_MAX, MESSAGE_BYTES,
     STREAM_WINDOW_BYTES, WORKER_KEEP_ALIVE_INTERVAL, WORKER_MESSAGE_BYTES,
 };
-use crate::tls::NodeTls;
 use crate::transport::PeerRuntime;
 use auth::{Caller, PeerCert, require_manager};
 use listener::{Accepted, Connections, Listener};
@@ -69,10 +69,14 @@ pub(crate) struct GrpcServer {
 
 impl GrpcServer {
     /// Starts accepting connections on a bound socket. Calls wait until [`GrpcServer::serve`].
-    pub(crate) fn open(listener: TcpListener, tls: &NodeTls, stop: CancellationToken) -> std::io::Result<Self> {
+    pub(crate) fn open(
+        listener: TcpListener,
+        config: &ManagerConfig,
+        stop: CancellationToken,
+    ) -> std::io::Result<Self> {
         let (rejections, peers) = (Arc::new(RejectionLog::default()), PeerRuntime::start()?);
         let (listener, connections) =
-            Listener::new(listener, tls, (Arc::clone(&rejections), peers.handle()), stop.clone());
+            Listener::new(listener, config, (Arc::clone(&rejections), peers.handle()), stop.clone());
         let listening = tokio::spawn(listener.run());
         Ok(Self { connections, peers, rejections, listening, stop: stop.drop_guard() })
     }

@@ -205,7 +205,7 @@ async fn bind_server(config: &ManagerConfig) -> Result<(GrpcServer, SocketAddr, 
     let listener = TcpListener::bind(config.listen).await.map_err(listen)?;
     let address = listener.local_addr().map_err(listen)?;
     let stop = CancellationToken::new();
-    let server = GrpcServer::open(listener, &config.tls, stop.clone()).map_err(ManagerError::Thread)?;
+    let server = GrpcServer::open(listener, config, stop.clone()).map_err(ManagerError::Thread)?;
     Ok((server, address, stop))
 }
 

@@ -57,6 +57,21 @@ pub(crate) struct ExpectedPeer {
     pub(crate) now: Timestamp,
 }
 
+/// A second protocol on a manager's port, besides gRPC.
+#[derive(Clone)]
+pub struct OtherProtocol {
+    /// The name that clients offer through ALPN.
+    pub alpn: &'static [u8],
+    /// Takes over a connection after the handshake. It must identify the caller and must not block.
+    pub accept: Arc<dyn Fn(tokio_rustls::server::TlsStream<TcpStream>) + Send + Sync>,
+}
+
+impl fmt::Debug for OtherProtocol {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "OtherProtocol({})", self.alpn.escape_ascii())
+    }
+}
+
 impl fmt::Debug for NodeTls {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("NodeTls")

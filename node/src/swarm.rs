@@ -18,6 +18,7 @@ mod error;
 mod handle;
 mod join;
 mod member;
+mod peer_port;
 mod recover;
 mod renewal;
 mod restore;

@@ -26,14 +26,16 @@ use tonic::transport::server::Connected;
 
 use super::auth::Caller;
 use super::log_dedup::RejectionLog;
+use crate::config::ManagerConfig;
 use crate::limits::{ACCEPT_QUEUE, ACCEPT_RETRY, HANDSHAKE_TIMEOUT, HANDSHAKES_COMPUTED, HANDSHAKES_MAX};
-use crate::tls::{NodeTls, SwarmClock};
+use crate::tls::{OtherProtocol, SwarmClock};
 
 /// Accepts connections for as long as it runs.
 #[derive(Debug)]
 pub(crate) struct Listener {
     listener: TcpListener,
     tls: Arc<ServerConfig>,
+    other_protocol: Option<OtherProtocol>,
     clock: SwarmClock,
     rejections: Arc<RejectionLog>,
     /// The runtime that serves connections from managers.
@@ -71,12 +73,14 @@ impl Listener {
     /// Creates a listener on a bound socket, and the queues that receive its connections until `stop` is cancelled.
     pub(crate) fn new(
         listener: TcpListener,
-        node: &NodeTls,
+        config: &ManagerConfig,
         (rejections, peers): (Arc<RejectionLog>, Handle),
         stop: CancellationToken,
     ) -> (Self, Connections) {
-        let mut tls = ServerConfig::clone(&node.server);
+        let mut tls = ServerConfig::clone(&config.tls.server);
         tls.alpn_protocols = vec![b"h2".to_vec()];
+        let other_protocol = config.other_protocol.clone();
+        tls.alpn_protocols.extend(other_protocol.as_ref().map(|other| other.alpn.to_vec()));
         // Disable resumption: a resumed session would keep its original certificate, whose role may be stale.
         tls.session_storage = Arc::new(NoServerSessionStorage {});
         tls.send_tls13_tickets = 0;
@@ -84,8 +88,8 @@ impl Listener {
         let (others, other_queue) = mpsc::channel(ACCEPT_QUEUE);
         let (accepted, connections) =
             (Queues { managers, others }, Connections { managers: manager_queue, others: other_queue });
-        let (tls, clock) = (Arc::new(tls), node.clock.clone());
-        (Self { listener, tls, clock, rejections, peers, accepted, stop }, connections)
+        let (tls, clock) = (Arc::new(tls), config.tls.clock.clone());
+        (Self { listener, tls, other_protocol, clock, rejections, peers, accepted, stop }, connections)
     }
 
     pub(crate) async fn run(self) {
@@ -107,6 +111,7 @@ impl Listener {
                 };
                 let handshake = Handshake {
                     acceptor: TlsAcceptor::from(Arc::clone(&self.tls)),
+                    other_protocol: self.other_protocol.clone(),
                     clock: self.clock.clone(),
                     cpu_permits: Arc::clone(&cpu_permits),
                     remote,
@@ -129,6 +134,7 @@ impl Listener {
 
 struct Handshake {
     acceptor: TlsAcceptor,
+    other_protocol: Option<OtherProtocol>,
     clock: SwarmClock,
     cpu_permits: Arc<Semaphore>,
     remote: SocketAddr,
@@ -141,7 +147,8 @@ impl Handshake {
     async fn run(self, stream: TcpStream) {
         let ip = self.remote.ip();
         match timeout(HANDSHAKE_TIMEOUT, self.accept_tls(stream)).await {
-            Ok(Ok(connection)) => {
+            Ok(Ok(None)) => {}
+            Ok(Ok(Some(connection))) => {
                 let Queues { managers, others } = &self.accepted;
                 let queue = if connection.caller.is_manager() { managers } else { others };
                 // Fails only if the server has stopped, and then the connection is not needed.
@@ -152,7 +159,8 @@ impl Handshake {
         }
     }
 
-    async fn accept_tls(&self, stream: TcpStream) -> io::Result<Connection> {
+    /// Returns `None` if the connection was passed to the other protocol.
+    async fn accept_tls(&self, stream: TcpStream) -> io::Result<Option<Connection>> {
         stream.set_nodelay(true)?;
         let mut accepting = std::pin::pin!(self.acceptor.accept(stream));
         let mut cpu_permits = PollSemaphore::new(Arc::clone(&self.cpu_permits));
@@ -162,13 +170,19 @@ impl Handshake {
             accepting.as_mut().poll(context)
         });
         let stream = stream.await?;
+        if let Some(other) = &self.other_protocol
+            && stream.get_ref().1.alpn_protocol() == Some(other.alpn)
+        {
+            (other.accept)(stream);
+            return Ok(None);
+        }
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let caller = Caller::new(self.remote, certificates.first().map(AsRef::as_ref), self.clock.now());
         let mut connection = Connection { stream, caller };
         if caller.is_manager() {
             connection.move_to(&self.peers)?;
         }
-        Ok(connection)
+        Ok(Some(connection))
     }
 
     fn reject(&self, ip: IpAddr, reason: &str) {

@@ -135,6 +135,7 @@ impl Swarm {
 
     pub(crate) fn config(&self, host: &Host) -> ManagerConfig {
         ManagerConfig {
+            other_protocol: None,
             node: host.node,
             cluster: self.authority.cluster,
             listen: host.address.parse().unwrap(),

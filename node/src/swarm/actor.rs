@@ -8,6 +8,7 @@ use std::time::Duration;
 use rand::Rng;
 use shoal_manager::ManagerExit;
 use shoal_manager::tls::ManagerConnector;
+use shoal_peer::Peers;
 use shoal_proto::model::{NodeDescription, NodeId, Role};
 use shoal_worker::{SwarmSession, WorkerEvent, WorkerHandle};
 use tokio::sync::{mpsc, watch};
@@ -30,6 +31,7 @@ pub struct SwarmNode {
     pub(super) description: NodeDescription,
     pub(super) state_file: StateFile,
     pub(super) worker: WorkerHandle,
+    pub(super) peers: Peers,
     events: mpsc::Receiver<WorkerEvent>,
     requests: mpsc::Receiver<Request>,
     view: watch::Sender<Arc<SwarmView>>,
@@ -59,6 +61,8 @@ pub struct SwarmNodeConfig {
     pub advertise_default: Option<String>,
     /// The description that this node reports to the managers.
     pub description: NodeDescription,
+    /// Gets the credentials and the address while this node is in a swarm.
+    pub peers: Peers,
 }
 
 impl SwarmNode {
@@ -77,6 +81,7 @@ impl SwarmNode {
             advertise_default: config.advertise_default,
             description: config.description,
             worker,
+            peers: config.peers,
             events,
             requests,
             view,
@@ -136,6 +141,9 @@ impl SwarmNode {
                     }
                 },
                 Some(found) = self.discovery_task.join_next() => self.use_discovered(found.unwrap_or_default()).await,
+            }
+            if let Some(member) = &mut self.member {
+                member.update_peer_port().await;
             }
             renewal.as_mut().reset(tokio::time::Instant::now() + self.until_renewal_check());
             self.publish_view();
@@ -214,8 +222,9 @@ impl SwarmNode {
     }
 
     /// Starts the worker's session with the swarm's managers.
-    pub(super) async fn connect_worker(&self) -> Result<(), SwarmError> {
-        let Some(member) = &self.member else { return Ok(()) };
+    pub(super) async fn connect_worker(&mut self) -> Result<(), SwarmError> {
+        let Some(member) = &mut self.member else { return Ok(()) };
+        member.update_peer_port().await;
         let holder = member.identity.current().holder;
         let session = SwarmSession {
             node: holder.node,

@@ -27,7 +27,7 @@ impl SwarmNode {
 
     async fn resume_with_key(&mut self, state: SwarmState, unlock: Option<UnlockKey>) -> Result<(), SwarmError> {
         let (keystore, credentials) = Keystore::open(&self.directory, unlock)?.ok_or(SwarmError::NotMember)?;
-        let mut member = Member::new(&self.directory, keystore, credentials, state)?;
+        let mut member = Member::new(&self.directory, keystore, credentials, state, self.peers.clone())?;
         self.locked = None;
         if member.role() == Role::Manager {
             self.member = Some(member);

@@ -8,6 +8,7 @@ use shoal_manager::backup::Backup;
 use shoal_manager::keys::UnlockKey;
 use shoal_manager::tls::NodeTls;
 use shoal_manager::{Manager, ManagerConfig, ManagerError, ManagerExit};
+use shoal_peer::Peers;
 use shoal_proto::model::Role;
 use shoal_worker::Authority;
 use tokio::time::{Instant, sleep_until};
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use super::SwarmError;
 use super::dial::dial_address;
 use super::discovery::Responder;
+use super::peer_port::PeerPort;
 use super::state::SwarmState;
 use crate::identity::{Credentials, Keystore, NodeIdentity, node_tls, renew};
 use crate::limits::RENEW_RETRY;
@@ -28,6 +30,7 @@ pub(super) struct Member {
     pub(super) manager: Option<Manager>,
     /// Replies to discovery queries while this node is a manager.
     responder: Option<Responder>,
+    peer_port: PeerPort,
     pub(super) keystore: Keystore,
     directory: PathBuf,
     /// The root CA and issuer that the managers last reported.
@@ -71,10 +74,13 @@ impl Member {
         keystore: Keystore,
         credentials: Credentials,
         state: SwarmState,
+        peers: Peers,
     ) -> Result<Self, SwarmError> {
         let identity = NodeIdentity::new(credentials);
         let tls = node_tls(&identity)?;
+        let peer_port = PeerPort::new(peers, identity.current().holder.cluster, &tls);
         Ok(Self {
+            peer_port,
             identity,
             tls,
             state,
@@ -115,6 +121,7 @@ impl Member {
     /// Starts the manager.
     pub(super) async fn start_manager(&mut self, start: StartMode) -> Result<(), SwarmError> {
         let config = self.manager_config()?;
+        self.peer_port.release().await;
         // The node was promoted again before it learned of its demotion, so it still has a stale log.
         if matches!(start, StartMode::Join) && self.removed_from_raft {
             self.remove_log().await;
@@ -138,6 +145,14 @@ impl Member {
         Ok(())
     }
 
+    /// Makes this node reachable for other nodes, according to its current role and addresses.
+    pub(super) async fn update_peer_port(&mut self) {
+        match &self.manager {
+            None if self.role() == Role::Worker => self.peer_port.listen(&self.state, &self.tls).await,
+            manager => self.peer_port.advertise(&self.state, manager.as_ref().map(Manager::listen_address)),
+        }
+    }
+
     /// Asks the managers to forget this node, because it failed to join them.
     pub(super) async fn withdraw(&self) {
         if let Ok(config) = self.manager_config() {
@@ -155,6 +170,7 @@ impl Member {
             data_dir: self.raft_directory(),
             data_keys: self.keystore.keys().cloned().ok_or(SwarmError::NotManager)?,
             tls: self.tls.clone(),
+            other_protocol: Some(self.peer_port.protocol()),
         })
     }
 

@@ -16,7 +16,7 @@ use super::address::{self, AddressError, AddressFlags, InterfaceAddress};
 /// A node's persisted swarm state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwarmState {
-    /// The address on which the manager listens.
+    /// The address on which this node accepts connections from other nodes.
     pub listen: SocketAddr,
     /// The address that other nodes connect to.
     pub advertise: SocketAddr,

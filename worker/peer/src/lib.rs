@@ -1,1 +1,21 @@
-//! Connections between nodes.
+//! Streams between any two nodes of a swarm, over mutual TLS.
+//!
+//! A stream is one TLS connection to the node's listen address, with the ALPN protocol [`PROTOCOL`]. The caller names
+//! a service, and that service's [`Handler`] gets the stream. Bulk data therefore never shares a connection with
+//! heartbeats or Raft. On a manager, the manager's listener owns the port and passes these connections to
+//! [`Peers::accept`]; a worker runs a [`Listener`].
+//!
+//! This crate only authenticates: both ends have an unexpired certificate of the same swarm. A certificate stays valid
+//! after its node is removed or demoted, so each handler must authorize the caller.
+
+mod limits;
+mod listener;
+mod peers;
+mod stream;
+
+pub use listener::Listener;
+pub use peers::{Caller, Credentials, Handler, PROTOCOL, PeerError, Peers};
+pub use stream::Stream;
+
+#[cfg(test)]
+mod tests;

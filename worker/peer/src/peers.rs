@@ -1,0 +1,179 @@
+//! Opens streams to other nodes, and passes accepted streams to the services that they name.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io};
+
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
+use shoal_proto::model::{NodeId, Role};
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::server::TlsStream;
+
+use crate::Stream;
+use crate::limits::{OPEN_TIMEOUT, STREAMS_MAX};
+
+/// The ALPN protocol that distinguishes a stream from a gRPC connection on the same port.
+pub const PROTOCOL: &[u8] = b"shoal-peer/1";
+
+/// The node at the other end of a stream, according to its certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Caller {
+    pub node: NodeId,
+    pub role: Role,
+}
+
+/// A service that other nodes can call.
+#[async_trait::async_trait]
+pub trait Handler: Send + Sync + 'static {
+    /// Authorizes the caller and serves its stream.
+    async fn handle(&self, caller: Caller, stream: Stream);
+}
+
+/// This node's credentials in its swarm.
+pub trait Credentials: Send + Sync + 'static {
+    /// Returns a configuration that presents this node's certificate and trusts the swarm's root CA.
+    fn client(&self) -> Arc<ClientConfig>;
+
+    /// Returns the holder of a verified DER certificate, or `None` if it has expired or is not a node of this swarm.
+    fn identify(&self, certificate: &[u8]) -> Option<Caller>;
+}
+
+/// A stream could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerError {
+    #[error("this node is not in a swarm")]
+    NotInSwarm,
+    /// The connection failed, or another node has the address.
+    #[error("failed to reach node {node} at {address}; check that firewalls allow this TCP port between all nodes")]
+    Unreachable {
+        node: NodeId,
+        address: String,
+        #[source]
+        source: io::Error,
+    },
+    #[error("node {node} refused the connection: {}", reason.escape_debug())]
+    Refused { node: NodeId, reason: String },
+}
+
+/// A cloneable handle to this daemon's connections with other nodes. It exists before the node joins a swarm.
+#[derive(Clone)]
+pub struct Peers(Arc<Shared>);
+
+struct Shared {
+    state: Mutex<State>,
+    address: watch::Sender<Option<String>>,
+    streams: Arc<Semaphore>,
+}
+
+#[derive(Default)]
+struct State {
+    credentials: Option<Arc<dyn Credentials>>,
+    services: HashMap<&'static str, Arc<dyn Handler>>,
+}
+
+/// The reply to the name of a service: the reason for a refusal, if any.
+type Refusal = Option<String>;
+
+impl Default for Peers {
+    fn default() -> Self {
+        let streams = Arc::new(Semaphore::new(STREAMS_MAX));
+        Self(Arc::new(Shared { state: Mutex::default(), address: watch::Sender::new(None), streams }))
+    }
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Peers")
+    }
+}
+
+impl Peers {
+    /// Registers the handler of a service, replacing any earlier one.
+    pub fn serve(&self, service: &'static str, handler: Arc<dyn Handler>) {
+        self.state().services.insert(service, handler);
+    }
+
+    /// Sets the credentials for new streams. `None` means that this node is not in a swarm.
+    pub fn set_credentials(&self, credentials: Option<Arc<dyn Credentials>>) {
+        self.state().credentials = credentials;
+    }
+
+    /// Watches the host:port at which other nodes reach this one. It is `None` while the node does not listen.
+    #[must_use]
+    pub fn address(&self) -> watch::Receiver<Option<String>> {
+        self.0.address.subscribe()
+    }
+
+    /// Publishes a new value of [`Peers::address`].
+    pub fn set_address(&self, address: Option<String>) {
+        self.0.address.send_if_modified(|current| std::mem::replace(current, address) != *current);
+    }
+
+    /// Opens a stream to a service of `node`, at `address` (host:port).
+    ///
+    /// # Errors
+    /// Fails within four seconds if the address is unreachable or belongs to another node, or the node refuses.
+    pub async fn connect(&self, node: NodeId, address: &str, service: &str) -> Result<Stream, PeerError> {
+        let credentials = self.state().credentials.clone().ok_or(PeerError::NotInSwarm)?;
+        let opening = async {
+            let mut stream = dial(&*credentials, node, address).await?;
+            stream.send(service).await?;
+            let refusal: Refusal = stream.receive().await?;
+            Ok((stream, refusal))
+        };
+        match timeout(OPEN_TIMEOUT, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            Ok((stream, None)) => Ok(stream),
+            Ok((_, Some(reason))) => Err(PeerError::Refused { node, reason }),
+            Err(source) => Err(PeerError::Unreachable { node, address: address.to_owned(), source }),
+        }
+    }
+
+    /// Serves, in a new task, a connection whose handshake selected [`PROTOCOL`]. A caller that is not a node of this
+    /// swarm, or that exceeds the limit on streams, is disconnected.
+    pub fn accept(&self, connection: TlsStream<TcpStream>) {
+        let Some(credentials) = self.state().credentials.clone() else { return };
+        let Ok(mut stream) = Stream::new(connection) else { return };
+        let Some(caller) = stream.certificate().and_then(|der| credentials.identify(der)) else { return };
+        let Ok(permit) = Arc::clone(&self.0.streams).try_acquire_owned() else { return };
+        let peers = self.clone();
+        tokio::spawn(async move {
+            if let Ok(Ok(Some(handler))) = timeout(OPEN_TIMEOUT, peers.select_service(&mut stream)).await {
+                handler.handle(caller, stream).await;
+            }
+            drop(permit);
+        });
+    }
+
+    async fn select_service(&self, stream: &mut Stream) -> io::Result<Option<Arc<dyn Handler>>> {
+        let service: String = stream.receive().await?;
+        let handler = self.state().services.get(service.as_str()).cloned();
+        let refusal: Refusal = handler.is_none().then(|| "its version of shoald lacks this feature".to_owned());
+        stream.send(&refusal).await?;
+        Ok(handler)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn dial(credentials: &dyn Credentials, node: NodeId, address: &str) -> io::Result<Stream> {
+    let mut tls = ClientConfig::clone(&credentials.client());
+    tls.alpn_protocols = vec![PROTOCOL.to_vec()];
+    // A resumed session would keep its original certificate, whose role may be stale.
+    tls.resumption = Resumption::disabled();
+    // Every node certificate has the node's ID as a DNS name.
+    let name = ServerName::try_from(node.to_string()).map_err(io::Error::other)?;
+    let socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    let stream = Stream::new(TlsConnector::from(Arc::new(tls)).connect(name, socket).await?)?;
+    match stream.certificate().and_then(|der| credentials.identify(der)) {
+        Some(holder) if holder.node == node => Ok(stream),
+        _ => Err(io::Error::other("the address belongs to another node or swarm")),
+    }
+}

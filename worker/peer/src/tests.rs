@@ -1,0 +1,108 @@
+//! Tests streams between nodes on the loopback interface, with certificates from a test CA.
+
+use std::sync::Arc;
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use shoal_proto::model::{Id, NodeId, Role};
+use tokio::io::AsyncWriteExt;
+
+use crate::{Caller, Credentials, Handler, Listener, PeerError, Peers, Stream};
+
+const A: u128 = 0;
+const B: u128 = 1;
+/// Has a certificate from the CA, but is not in the swarm.
+const OUTSIDER: u128 = 2;
+
+fn id(number: u128) -> NodeId {
+    NodeId::from_random(u128::MAX - number)
+}
+
+struct TestCredentials(Arc<ClientConfig>);
+
+impl Credentials for TestCredentials {
+    fn client(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.0)
+    }
+
+    fn identify(&self, certificate: &[u8]) -> Option<Caller> {
+        let is_named = |node: &NodeId| certificate.windows(25).any(|name| name == node.to_string().as_bytes());
+        [A, B].into_iter().map(id).find(is_named).map(|node| Caller { node, role: Role::Worker })
+    }
+}
+
+/// Answers each message with the caller's ID and the message.
+struct Echo;
+
+#[async_trait::async_trait]
+impl Handler for Echo {
+    async fn handle(&self, caller: Caller, mut stream: Stream) {
+        loop {
+            match stream.receive::<String>().await {
+                Ok(text) => stream.send(&format!("{} {text}", caller.node)).await.unwrap(),
+                Err(error) => return drop(stream.send(&error.to_string()).await),
+            }
+        }
+    }
+}
+
+fn authority() -> CertifiedIssuer<'static, KeyPair> {
+    let mut parameters = CertificateParams::default();
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap()
+}
+
+async fn start(authority: &CertifiedIssuer<'_, KeyPair>, node: u128) -> (Peers, Listener) {
+    let key = KeyPair::generate().unwrap();
+    let certificate = CertificateParams::new([id(node).to_string()]).unwrap().signed_by(&key, authority).unwrap();
+    let (chain, key) = (vec![certificate.der().clone()], PrivateKeyDer::try_from(key.serialize_der()).unwrap());
+    let mut roots = RootCertStore::empty();
+    roots.add(authority.der().clone()).unwrap();
+    let verifier = WebPkiClientVerifier::builder(Arc::new(roots.clone())).allow_unauthenticated().build().unwrap();
+    let server = ServerConfig::builder().with_client_cert_verifier(verifier);
+    let server = server.with_single_cert(chain.clone(), key.clone_key()).unwrap();
+    let client = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap();
+    let peers = Peers::default();
+    peers.set_credentials(Some(Arc::new(TestCredentials(Arc::new(client)))));
+    peers.serve("echo", Arc::new(Echo));
+    let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), &server, peers.clone()).await.unwrap();
+    (peers, listener)
+}
+
+#[tokio::test]
+async fn a_stream_identifies_its_caller_and_outlives_the_listener() {
+    let authority = authority();
+    let ((a, _), (_, listener)) = (start(&authority, A).await, start(&authority, B).await);
+    let address = listener.address().to_string();
+    let mut stream = a.connect(id(B), &address, "echo").await.unwrap();
+    listener.close().await;
+    drop(std::net::TcpListener::bind(&address).unwrap());
+    stream.send("hello").await.unwrap();
+    assert_eq!(stream.receive::<String>().await.unwrap(), format!("{} hello", id(A)));
+
+    stream.write_u32(u32::MAX).await.unwrap();
+    stream.flush().await.unwrap();
+    assert!(stream.receive::<String>().await.unwrap().contains("exceeds the limit"));
+}
+
+#[tokio::test]
+async fn both_ends_must_be_the_expected_nodes_of_one_swarm() {
+    let (authority, other_authority) = (authority(), authority());
+    let ((a, _), (b, listener)) = (start(&authority, A).await, start(&authority, B).await);
+    let (outsider, outsider_listener) = start(&authority, OUTSIDER).await;
+    let (foreign, _) = start(&other_authority, A).await;
+    let (address, outsider_address) = (listener.address().to_string(), outsider_listener.address().to_string());
+    for (caller, node, address) in
+        [(&a, A, &address), (&outsider, B, &address), (&foreign, B, &address), (&a, OUTSIDER, &outsider_address)]
+    {
+        let result = caller.connect(id(node), address, "echo").await;
+        assert!(matches!(result, Err(PeerError::Unreachable { .. })), "{result:?}");
+    }
+    assert!(matches!(a.connect(id(B), &address, "unknown").await, Err(PeerError::Refused { .. })));
+
+    b.set_credentials(None);
+    assert!(matches!(a.connect(id(B), &address, "echo").await, Err(PeerError::Unreachable { .. })));
+    assert!(matches!(b.connect(id(A), &address, "echo").await, Err(PeerError::NotInSwarm)));
+}
