@@ -1,0 +1,97 @@
+//! Splits a file's data into blocks, and finds the blocks and holes that differ from an earlier pass.
+
+use std::fs::File;
+use std::io;
+use std::num::NonZero;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
+
+use crate::limits::{BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BLOCKS_PER_THREAD_MIN, BLOCKS_WANTED, HASH_THREADS_MAX};
+use crate::wire::{Hash, hash};
+
+/// A range of a file that holds data. It crosses neither a hole nor a multiple of the block size.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Block {
+    pub(crate) offset: u64,
+    pub(crate) length: u32,
+    /// The hash of the receiver's data. `None` means that the block must be sent.
+    pub(crate) hash: Option<Hash>,
+}
+
+impl Block {
+    fn end(&self) -> u64 {
+        self.offset + u64::from(self.length)
+    }
+
+    /// Reads the block into `buffer`. If the file has shrunk meanwhile, the rest is zeros.
+    pub(crate) fn read(&self, file: &File, buffer: &mut Vec<u8>) -> io::Result<()> {
+        buffer.resize(self.length as usize, 0);
+        match file.read_exact_at(buffer, self.offset) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => buffer.fill(0),
+            result => result?,
+        }
+        Ok(())
+    }
+}
+
+/// Returns the block size for a tree of this size.
+pub(crate) fn block_size(tree_bytes: u64) -> u64 {
+    (tree_bytes / BLOCKS_WANTED).next_power_of_two().clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX)
+}
+
+/// Returns the blocks in the first `size` bytes of a file, in order.
+pub(crate) fn split(file: &File, size: u64, block_size: u64) -> io::Result<Vec<Block>> {
+    let find = |from| match seek(file, from) {
+        Err(Errno::NXIO) => Ok(size),
+        found => found.map(|offset| offset.min(size)),
+    };
+    let mut blocks = Vec::new();
+    let mut offset = find(SeekFrom::Data(0))?;
+    while offset < size {
+        let hole = find(SeekFrom::Hole(offset))?;
+        while offset < hole {
+            let end = hole.min((offset / block_size + 1) * block_size);
+            blocks.push(Block { offset, length: (end - offset) as u32, hash: None });
+            offset = end;
+        }
+        offset = find(SeekFrom::Data(offset))?;
+    }
+    Ok(blocks)
+}
+
+/// Sets the hash of each block that equals one in `before`.
+pub(crate) fn mark_unchanged(file: &File, blocks: &mut [Block], before: &[Block]) -> io::Result<()> {
+    let compare = |part: &mut [Block]| {
+        let mut buffer = Vec::new();
+        for block in part {
+            let Ok(index) = before.binary_search_by_key(&block.offset, |old| old.offset) else { continue };
+            block.read(file, &mut buffer)?;
+            block.hash = before[index].hash.filter(|old| *old == hash(&buffer));
+        }
+        Ok(())
+    };
+    if blocks.len().min(before.len()) < 2 * BLOCKS_PER_THREAD_MIN {
+        return compare(blocks);
+    }
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(HASH_THREADS_MAX);
+    let share = blocks.len().div_ceil(threads).max(BLOCKS_PER_THREAD_MIN);
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = blocks.chunks_mut(share).map(|part| scope.spawn(|| compare(part))).collect();
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
+/// Returns the holes between `blocks` in which `before` had data.
+pub(crate) fn new_holes(blocks: &[Block], size: u64, before: &[Block]) -> Vec<Range<u64>> {
+    let starts = [0].into_iter().chain(blocks.iter().map(Block::end));
+    let ends = blocks.iter().map(|block| block.offset).chain([size]);
+    let had_data = |hole: &Range<u64>| {
+        before.get(before.partition_point(|old| old.end() <= hole.start)).is_some_and(|old| old.offset < hole.end)
+    };
+    starts.zip(ends).map(|(start, end)| start..end).filter(|hole| !hole.is_empty() && had_data(hole)).collect()
+}

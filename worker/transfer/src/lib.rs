@@ -1,0 +1,32 @@
+//! Copies a directory tree to another host in passes, so that the last pass is short.
+//!
+//! A [`Sender`] remembers what it has sent, and each pass sends the difference: removed and new entries, and the
+//! changed blocks of files. Live passes run while a container writes to the tree, so their result may be inconsistent.
+//! The final pass runs after the writer has stopped. Every block is checked against its hash, and the final pass also
+//! compares the two trees' listings as read from disk.
+//!
+//! Owners, modes, times, extended attributes, hard links, holes and special files are kept. Overlayfs whiteouts are
+//! character devices and extended attributes, so an upper directory can be copied too. Mounts are not crossed.
+//!
+//! Neither the tree nor the sender is trusted: both sides resolve every path with `openat2` and follow no symlink. All
+//! calls block. After an error, start again with a new sender and receiver.
+
+mod blocks;
+mod error;
+mod limits;
+mod listing;
+mod progress;
+mod receiver;
+mod root;
+mod sender;
+mod wire;
+
+pub use error::TransferError;
+pub use listing::{Size, measure};
+pub use progress::{Progress, Summary};
+pub use receiver::Receiver;
+pub use sender::Sender;
+pub use wire::Pass;
+
+#[cfg(test)]
+mod tests;

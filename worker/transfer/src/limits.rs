@@ -1,0 +1,31 @@
+//! All limits of this crate, each with its reason.
+
+use std::time::Duration;
+
+/// Files and directories in one tree. Each side keeps about 400 bytes for each in memory.
+pub(crate) const ENTRIES_MAX: usize = 2_000_000;
+
+/// The smallest block. Below this size, BLAKE3 cannot fill its vector registers.
+pub(crate) const BLOCK_BYTES_MIN: u64 = 16 << 10;
+
+/// The largest block, which is held in memory while it is sent.
+pub(crate) const BLOCK_BYTES_MAX: u64 = 4 << 20;
+
+/// The block size grows until a tree has at most this many blocks, whose hashes take 64 MiB.
+pub(crate) const BLOCKS_WANTED: u64 = 1 << 21;
+
+/// One message without its data. The largest holds the extended attributes of a file, of up to 64 KiB each.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
+
+/// The buffer in front of the stream.
+pub(crate) const BUFFER_BYTES: usize = 256 << 10;
+
+/// Threads that look for changed blocks in one file. More would be limited by memory bandwidth or the disk.
+pub(crate) const HASH_THREADS_MAX: usize = 4;
+
+/// Blocks for each of those threads, below which starting it costs more than it saves.
+pub(crate) const BLOCKS_PER_THREAD_MIN: usize = 256;
+
+/// A file that changed this recently is read again by the next pass, because a further write might leave its change
+/// time as it is. Some file systems store only whole seconds.
+pub(crate) const TIMESTAMP_MARGIN: Duration = Duration::from_secs(2);

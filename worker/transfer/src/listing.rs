@@ -1,0 +1,163 @@
+//! Lists a tree: every entry with its type and attributes, but without file data.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as Slot;
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FileType, OFlags};
+use rustix::io::Errno;
+use shoal_fs::descriptor_path;
+
+use crate::error::AtPath;
+use crate::limits::ENTRIES_MAX;
+use crate::root::Root;
+use crate::wire::{Attributes, Hash, Kind, Time, hash};
+use crate::{Pass, TransferError};
+
+/// Extended attributes that describe the host rather than the file. The kernel sets them again where it needs them.
+const HOST_SPECIFIC: [&str; 3] = ["security.selinux", "trusted.overlay.origin", "trusted.overlay.uuid"];
+
+/// The entries of a tree by relative path. A directory sorts before its contents.
+pub(crate) type Listing = BTreeMap<PathBuf, Entry>;
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) kind: Kind,
+    pub(crate) attributes: Attributes,
+    /// The device and inode numbers.
+    pub(crate) inode: (u64, u64),
+    /// The time of the last change to the data or the attributes (ctime).
+    pub(crate) changed: Time,
+    /// Zero unless this is a regular file.
+    pub(crate) size: u64,
+    pub(crate) allocated: u64,
+    has_other_names: bool,
+}
+
+/// The size of a tree.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Size {
+    /// Disk space, in which a file with several names counts once.
+    pub bytes: u64,
+    pub entries: u64,
+}
+
+/// Returns the size of a tree that may be changing.
+///
+/// # Errors
+/// Fails if the tree cannot be read, or has too many entries to be copied.
+pub fn measure(root: &Path) -> io::Result<Size> {
+    Ok(size(&list(&Root::open(root)?, Pass::Live)?))
+}
+
+pub(crate) fn size(listing: &Listing) -> Size {
+    Size { bytes: listing.values().map(|entry| entry.allocated).sum(), entries: listing.len() as u64 }
+}
+
+/// Lists a tree. A live pass skips entries that are removed or replaced meanwhile.
+pub(crate) fn list(root: &Root, pass: Pass) -> Result<Listing, TransferError> {
+    let top = Path::new("");
+    let handle = root.resolve(top, OFlags::PATH).at(top)?;
+    let mut listing = Listing::from([(top.to_owned(), read_entry(&handle, OsStr::new(".")).at(top)?)]);
+    let mut directories = vec![top.to_owned()];
+    while let Some(directory) = directories.pop() {
+        let handle = match root.resolve(&directory, OFlags::PATH | OFlags::DIRECTORY) {
+            Err(Errno::XDEV) => continue,
+            Err(error) if pass == Pass::Live && was_replaced(&error.into()) => continue,
+            result => result.at(&directory)?,
+        };
+        for child in std::fs::read_dir(descriptor_path(&handle)).at(&directory)? {
+            let name = child.at(&directory)?.file_name();
+            let path = directory.join(&name);
+            let entry = match read_entry(&handle, &name) {
+                Err(error) if pass == Pass::Live && was_replaced(&error) => continue,
+                result => result.at(&path)?,
+            };
+            // A changing directory can return a name twice.
+            if let Slot::Vacant(slot) = listing.entry(path) {
+                if entry.kind == Kind::Directory {
+                    directories.push(slot.key().clone());
+                }
+                slot.insert(entry);
+            }
+            if listing.len() > ENTRIES_MAX {
+                return Err(io::Error::other(format!("more than {ENTRIES_MAX} files and directories"))).at(top);
+            }
+        }
+    }
+    mark_hard_links(&mut listing);
+    Ok(listing)
+}
+
+fn was_replaced(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::INVAL))
+}
+
+fn read_entry(directory: &OwnedFd, name: &OsStr) -> io::Result<Entry> {
+    let path = descriptor_path(directory).join(name);
+    let status = path.symlink_metadata()?;
+    let kind = match FileType::from_raw_mode(status.mode()) {
+        FileType::Directory => Kind::Directory,
+        FileType::RegularFile => Kind::File,
+        FileType::Symlink => Kind::Symlink { target: path.read_link()?.into_os_string().into_vec() },
+        other => Kind::Special { file_type: other.as_raw_mode(), device: status.rdev() },
+    };
+    let mut extended = Vec::new();
+    for name in extended_names(xattr::list(&path))? {
+        extended.extend(xattr::get(&path, &name)?.map(|value| (name.into_vec(), value)));
+    }
+    extended.sort();
+    Ok(Entry {
+        attributes: Attributes {
+            uid: status.uid(),
+            gid: status.gid(),
+            mode: status.mode() & 0o7777,
+            accessed: (status.atime(), status.atime_nsec()),
+            modified: (status.mtime(), status.mtime_nsec()),
+            extended,
+        },
+        inode: (status.dev(), status.ino()),
+        changed: (status.ctime(), status.ctime_nsec()),
+        size: if kind == Kind::File { status.size() } else { 0 },
+        allocated: status.blocks() * 512,
+        has_other_names: kind != Kind::Directory && status.nlink() > 1,
+        kind,
+    })
+}
+
+/// Selects the extended attributes that are copied from a list of names.
+pub(crate) fn extended_names(names: io::Result<xattr::XAttrs>) -> io::Result<Vec<OsString>> {
+    match names {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(Vec::new()),
+        names => Ok(names?.filter(|name| !HOST_SPECIFIC.iter().any(|specific| name == specific)).collect()),
+    }
+}
+
+/// Turns every name of a file but the first into a link to the first.
+fn mark_hard_links(listing: &mut Listing) {
+    let mut first_names = BTreeMap::new();
+    for (path, entry) in listing.iter_mut().filter(|(_, entry)| entry.has_other_names) {
+        let first = *first_names.entry(entry.inode).or_insert(path);
+        if first != path {
+            entry.kind = Kind::HardLink { target: first.as_os_str().as_bytes().to_vec() };
+            (entry.size, entry.allocated) = (0, 0);
+        }
+    }
+}
+
+/// Returns a hash of everything in a listing that a copy must share with its original. File systems differ in the
+/// precision of their times, so only whole seconds count.
+pub(crate) fn fingerprint(listing: &Listing) -> Hash {
+    let mut hasher = blake3::Hasher::new();
+    for (path, Entry { kind, attributes, size, .. }) in listing {
+        let Attributes { uid, gid, mode, modified, extended, .. } = attributes;
+        let fields = (path.as_os_str().as_bytes(), kind, size, uid, gid, mode, modified.0, extended);
+        hasher.update(&rmp_serde::to_vec(&fields).unwrap_or_default());
+    }
+    hash(hasher.finalize().as_bytes())
+}

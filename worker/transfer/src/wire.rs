@@ -1,0 +1,124 @@
+//! The messages of a pass. Each is a 32-bit length and a MessagePack body. Their names are part of the protocol between
+//! nodes. Paths are bytes, because they need not be UTF-8.
+
+use std::io::{self, Read, Write};
+
+use serde::{Deserialize, Serialize};
+
+use crate::TransferError;
+use crate::limits::MESSAGE_BYTES_MAX;
+
+/// The first 128 bits of a BLAKE3 hash.
+pub(crate) type Hash = (u64, u64);
+
+/// Seconds and nanoseconds since the Unix epoch.
+pub(crate) type Time = (i64, i64);
+
+pub(crate) fn hash(data: &[u8]) -> Hash {
+    let hash = blake3::hash(data);
+    let (words, _) = hash.as_bytes().as_chunks();
+    (u64::from_le_bytes(words[0]), u64::from_le_bytes(words[1]))
+}
+
+/// The kind of a pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Pass {
+    /// The tree may be changing.
+    Live,
+    /// Nothing writes to the tree. The copy is verified.
+    Final,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Directory,
+    File,
+    Symlink {
+        target: Vec<u8>,
+    },
+    /// Another name of an earlier entry.
+    HardLink {
+        target: Vec<u8>,
+    },
+    /// A device, FIFO or socket. `file_type` is the `S_IFMT` part of its mode.
+    Special {
+        file_type: u32,
+        device: u64,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Attributes {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) mode: u32,
+    pub(crate) accessed: Time,
+    pub(crate) modified: Time,
+    /// Names and values, sorted by name.
+    pub(crate) extended: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Message {
+    /// Starts a pass that reads `bytes` of files.
+    Begin {
+        pass: Pass,
+        bytes: u64,
+        entries: u64,
+    },
+    /// Removes a file or an empty directory.
+    Remove {
+        path: Vec<u8>,
+    },
+    Create {
+        path: Vec<u8>,
+        kind: Kind,
+    },
+    /// Selects the file for the following `Data` and `Hole` messages, and sets its size.
+    Open {
+        path: Vec<u8>,
+        size: u64,
+    },
+    /// Followed by `length` bytes.
+    Data {
+        offset: u64,
+        length: u64,
+        hash: Hash,
+    },
+    Hole {
+        offset: u64,
+        length: u64,
+    },
+    SetAttributes {
+        path: Vec<u8>,
+        attributes: Attributes,
+    },
+    /// Ends a pass. A final pass includes the fingerprint of the sender's listing.
+    End {
+        fingerprint: Option<Hash>,
+    },
+    /// The receiver's only message: the pass is on its disk.
+    Synced {
+        is_identical: bool,
+    },
+}
+
+impl Message {
+    pub(crate) fn write(&self, stream: &mut impl Write) -> Result<(), TransferError> {
+        let body = rmp_serde::to_vec_named(self).map_err(|error| TransferError::Connection(io::Error::other(error)))?;
+        let written = stream.write_all(&(body.len() as u32).to_be_bytes()).and_then(|()| stream.write_all(&body));
+        written.map_err(TransferError::Connection)
+    }
+
+    pub(crate) fn read(stream: &mut impl Read) -> Result<Self, TransferError> {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).map_err(TransferError::Connection)?;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > MESSAGE_BYTES_MAX {
+            return Err(TransferError::Protocol("a message is too large"));
+        }
+        let mut body = vec![0; length];
+        stream.read_exact(&mut body).map_err(TransferError::Connection)?;
+        rmp_serde::from_slice(&body).map_err(|_| TransferError::Protocol("a message cannot be decoded"))
+    }
+}
