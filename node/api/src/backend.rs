@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use crate::files::FilesBackend;
 use crate::image_transfer::ImageTransferBackend;
 use crate::lifecycle::LifecycleBackend;
+use crate::plugins::PluginBackend;
 use crate::process::ExecStarted;
 use crate::query::{
     ContainerListQuery, ImageListQuery, ImageRemoveQuery, LogsQuery, NetworkInspectQuery, PullRequest,
@@ -48,6 +49,7 @@ pub trait Backend:
     + FilesBackend
     + UsageBackend
     + NetworkBackend
+    + PluginBackend
 {
 }
 
@@ -65,6 +67,7 @@ impl<T> Backend for T where
         + FilesBackend
         + UsageBackend
         + NetworkBackend
+        + PluginBackend
 {
 }
 

@@ -26,6 +26,8 @@ mod lifecycle;
 #[cfg(feature = "server")]
 mod limits;
 #[cfg(feature = "server")]
+mod plugins;
+#[cfg(feature = "server")]
 mod process;
 #[cfg(feature = "server")]
 mod query;
@@ -51,6 +53,8 @@ pub use files::{CommitRequest, ExtractQuery, FilesBackend};
 pub use image_transfer::{ImageTransferBackend, ImportRequest, PushRequest, SearchQuery};
 #[cfg(feature = "server")]
 pub use lifecycle::{AttachQuery, AttachedContainer, ContainerRemoveQuery, LifecycleBackend, StopQuery, WaitCondition};
+#[cfg(feature = "server")]
+pub use plugins::{PluginBackend, PluginPullRequest};
 #[cfg(feature = "server")]
 pub use process::{AttachTarget, ByteReader, ByteWriter, ExecOutput, ExecStarted, ExecStreams};
 #[cfg(feature = "server")]

@@ -110,7 +110,7 @@ pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> Hand
     response::json(&results)
 }
 
-fn flag_filter(filters: &Filters, key: &'static str) -> Result<Option<bool>, ApiError> {
+pub(super) fn flag_filter(filters: &Filters, key: &'static str) -> Result<Option<bool>, ApiError> {
     filters.allow_values(key, &["true", "false", "1", "0"])?;
     Ok(filters.values(key).next().map(|value| matches!(value, "true" | "1")))
 }

@@ -31,6 +31,7 @@ mod logs;
 mod networks;
 mod nodes;
 mod params;
+mod plugins;
 mod request_body;
 mod request_line;
 mod response;

@@ -64,7 +64,7 @@ pub(super) async fn progress(
     Ok(streaming("application/json", chunks, shutdown))
 }
 
-/// Converts text that contains only digits, dots and letters to a header value.
+/// Converts printable ASCII text to a header value.
 pub(super) fn header_value(text: String) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
 }

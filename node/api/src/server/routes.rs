@@ -7,7 +7,7 @@ use axum::routing::{get, post};
 use super::app::App;
 use super::{
     backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files, images,
-    lifecycle, networks, nodes, secrets, services, swarm, system, tasks, usage,
+    lifecycle, networks, nodes, plugins, secrets, services, swarm, system, tasks, usage,
 };
 use crate::error::ApiError;
 
@@ -23,6 +23,7 @@ pub(super) fn router(app: App) -> Router {
         .merge(container_routes())
         .merge(files::routes())
         .merge(network_routes())
+        .merge(plugins::routes())
         .fallback(page_not_found)
         .method_not_allowed_fallback(page_not_found)
         .with_state(app)
@@ -31,7 +32,7 @@ pub(super) fn router(app: App) -> Router {
 /// Returns whether the handler streams the request body instead of receiving it buffered in memory.
 pub(super) fn streams_body(method: &Method, path: &str) -> bool {
     match *method {
-        Method::POST => ["/build", "/images/create", "/images/load", SWARM_RESTORE].contains(&path),
+        Method::POST => ["/build", "/images/create", "/images/load", "/plugins/create", SWARM_RESTORE].contains(&path),
         Method::PUT => path.starts_with("/containers/") && path.ends_with("/archive"),
         _ => false,
     }
@@ -48,8 +49,6 @@ fn system_routes() -> Router<App> {
         .route("/shoal/doctor", get(system::doctor))
         .route("/shoal/shutdown", post(system::shut_down_host))
         .route("/events", get(events::stream))
-        .route("/plugins", get(system::list_plugins))
-        .route("/plugins/{*rest}", get(system::inspect_plugin))
 }
 
 fn swarm_routes() -> Router<App> {

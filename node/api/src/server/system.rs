@@ -1,6 +1,6 @@
 //! Handlers for the daemon itself: ping, version, info, registry login, host checks and shutdown.
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
@@ -52,16 +52,6 @@ pub(super) async fn shut_down_host(State(app): State<App>) -> HandlerResult {
 
 pub(super) async fn authenticate(State(app): State<App>, JsonBody(auth): JsonBody<AuthConfig>) -> HandlerResult {
     response::json(&app.backend.authenticate(auth).await?)
-}
-
-/// Shoal has no plugins: drivers are built in.
-pub(super) async fn list_plugins() -> HandlerResult {
-    response::json::<[(); 0]>(&[])
-}
-
-pub(super) async fn inspect_plugin(Path(rest): Path<String>) -> HandlerResult {
-    let name = rest.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
-    Err(ApiError::not_found(format!("plugin {name:?} not found")))
 }
 
 /// Returns the value of the `Swarm` header, which includes the role only for an active node.

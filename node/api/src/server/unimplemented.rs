@@ -13,23 +13,13 @@ pub(super) fn error_for(method: &Method, path: &str) -> Option<ApiError> {
     Some(ApiError::not_implemented(format!("{method} {pattern} is not supported by Shoal: {advice}")))
 }
 
-/// Compares a path segment by segment. `{}` matches one segment, and `{*}` matches one or more.
+/// Compares a path segment by segment. `{}` matches any one segment.
 fn matches(pattern: &str, path: &str) -> bool {
-    let pattern: Vec<&str> = pattern.split('/').collect();
-    let path: Vec<&str> = path.split('/').collect();
-    let same = |(expected, found): (&&str, &&str)| *expected == "{}" && !found.is_empty() || expected == found;
-    let Some(at) = pattern.iter().position(|segment| *segment == "{*}") else {
-        return pattern.len() == path.len() && pattern.iter().zip(&path).all(same);
-    };
-    let tail = pattern.len() - at - 1;
-    path.len() > at + tail
-        && pattern[..at].iter().zip(&path).all(same)
-        && pattern[at + 1..].iter().zip(&path[path.len() - tail..]).all(same)
+    let same = |(expected, found): (&str, &str)| expected == "{}" && !found.is_empty() || expected == found;
+    pattern.split('/').count() == path.split('/').count() && pattern.split('/').zip(path.split('/')).all(same)
 }
 
 const CHECKPOINTS: &str = "stop the container, and keep its state in a volume";
-const PLUGINS: &str =
-    "run the plugin as a service on its host, and pass a CSI plugin's socket to shoald with --csi-plugin";
 
 /// The method, path pattern and suggested alternative for each route.
 const UNIMPLEMENTED_ROUTES: &[(&str, &str, &str)] = &[
@@ -37,9 +27,6 @@ const UNIMPLEMENTED_ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/containers/{}/checkpoints", CHECKPOINTS),
     ("DELETE", "/containers/{}/checkpoints/{}", CHECKPOINTS),
     ("POST", "/build/cancel", "close the build's connection to cancel it"),
-    ("GET", "/plugins/privileges", PLUGINS),
-    ("POST", "/plugins/{*}", PLUGINS),
-    ("DELETE", "/plugins/{*}", PLUGINS),
 ];
 
 #[cfg(test)]
@@ -48,9 +35,9 @@ mod tests {
 
     #[test]
     fn errors_name_the_route_and_an_alternative() {
-        let error = error_for(&Method::POST, "/plugins/10.0.0.1:5000/a/b/push").unwrap();
+        let error = error_for(&Method::POST, "/build/cancel").unwrap();
         assert_eq!(error.kind.status(), 501);
-        assert!(error.message.starts_with("POST /plugins/{*} is not supported by Shoal: "), "{error}");
+        assert!(error.message.starts_with("POST /build/cancel is not supported by Shoal: "), "{error}");
         assert!(error_for(&Method::POST, "/containers/a/checkpoints").unwrap().message.contains("in a volume"));
     }
 
@@ -58,9 +45,9 @@ mod tests {
     fn other_routes_are_not_matched() {
         for (method, path) in [
             (Method::GET, "/containers/json"),
-            (Method::POST, "/plugins"),
+            (Method::POST, "/build"),
             (Method::GET, "/containers//checkpoints"),
-            (Method::GET, "/plugins/a/b/json"),
+            (Method::GET, "/containers/a/checkpoints/b"),
             (Method::DELETE, "/containers/a/checkpoints"),
             (Method::POST, "/"),
         ] {

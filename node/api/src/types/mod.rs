@@ -28,6 +28,7 @@ mod json_keys;
 mod mount;
 mod network;
 mod node;
+mod plugin;
 mod port;
 mod progress;
 mod resources;
@@ -83,6 +84,10 @@ pub use network::{
 pub use node::{
     EngineDescription, ManagerStatus, Node, NodeAvailability, NodeDescription, NodeRole, NodeSpec, NodeState,
     NodeStatus, Platform, PluginDescription, Reachability, TlsInfo,
+};
+pub use plugin::{
+    Plugin, PluginArgs, PluginConfig, PluginDevice, PluginEnv, PluginInterface, PluginLinux, PluginMount,
+    PluginNetwork, PluginRootFs, PluginSettings, PluginUser,
 };
 pub use port::{PortConfig, PortProtocol, PublishMode};
 pub use progress::{ErrorDetail, ErrorResponse, IdResponse, ProgressDetail, ProgressMessage, UpperIdResponse};

@@ -222,12 +222,8 @@ async fn container_lifecycle_from_run_to_rm() {
 }
 
 #[tokio::test]
-async fn unsupported_routes_and_missing_objects_are_named_in_errors() {
+async fn missing_objects_are_named_in_errors() {
     let client = Client::start().await;
-    assert_contains(
-        &client.run_err(&["plugin", "disable", "web"]).await,
-        &["POST /plugins/{*} is not supported by Shoal: ", "--csi-plugin"],
-    );
     assert_contains(&client.run_err(&["inspect", "nothing"]).await, &["No such object: nothing"]);
 }
 

@@ -299,7 +299,12 @@ async fn uploads_stream_and_a_rejected_upload_gets_a_response() {
     assert!(response.text().contains(r#""error":"the archive is not a tar file""#));
 
     let response =
-        wire::send(&server.socket, "POST /plugins/create", &["Content-Type: application/x-tar"], &garbage).await;
+        wire::send(&server.socket, "POST /plugins/create?name=a", &["Content-Type: application/x-tar"], &garbage).await;
+    assert_eq!(response.status, "204 No Content");
+    assert_eq!(server.fake.take_calls().last().unwrap(), "create_plugin(a, 9437184 bytes)");
+
+    let response =
+        wire::send(&server.socket, "POST /build/cancel", &["Content-Type: application/x-tar"], &garbage).await;
     assert_eq!(response.error().0, 501);
 }
 
