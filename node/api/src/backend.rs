@@ -260,6 +260,11 @@ pub trait ImageBackend: Send + Sync + 'static {
 
     /// Queries the registry for an image's descriptor and platforms.
     async fn inspect_distribution(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError>;
+
+    /// Returns the digest and the platforms to pin a service's image to. They may be those of a local image.
+    async fn resolve_service_image(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
+        self.inspect_distribution(name, auth).await
+    }
 }
 
 /// Containers on this node, and exec sessions in them.
