@@ -17,6 +17,7 @@ use crate::login::{LoginArgs, LogoutArgs, login, logout};
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
 use crate::output::console::print;
+use crate::plugin::PluginCommand;
 use crate::secret_config::{ConfigCommand, SecretCommand};
 use crate::service::ServiceCommand;
 use crate::simulate::{SimulateArgs, simulate};
@@ -79,6 +80,9 @@ pub(crate) enum Command {
     /// Manage volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Manage plugins
+    #[command(subcommand)]
+    Plugin(PluginCommand),
     /// Manage the daemon
     #[command(subcommand)]
     System(SystemCommand),
@@ -193,6 +197,7 @@ impl Command {
             Self::Help { command } => help(&command),
             Self::Network(command) => command.run(client).await,
             Self::Volume(command) => command.run(client).await,
+            Self::Plugin(command) => command.run(client).await,
             Self::System(command) => command.run(client).await,
             Self::Explain(args) => explain(args, client).await,
             Self::Plan(args) => plan(*args, client).await,

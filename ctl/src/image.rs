@@ -11,3 +11,4 @@ mod publish;
 pub(crate) use command::{BuilderCommand, ImageCommand, ImageRemoveArgs, ImageShortcut};
 pub(crate) use fetch::{LoadArgs, PullArgs, pull_image};
 pub(crate) use list::ImageListArgs;
+pub(crate) use progress::show_progress;

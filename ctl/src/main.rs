@@ -19,6 +19,7 @@ mod login;
 mod network;
 mod node;
 mod output;
+mod plugin;
 mod prune;
 mod secret_config;
 mod service;

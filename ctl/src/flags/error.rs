@@ -69,7 +69,9 @@ pub(crate) enum FlagError {
     Time { flag: &'static str, value: String },
     #[error("tty service logs only supported with --raw")]
     TtyLogs,
-    #[error("{0:?} is not a kind of object: use container, image, network, service, task, node, secret or config")]
+    #[error(
+        "{0:?} is not a kind of object: use container, image, network, service, task, node, secret, config or plugin"
+    )]
     Kind(String),
     #[error("the flags describe a service, but no image was given")]
     ServiceWithoutImage,

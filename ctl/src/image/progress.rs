@@ -9,7 +9,7 @@ use crate::transport::call::Call;
 use crate::transport::stream::JsonStream;
 
 /// Displays a progress stream until it ends. An error in the stream fails the call.
-pub(super) async fn show_progress(call: Call<'_>, action: &'static str, mut screen: Screen) -> Result<(), Error> {
+pub(crate) async fn show_progress(call: Call<'_>, action: &'static str, mut screen: Screen) -> Result<(), Error> {
     let mut stream = JsonStream::new(call.response().await?.into_body(), action);
     while let Some(message) = stream.next::<ProgressMessage>().await? {
         if let Some(message) = failure(&message) {

@@ -46,10 +46,15 @@ pub(crate) fn note(line: &str) {
     let _ignored = writeln!(io::stderr().lock(), "{}", escape::message(line));
 }
 
-/// Prints a warning and asks for confirmation. Anything other than yes, including end of input, means no.
+/// Prints a warning and asks for confirmation.
 pub(crate) fn confirmed(warning: &str) -> Result<bool, Error> {
     note(warning);
-    note("Are you sure you want to continue? [y/N]");
+    agrees("Are you sure you want to continue?")
+}
+
+/// Asks a question. Anything other than yes, including end of input, means no.
+pub(crate) fn agrees(question: &str) -> Result<bool, Error> {
+    note(&format!("{question} [y/N]"));
     let mut answer = String::new();
     io::stdin().lock().take(CONFIRMATION_BYTES_MAX).read_line(&mut answer).map_err(|source| Error::Input { source })?;
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))

@@ -74,7 +74,10 @@ impl Row {
     }
 
     fn text(&self, placeholder: &str) -> String {
-        self.0.get(placeholder).and_then(Value::as_str).unwrap_or_default().to_owned()
+        match self.0.get(placeholder) {
+            Some(Value::Bool(flag)) => flag.to_string(),
+            value => value.and_then(Value::as_str).unwrap_or_default().to_owned(),
+        }
     }
 }
 

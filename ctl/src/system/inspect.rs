@@ -66,7 +66,7 @@ async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value
     Err(Error::NotFound { kind: "object", name: name.to_owned() })
 }
 
-const KINDS: [ObjectKind; 8] = [
+const KINDS: [ObjectKind; 9] = [
     ObjectKind { name: "container", prefix: "/containers/", suffix: "/json", manager_only: false },
     ObjectKind { name: "image", prefix: "/images/", suffix: "/json", manager_only: false },
     ObjectKind { name: "network", prefix: "/networks/", suffix: "", manager_only: false },
@@ -75,4 +75,5 @@ const KINDS: [ObjectKind; 8] = [
     ObjectKind { name: "node", prefix: "/nodes/", suffix: "", manager_only: true },
     ObjectKind { name: "secret", prefix: "/secrets/", suffix: "", manager_only: true },
     ObjectKind { name: "config", prefix: "/configs/", suffix: "", manager_only: true },
+    ObjectKind { name: "plugin", prefix: "/plugins/", suffix: "/json", manager_only: false },
 ];

@@ -91,6 +91,14 @@ fn networks() -> Value {
     json!([network("ab", "ingress", "swarm"), network("cd", "bridge", "local")])
 }
 
+fn plugins() -> Value {
+    let plugin = |id: &str, name: &str, enabled: bool, description: &str| json!({"Id": id.repeat(32), "Name": name, "Enabled": enabled, "PluginReference": name, "Config": {"Description": description}});
+    json!([
+        plugin("ab", "disk10:latest", true, &"a long description ".repeat(4)),
+        plugin("cd", "disk9:1", false, "short")
+    ])
+}
+
 fn respond(request: &Request) -> FakeResponse {
     match (request.method.as_str(), request.path()) {
         // Docker looks a service up by both ID and name, and must find it only once.
@@ -106,6 +114,7 @@ fn respond(request: &Request) -> FakeResponse {
         ("GET", "/containers/json") => ok(containers()),
         ("GET", "/networks") => ok(networks()),
         ("GET", "/networks/ingress") => ok(networks()[0].clone()),
+        ("GET", "/plugins") => ok(plugins()),
         ("GET", "/swarm") => ok(swarm()),
         ("GET", "/info") => ok(json!({"Swarm": {"NodeID": "node1", "ControlAvailable": true, "LocalNodeState": "active",
             "Cluster": {"TLSInfo": {"TrustRoot": "PEM"}}}})),
@@ -161,6 +170,8 @@ fn tables() {
         &["ps", "-q"],
         &["network", "ls"],
         &["network", "ls", "-q", "--no-trunc"],
+        &["plugin", "ls"],
+        &["plugin", "ls", "-q", "--no-trunc"],
         &["events"],
         &["swarm", "join-token", "worker"],
         &["swarm", "join-token", "-q", "manager"],
@@ -181,6 +192,7 @@ fn formats() {
         &["images", "--format", "{{.Repository}}:{{.Tag}} {{.ID}} {{.Size}}"],
         &["ps", "--format", r#"{{.Names}} {{.Ports}} {{.Image | upper}} {{.Networks}}"#],
         &["network", "ls", "--format", "json"],
+        &["plugin", "ls", "--format", "json"],
         &[
             "network",
             "ls",

@@ -1,0 +1,44 @@
+//! `shoal plugin ls`.
+
+use clap::Args;
+use shoal_api::types::Plugin;
+
+use crate::error::Error;
+use crate::flags::ListFlags;
+use crate::output::console::print_formatted;
+use crate::output::human::{ellipsis, short_id};
+use crate::output::order::natural;
+use crate::output::{Listing, Row};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    #[command(flatten)]
+    flags: ListFlags,
+}
+
+pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
+    let mut plugins: Vec<Plugin> =
+        client.get("/plugins", "list the plugins").filters(&args.flags.filters()).fetch().await?;
+    plugins.sort_by(|left, right| natural(&left.name, &right.name));
+    let listing = Listing {
+        table: vec![("ID", "ID"), ("Name", "NAME"), ("Description", "DESCRIPTION"), ("Enabled", "ENABLED")],
+        extra_columns: vec![("PluginReference", "IMAGE")],
+        identifier: "ID",
+        rows: plugins.iter().map(|plugin| row(plugin, args.no_trunc)).collect(),
+    };
+    print_formatted(&listing.render(&args.flags.style())?)
+}
+
+fn row(plugin: &Plugin, is_whole: bool) -> Row {
+    let description = plugin.config.description.replace(['\n', '\r'], "");
+    Row::default()
+        .with("ID", if is_whole { &plugin.id } else { short_id(&plugin.id) })
+        .with("Name", &plugin.name)
+        .with("Description", ellipsis(&description, if is_whole { usize::MAX } else { 45 }))
+        .with("PluginReference", &plugin.plugin_reference)
+        .with_flag("Enabled", plugin.enabled)
+}
