@@ -19,6 +19,7 @@ mod images;
 mod lifecycle;
 mod logs;
 mod networks;
+mod plugins;
 mod secrets;
 mod services;
 mod swarm;
@@ -39,6 +40,7 @@ use shoal_image::ImageStore;
 use shoal_worker::WorkerHandle;
 
 use crate::events::EventBus;
+use crate::plugins::ManagedPlugins;
 use crate::settings::Settings;
 use crate::swarm::{LOCKED, Membership, SwarmHandle};
 use control::ControlClient;
@@ -52,7 +54,17 @@ pub struct Daemon {
     builder: Builder,
     buildkit: BuildKit,
     engine_id: Arc<str>,
+    managed_plugins: ManagedPlugins,
     events: EventBus,
+}
+
+/// The running parts of the daemon that the backend calls.
+#[derive(Debug)]
+pub struct DaemonParts {
+    pub swarm: SwarmHandle,
+    pub worker: WorkerHandle,
+    pub managed_plugins: ManagedPlugins,
+    pub events: EventBus,
 }
 
 const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
@@ -62,16 +74,11 @@ const NOT_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't 
 impl Daemon {
     /// Creates the backend. `engine_id` identifies this engine for the lifetime of its data root.
     #[must_use]
-    pub fn new(
-        settings: Arc<Settings>,
-        engine_id: Arc<str>,
-        swarm: SwarmHandle,
-        worker: WorkerHandle,
-        events: EventBus,
-    ) -> Self {
+    pub fn new(settings: Arc<Settings>, engine_id: Arc<str>, parts: DaemonParts) -> Self {
+        let DaemonParts { swarm, worker, managed_plugins, events } = parts;
         let builder = Builder::new(worker.containers().clone(), worker.images().clone());
         let buildkit = BuildKit::new(builder.clone());
-        Self { settings, swarm, worker, builder, buildkit, engine_id, events }
+        Self { settings, swarm, worker, builder, buildkit, engine_id, managed_plugins, events }
     }
 
     /// Cancels the running builds, and waits until they have cleaned up.

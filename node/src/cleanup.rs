@@ -13,12 +13,25 @@ use nix::mount::{MntFlags, umount2};
 use shoal_api::ListenAddress;
 use shoal_fs::chain;
 
+use crate::mount_table::{self, MountEntry};
+use crate::plugins;
 use crate::roots::Roots;
 use crate::settings::Settings;
 
 /// What Shoal creates in the exec root. Anything else there is left alone.
-const EXEC_ROOT_DIRECTORIES: &[&str] =
-    &["bpf", "container", "csi", "events", "keeper", "local", "netns", "network", "payloads", "worker"];
+const EXEC_ROOT_DIRECTORIES: &[&str] = &[
+    "bpf",
+    "container",
+    "csi",
+    "events",
+    "keeper",
+    "local",
+    "netns",
+    "network",
+    "payloads",
+    plugins::EXEC_DIRECTORY,
+    "worker",
+];
 const EXEC_ROOT_FILES: &[&str] = &["data-root", "format-version", "shoald.lock"];
 
 /// Cleans up after the daemon that has these settings, which must not be running.
@@ -55,9 +68,9 @@ fn run(settings: &Settings) -> Result<(), String> {
 
     let data_root = fs::canonicalize(&settings.data_root).map_err(failed("resolve", &settings.data_root))?;
     let exec_root = fs::canonicalize(&settings.exec_root).map_err(failed("resolve", &settings.exec_root))?;
-    let table = Path::new("/proc/self/mountinfo");
-    let mountinfo = fs::read(table).map_err(failed("read", table))?;
-    for mount in own_mounts(&String::from_utf8_lossy(&mountinfo), &data_root, &exec_root) {
+    plugins::release_mounts(&data_root).map_err(|error| chain(&error))?;
+    let mounts = mount_table::read().map_err(failed("read", Path::new(mount_table::PATH)))?;
+    for mount in own_mounts(mounts, &data_root, &exec_root) {
         umount2(&mount, MntFlags::MNT_DETACH).map_err(io::Error::from).map_err(failed("unmount", &mount))?;
     }
     remove_sockets(settings)?;
@@ -70,8 +83,7 @@ fn run(settings: &Settings) -> Result<(), String> {
 
 /// Returns the mount points of containers and volumes, the last mounted first. An administrator's mounts, such as a
 /// disk for all volumes, are not included.
-fn own_mounts(mountinfo: &str, data_root: &Path, exec_root: &Path) -> Vec<PathBuf> {
-    let unescape = |field: &str| field.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
+fn own_mounts(mounts: Vec<MountEntry>, data_root: &Path, exec_root: &Path) -> Vec<PathBuf> {
     let is_below =
         |mount: &Path, directory: PathBuf| mount.parent().is_some_and(|parent| parent.starts_with(directory));
     let is_own = |mount: &PathBuf| {
@@ -79,14 +91,7 @@ fn own_mounts(mountinfo: &str, data_root: &Path, exec_root: &Path) -> Vec<PathBu
             || is_below(mount, data_root.join("container"))
             || (is_below(mount, data_root.join("volumes")) && mount.ends_with("_data"))
     };
-    mountinfo
-        .lines()
-        .rev()
-        .filter_map(|line| line.split(' ').nth(4))
-        .map(unescape)
-        .map(PathBuf::from)
-        .filter(is_own)
-        .collect()
+    mounts.into_iter().map(|mount| mount.point).filter(is_own).collect()
 }
 
 /// Removes the API's socket files, unless something else, such as systemd, listens on them.
@@ -149,7 +154,7 @@ mod tests {
         ];
         let mountinfo = points.map(|point| format!("1 1 0:1 / {point} rw - tmpfs none rw")).join("\n");
         assert_eq!(
-            own_mounts(&mountinfo, Path::new("/my data"), Path::new("/run")),
+            own_mounts(mount_table::parse(&mountinfo), Path::new("/my data"), Path::new("/run")),
             ["/my data/volumes/share/_data", "/my data/container/1/root", "/run/payloads"].map(PathBuf::from)
         );
     }

@@ -120,3 +120,26 @@ pub(crate) const STOP_TIMEOUT_UNLIMITED: Duration = Duration::from_secs(1 << 32)
 
 /// How much of a quiet build's output is kept, to be shown if the build fails. The cause is usually at the end.
 pub(crate) const QUIET_BUILD_OUTPUT_BYTES: usize = 1 << 20;
+
+/// How long a managed plugin may take to listen on its socket, unless the request sets a time. Docker's client has the
+/// same default.
+pub(crate) const PLUGIN_START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time between SIGTERM and SIGKILL for a managed plugin, as in Docker.
+pub(crate) const PLUGIN_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval between checks while a plugin starts or stops: too short for a user to notice.
+pub(crate) const PLUGIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Delay before a plugin that exited is started again. It doubles with each failure, as for a container.
+pub(crate) const PLUGIN_RESTART_DELAY: Duration = Duration::from_millis(100);
+/// Upper bound for that delay, because containers wait for the plugin.
+pub(crate) const PLUGIN_RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
+/// A plugin that ran this long is restarted after the initial delay again, as a container is.
+pub(crate) const PLUGIN_STABLE_AFTER: Duration = Duration::from_secs(10);
+
+/// Size of each of the two files of a plugin's output: several thousand lines.
+pub(crate) const PLUGIN_LOG_BYTES: u64 = 1 << 20;
+
+/// Characters of a plugin's last line of output that an error quotes.
+pub(crate) const PLUGIN_OUTPUT_CHARS_MAX: usize = 500;

@@ -61,6 +61,7 @@ fn local_message(event: LocalEvent) -> EventMessage {
         LocalEventKind::Container => "container",
         LocalEventKind::Image => "image",
         LocalEventKind::Network => "network",
+        LocalEventKind::Plugin => "plugin",
         LocalEventKind::Volume => "volume",
     };
     let seconds = event.time.0.div_euclid(1_000_000_000);
