@@ -40,6 +40,16 @@ impl Engine {
         let id = container_id(key);
         self.inner.unreadable.check_id(&id)?;
         let stored = StoredSpec::new(key, self.resolve_image(&spec)?, spec);
+        self.check_log_driver(&stored.spec).await?;
+        let new_volumes = self.create_plugin_volumes(&stored).await?;
+        let created = self.create_resolved(id, stored).await;
+        if created.is_err() {
+            self.discard_plugin_volumes(new_volumes).await;
+        }
+        created
+    }
+
+    async fn create_resolved(&self, id: String, stored: StoredSpec) -> Result<String, ContainerError> {
         if stored.spec.owner.is_none() {
             return self.blocking(move |inner| inner.register(&id, stored).map(|()| id)).await;
         }

@@ -12,6 +12,7 @@ use std::{fmt, io, thread};
 
 use shoal_image::ImageStore;
 use shoal_network::HostNetworks;
+use shoal_plugin::Plugins;
 use shoal_proto::model::ContainerKey;
 use shoal_runtime::client::Keeper;
 use shoal_runtime::spec::ContainerId;
@@ -54,6 +55,7 @@ pub struct EngineParts {
     pub keeper: Keeper,
     pub images: ImageStore,
     pub volumes: Volumes,
+    pub plugins: Plugins,
     pub networks: HostNetworks,
     pub events: LocalEvents,
     pub defaults: ContainerDefaults,
@@ -81,6 +83,7 @@ pub(crate) struct Inner {
     pub(crate) keeper: Keeper,
     pub(crate) images: ImageStore,
     pub(crate) volumes: Volumes,
+    pub(crate) plugins: Plugins,
     pub(crate) networks: HostNetworks,
     pub(crate) defaults: ContainerDefaults,
     pub(crate) index: Index,
@@ -107,7 +110,7 @@ impl Engine {
     /// Adopts the existing containers, removes leftovers and starts to follow the keeper's events. Blocks, and must be
     /// called inside a Tokio runtime. Lifecycle requests wait until the returned supervisor runs.
     pub fn open(parts: EngineParts) -> Result<(Self, Supervisor), ContainerError> {
-        let EngineParts { data_root, exec_root, keeper, images, volumes, networks, events, defaults } = parts;
+        let EngineParts { data_root, exec_root, keeper, images, volumes, plugins, networks, events, defaults } = parts;
         let mountpoints = data_root.join("worker/mountpoints");
         create_mountpoints(&mountpoints).map_err(|error| ContainerError::file("create", &mountpoints, error))?;
         let roots = Roots { data: data_root, exec: exec_root };
@@ -123,6 +126,7 @@ impl Engine {
             keeper,
             images,
             volumes,
+            plugins,
             networks,
             defaults,
             index: Index::default(),

@@ -169,7 +169,7 @@ impl Engine {
             acquired?;
             self.save_start(id).await?;
             self.prepare(id).await?;
-            self.spawn_shipper(id);
+            self.restart_shipper(id).await?;
             let (_permit, container) = (self.inner.start_permits.acquire().await, id.to_owned());
             self.blocking(move |inner| inner.start_process(&container)).await?;
             self.spawn_monitor(id, false);

@@ -73,6 +73,14 @@ pub(crate) const LOG_POLL: Duration = Duration::from_millis(250);
 pub(crate) const LOG_SINK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before a line that the collector did not accept is sent again.
 pub(crate) const LOG_SINK_RETRY: Duration = Duration::from_secs(1);
+/// How long a log plugin may take to start or stop a stream. A start holds the container's lock.
+pub(crate) const LOG_PLUGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a log plugin's FIFO is checked for a reader, or for being empty. The kernel signals neither.
+pub(crate) const LOG_PLUGIN_POLL: Duration = Duration::from_millis(20);
+/// How long a host shutdown waits for log and volume plugins after the containers have exited.
+pub(crate) const PLUGIN_SHUTDOWN_WAIT: Duration = Duration::from_secs(30);
+/// How long after SIGKILL the volumes of a container that has not exited are checked for one that hangs.
+pub(crate) const HUNG_VOLUME_WAIT: Duration = Duration::from_secs(2);
 /// How often the log cursor is saved. After a crash, lines from at most this period are sent twice.
 pub(crate) const LOG_CURSOR_INTERVAL: Duration = Duration::from_secs(1);
 /// Docker's minimum memory limit. A process cannot start in less.

@@ -131,6 +131,9 @@ pub struct MountPoint {
     pub writable: bool,
     /// Empty except for bind mounts.
     pub propagation: String,
+    /// The volume's plugin; empty for a local volume.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub driver: String,
 }
 
 /// A container's network during its latest run.

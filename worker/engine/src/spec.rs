@@ -121,6 +121,9 @@ pub struct ContainerSpec {
     pub binds: Vec<String>,
     /// The keys of `Config.Volumes`, for inspect.
     pub volumes: Vec<String>,
+    /// The driver of the volumes in `binds` and `volumes`, and of those that the image declares.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub volume_driver: String,
     /// `CONTAINER[:ro|rw]`: the containers whose volumes and bind mounts this one also mounts.
     pub volumes_from: Vec<String>,
     /// The mounts that `volumes_from` named when the container was created.

@@ -112,6 +112,7 @@ impl Engine {
                 self.kill_exited(id).await
             }
             Ok(()) if signal == Signal::KILL => {
+                self.abort_hung_volumes(&id);
                 self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
                 let _lock = self.lock(&id).await;
                 self.release_endpoint(&id).await
@@ -169,6 +170,7 @@ impl Engine {
         // An error from the watch means that the container has been removed.
         if tokio::time::timeout(timeout, state.wait_for(has_ended)).await.is_err() {
             request(Some(Signal::KILL), Duration::ZERO).await?;
+            self.abort_hung_volumes(id);
             drop(state.wait_for(has_ended).await);
         }
         if let Some(record) = record {

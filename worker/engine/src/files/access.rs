@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::view::{Scope, View};
 use crate::limits::{COPY_THREADS, COPY_WAIT};
 use crate::threads::unbounded;
+use crate::volumes::VolumeHold;
 use crate::{ContainerError, ContainerRecord, Engine};
 
 /// The views of all containers.
@@ -44,6 +45,8 @@ struct SharedView {
 pub(super) struct Access {
     pub(super) record: Arc<ContainerRecord>,
     shared: Arc<SharedView>,
+    /// Declared after the view, because a plugin may detach the storage when its volume is released.
+    _volumes: Option<VolumeHold>,
     runtime: Handle,
     _thread: OwnedSemaphorePermit,
 }
@@ -76,14 +79,13 @@ impl Engine {
         let record = self.inspect(reference)?.record;
         let thread = Arc::clone(&self.inner.open_files.threads).acquire_owned().await;
         let thread = thread.map_err(|_| ContainerError::Stopped)?;
-        // The view has its own mounts of the volumes, so they are needed only until it is open.
-        let _volumes = match scope {
+        let volumes = match scope {
             Scope::WithMounts => Some(self.hold_volumes(&record).await?),
             Scope::RootOnly => None,
         };
         loop {
             if let Some(shared) = self.try_open_view(&record.id, scope).await? {
-                return Ok(Access { record, shared, runtime: Handle::current(), _thread: thread });
+                return Ok(Access { record, shared, _volumes: volumes, runtime: Handle::current(), _thread: thread });
             }
         }
     }
