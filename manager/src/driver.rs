@@ -333,16 +333,9 @@ impl Driver {
                     self.state.feedback.push(Input::SnapshotSent { raft_id: to, outcome });
                 }
             }
-            Output::Assign { node, session, diff } => {
-                if self.state.sessions.send(session, SessionEvent::Assign(Box::new(diff))).is_err() {
-                    self.state.feedback.push(Input::SessionClosed { node, session });
-                }
-            }
-            Output::Renewed { node, session, number } => {
-                if self.state.sessions.send(session, SessionEvent::Renewed(number)).is_err() {
-                    self.state.feedback.push(Input::SessionClosed { node, session });
-                }
-            }
+            Output::Assign { node, session, diff } => self.notify(node, session, SessionEvent::Assign(Box::new(diff))),
+            Output::Renewed { node, session, number } => self.notify(node, session, SessionEvent::Renewed(number)),
+            Output::ImagePlan { node, session, plan } => self.notify(node, session, SessionEvent::ImagePlan(plan)),
             Output::AskDriver(request) => self.state.feedback.extend(self.plugins.submit(request)),
             Output::CloseSession { session, reason, .. } => self.state.sessions.close(session, reason),
             Output::Leadership(leadership) => {
@@ -357,6 +350,12 @@ impl Driver {
             Output::Changed(changes) => self.publish(changes),
         }
         Ok(())
+    }
+
+    fn notify(&mut self, node: NodeId, session: SessionId, event: SessionEvent) {
+        if self.state.sessions.send(session, event).is_err() {
+            self.state.feedback.push(Input::SessionClosed { node, session });
+        }
     }
 
     /// Writes a snapshot on another thread, because it takes seconds for a large swarm.

@@ -17,7 +17,9 @@ mod endpoint_options;
 mod explanation;
 mod generic_resource;
 mod given_parts;
+mod hex;
 mod id;
+mod image_distribution;
 mod lease;
 mod log;
 mod log_options;
@@ -64,6 +66,10 @@ pub use given_parts::GivenParts;
 pub use id::{
     AttachmentId, ClusterId, ContainerKey, Id, IdError, NetworkId, NodeId, SecretOrConfigId, ServiceId, TaskId,
     VolumeId,
+};
+pub use image_distribution::{
+    HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,
+    ImageSource, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX,
 };
 pub use lease::{AT_MOST_ONE, LEASE, LEASE_EXPIRY};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};

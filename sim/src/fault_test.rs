@@ -239,6 +239,7 @@ fn description(number: usize) -> NodeDescription {
         },
         engine_version: "1".to_owned(),
         format_version: FormatVersion::CURRENT,
+        peer_address: Some(format!("h{number}:2377")),
         engine_labels: [("disk", disk), ("rack", rack)].map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         plugins: ["host", "overlay"].map(|name| Plugin { kind: "Network".to_owned(), name: name.to_owned() }).into(),
         ..NodeDescription::default()

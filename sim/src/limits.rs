@@ -89,6 +89,9 @@ pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a worker waits for its session to be accepted, as in the real shell.
 pub(crate) const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a worker tries to connect to a peer, as in the real worker.
+pub(crate) const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// A worker's initial and maximum pause between connection attempts, as in the real shell.
 pub(crate) const RECONNECT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 

@@ -112,7 +112,7 @@ impl Latencies {
     /// Returns the latency range of a worker operation, in microseconds.
     pub(crate) fn micros(&self, action: &Action) -> Range<u64> {
         match action {
-            Action::Pull { .. } => self.pull.clone(),
+            Action::Pull { .. } | Action::FetchImage { .. } => self.pull.clone(),
             Action::StartContainer { .. } => self.start.clone(),
             Action::AwaitPorts { .. } => self.listen.clone(),
             Action::SetServices(_) | Action::SetPeers { .. } => 100..3_000,

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use shoal_manager_core::CloseReason;
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, AttachmentSpec, Departure, NodeId, PathFaults, Revision, TaskReport, Timestamp,
-    Verification,
+    AssignmentDiff, AttachmentId, AttachmentSpec, Departure, ImagePlan, ImageReport, NodeId, PathFaults, Revision,
+    TaskReport, Timestamp, Verification,
 };
 
 use crate::host::SwarmInfo;
@@ -51,6 +51,7 @@ pub(crate) enum Up {
     Applied(Revision),
     PathFaults(PathFaults),
     Verified(Verification),
+    Images(ImageReport),
     Attachments(BTreeMap<AttachmentId, AttachmentSpec>),
     Closed,
 }
@@ -63,6 +64,7 @@ pub(crate) enum Down {
     SwarmInfo(SwarmInfo),
     HeartbeatReply,
     Renewed(u64),
+    ImagePlan(ImagePlan),
     Closed {
         reason: Option<CloseReason>,
         /// The leader's host:port, if the reason is that another manager leads.

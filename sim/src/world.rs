@@ -1,7 +1,7 @@
 //! The simulated cluster. It owns the hosts, streams, network and clock, and processes one event per step.
 //!
 //! [`managers`] runs the control planes, [`agents`] and [`executors`] run the workers, and [`streams`] carries frames
-//! between them. [`api`] routes requests to the leader, [`nodes`] admits hosts and applies role changes, and
+//! between them. [`images`] transfers images, [`api`] routes requests to the leader, [`nodes`] admits hosts and applies role changes, and
 //! [`fault_rates`] sets how often things fail. The [`Scenario`] provides the clients, the injected faults and the
 //! checks.
 
@@ -10,6 +10,7 @@ mod api;
 mod executors;
 pub(crate) mod fault_rates;
 mod health;
+mod images;
 mod managers;
 mod nodes;
 mod streams;
@@ -28,6 +29,7 @@ use crate::scenario::{Latencies, Scenario};
 use crate::stream::{Direction, Stream};
 use crate::trace::Trace;
 use fault_rates::FaultRates;
+use images::Registry;
 
 /// A simulated swarm and its environment.
 #[derive(Debug)]
@@ -42,6 +44,7 @@ pub(crate) struct World<S> {
     pub(crate) trace: Trace,
     /// The number of initial managers. They are the first entries of `hosts`.
     initial_managers: usize,
+    registry: Registry,
     latencies: Latencies,
     steps: u64,
     /// Whether managers accept inputs while they are still performing outputs.
@@ -77,6 +80,7 @@ impl<S: Scenario> World<S> {
             trace,
             initial_managers,
             latencies,
+            registry: Registry::default(),
             steps: 0,
             eager,
         };

@@ -77,6 +77,10 @@ fn rows(domain: &DomainSurvival) -> Vec<Vec<String>> {
     if domain.left_out > 0 {
         rows.push(row([&format!("and {} more", domain.left_out), "", "", ""]));
     }
+    for image in &domain.images {
+        let reason = format!("image {image} is in no registry and on no other node");
+        rows.push(row(["(images)", "-", &reason, "push it to a registry, or add a node that can keep a copy"]));
+    }
     if !domain.whole {
         rows.push(row(["", "", "the analysis reached its work limit before the swarm settled", ""]));
     }
@@ -130,5 +134,16 @@ mod tests {
         Losing rack2 also loses the data in these volumes: data of db.1.
         Managers: 3 voting, 3 reachable; quorum survives the loss of 1.
         ");
+    }
+
+    #[test]
+    fn prints_a_row_per_image_without_another_copy() {
+        let images = vec!["app:latest of web".to_owned()];
+        let domain = DomainSurvival { name: "host1".into(), whole: true, images, ..DomainSurvival::default() };
+        let [row] = &rows(&domain)[..] else { panic!("expected one row") };
+        assert_eq!(
+            row[2..6],
+            ["no", "(images)", "-", "image app:latest of web is in no registry and on no other node"]
+        );
     }
 }

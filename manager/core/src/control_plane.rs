@@ -185,6 +185,7 @@ impl ControlPlane {
         if let Some(leader_state) = &mut self.leader {
             self.outputs.extend(leader_state.take_committed_replies(&self.tables));
             self.outputs.extend(leader_state.flush_assignments(&self.tables));
+            self.outputs.extend(leader_state.distribute_images(&self.tables));
             self.outputs.extend(leader_state.poll_driver_requests(&self.tables));
             self.outputs.extend(leader_state.poll_barriers(&self.tables));
             self.outputs.extend(leader_state.poll_verifications(&self.tables));
@@ -234,7 +235,7 @@ impl ControlPlane {
             }
         };
         if let Some(leader_state) = &mut self.leader {
-            let ended = changes.iter().filter_map(|change| leader_state.dispatcher().on_change(change, &self.tables));
+            let ended = changes.iter().filter_map(|change| leader_state.on_change(change, &self.tables));
             self.outputs.extend(ended);
             self.outputs.extend(leader_state.take_committed_replies(&self.tables));
         }

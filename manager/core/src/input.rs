@@ -7,9 +7,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, Departure, JoinTokens,
-    NodeDescription, NodeId, NodePressure, PathFaults, ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId,
-    Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification,
+    AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, Departure, ImageReport,
+    JoinTokens, NodeDescription, NodeId, NodePressure, PathFaults, ReleasedVolumes, Revision, Role, RootCa,
+    SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification,
 };
 
 use crate::Member;
@@ -157,6 +157,8 @@ pub enum Input {
     },
     /// A worker has compared its kernel state with its assignments.
     Verified { node: NodeId, session: SessionId, verification: Verification },
+    /// The images that a worker has and needs.
+    Images { node: NodeId, session: SessionId, report: ImageReport },
     /// The result of [`crate::Output::AskDriver`].
     DriverAnswered {
         /// The ID from the request.

@@ -28,6 +28,7 @@ use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, SecretOrConfigI
 
 use crate::dirty::{Dirty, Sweep};
 use crate::dispatch::{Dispatcher, DriverResponse};
+use crate::distribution::Distribution;
 use crate::limits::{ASSIGNMENT_BATCH_DELAY, FULL_PASS_PERIOD};
 use crate::raft::{Committed, RaftNode};
 use crate::random::Random;
@@ -37,7 +38,7 @@ use crate::reconcile::liveness::heartbeat_timeout;
 use crate::reconcile::membership::MembersView;
 use crate::reconcile::predicates::node_name;
 use crate::store::{PendingState, PreparedCommand, Tables};
-use crate::{Answer, CloseReason, Output, RequestId, RestoreError};
+use crate::{Answer, Change, CloseReason, Output, RequestId, RestoreError};
 use barrier::{AwaitedChange, Barrier};
 use clock::SwarmClock;
 use dry_runs::DryRuns;
@@ -91,6 +92,7 @@ pub(crate) struct LeaderState {
     timers: BTreeMap<ServiceId, Timestamp>,
     full_pass_at: Timestamp,
     dispatcher: Dispatcher,
+    distribution: Distribution,
     leases: Leases,
     read_index: ReadIndex,
     /// Outputs that close the sessions of nodes that reconciliation has marked down.
@@ -154,6 +156,7 @@ impl LeaderState {
             effort: 0,
             throttle: Throttle::default(),
             dispatcher: Dispatcher::new(tables),
+            distribution: Distribution::new(tables, now),
             leases: Leases::new(now),
             read_index: ReadIndex::default(),
             pending_state: PendingState::new(ahead, raft_node.next_index(), now),
@@ -279,8 +282,15 @@ impl LeaderState {
         self.dispatcher.on_driver_response(response, &manager, (tables, self.now));
     }
 
-    pub(crate) fn dispatcher(&mut self) -> &mut Dispatcher {
-        &mut self.dispatcher
+    /// Handles a committed change. If a node was removed, returns the output that closes its session.
+    pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables) -> Option<Output> {
+        self.distribution.on_change(change, self.pending_state.tables());
+        self.dispatcher.on_change(change, tables)
+    }
+
+    /// Returns the image plans that have changed.
+    pub(crate) fn distribute_images(&mut self, tables: &Tables) -> Vec<Output> {
+        self.distribution.step(tables, self.now)
     }
 
     pub(crate) fn dispatcher_ref(&self) -> &Dispatcher {

@@ -11,7 +11,7 @@
 //! - `control` and `admission` handle and validate control API requests.
 //! - [`reconcile`] contains the reconcilers, and [`cron`] parses job schedules.
 //! - [`explain`] diagnoses services that do not converge, and [`dry_run`] predicts the effect of a change.
-//! - `dispatch` sends assignments to workers.
+//! - `dispatch` sends assignments to workers, and `distribution` tells them where to fetch images.
 
 #![forbid(unsafe_code)]
 
@@ -23,6 +23,7 @@ mod control_plane;
 pub mod cron;
 mod dirty;
 mod dispatch;
+mod distribution;
 pub mod dry_run;
 pub mod explain;
 mod input;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::codec::CodecError;
 use shoal_proto::model::{
-    AssignmentDiff, Cluster, ClusterId, ControlError, ControlReply, Network, NetworkId, Node, NodeId, Role,
+    AssignmentDiff, Cluster, ClusterId, ControlError, ControlReply, ImagePlan, Network, NetworkId, Node, NodeId, Role,
     SecretOrConfig, SecretOrConfigId, Service, ServiceId, Task, TaskId, Volume, VolumeId,
 };
 
@@ -58,6 +58,8 @@ pub enum Output {
         /// The changes since the last diff.
         diff: AssignmentDiff,
     },
+    /// Tell a worker where to fetch images, whom to serve and what to keep.
+    ImagePlan { node: NodeId, session: SessionId, plan: ImagePlan },
     /// Close a worker's stream. No [`crate::Input::SessionClosed`] is needed.
     CloseSession { node: NodeId, session: SessionId, reason: CloseReason },
     /// Call a secret driver in the background, then feed [`crate::Input::DriverAnswered`] back within a bounded time,

@@ -8,7 +8,8 @@ use shoal_manager_core::{Answer, CloseReason, Input, Member, NewSwarm, RequestId
 use shoal_proto::format::FormatVersion;
 use shoal_proto::grpc::LogsWanted;
 use shoal_proto::model::{
-    AssignmentDiff, Availability, ControlError, ControlErrorKind, ControlRequest, Node, NodeId, Role, Timestamp,
+    AssignmentDiff, Availability, ControlError, ControlErrorKind, ControlRequest, ImagePlan, Node, NodeId, Role,
+    Timestamp,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -69,6 +70,7 @@ pub(crate) enum SessionEvent {
     SwarmInfo(SwarmInfo),
     /// The lease was renewed; holds the renewal's sequence number.
     Renewed(u64),
+    ImagePlan(ImagePlan),
     Logs(LogsWanted),
     Close(CloseReason),
 }

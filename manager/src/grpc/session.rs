@@ -7,17 +7,17 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use shoal_manager_core::{CloseReason, Input, SessionId, check_node_description};
 use shoal_proto::codec::{decode, encode};
+use shoal_proto::format::FORMAT_VERSION;
 use shoal_proto::grpc::manager_frame::Kind as ManagerKind;
 use shoal_proto::grpc::worker_frame::Kind as WorkerKind;
 use shoal_proto::grpc::{
-    Assignments, Cluster, Departure as WireDeparture, HeartbeatReply, ManagerFrame, Register, Renewed, Welcome,
-    WorkerFrame,
+    Assignments, Cluster, Departure as WireDeparture, HeartbeatReply, ImagePlan, ManagerFrame, Register, Renewed,
+    Welcome, WorkerFrame,
 };
-use shoal_proto::model::{
-    Departure, NodeDescription, NodeId, NodePressure, PathFaults, Revision, Role, TaskReport, Timestamp, Verification,
-};
+use shoal_proto::model::{Departure, NodeDescription, NodeId, NodePressure, PathFaults, Revision, Role, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -88,6 +88,7 @@ impl Session {
         let mut heartbeat = self.heartbeat_period();
         self.send(ManagerKind::Welcome(Welcome {
             session_id: format!("{:016x}", self.id.0),
+            format_version: FORMAT_VERSION,
             heartbeat_ms: millis(heartbeat),
         }))
         .await?;
@@ -109,6 +110,10 @@ impl Session {
                     Some(SessionEvent::Assign(diff)) => {
                         let diff = encode(&*diff).map_err(|_| Status::internal("failed to encode the assignments"))?;
                         self.send(ManagerKind::Assignments(Assignments { diff: diff.into() })).await?;
+                    }
+                    Some(SessionEvent::ImagePlan(plan)) => {
+                        let plan = encode(&plan).map_err(|_| Status::internal("failed to encode the image plan"))?;
+                        self.send(ManagerKind::ImagePlan(ImagePlan { plan: plan.into() })).await?;
                     }
                     Some(SessionEvent::Close(reason)) => return Err(self.close_status(reason).into()),
                     None => return Err(Status::resource_exhausted("the session was closed because the manager stopped, or the node stopped reading it").into()),
@@ -175,35 +180,23 @@ impl Session {
         let input = match kind {
             WorkerKind::Heartbeat(beat) if beat.lease > 0 => Input::Renew { node, session, number: beat.lease },
             WorkerKind::Heartbeat(_) => Input::Heartbeat { node, session },
-            WorkerKind::Statuses(statuses) => {
-                let reports: Vec<TaskReport> = decode(&statuses.reports)
-                    .map_err(|error| Status::invalid_argument(format!("cannot decode the task reports: {error}")))?;
-                Input::Reports { node, session, reports }
-            }
+            WorkerKind::Statuses(it) => Input::Reports { node, session, reports: parse(&it.reports, "task reports")? },
             WorkerKind::Applied(applied) => Input::Applied { node, session, revision: Revision(applied.revision) },
             WorkerKind::PathFaults(faults) => Input::PathFaults { node, session, faults: path_faults(faults)? },
             WorkerKind::Pressure(report) => {
                 let pressure = NodePressure { cpu: report.cpu, memory: report.memory, disk: report.disk };
                 Input::Shortage { node, session, shortage: pressure }
             }
-            WorkerKind::VolumesReleased(released) => {
-                let volumes = decode(&released.volumes).map_err(|error| {
-                    Status::invalid_argument(format!("cannot decode the released volumes: {error}"))
-                })?;
-                Input::VolumesReleased { node, session, volumes }
+            WorkerKind::VolumesReleased(it) => {
+                Input::VolumesReleased { node, session, volumes: parse(&it.volumes, "released volumes")? }
             }
-            WorkerKind::Verified(verified) => {
-                let verification: Verification = decode(&verified.verification).map_err(|error| {
-                    Status::invalid_argument(format!("cannot decode the verification result: {error}"))
-                })?;
-                Input::Verified { node, session, verification }
+            WorkerKind::Verified(it) => {
+                Input::Verified { node, session, verification: parse(&it.verification, "verification result")? }
             }
-            WorkerKind::Attachments(attachments) => {
-                let requests = decode(&attachments.requests).map_err(|error| {
-                    Status::invalid_argument(format!("cannot decode the network attachment requests: {error}"))
-                })?;
-                Input::Attachments { node, session, requests }
+            WorkerKind::Attachments(it) => {
+                Input::Attachments { node, session, requests: parse(&it.requests, "network attachment requests")? }
             }
+            WorkerKind::Images(it) => Input::Images { node, session, report: parse(&it.report, "image report")? },
             WorkerKind::Register(_) => return Err(Status::invalid_argument("Register must be the first frame").into()),
         };
         let needs_reply = matches!(input, Input::Heartbeat { .. } | Input::Renew { .. });
@@ -260,6 +253,10 @@ impl Session {
             CloseReason::HeartbeatTimeout => Status::deadline_exceeded("the node's heartbeats timed out"),
         }
     }
+}
+
+fn parse<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Status> {
+    decode(bytes).map_err(|error| Status::invalid_argument(format!("cannot decode the {what}: {error}")))
 }
 
 fn path_faults(faults: shoal_proto::grpc::PathFaults) -> Result<PathFaults, Status> {

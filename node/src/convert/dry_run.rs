@@ -87,6 +87,7 @@ fn domain(source: DomainSurvival) -> types::DomainSurvival {
         losses: source.losses.into_iter().map(loss).collect(),
         left_out: source.omitted,
         volumes: source.volumes,
+        images: source.images,
         whole: source.is_complete,
     }
 }

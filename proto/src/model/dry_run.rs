@@ -129,6 +129,9 @@ pub struct DomainSurvival {
     pub omitted: u64,
     /// Volumes that exist only in this domain, so their tasks would restart without their data.
     pub volumes: Vec<String>,
+    /// Images that are in no registry and exist only in this domain, each as `IMAGE of SERVICE`.
+    #[serde(default)]
+    pub images: Vec<String>,
     /// Whether the simulation ran to completion.
     #[serde(rename = "is_whole")]
     pub is_complete: bool,
@@ -149,9 +152,9 @@ pub struct ServiceLoss {
 }
 
 impl DomainSurvival {
-    /// Returns whether the analysis completed and found no permanent loss of tasks or quorum.
+    /// Returns whether the analysis completed and found no permanent loss of tasks, images or quorum.
     #[must_use]
     pub fn survives(&self) -> bool {
-        self.losses.is_empty() && !self.loses_quorum && self.is_complete
+        self.losses.is_empty() && self.images.is_empty() && !self.loses_quorum && self.is_complete
     }
 }

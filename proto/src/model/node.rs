@@ -113,6 +113,10 @@ pub struct NodeDescription {
     /// How many containers fit on one of the node's bridges. `None` if the node states no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bridge_capacity: Option<u32>,
+    /// host:port at which other nodes fetch images and volumes from this one. `None` before format version 5, or if the
+    /// node is not listening.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer_address: Option<String>,
 }
 
 /// An entry in a host's routing table.
@@ -154,6 +158,24 @@ pub struct Platform {
     pub architecture: String,
     /// Empty matches any operating system.
     pub os: String,
+}
+
+impl Platform {
+    /// Returns whether what is made for this platform runs on a node of the platform `node`.
+    #[must_use]
+    pub fn matches(&self, node: &Self) -> bool {
+        (self.os.is_empty() || self.os.eq_ignore_ascii_case(&node.os))
+            && (self.architecture.is_empty() || go_name(&self.architecture) == go_name(&node.architecture))
+    }
+}
+
+/// Converts a `uname` architecture name to Go's name.
+fn go_name(architecture: &str) -> &str {
+    match architecture {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
 }
 
 /// A driver that a node supports.

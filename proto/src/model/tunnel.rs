@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use super::hex;
+
 /// A node's Curve25519 public key, as used by WireGuard. Displayed as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TunnelKey(pub [u8; 32]);
@@ -19,7 +21,7 @@ pub struct TunnelKeyError(
 
 impl fmt::Display for TunnelKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(out, "{byte:02x}"))
+        hex::write(&self.0, out)
     }
 }
 
@@ -32,17 +34,7 @@ impl fmt::Debug for TunnelKey {
 impl FromStr for TunnelKey {
     type Err = TunnelKeyError;
     fn from_str(text: &str) -> Result<Self, TunnelKeyError> {
-        let invalid = || TunnelKeyError(text.to_owned());
-        let digits = text.as_bytes();
-        if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            return Err(invalid());
-        }
-        let mut key = [0; 32];
-        for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| invalid())?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| invalid())?;
-        }
-        Ok(Self(key))
+        hex::parse(text).map(Self).ok_or_else(|| TunnelKeyError(text.to_owned()))
     }
 }
 

@@ -1,12 +1,12 @@
 //! A simulated worker process: the real core, its pending disk writes, its operations in progress, and its search for
 //! the leader.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use shoal_manager_core::SessionId;
-use shoal_proto::model::{NodeDescription, NodeId, TaskId, Timestamp};
-use shoal_worker_core::{Action, CoreConfig, PersistedState, StateUpdate, WorkerCore, WriteQueue};
+use shoal_proto::model::{ImageGrant, NodeDescription, NodeId, TaskId, Timestamp};
+use shoal_worker_core::{Action, CoreConfig, PersistedState, PullId, StateUpdate, WorkerCore, WriteQueue};
 
 use crate::limits::RECONNECT;
 
@@ -20,6 +20,9 @@ pub(crate) struct AgentProcess {
     pub(crate) saving: Option<StateUpdate>,
     pub(crate) operations: BTreeMap<u64, Action>,
     pub(crate) operations_started: u64,
+    pub(crate) grants: BTreeSet<ImageGrant>,
+    /// The fetches for which the source has had a grant.
+    pub(crate) admitted_fetches: BTreeSet<PullId>,
     /// The last timer that the core requested, by the host's clock.
     pub(crate) timer: Option<Timestamp>,
     pub(crate) leader_search: LeaderSearch,
@@ -62,6 +65,8 @@ impl AgentProcess {
             saving: None,
             operations: BTreeMap::new(),
             operations_started: 0,
+            grants: BTreeSet::new(),
+            admitted_fetches: BTreeSet::new(),
             timer: None,
             leader_search: LeaderSearch {
                 attempt: 0,

@@ -8,10 +8,11 @@ mod disk;
 mod kernel;
 mod manager;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use shoal_proto::model::{NodeDescription, NodeId, Role, Timestamp};
+use shoal_proto::model::{HeldImage, ImageDigest, NodeDescription, NodeId, Role, Timestamp};
 
 pub(crate) use agent::{AgentProcess, LiveSession};
 pub(crate) use disk::{Disk, DiskMisuse};
@@ -50,6 +51,10 @@ pub(crate) struct Host {
     /// The Raft ID from the member file.
     pub(crate) raft_id: Option<u64>,
     pub(crate) disk: Disk,
+    /// The pinned images on its disk.
+    pub(crate) images: BTreeMap<ImageDigest, HeldImage>,
+    /// A firewall keeps other hosts from fetching images from it.
+    pub(crate) is_port_blocked: bool,
     pub(crate) manager: Option<ManagerProcess>,
     pub(crate) agent: Option<AgentProcess>,
     pub(crate) kernel: Kernel,
@@ -79,6 +84,8 @@ impl Host {
             attempt: 0,
             raft_id: None,
             disk: Disk::default(),
+            images: BTreeMap::new(),
+            is_port_blocked: false,
             manager: None,
             agent: None,
             kernel: Kernel::default(),

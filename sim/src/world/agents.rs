@@ -5,6 +5,7 @@ use std::time::Duration;
 use shoal_manager_core::{CloseReason, SessionId};
 use std::collections::BTreeSet;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Departure, PathFaults, Timestamp};
 use shoal_worker_core::{Action, Input};
 
@@ -30,6 +31,7 @@ impl<S: Scenario> World<S> {
         let (networks, containers) = self.hosts[host.0].kernel.adopt();
         containers.iter().for_each(|found| self.schedule_health_check(host, found.task));
         self.feed_attachments(host);
+        self.feed_images(host);
         self.feed_agent(host, Input::NetworksFound(networks));
         self.feed_agent(host, Input::Adopted(containers));
         self.schedule_daemon_event(Duration::from_millis(1), host, DaemonEvent::Connect { attempt: 0 });
@@ -93,31 +95,13 @@ impl<S: Scenario> World<S> {
                         self.send_up(id, Up::Reports(reports));
                     }
                 }
-                Action::ReportPathFaults(faults) => {
-                    if let Some(id) = self.session_of(host) {
-                        self.send_up(id, Up::PathFaults(faults));
-                    }
-                }
-                Action::ReportVerification(verification) => {
-                    if let Some(id) = self.session_of(host) {
-                        self.send_up(id, Up::Verified(verification));
-                    }
-                }
-                Action::ReportAttachments(attachments) => {
-                    if let Some(id) = self.session_of(host) {
-                        self.send_up(id, Up::Attachments(attachments));
-                    }
-                }
-                Action::Applied { revision } => {
-                    if let Some(id) = self.session_of(host) {
-                        self.send_up(id, Up::Applied(revision));
-                    }
-                }
-                Action::RenewLease { number } => {
-                    if let Some(id) = self.session_of(host) {
-                        self.send_up(id, Up::Renew(number));
-                    }
-                }
+                Action::ReportPathFaults(faults) => self.send_to_leader(host, Up::PathFaults(faults)),
+                Action::ReportVerification(verification) => self.send_to_leader(host, Up::Verified(verification)),
+                Action::ReportAttachments(attachments) => self.send_to_leader(host, Up::Attachments(attachments)),
+                Action::Applied { revision } => self.send_to_leader(host, Up::Applied(revision)),
+                Action::RenewLease { number } => self.send_to_leader(host, Up::Renew(number)),
+                Action::ReportImages(report) => self.send_to_leader(host, Up::Images(report)),
+                Action::GrantImages(grants) => self.grant_images(host, grants),
                 Action::AnnounceShutdown => self.announce(host, Departure::Shutdown),
                 Action::HoldLease { until } => self.hold_lease(host, until),
                 Action::Resync => self.end_session(host, None),
@@ -145,8 +129,13 @@ impl<S: Scenario> World<S> {
 
     /// Tells the leader that the node is about to go away, if it has a session.
     pub(crate) fn announce(&mut self, host: HostId, departure: Departure) {
+        self.send_to_leader(host, Up::Departure(departure));
+    }
+
+    /// Sends a frame if the worker has a session.
+    pub(super) fn send_to_leader(&mut self, host: HostId, frame: Up) {
         if let Some(id) = self.session_of(host) {
-            self.send_up(id, Up::Departure(departure));
+            self.send_up(id, frame);
         }
     }
 
@@ -235,6 +224,7 @@ impl<S: Scenario> World<S> {
             Down::Assign(diff) => self.feed_agent(host, Input::Assignments(*diff)),
             Down::SwarmInfo(swarm_info) => self.on_swarm_info(host, swarm_info),
             Down::Renewed(number) => self.feed_agent(host, Input::LeaseRenewed { number }),
+            Down::ImagePlan(plan) => self.feed_agent(host, Input::ImagePlan(plan)),
             Down::HeartbeatReply => {
                 if let Some(sequence) = live.heartbeats.pop_front().flatten() {
                     self.feed_agent(host, Input::ReportsAcknowledged { sequence });
@@ -267,6 +257,7 @@ impl<S: Scenario> World<S> {
                 });
                 self.fault_rates.stats.sessions += 1;
                 self.feed_agent(host, Input::SessionUp);
+                self.feed_agent(host, Input::LeaderVersion(FormatVersion::CURRENT));
                 self.schedule_daemon_event(HEARTBEAT, host, DaemonEvent::Heartbeat { session });
                 self.schedule_daemon_event(SESSION_TIMEOUT, host, DaemonEvent::SessionTimeout { session });
             }

@@ -15,23 +15,24 @@ use crate::scenario::Scenario;
 impl<S: Scenario> World<S> {
     pub(crate) fn begin_operation(&mut self, host: HostId, action: Action) {
         let now = self.queue.now();
-        let host_state = &mut self.hosts[host.0];
-        let Some(agent) = &mut host_state.agent else { return };
-        if let Action::CancelPull { pull } = action {
-            agent.operations.retain(|_, other| !matches!(other, Action::Pull { pull: other, .. } if *other == pull));
+        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        if let Action::CancelPull { pull: id } = action {
+            let is_cancelled =
+                |it: &Action| matches!(it, Action::Pull { pull, .. } | Action::FetchImage { pull, .. } if *pull == id);
+            agent.operations.retain(|_, other| !is_cancelled(other));
             return;
         }
         let stop = match &action {
             Action::StopContainer { task, grace, .. } => Some((*task, *grace)),
             _ => None,
         };
-        let present = matches!(&action, Action::Pull { image, .. } if host_state.kernel.images.contains(image));
+        let latency = self.begin_download(host, &action);
         if let Some((task, _)) = stop {
             S::on_task_stop(self, host, task);
         }
         let host_state = &mut self.hosts[host.0];
         let Some(agent) = &mut host_state.agent else { return };
-        let latency = self.rng.micros(if present { 500..3_000 } else { self.latencies.micros(&action) });
+        let latency = latency.unwrap_or_else(|| self.rng.micros(self.latencies.micros(&action)));
         let operation = agent.begin(action);
         if let Some((task, grace)) = stop
             && let Some(container) =
@@ -76,6 +77,9 @@ impl<S: Scenario> World<S> {
         let fails = self.fault_rates.operation_fails(&mut self.rng);
         let input = if fails { self.fail_operation(&action) } else { self.apply_operation(host, &action) };
         self.trace.record(self.queue.now(), "done", host.0 as u64, || format!("{host:?} {action}: {fails}"));
+        if matches!(input, Some(Input::ImageReady { .. })) {
+            self.feed_images(host);
+        }
         if let Some(input) = input {
             self.feed_agent(host, input);
         }
@@ -83,6 +87,9 @@ impl<S: Scenario> World<S> {
 
     /// Applies an operation to the kernel and returns the input that reports its result.
     pub(crate) fn apply_operation(&mut self, host: HostId, action: &Action) -> Option<Input> {
+        if let Some(input) = self.end_download(host, action) {
+            return Some(input);
+        }
         let host_state = &mut self.hosts[host.0];
         let now = host_state.clock(self.queue.now());
         let outcome = perform(&mut host_state.kernel, action, now);
@@ -161,7 +168,9 @@ impl<S: Scenario> World<S> {
         let text = "simulated failure".to_owned();
         let failure = if is_fatal { fatal(text) } else { temporary(text) };
         let (task, operation) = match action {
-            Action::Pull { pull, .. } => return Some(Input::ImageFailed { pull: *pull, failure }),
+            Action::Pull { pull, .. } | Action::FetchImage { pull, .. } => {
+                return Some(Input::ImageFailed { pull: *pull, failure });
+            }
             Action::EnsureNetwork { network, .. }
             | Action::RemoveNetwork { network }
             | Action::SetPeers { network, .. } => return Some(Input::NetworkFailed { network: *network, failure }),

@@ -17,6 +17,7 @@ use crate::host::{ManagerProcess, host_at};
 use crate::limits::{MANAGER_QUEUE, REMOVAL_TIMEOUT};
 use crate::network::HostId;
 use crate::scenario::Scenario;
+use crate::stream::Down;
 use crate::trace::Digest;
 
 impl<S: Scenario> World<S> {
@@ -112,9 +113,13 @@ impl<S: Scenario> World<S> {
                     .record(self.queue.now(), "input", count, || format!("{host:?} {}", crate::text::input(input)));
             }
         }
-        let mut outputs = process.plane.handle_all(now, inputs);
-        while process.plane.has_more() {
-            outputs.extend(process.plane.handle_all(now, []));
+        let (mut inputs, mut outputs) = (Some(inputs), Vec::new());
+        while inputs.is_some() || process.plane.has_more() {
+            let new = process.plane.handle_all(now, inputs.take().unwrap_or_default());
+            if let Some(found) = self.registry.unjustified_grant(&new, process.plane.tables()) {
+                self.scenario.violate("an image is granted only for a task or a spare copy", found);
+            }
+            outputs.extend(new);
         }
         self.fault_rates.stats.handled += 1;
         self.trace.record(self.queue.now(), "handle", count << 32 | outputs.len() as u64, || format!("{host:?}"));
@@ -222,7 +227,8 @@ impl<S: Scenario> World<S> {
             }
             Output::Reply { id, outcome, index } => self.reply(host, id, outcome, index),
             Output::Assign { node, session, diff } => self.send_assignments(host, node, session, diff),
-            Output::Renewed { session, number, .. } => self.send_lease_renewal(host, session, number),
+            Output::Renewed { session, number, .. } => self.send_if_open(host, session, Down::Renewed(number)),
+            Output::ImagePlan { session, plan, .. } => self.send_if_open(host, session, Down::ImagePlan(plan)),
             Output::AskDriver(request) => {
                 let fails = self.fault_rates.operation_fails(&mut self.rng);
                 let data = request.secret.spec.name.clone().into_bytes().into();

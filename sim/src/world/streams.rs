@@ -136,6 +136,7 @@ impl<S: Scenario> World<S> {
             Up::PathFaults(faults) => Input::PathFaults { node, session, faults },
             Up::Verified(verification) => Input::Verified { node, session, verification },
             Up::Attachments(attachments) => Input::Attachments { node, session, requests: attachments },
+            Up::Images(report) => Input::Images { node, session, report },
             Up::Applied(revision) => Input::Applied { node, session, revision },
             Up::Closed => {
                 self.close_manager_end(session);
@@ -187,10 +188,10 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Sends a lease renewal from the control plane to a worker.
-    pub(crate) fn send_lease_renewal(&mut self, host: HostId, session: SessionId, number: u64) {
+    /// Sends a frame from the control plane to a worker, if their stream is open.
+    pub(crate) fn send_if_open(&mut self, host: HostId, session: SessionId, frame: Down) {
         if self.streams.get(&session).is_some_and(|stream| stream.manager_open && stream.manager == host) {
-            self.send_down(session, Down::Renewed(number));
+            self.send_down(session, frame);
         }
     }
 
@@ -283,6 +284,7 @@ fn describe_up(frame: &Up) -> String {
         Up::PathFaults(faults) => format!("{} unreachable", faults.unreachable.len()),
         Up::Verified(verification) => format!("verified {}", verification.number),
         Up::Attachments(attachments) => format!("{} attachments", attachments.len()),
+        Up::Images(report) => format!("{report:?}"),
         Up::Applied(revision) => format!("applied {}", revision.0),
         Up::Closed => "closed".to_owned(),
     }
@@ -299,6 +301,7 @@ fn describe_down(frame: &Down) -> String {
             format!("assign {}->{}: {}", diff.base.0, diff.result.0, each.collect::<Vec<_>>().join(", "))
         }
         Down::SwarmInfo(swarm_info) => format!("swarm info {:?} {}", swarm_info.role, swarm_info.managers.join(" ")),
+        Down::ImagePlan(plan) => format!("{plan:?}"),
         Down::HeartbeatReply => "heartbeat reply".to_owned(),
         Down::Renewed(number) => format!("renewed {number}"),
         Down::Closed { reason, leader } => format!("closed {reason:?} {leader:?}"),

@@ -48,7 +48,7 @@ fn literals(type_name: &str) -> Option<Vec<Value>> {
         "SocketAddr" => vec![json!("10.1.2.3:2377"), json!("[fd00::3]:2377")],
         "Cidr" => vec![json!("10.1.2.0/24"), json!("fd00::/64")],
         "TunnelKey" => vec![json!("ab".repeat(32))],
-        "Digest" | "ImageId" => vec![json!(format!("sha256:{}", "ab".repeat(32)))],
+        "Digest" | "ImageDigest" | "ImageId" => vec![json!(format!("sha256:{}", "ab".repeat(32)))],
         "CapabilitySet" => vec![json!(["CAP_CHOWN", "CAP_NET_ADMIN"])],
         "Mount" if type_name.starts_with("shoal_runtime") => {
             let bind = |propagation| {

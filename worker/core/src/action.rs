@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    AssignmentSet, AttachmentId, AttachmentSpec, HostAttachment, Labels, NetworkAssignment, NetworkAttachment,
-    NetworkId, NodeId, PathFaults, Peers, PortConfig, ProbedHost, PullCredentials, Revision, SensitiveBytes,
-    ServiceSet, Task, TaskId, TaskReport, TaskStatus, Timestamp, Verification,
+    AssignmentSet, AttachmentId, AttachmentSpec, HostAttachment, ImageGrant, ImagePeer, ImageReport, Labels,
+    NetworkAssignment, NetworkAttachment, NetworkId, NodeId, PathFaults, Peers, PortConfig, ProbedHost,
+    PullCredentials, Revision, SensitiveBytes, ServiceSet, Task, TaskId, TaskReport, TaskStatus, Timestamp,
+    Verification,
 };
 
 /// Identifies a pull, to match its result to its action.
@@ -37,7 +38,19 @@ pub enum Action {
         image: String,
         credentials: Option<PullCredentials>,
     },
-    /// Cancel a pull that no task needs any more. Any result that still arrives is ignored.
+    /// Make one attempt to fetch an image from another node. Result: `ImageReady`, `ImageFailed` or `PeerUnreachable`.
+    FetchImage {
+        /// Echoed by the result. Successive attempts for one image have the same ID.
+        pull: PullId,
+        /// The image reference, which is pinned by digest.
+        image: String,
+        peer: ImagePeer,
+    },
+    /// Set the complete list of images that other nodes may fetch from this one.
+    GrantImages(BTreeSet<ImageGrant>),
+    /// Tell the leader which images this node has and needs. Issued only while a session is up.
+    ReportImages(ImageReport),
+    /// Cancel a pull or fetch that no task needs any more. Any result that still arrives is ignored.
     CancelPull { pull: PullId },
     /// Create or update a network on this host. Result: `NetworkReady` or `NetworkFailed`.
     EnsureNetwork { network: NetworkId, assignment: NetworkAssignment },
@@ -191,11 +204,11 @@ impl fmt::Display for Action {
                 set.services.len()
             ),
             Self::PersistEnded(ended) => write_ended(out, ended),
-            Self::Pull { pull, image, credentials } => {
-                let with = if credentials.is_some() { " with credentials" } else { "" };
-                write!(out, "pull {pull} {image}{with}")
-            }
-            Self::CancelPull { pull } => write!(out, "cancel pull {pull}"),
+            Self::Pull { .. }
+            | Self::FetchImage { .. }
+            | Self::CancelPull { .. }
+            | Self::GrantImages(_)
+            | Self::ReportImages(_) => self.fmt_image(out),
             Self::EnsureNetwork { network, assignment } => {
                 write!(out, "ensure network {network} {} vni {}", assignment.subnet, assignment.vni)
             }
@@ -283,6 +296,23 @@ fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Resul
 }
 
 impl Action {
+    fn fmt_image(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Pull { pull, image, credentials } => {
+                let with = if credentials.is_some() { " with credentials" } else { "" };
+                write!(out, "pull {pull} {image}{with}")
+            }
+            Self::FetchImage { pull, image, peer } => write!(out, "fetch {pull} {image} from {}", peer.name),
+            Self::CancelPull { pull } => write!(out, "cancel pull {pull}"),
+            Self::GrantImages(grants) => write!(out, "grant images to {}", Hosts(grants.iter().map(|it| &it.node))),
+            Self::ReportImages(ImageReport { held, requests }) => {
+                write!(out, "report images: {} requested", requests.len())?;
+                held.as_ref().map_or(Ok(()), |held| write!(out, ", {} held", held.len()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn fmt_task(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CreateEndpoint(plan) => {

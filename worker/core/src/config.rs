@@ -49,6 +49,12 @@ pub struct CoreLimits {
     pub lease_renewal: Duration,
     /// How long before the lease expires its tasks get the stop signal.
     pub lease_stop: Duration,
+    /// How long a task waits for a leader that can name a source for its image, before it uses the registry.
+    pub leader_wait: Duration,
+    /// How long a task waits for a source before its status says so.
+    pub source_notice: Duration,
+    /// How long a pull may make no progress before it is reported as stalled.
+    pub pull_stall: Duration,
 }
 
 impl Default for CoreLimits {
@@ -74,6 +80,12 @@ impl Default for CoreLimits {
             lease_renewal: Duration::from_secs(2),
             // Most programs exit well within this time, and the rest are killed.
             lease_stop: Duration::from_secs(2),
+            // Outlasts an election, so that a leader change does not send every waiting node to the registry.
+            leader_wait: Duration::from_secs(15),
+            // The leader usually answers at once, and every status change is a write to the Raft log.
+            source_notice: Duration::from_secs(1),
+            // Long enough to unpack a large layer, and short enough for the nodes that wait for this one.
+            pull_stall: Duration::from_secs(30),
         }
     }
 }

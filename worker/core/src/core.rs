@@ -14,8 +14,10 @@ mod steps;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, AssignmentSet, NetworkId, Revision, SecretOrConfigId, TaskId, TaskReport, TaskStatus, Timestamp,
+    AssignmentDiff, AssignmentSet, NetworkId, PeerFault, Revision, SecretOrConfigId, TaskId, TaskReport, TaskStatus,
+    Timestamp,
 };
 
 use crate::attachments::Attachments;
@@ -41,6 +43,8 @@ pub struct WorkerCore {
     has_assignments: bool,
     /// The revision in this session; `None` until the full assignments have arrived.
     revision: Option<Revision>,
+    /// The newest format version that this session's leader supports; `None` without a session.
+    leader_version: Option<FormatVersion>,
     /// The last revision reported as applied in this session.
     applied: Option<Revision>,
     ended: Arc<BTreeMap<TaskId, TaskStatus>>,
@@ -69,6 +73,7 @@ impl WorkerCore {
             secrets: SecretStore::default(),
             has_assignments,
             revision: None,
+            leader_version: None,
             applied: None,
             ended: saved.ended,
             adopted: false,
@@ -101,6 +106,7 @@ impl WorkerCore {
         if self.adopted {
             self.maintain_lease(&mut out);
             self.step_tasks(&mut out);
+            self.step_images(&mut out);
             self.step_datapath(&mut out);
         }
         self.emit_reports(&mut out);
@@ -139,22 +145,17 @@ impl WorkerCore {
     fn dispatch(&mut self, input: Input, out: &mut Outputs) {
         match input {
             Input::SessionUp => {
-                self.revision = None;
-                self.applied = None;
+                self.reset_session(out);
                 self.peer_health.reset_session();
-                self.attachments.reset_session();
                 self.lease.reset_session();
-                self.verifier.reset_session();
                 self.outbox.connect(self.tasks.values().filter(|m| m.assigned.is_some() && !m.withdrawn).map(|m| m.id));
                 self.announce_shutdown(out);
             }
             Input::SessionDown => {
-                self.revision = None;
-                self.applied = None;
-                self.attachments.reset_session();
-                self.verifier.reset_session();
+                self.reset_session(out);
                 self.outbox.disconnect();
             }
+            Input::LeaderVersion(version) => self.leader_version = Some(version),
             Input::Assignments(diff) => self.assign(diff, out),
             Input::LeaseRenewed { number } => {
                 out.actions.extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
@@ -163,9 +164,12 @@ impl WorkerCore {
             Input::ReportsAcknowledged { sequence } => self.outbox.acknowledged(sequence),
             Input::NetworksFound(found) => self.datapath.adopt(found),
             Input::Adopted(found) => self.adopt(found, out),
-            Input::ImageProgress { pull, progress } => self.image_progress(pull, &progress),
+            Input::ImageProgress { pull, progress } => self.image_progress(pull, &progress, out),
             Input::ImageReady { pull, image } => self.image_ready(pull, &image, out),
-            Input::ImageFailed { pull, failure } => self.image_failed(pull, &failure, out),
+            Input::ImageFailed { pull, failure } => self.image_failed(pull, failure, PeerFault::Failed, out),
+            Input::PeerUnreachable { pull, failure } => self.image_failed(pull, failure, PeerFault::Unreachable, out),
+            Input::ImagesHeld(held) => self.images.set_held(held),
+            Input::ImagePlan(plan) => self.follow_image_plan(plan, out),
             Input::NetworkReady { network } => self.network_done(network, NetworkOutcome::Ready, out),
             Input::NetworkRemoved { network } => self.network_done(network, NetworkOutcome::Removed, out),
             Input::PeersSet { network } => self.network_done(network, NetworkOutcome::PeersSet, out),
@@ -192,6 +196,17 @@ impl WorkerCore {
                 out.services_changed = true;
             }
             observed => self.observe(observed, out),
+        }
+    }
+
+    /// Drops what is valid in one session only.
+    fn reset_session(&mut self, out: &mut Outputs) {
+        self.revision = None;
+        self.applied = None;
+        self.attachments.reset_session();
+        self.verifier.reset_session();
+        if self.leader_version.take().is_some() {
+            self.images.reset_session(out);
         }
     }
 
@@ -262,6 +277,11 @@ impl WorkerCore {
         }
         self.secrets.apply(diff.base == Revision(0), std::mem::take(&mut diff.secrets_and_configs));
         let before = Arc::clone(&self.assignments);
+        if !self.leader_distributes_images() {
+            // The node is leaving the swarm, or its leader knows nothing of spare copies.
+            Arc::make_mut(&mut self.assignments).kept_images.clear();
+        }
+        self.images.assignments_changed();
         Arc::make_mut(&mut self.assignments).apply(diff);
         if before != self.assignments {
             out.actions.push(Action::PersistAssignments(Arc::clone(&self.assignments)));
@@ -364,6 +384,7 @@ impl WorkerCore {
     fn arm_timer(&mut self, out: &mut Outputs) {
         let waits = self.tasks.values().filter_map(|machine| machine.wake);
         let repeat = self.outbox.repeat_at(self.config.limits.report_repeat);
+        let waits = waits.chain(self.images.wake());
         let next = waits.chain(self.datapath.wake(out.now)).chain(repeat).chain(self.lease_wake(out.now)).min();
         if next != self.armed {
             self.armed = next;

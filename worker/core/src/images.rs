@@ -1,46 +1,97 @@
-//! Shares one pull among all tasks that need the same image.
+//! Gets the images that tasks need, and the spare copies that the leader assigns.
 //!
-//! Tracks which tasks wait for which pull. The tasks handle the result.
+//! All tasks that need one image share a pull. If the image is pinned by digest and this host lacks it, the pull has a
+//! [`Search`] and the leader chooses its sources. Any other pull goes straight to the image store. The tasks handle the
+//! result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_proto::model::{PullCredentials, TaskId};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    AssignmentSet, ContainerSpec, HeldImage, ImageAnswer, ImageDigest, ImageGrant, ImageReport, ImageRequest,
+    ImageSource, PeerFault, Platform, PullCredentials, REPORTED_IMAGES_MAX, TaskId, Timestamp,
+};
 
-use crate::{Action, PullId};
+use crate::image_holdings::Holdings;
+use crate::image_search::Search;
+use crate::outputs::Outputs;
+use crate::{Action, CoreConfig, CoreLimits, Failure, FailureKind, PullId};
 
-/// The pulls in progress.
+/// The pulls in progress, and this host's part in the distribution of images.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Images {
     pulls: BTreeMap<PullId, Pull>,
-    last: u64,
+    last_pull: u64,
+    last_attempt: u64,
+    /// `None` until the shell has listed the images.
+    holdings: Option<Holdings>,
+    /// The requests that were last sent in this session.
+    requested: BTreeMap<ImageDigest, ImageRequest>,
+    grants: BTreeSet<ImageGrant>,
+    /// The held images or the images to keep may have changed.
+    are_spares_stale: bool,
+    session_ended_at: Timestamp,
+    wake: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone)]
 struct Pull {
     image: String,
     credentials: Option<PullCredentials>,
+    /// Empty for a spare copy.
     waiting: BTreeSet<TaskId>,
+    search: Option<Search>,
+}
+
+/// News for the tasks that wait for a pull.
+#[derive(Debug)]
+pub(crate) enum PullNews {
+    Status(String),
+    Failed(Failure),
+}
+
+/// What [`Images::step`] needs from the core.
+#[derive(Debug)]
+pub(crate) struct ImageContext<'a> {
+    pub(crate) config: &'a CoreConfig,
+    pub(crate) assignments: &'a AssignmentSet,
+    pub(crate) leader_version: Option<FormatVersion>,
+    pub(crate) is_shutting_down: bool,
+}
+
+impl Pull {
+    fn is_spare(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Returns the action that takes the image from the image store, or else from its registry.
+    fn action(&self, pull: PullId) -> Action {
+        Action::Pull { pull, image: self.image.clone(), credentials: self.credentials.clone() }
+    }
+
+    /// Returns the action that cancels the download, if one is running.
+    fn cancel(&self, pull: PullId) -> Option<Action> {
+        (!self.search.as_ref().is_some_and(Search::is_waiting)).then_some(Action::CancelPull { pull })
+    }
 }
 
 impl Images {
-    /// Makes a task wait for an image, by joining the pull in progress or starting one.
-    pub(crate) fn want(
-        &mut self,
-        task: TaskId,
-        image: &str,
-        credentials: Option<&PullCredentials>,
-    ) -> (PullId, Option<Action>) {
-        let existing =
-            self.pulls.iter_mut().find(|(_, pull)| pull.image == image && pull.credentials.as_ref() == credentials);
-        if let Some((id, pull)) = existing {
+    /// Makes a task wait for its image, by joining the pull in progress or starting one.
+    pub(crate) fn want(&mut self, task: TaskId, spec: &ContainerSpec, own: &Platform, out: &mut Outputs) -> PullId {
+        let (image, credentials) = (&spec.image, &spec.pull_credentials);
+        let is_same = |pull: &Pull| pull.image == *image && pull.credentials == *credentials && !pull.is_spare();
+        if let Some((id, pull)) = self.pulls.iter_mut().find(|(_, pull)| is_same(pull)) {
             pull.waiting.insert(task);
-            return (*id, None);
+            return *id;
         }
-        self.last += 1;
-        let (id, image, credentials) = (PullId(self.last), image.to_owned(), credentials.cloned());
-        let pull = Pull { image: image.clone(), credentials: credentials.clone(), waiting: BTreeSet::from([task]) };
+        let lacks = |digest: &ImageDigest| self.holdings.as_ref().is_some_and(|held| !held.has(*digest, own));
+        let lacking = ImageDigest::of_reference(image).filter(lacks);
+        let search = lacking.map(|digest| self.new_search(digest, false, out.now));
+        let pull = Pull { image: image.clone(), credentials: credentials.clone(), waiting: [task].into(), search };
+        let id = self.new_pull_id();
+        out.actions.extend(lacking.is_none().then(|| pull.action(id)));
         self.pulls.insert(id, pull);
-        (id, Some(Action::Pull { pull: id, image, credentials }))
+        id
     }
 
     /// Removes a task from a pull, and cancels the pull if no task is left.
@@ -50,8 +101,7 @@ impl Images {
         if !pull.waiting.is_empty() {
             return None;
         }
-        self.pulls.remove(&id);
-        Some(Action::CancelPull { pull: id })
+        self.pulls.remove(&id)?.cancel(id)
     }
 
     /// Returns the tasks that wait for a pull.
@@ -59,8 +109,197 @@ impl Images {
         self.pulls.get(&id).map(|pull| pull.waiting.clone()).unwrap_or_default()
     }
 
-    /// Removes a pull that has succeeded or failed, and returns the tasks that waited for it.
+    /// Removes a pull that has ended, and returns the tasks that waited for it.
     pub(crate) fn finish(&mut self, id: PullId) -> BTreeSet<TaskId> {
         self.pulls.remove(&id).map(|pull| pull.waiting).unwrap_or_default()
+    }
+
+    /// Records a pull's progress, and returns the text for its tasks' status.
+    pub(crate) fn progressed(&mut self, id: PullId, progress: &str, now: Timestamp) -> Option<String> {
+        match &mut self.pulls.get_mut(&id)?.search {
+            Some(search) => (!search.is_waiting()).then(|| search.progressed(progress, now)),
+            None => Some(progress.to_owned()),
+        }
+    }
+
+    /// Records that a pull's image is on this host.
+    pub(crate) fn arrived(&mut self, id: PullId, own: &Platform) {
+        let search = self.pulls.get(&id).and_then(|pull| pull.search.as_ref());
+        if let (Some(search), Some(holdings)) = (search, &mut self.holdings) {
+            holdings
+                .add(search.digest, HeldImage { platforms: vec![own.clone()], in_registry: search.uses_registry() });
+            self.are_spares_stale = true;
+        }
+    }
+
+    /// Records a failed download. Returns the failure for the pull's tasks, or `None` if another source will be tried.
+    pub(crate) fn failed(
+        &mut self,
+        id: PullId,
+        (failure, fault): (Failure, PeerFault),
+        has_leader: bool,
+        now: Timestamp,
+    ) -> Option<Failure> {
+        let Some(search) = &mut self.pulls.get_mut(&id)?.search else { return Some(failure) };
+        if search.uses_registry() && !has_leader {
+            // Another node may have the image, so the task must not fail before a leader has been asked.
+            return Some(Failure { kind: FailureKind::Early, ..failure });
+        }
+        if !search.is_waiting() {
+            self.last_attempt += 1;
+            search.failed(failure, fault, self.last_attempt, now);
+        }
+        None
+    }
+
+    pub(crate) fn set_held(&mut self, held: Vec<(ImageDigest, HeldImage)>) {
+        self.holdings.get_or_insert_default().set(held);
+        self.are_spares_stale = true;
+    }
+
+    pub(crate) fn assignments_changed(&mut self) {
+        self.holdings.iter_mut().for_each(Holdings::assignments_changed);
+        self.are_spares_stale = true;
+    }
+
+    /// Ends a session. Its grants end with it, because the leader can no longer revoke them.
+    pub(crate) fn reset_session(&mut self, out: &mut Outputs) {
+        self.holdings.iter_mut().for_each(Holdings::reset_session);
+        self.session_ended_at = out.now;
+        self.set_grants(BTreeSet::new(), out);
+    }
+
+    pub(crate) fn set_grants(&mut self, grants: BTreeSet<ImageGrant>, out: &mut Outputs) {
+        if self.grants != grants {
+            self.grants.clone_from(&grants);
+            out.actions.push(Action::GrantImages(grants));
+        }
+    }
+
+    /// Starts the download that the leader has chosen, unless its answer is outdated.
+    pub(crate) fn follow(
+        &mut self,
+        answer: ImageAnswer,
+        limits: &CoreLimits,
+        out: &mut Outputs,
+    ) -> Option<(PullId, PullNews)> {
+        let is_answered = |search: &Search| search.is_waiting() && search.request.attempt == answer.attempt;
+        let (&id, pull) = self.pulls.iter_mut().find(|(_, pull)| pull.search.as_ref().is_some_and(is_answered))?;
+        let (action, status) = match &answer.source {
+            ImageSource::Peer(peer) => {
+                let action = Action::FetchImage { pull: id, image: pull.image.clone(), peer: peer.clone() };
+                (action, Some(format!("fetching the image from node {}", peer.name)))
+            }
+            _ if pull.is_spare() => {
+                self.last_attempt += 1;
+                let request = ImageRequest { attempt: self.last_attempt, skips_registry: true, ..Default::default() };
+                pull.search = Some(Search::new(pull.search.as_ref()?.digest, request, out.now + limits.retry_max));
+                return None;
+            }
+            ImageSource::Registry => {
+                let is_wait_shown = pull.search.as_ref()?.is_wait_shown;
+                (pull.action(id), is_wait_shown.then(|| "pulling the image".to_owned()))
+            }
+            ImageSource::Nowhere => return Some((id, PullNews::Failed(pull.search.as_ref()?.exhausted()))),
+        };
+        pull.search.as_mut()?.begin_download(answer.source, out.now);
+        out.actions.push(action);
+        status.map(|status| (id, PullNews::Status(status)))
+    }
+
+    /// Does what is due: starts and ends spare copies, ends waits, and reports to the leader.
+    pub(crate) fn step(&mut self, context: &ImageContext<'_>, out: &mut Outputs) -> Vec<(PullId, PullNews)> {
+        if std::mem::take(&mut self.are_spares_stale) || context.is_shutting_down {
+            self.update_spares(context, out);
+        }
+        let (limits, own, now) = (&context.config.limits, &context.config.description.platform, out.now);
+        let is_leader_old = context.leader_version.is_some_and(|version| version < FormatVersion::V5);
+        let (mut news, mut wakes) = (Vec::new(), Vec::new());
+        for (id, pull) in &mut self.pulls {
+            let is_spare = pull.is_spare();
+            let Some(search) = &mut pull.search else { continue };
+            let (notice_at, fallback_at) =
+                (search.since + limits.source_notice, search.since.max(self.session_ended_at) + limits.leader_wait);
+            if !search.is_waiting() {
+                wakes.extend(search.check_stall(now, limits));
+            } else if is_spare {
+                wakes.push(search.since);
+            } else if is_leader_old || self.holdings.as_ref().is_some_and(|held| held.has(search.digest, own)) {
+                pull.search = None;
+                out.actions.push(pull.action(*id));
+            } else if context.leader_version.is_none() && now >= fallback_at {
+                search.begin_download(ImageSource::Registry, now);
+                wakes.extend(search.check_stall(now, limits));
+                out.actions.push(pull.action(*id));
+            } else {
+                if now >= notice_at && !std::mem::replace(&mut search.is_wait_shown, true) {
+                    let status = match context.leader_version {
+                        Some(_) => "waiting for another node to download the image",
+                        None => "waiting for a manager to find the image",
+                    };
+                    news.push((*id, PullNews::Status(status.to_owned())));
+                }
+                wakes.push(notice_at);
+                wakes.extend(context.leader_version.is_none().then_some(fallback_at));
+            }
+        }
+        self.wake = wakes.into_iter().filter(|at| *at > now).min();
+        if context.leader_version >= Some(FormatVersion::V5) {
+            out.actions.extend(self.report(context.assignments, now));
+        }
+        news
+    }
+
+    /// Returns when [`Images::step`] is due if no input arrives.
+    pub(crate) fn wake(&self) -> Option<Timestamp> {
+        self.wake
+    }
+
+    /// Makes the pulls of spare copies match the images that this host must keep and lacks.
+    fn update_spares(&mut self, context: &ImageContext<'_>, out: &mut Outputs) {
+        let Some(holdings) = &self.holdings else { return };
+        let kept = context.assignments.kept_images.iter().filter(|_| !context.is_shutting_down);
+        let mut lacking: BTreeMap<&String, ImageDigest> = kept
+            .filter_map(|image| Some((image, ImageDigest::of_reference(image)?)))
+            .filter(|(_, digest)| !holdings.has(*digest, &context.config.description.platform))
+            .collect();
+        self.pulls.retain(|id, pull| {
+            let stays = !pull.is_spare() || lacking.remove(&pull.image).is_some();
+            out.actions.extend(pull.cancel(*id).filter(|_| !stays));
+            stays
+        });
+        for (image, digest) in lacking {
+            let (id, search) = (self.new_pull_id(), Some(self.new_search(digest, true, out.now)));
+            self.pulls.insert(id, Pull { image: image.clone(), credentials: None, waiting: BTreeSet::new(), search });
+        }
+    }
+
+    /// Returns a report if the leader's copy is outdated. Of several searches for one digest, only one is reported at a
+    /// time: the one that is downloading, or else a task's.
+    fn report(&mut self, assignments: &AssignmentSet, now: Timestamp) -> Option<Action> {
+        let held = self.holdings.as_mut()?.take_report(assignments);
+        let searches = self.pulls.values().filter_map(|pull| Some((pull.search.as_ref()?, pull.is_spare())));
+        let mut due: Vec<_> = searches.filter(|(search, is_spare)| !is_spare || search.since <= now).collect();
+        due.sort_by_key(|(search, is_spare)| (search.is_waiting(), *is_spare));
+        let mut requests = BTreeMap::new();
+        for (search, _) in due.into_iter().take(REPORTED_IMAGES_MAX) {
+            requests.entry(search.digest).or_insert_with(|| search.request.clone());
+        }
+        if held.is_none() && requests == self.requested {
+            return None;
+        }
+        self.requested.clone_from(&requests);
+        Some(Action::ReportImages(ImageReport { held, requests }))
+    }
+
+    fn new_pull_id(&mut self) -> PullId {
+        self.last_pull += 1;
+        PullId(self.last_pull)
+    }
+
+    fn new_search(&mut self, digest: ImageDigest, is_spare: bool, now: Timestamp) -> Search {
+        self.last_attempt += 1;
+        let request = ImageRequest { attempt: self.last_attempt, skips_registry: is_spare, ..Default::default() };
+        Search::new(digest, request, now)
     }
 }

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, AttachmentSpec, Listening, NetworkId, PathFaults, PortConfig, TaskExit, TaskId,
-    TaskTraffic, Timestamp,
+    AssignmentDiff, AttachmentId, AttachmentSpec, HeldImage, ImageDigest, ImagePlan, Listening, NetworkId, PathFaults,
+    PortConfig, TaskExit, TaskId, TaskTraffic, Timestamp,
 };
 
 use crate::PullId;
@@ -18,6 +19,8 @@ use crate::PullId;
 pub enum Input {
     /// A session with a leader was established. Revisions restart, and all statuses are reported again.
     SessionUp,
+    /// The newest format version that this session's leader supports. Sent right after `SessionUp`.
+    LeaderVersion(FormatVersion),
     /// No leader is reachable. The last assignments stay in force.
     SessionDown,
     /// Assignments from this session's leader, in the order in which it sent them.
@@ -51,6 +54,13 @@ pub enum Input {
     },
     /// A pull failed and there is no usable local image.
     ImageFailed { pull: PullId, failure: Failure },
+    /// `FetchImage` could not connect to the peer.
+    PeerUnreachable { pull: PullId, failure: Failure },
+    /// All images that this host can serve to others, newest first. Sent before `Adopted` and whenever they change. A
+    /// core that has never received it uses only registries.
+    ImagesHeld(Vec<(ImageDigest, HeldImage)>),
+    /// This session's leader has sent new instructions about images.
+    ImagePlan(ImagePlan),
     /// `EnsureNetwork` is done.
     NetworkReady { network: NetworkId },
     /// `RemoveNetwork` is done.

@@ -5,7 +5,8 @@
 //!
 //! - [`core`](WorkerCore) owns the assignments and routes inputs.
 //! - `task` is the state machine of one task, and `step` chooses its next action from the desired and the known state.
-//! - `images` shares one pull among tasks.
+//! - `images` shares one pull among tasks, `image_search` follows the leader's choice of sources for it, and
+//!   `image_holdings` tells the leader which images this host has.
 //! - `datapath` reconciles networks, peers and published services.
 //! - `peer_health` tracks which other hosts are reachable.
 //! - `attachments` reports standalone containers on swarm networks.
@@ -26,6 +27,8 @@ mod attachments;
 mod config;
 mod core;
 mod datapath;
+mod image_holdings;
+mod image_search;
 mod images;
 mod input;
 mod lease;

@@ -32,6 +32,8 @@ pub(crate) struct SessionParts {
     pub(crate) description: NodeDescription,
     /// The host's current name, which replaces the one in the description.
     pub(crate) hostname: watch::Receiver<String>,
+    /// The address at which other nodes reach this one, sent with the description.
+    pub(crate) peer_address: watch::Receiver<Option<String>>,
     pub(crate) announcer: Announcer,
     /// This node's WireGuard keys, sent with the description.
     pub(crate) tunnel_keys: TunnelKeys,
@@ -134,8 +136,10 @@ impl Session {
 
     async fn serve(&mut self, stream: Stream) -> SessionEnd {
         self.parts.outgoing.clear();
-        if let Err(end) = self.parts.input(Input::SessionUp).await {
-            return end;
+        for input in [Input::SessionUp, Input::LeaderVersion(stream.leader_version)] {
+            if let Err(end) = self.parts.input(input).await {
+                return end;
+            }
         }
         let end = stream.serve(&self.parts, &mut self.manager_picker).await;
         match self.parts.input(Input::SessionDown).await {

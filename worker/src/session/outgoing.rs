@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, PathFaults, Revision, TaskId, TaskReport, TaskStatus, Verification,
+    AttachmentId, AttachmentSpec, ImageReport, PathFaults, Revision, TaskId, TaskReport, TaskStatus, Verification,
 };
 use tokio::sync::Notify;
 
@@ -28,6 +28,7 @@ pub(crate) struct PendingReports {
     pub(crate) path_faults: Option<PathFaults>,
     pub(crate) verified: Option<Verification>,
     pub(crate) attachments: Option<BTreeMap<AttachmentId, AttachmentSpec>>,
+    pub(crate) images: Option<ImageReport>,
     /// The most recently requested lease renewal.
     pub(crate) renewal: Option<u64>,
     pub(crate) resync: bool,
@@ -60,6 +61,14 @@ impl Outgoing {
     /// Reports the overlay attachments that standalone containers request.
     pub(crate) fn attachments(&self, specs: BTreeMap<AttachmentId, AttachmentSpec>) {
         self.put(|pending| pending.attachments = Some(specs));
+    }
+
+    /// Reports the images that this node has and needs.
+    pub(crate) fn images(&self, report: ImageReport) {
+        self.put(|pending| {
+            let held = report.held.or_else(|| pending.images.take()?.held);
+            pending.images = Some(ImageReport { held, requests: report.requests });
+        });
     }
 
     /// Requests a lease renewal.

@@ -5,12 +5,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use shoal_network::{host_routes, host_routes_changed_from};
 use shoal_proto::codec;
+use shoal_proto::format::FormatVersion;
 use shoal_proto::grpc::dispatcher_client::DispatcherClient;
 use shoal_proto::grpc::manager_frame::Kind as FromManager;
 use shoal_proto::grpc::worker_frame::Kind as ToManager;
 use shoal_proto::grpc::{
-    Applied, Attachments, Cluster, Heartbeat, ManagerFrame, PathFaults, Pressure, Register, TaskStatuses, Verified,
-    VolumesReleased, WorkerFrame,
+    Applied, Attachments, Cluster, Heartbeat, Images, ManagerFrame, PathFaults, Pressure, Register, TaskStatuses,
+    Verified, VolumesReleased, WorkerFrame,
 };
 use shoal_proto::model::{self, AssignmentDiff, CsiNode, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey};
 use shoal_worker_core::Input;
@@ -53,6 +54,8 @@ pub(super) enum SessionEnd {
     RoutesChanged,
     #[error("the host was renamed; registering again")]
     HostRenamed,
+    #[error("this node's listen address changed; registering again")]
+    AddressChanged,
     #[error("a CSI plugin became available; registering again")]
     PluginsChanged,
     #[error("the worker is stopping")]
@@ -82,6 +85,7 @@ impl SessionEnd {
 pub(super) struct Stream {
     frames: mpsc::Sender<WorkerFrame>,
     inbound: Streaming<ManagerFrame>,
+    pub(super) leader_version: FormatVersion,
     period: Duration,
     /// For each heartbeat in flight, the last report and announcement that were sent. Its reply acknowledges both.
     heartbeats: VecDeque<(Option<u64>, u64)>,
@@ -90,6 +94,8 @@ pub(super) struct Stream {
     announced: Announcement,
     /// Signals when the host is renamed after registration.
     hostname: watch::Receiver<String>,
+    /// The peer address that this session registered.
+    peer_address: Option<String>,
     /// Upper bound, in nanoseconds, on how far this node's clock was ahead of the manager's at the last reply.
     ahead_ns_max: Option<i64>,
     /// The tunnel keys that this session registered.
@@ -118,7 +124,9 @@ impl Stream {
         let mut plugins = parts.volumes.node_info();
         let csi = plugins.borrow_and_update().clone();
         let mut hostname = parts.hostname.clone();
+        let peer_address = parts.peer_address.borrow().clone();
         let description = NodeDescription {
+            peer_address: peer_address.clone(),
             hostname: hostname.borrow_and_update().clone(),
             tunnel_keys: registered_keys.clone(),
             routes: routes.clone(),
@@ -135,12 +143,14 @@ impl Stream {
         let mut stream = Self {
             frames,
             inbound: response.into_inner(),
+            leader_version: FormatVersion::V1,
             period: HEARTBEAT_DEFAULT,
             heartbeats: VecDeque::new(),
             last_report: None,
             announcer: parts.announcer.open_session(),
             announced: Announcement::default(),
             hostname,
+            peer_address,
             ahead_ns_max: None,
             registered_keys,
             routes,
@@ -150,6 +160,7 @@ impl Stream {
         match stream.next().await? {
             FromManager::Welcome(welcome) => {
                 parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
+                stream.leader_version = FormatVersion(welcome.format_version).max(FormatVersion::V1);
                 stream.set_period(welcome.heartbeat_ms);
             }
             _ => return Err(SessionEnd::Protocol("the first frame is not a welcome")),
@@ -167,6 +178,7 @@ impl Stream {
         let (mut plugins, mut released) = (self.plugins.clone(), parts.volumes.released());
         released.mark_changed();
         let (mut hostname, mut announcements) = (self.hostname.clone(), self.announcer.subscribe());
+        let (mut peer_address, registered_address) = (parts.peer_address.clone(), self.peer_address.clone());
         loop {
             let deadline = last_received + self.period * HEARTBEATS_MISSED;
             let outcome = tokio::select! {
@@ -193,6 +205,9 @@ impl Stream {
                 () = &mut other_routes => Err(SessionEnd::RoutesChanged),
                 Ok(()) = plugins.changed() => Err(SessionEnd::PluginsChanged),
                 Ok(()) = hostname.changed() => Err(SessionEnd::HostRenamed),
+                true = async { peer_address.wait_for(|address| *address != registered_address).await.is_ok() } => {
+                    Err(SessionEnd::AddressChanged)
+                }
                 Ok(()) = announcements.changed() => {
                     let announcement = *announcements.borrow_and_update();
                     self.announce(announcement, parts).await
@@ -268,6 +283,7 @@ impl Stream {
                 }
             }
             FromManager::Renewed(renewed) => parts.input(Input::LeaseRenewed { number: renewed.lease }).await,
+            FromManager::ImagePlan(it) => parts.input(Input::ImagePlan(codec::decode(&it.plan)?)).await,
             FromManager::Cluster(cluster) => handle_cluster_update(cluster, parts, manager_picker).await,
             FromManager::Logs(wanted) => {
                 parts.request_logs(codec::decode(&wanted.request)?);
@@ -325,6 +341,10 @@ impl Stream {
         if let Some(specs) = &pending.attachments {
             let specs = codec::encode(specs)?.into();
             send(&self.frames, ToManager::Attachments(Attachments { requests: specs })).await?;
+        }
+        // A report that the core made for the previous leader would make an older one end the session.
+        if let Some(report) = pending.images.as_ref().filter(|_| self.leader_version >= FormatVersion::V5) {
+            send(&self.frames, ToManager::Images(Images { report: codec::encode(report)?.into() })).await?;
         }
         if pending.has_reports() {
             let reports = codec::encode(&pending.reports())?.into();

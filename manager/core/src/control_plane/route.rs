@@ -117,6 +117,7 @@ impl ControlPlane {
             Input::Clock { node, session, ahead_ms } => leader_state.clock(node, session, ahead_ms),
             Input::Attachments { node, session, requests } => leader_state.set_attachments(node, session, requests),
             Input::Verified { node, session, verification } => leader_state.verified(node, session, verification),
+            Input::Images { node, session, report } => leader_state.images(node, session, report),
             Input::SessionClosed { node, session } => {
                 leader_state.session_closed(node, session);
                 None
@@ -166,6 +167,7 @@ fn session_of(input: &Input) -> Option<(NodeId, SessionId)> {
         | Input::Clock { node, session, .. }
         | Input::Attachments { node, session, .. }
         | Input::Verified { node, session, .. }
+        | Input::Images { node, session, .. }
         | Input::SessionClosed { node, session } => Some((*node, *session)),
         _ => None,
     }

@@ -48,6 +48,7 @@ impl FailureDomain {
             losses: Vec::new(),
             omitted: 0,
             volumes: Vec::new(),
+            images: Vec::new(),
             is_complete: false,
         }
     }
@@ -124,6 +125,7 @@ impl FailureAnalysis {
             losses,
             omitted,
             volumes,
+            images: Vec::new(),
             is_complete: true,
         }
     }

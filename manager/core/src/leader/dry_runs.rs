@@ -102,7 +102,9 @@ impl LeaderState {
             let reply = match run.kind {
                 DryRunKind::Plan(plan_run) => ControlReply::Planned(Box::new(plan_run.finish())),
                 DryRunKind::FailureAnalysis(analysis) => {
-                    ControlReply::FailuresAnalyzed(Box::new(analysis.finish(members)))
+                    let mut survival = analysis.finish(members);
+                    self.distribution.add_lost_images(&mut survival, tables);
+                    ControlReply::FailuresAnalyzed(Box::new(survival))
                 }
             };
             let outcome = Ok(Answer::Control(reply));

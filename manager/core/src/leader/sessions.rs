@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_proto::model::{
-    AttachmentAllocation, AttachmentId, AttachmentSpec, NodeDescription, NodeId, NodePressure, NodeState, PathFaults,
-    PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskReport, TaskState, TaskStatus,
-    Timestamp,
+    AttachmentAllocation, AttachmentId, AttachmentSpec, ImageReport, NodeDescription, NodeId, NodePressure, NodeState,
+    PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskReport, TaskState,
+    TaskStatus, Timestamp,
 };
 
 use super::{LeaderState, sanitize};
@@ -36,6 +36,7 @@ impl LeaderState {
         self.fault_reports.on_connect(node, self.now);
         self.clock_offsets.remove(node);
         self.update_suspects();
+        self.distribution.open(node, session, &description);
         let (now, format_version) = (self.now, description.format_version);
         self.pending_state.change_node(node, |node| {
             node.description = sanitize::description(*description);
@@ -88,6 +89,15 @@ impl LeaderState {
             let faults = sanitize::faults(faults, self.pending_state.tables());
             self.fault_reports.set(node, faults, self.now);
             self.update_suspects();
+        }
+        rejection
+    }
+
+    /// Handles a worker's report of the images that it has and needs.
+    pub(crate) fn images(&mut self, node: NodeId, session: SessionId, report: ImageReport) -> Option<Output> {
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
+            self.distribution.report(node, report, self.now);
         }
         rejection
     }
@@ -153,6 +163,7 @@ impl LeaderState {
 
     /// Handles the end of a worker's stream.
     pub(crate) fn session_closed(&mut self, node: NodeId, session: SessionId) {
+        self.distribution.close(node, session);
         if self.dispatcher.is_open(node, session) {
             self.dispatcher.ended(node, session);
             self.fault_reports.remove(node);

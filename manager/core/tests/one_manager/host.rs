@@ -11,8 +11,8 @@ use shoal_manager_core::{
     SnapshotRecord,
 };
 use shoal_proto::model::{
-    AssignmentSet, Availability, ClusterId, ClusterSpec, ControlError, ControlReply, ControlRequest, Id, JoinTokens,
-    NodeDescription, NodeId, PortConfig, PortProtocol, PublishMode, ResourceReservations, Revision, RootCa,
+    AssignmentSet, Availability, ClusterId, ClusterSpec, ControlError, ControlReply, ControlRequest, Id, ImagePlan,
+    JoinTokens, NodeDescription, NodeId, PortConfig, PortProtocol, PublishMode, ResourceReservations, Revision, RootCa,
     SecretOrConfigAssignment, SecretOrConfigId, Sensitive, ServiceMode, ServiceSpec, TaskReport, TaskState, TaskStatus,
     Timestamp,
 };
@@ -28,6 +28,8 @@ pub(crate) struct Host {
     pub(crate) secrets: BTreeMap<SecretOrConfigId, Arc<SecretOrConfigAssignment>>,
     /// The requests made to secret drivers.
     pub(crate) driver_requests: Vec<DriverRequest>,
+    /// The last image plan of each node.
+    pub(crate) image_plans: BTreeMap<NodeId, ImagePlan>,
     /// The last revision that the worker received.
     pub(crate) last_revision: Revision,
     /// The number of the last verification request.
@@ -67,6 +69,7 @@ impl Host {
             assignments: AssignmentSet::default(),
             secrets: BTreeMap::new(),
             driver_requests: Vec::new(),
+            image_plans: BTreeMap::new(),
             last_revision: Revision(0),
             last_verification: None,
             is_slow: false,
@@ -156,6 +159,7 @@ impl Host {
                     }
                     Output::Compact { through } => self.disk.entries.retain(|entry| entry.index > through),
                     Output::AskDriver(request) => self.driver_requests.push(request),
+                    Output::ImagePlan { node, plan, .. } => self.image_plans.extend([(node, plan)]),
                     Output::Reply { id, outcome, .. } => self.replies.push((id, outcome)),
                     Output::Assign { node: to, session, mut diff } if to == node() => {
                         for (id, assignment) in std::mem::take(&mut diff.secrets_and_configs) {

@@ -9,6 +9,7 @@ mod cycles;
 mod dry_run;
 mod host;
 mod host_access;
+mod images;
 mod limits;
 mod networks;
 mod node_grace;

@@ -124,7 +124,6 @@ fn create_bridge() -> ControlRequest {
 
 #[test]
 fn features_of_version_4_are_refused_until_the_managers_support_them() {
-    assert_eq!(FormatVersion::CURRENT, FormatVersion::V4);
     let mut named = web(1);
     named.task.resources.named_generic.insert("gpu".to_owned(), ["a".to_owned()].into());
     let labels = [("shoal.privileged", "true"), ("shoal.devices", "/dev/fuse"), ("shoal.shm-size", "1g")];

@@ -117,6 +117,9 @@ pub struct DomainSurvival {
     pub left_out: u64,
     /// Volumes that exist only in this domain, so their tasks would restart without their data.
     pub volumes: Vec<String>,
+    /// Images that are in no registry and exist only in this domain, each as `IMAGE of SERVICE`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<String>,
     /// Whether the simulation ran to completion.
     pub whole: bool,
 }

@@ -24,11 +24,12 @@ pub(super) fn replicas(rng: &mut SimRng) -> u64 {
 }
 
 /// Sets the task's image to the given version. Two of the eight versions fail occasionally, like bad releases, but only
-/// for services with a short restart delay. Three have a health check.
+/// for services with a short restart delay. Three have a health check, and the odd ones are pinned by digest.
 pub(super) fn set_image(task: &mut TaskSpec, version: u64) {
     let is_shaky = version >= 6 && task.restart.delay.is_some();
     let name = if is_shaky { SHAKY } else { "registry.example/web" };
-    task.container.image = format!("{name}:{version}");
+    let pin = if version.is_multiple_of(2) { String::new() } else { format!("@sha256:{version:064x}") };
+    task.container.image = format!("{name}:{version}{pin}");
     let check = || HealthCheck { test: vec!["CMD".to_owned(), "/healthy".to_owned()], ..HealthCheck::default() };
     task.container.health_check = version.is_multiple_of(3).then(check);
 }

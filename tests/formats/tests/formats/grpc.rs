@@ -8,8 +8,8 @@ use shoal_format_tests::{MessagePack, messages};
 use shoal_manager_core::store::{Command, StoreSnapshot};
 use shoal_proto::grpc::{self, control_response::Outcome, manager_frame, worker_frame};
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, AttachmentSpec, ControlError, ControlReply, ControlRequest, LogRequest,
-    NodeDescription, ReleasedVolumes, TaskReport, Verification,
+    AssignmentDiff, AttachmentId, AttachmentSpec, ControlError, ControlReply, ControlRequest, ImagePlan, ImageReport,
+    LogRequest, NodeDescription, ReleasedVolumes, TaskReport, Verification,
 };
 
 use crate::manager::command;
@@ -41,6 +41,8 @@ fn samples() {
     MessagePack.check_samples::<ReleasedVolumes>("session-released-volumes");
     MessagePack.check_samples::<AssignmentDiff>("session-assignments");
     MessagePack.check_samples::<LogRequest>("session-log-request");
+    MessagePack.check_samples::<ImageReport>("session-image-report");
+    MessagePack.check_samples::<ImagePlan>("session-image-plan");
 }
 
 #[test]

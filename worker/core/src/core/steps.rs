@@ -60,10 +60,8 @@ impl WorkerCore {
             }
             Step::WantImage => {
                 let Some(task) = machine.task() else { return false };
-                let container = &task.spec.container;
-                let (pull, action) = self.images.want(id, &container.image, container.pull_credentials.as_ref());
+                let pull = self.images.want(id, &task.spec.container, &self.config.description.platform, out);
                 machine.image = ImageStatus::Waiting(pull);
-                out.actions.extend(action);
             }
             Step::LeaveImage => {
                 if let ImageStatus::Waiting(pull) = std::mem::replace(&mut machine.image, ImageStatus::Unknown) {

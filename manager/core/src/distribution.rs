@@ -1,0 +1,348 @@
+//! Image distribution: decides where each node gets a pinned image that it lacks, and which nodes keep an image that is
+//! in no registry.
+//!
+//! This is leader memory. Nodes report what they hold, need and are downloading, so a new leader rebuilds it from their
+//! first reports. [`sources`] answers requests, [`spares`] chooses the nodes that keep copies, and [`reachability`]
+//! remembers blocked ports.
+//!
+//! Invariants: a grant exists only for a node that has a task with the image or keeps its spare copy. Until every node
+//! that is expected has reported, no node is sent to the registry, refused, or released from keeping an image.
+
+mod reachability;
+mod records;
+mod sources;
+mod spares;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    HeldImage, ImageDigest, ImageGrant, ImageReport, ImageRequest, ImageSource, Node, NodeDescription, NodeId,
+    NodeState, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX, Service, Survival, TaskState, Timestamp,
+};
+
+use crate::limits::{DISTRIBUTION_WORK_PER_CALL, IMAGE_PLATFORMS_MAX, IMAGE_REPORTS_WAIT, LOSSES_MAX};
+use crate::store::Tables;
+use crate::{Change, Output, SessionId};
+use reachability::Reachability;
+use records::{Image, NodeImages, Nodes, Request};
+use sources::SourceContext;
+
+/// The distribution of all images in one term.
+#[derive(Debug, Default)]
+pub(crate) struct Distribution {
+    nodes: Nodes,
+    images: BTreeMap<ImageDigest, Image>,
+    reachability: Reachability,
+    /// The nodes that were up at the election and have not reported since.
+    unreported: BTreeSet<NodeId>,
+    /// When to stop waiting for those nodes. `None` once the wait is over.
+    reports_due: Option<Timestamp>,
+    /// The nodes with requests whose tasks have changed.
+    stale_tasks: BTreeSet<NodeId>,
+    /// The images that have waiting requests or too few copies. A change of any node may help them.
+    unfinished: BTreeSet<ImageDigest>,
+    are_unfinished_due: bool,
+    /// A pass may take several calls. Work that arrives meanwhile waits for the next, so that none is starved.
+    pass: Pass,
+    next_pass: Pass,
+    /// The nodes whose plan may have changed.
+    stale_plans: BTreeSet<NodeId>,
+}
+
+#[derive(Debug, Default)]
+struct Pass {
+    images: BTreeSet<ImageDigest>,
+    /// The nodes whose first report is fully considered at the end of the pass.
+    new_nodes: BTreeSet<NodeId>,
+}
+
+impl Distribution {
+    pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
+        let is_expected = |node: &&Arc<Node>| {
+            matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
+                && node.description.format_version >= FormatVersion::V5
+        };
+        let unreported = tables.nodes().filter(is_expected).map(|node| node.id).collect();
+        let mut distribution = Self { unreported, reports_due: Some(now + IMAGE_REPORTS_WAIT), ..Self::default() };
+        tables.services().for_each(|service| distribution.set_service(None, Some(service)));
+        distribution
+    }
+
+    /// Handles a new session. What the node reported earlier stands until it reports again.
+    pub(crate) fn open(&mut self, node: NodeId, session: SessionId, description: &NodeDescription) {
+        if description.format_version < FormatVersion::V5 {
+            return self.remove_node(node);
+        }
+        self.nodes.entry(node).or_default().open(session, description);
+    }
+
+    /// Handles the end of a session. The node's downloads probably continue, so they still count.
+    pub(crate) fn close(&mut self, node: NodeId, session: SessionId) {
+        if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.session == Some(session)) {
+            record.close();
+            self.reachability.forget(node);
+            self.are_unfinished_due = true;
+        }
+    }
+
+    /// Handles a report from the node's current session.
+    pub(crate) fn report(&mut self, node: NodeId, report: ImageReport, now: Timestamp) {
+        let Some(record) = self.nodes.get_mut(&node).filter(|record| record.session.is_some()) else { return };
+        let is_first = !std::mem::replace(&mut record.has_reported, true);
+        if let Some(held) = report.held {
+            self.set_held(node, held);
+        }
+        self.set_requests(node, report.requests, is_first, now);
+        if is_first {
+            self.unreported.remove(&node);
+            self.next_pass.new_nodes.insert(node);
+        }
+        self.are_unfinished_due = true;
+    }
+
+    /// Handles a committed change. `pending` is the leader's pending state, in which a node that has just reconnected is
+    /// no longer down.
+    pub(crate) fn on_change(&mut self, change: &Change, pending: &Tables) {
+        match change {
+            Change::Service(service) => self.set_service(service.before.as_deref(), service.after.as_deref()),
+            Change::Task(task) => {
+                let nodes = task.before.iter().chain(&task.after).filter_map(|task| task.node);
+                let has_requests = |node: &NodeId| self.nodes.get(node).is_some_and(|it| !it.requests.is_empty());
+                self.stale_tasks.extend(nodes.filter(has_requests));
+            }
+            Change::Node(node) => {
+                let Some(id) = node.id(|node| node.id) else { return };
+                match pending.node(id).map(|node| node.status.state) {
+                    Some(NodeState::Ready | NodeState::Unknown) => {}
+                    Some(NodeState::Disconnected) => self.disconnect(id),
+                    Some(NodeState::Down) | None => self.remove_node(id),
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Makes a bounded number of decisions, and returns the plans that have changed.
+    pub(crate) fn step(&mut self, tables: &Tables, now: Timestamp) -> Vec<Output> {
+        if self.reports_due.is_some_and(|due| self.unreported.is_empty() || now >= due) {
+            self.reports_due = None;
+            self.next_pass.images.extend(self.images.iter().filter(|(_, it)| it.is_in_use()).map(|(id, _)| *id));
+        }
+        for node in std::mem::take(&mut self.stale_tasks) {
+            self.match_tasks(node, tables);
+        }
+        if self.pass.images.is_empty() {
+            self.begin_pass(now);
+        }
+        let mut work = 0;
+        while work < DISTRIBUTION_WORK_PER_CALL
+            && let Some(digest) = self.pass.images.pop_first()
+        {
+            work += self.decide(digest, tables);
+        }
+        if self.pass.images.is_empty() {
+            for node in std::mem::take(&mut self.pass.new_nodes) {
+                self.nodes.entry(node).and_modify(|record| record.is_keep_decided = record.has_reported);
+                self.stale_plans.insert(node);
+            }
+        }
+        let changed_plan = |node: NodeId| {
+            let (session, plan) = self.nodes.get_mut(&node)?.take_plan()?;
+            Some(Output::ImagePlan { node, session, plan })
+        };
+        std::mem::take(&mut self.stale_plans).into_iter().filter_map(changed_plan).collect()
+    }
+
+    /// Adds to each failure domain the services' images that are in no registry and have no copy outside it.
+    pub(crate) fn add_lost_images(&self, survival: &mut Survival, tables: &Tables) {
+        let domains = survival.domains.iter().enumerate();
+        let domain_of: BTreeMap<NodeId, usize> =
+            domains.flat_map(|(index, domain)| domain.hosts.iter().map(move |host| (host.node, index))).collect();
+        let only_domain = |reference: &str| {
+            let digest = ImageDigest::of_reference(reference)?;
+            let image = self.images.get(&digest).filter(|image| !image.is_in_registry(digest, &self.nodes))?;
+            let mut domains = image.holders.iter().filter_map(|node| domain_of.get(node));
+            domains.next().filter(|first| domains.all(|other| other == *first)).copied()
+        };
+        // Without every node's report, an image may seem to have fewer copies than it has.
+        for service in tables.services().filter(|_| self.reports_due.is_none()) {
+            let reference = &service.spec.task.container.image;
+            if let Some(domain) = only_domain(reference).and_then(|index| survival.domains.get_mut(index)) {
+                let name = reference.split('@').next().unwrap_or_default();
+                domain.images.push(format!("{name} of {}", service.spec.name));
+            }
+        }
+        for domain in &mut survival.domains {
+            domain.images.sort_unstable();
+            domain.images.truncate(LOSSES_MAX);
+        }
+    }
+
+    fn begin_pass(&mut self, now: Timestamp) {
+        self.reachability.expire(now);
+        self.pass.images = std::mem::take(&mut self.next_pass.images);
+        if std::mem::take(&mut self.are_unfinished_due) {
+            self.pass.images.extend(&self.unfinished);
+        }
+        if self.reports_due.is_none() {
+            self.pass.new_nodes = std::mem::take(&mut self.next_pass.new_nodes);
+        }
+    }
+
+    /// Decides everything about one image. Returns the number of nodes visited.
+    fn decide(&mut self, digest: ImageDigest, tables: &Tables) -> usize {
+        self.unfinished.remove(&digest);
+        let Some(image) = self.images.get_mut(&digest) else { return 1 };
+        let is_settled = self.reports_due.is_none();
+        let mut work = 1 + image.holders.len() + image.requesters.len();
+        let mut is_short = false;
+        if is_settled {
+            let choice = spares::choose(digest, image, &self.nodes, tables);
+            (is_short, work) = (choice.is_short, work + choice.work);
+            self.stale_plans.extend(image.set_keepers(digest, choice.keepers, &mut self.nodes));
+        }
+        // Ended transfers free their sources before new ones are chosen.
+        let mut granting = image.update_grants(digest, &mut self.nodes);
+        let (nodes, reachability) = (&self.nodes, &self.reachability);
+        let context = SourceContext { digest, image, nodes, tables, reachability, is_settled };
+        for (node, source) in sources::choose(&context) {
+            image.answer(digest, (node, source), &mut self.nodes);
+            self.stale_plans.insert(node);
+        }
+        granting.extend(image.update_grants(digest, &mut self.nodes));
+        // Other images may be waiting for the same sources.
+        self.are_unfinished_due |= !granting.is_empty();
+        self.stale_plans.extend(granting);
+        if is_short || image.requests(digest, &self.nodes).any(|(.., request)| request.source.is_none()) {
+            self.unfinished.insert(digest);
+        }
+        if image.is_empty() {
+            self.images.remove(&digest);
+        }
+        work
+    }
+
+    /// Changes an image's record and schedules a decision about it.
+    fn change_image(&mut self, digest: ImageDigest, change: impl FnOnce(&mut Image)) {
+        let image = self.images.entry(digest).or_default();
+        let was_in_use = image.is_in_use();
+        change(image);
+        if was_in_use || image.is_in_use() {
+            self.next_pass.images.insert(digest);
+        } else if image.is_empty() {
+            self.images.remove(&digest);
+        }
+    }
+
+    fn set_service(&mut self, before: Option<&Service>, after: Option<&Service>) {
+        let Some(id) = before.or(after).map(|service| service.id) else { return };
+        let [before, after] = [before, after].map(pinned_images);
+        if before != after {
+            for digest in before.into_keys() {
+                self.change_image(digest, |image| image.services.retain(|service, _| *service != id));
+            }
+            for (digest, reference) in after {
+                self.change_image(digest, |image| image.services.extend([(id, reference.clone())]));
+            }
+        }
+    }
+
+    fn set_held(&mut self, node: NodeId, held: BTreeMap<ImageDigest, HeldImage>) {
+        let Some(record) = self.nodes.get_mut(&node) else { return };
+        let mut held: BTreeMap<_, _> = held.into_iter().take(REPORTED_IMAGES_MAX).collect();
+        held.values_mut().for_each(|image| image.platforms.truncate(IMAGE_PLATFORMS_MAX));
+        let before = std::mem::replace(&mut record.held, held);
+        let changed = before.keys().chain(record.held.keys()).filter(|it| before.get(it) != record.held.get(it));
+        let changed: BTreeMap<ImageDigest, bool> = changed.map(|it| (*it, record.held.contains_key(it))).collect();
+        for (digest, holds) in changed {
+            self.change_image(digest, |image| image.set_holder(node, holds));
+        }
+    }
+
+    /// Replaces a node's requests, and learns from those that have ended.
+    fn set_requests(
+        &mut self,
+        node: NodeId,
+        requests: BTreeMap<ImageDigest, ImageRequest>,
+        is_first: bool,
+        now: Timestamp,
+    ) {
+        let Some(record) = self.nodes.get_mut(&node) else { return };
+        let mut before = std::mem::take(&mut record.requests);
+        let mut changes = Vec::new();
+        let is_valid = |(_, request): &(ImageDigest, ImageRequest)| request.failed_peers.len() <= PEER_ATTEMPTS_MAX;
+        for (digest, reported) in requests.into_iter().filter(is_valid).take(REPORTED_IMAGES_MAX) {
+            // Attempt numbers start again when the node's daemon restarts, and answers in flight end with their session.
+            let known = before.remove(&digest).filter(|_| !is_first);
+            let has_task = known.as_ref().is_some_and(|known| known.has_task);
+            let is_same_attempt = known.as_ref().is_some_and(|known| known.reported.attempt == reported.attempt);
+            let answer = known.and_then(|known| known.source);
+            let (current, ended) = if is_same_attempt { (answer, None) } else { (None, answer) };
+            if let Some(ImageSource::Peer(peer)) = &ended
+                && reported.failed_peers.get(&peer.node) == Some(&PeerFault::Unreachable)
+            {
+                self.reachability.failed(peer.node, now);
+            }
+            changes.push((digest, true, ended == Some(ImageSource::Registry) && reported.skips_registry));
+            let source = reported.source.clone().or(current);
+            record.requests.insert(digest, Request { reported, source, has_task });
+        }
+        for (digest, ended) in before {
+            if let Some(ImageSource::Peer(peer)) = ended.source.filter(|_| record.held.contains_key(&digest)) {
+                self.reachability.served(peer.node);
+            }
+            changes.push((digest, false, false));
+        }
+        for (digest, requests, has_registry_failed) in changes {
+            self.change_image(digest, |image| image.set_requester(node, requests, has_registry_failed));
+        }
+        self.stale_tasks.insert(node);
+        self.stale_plans.insert(node);
+    }
+
+    /// Finds out which of a node's requests are for its tasks.
+    fn match_tasks(&mut self, node: NodeId, tables: &Tables) {
+        let Some(record) = self.nodes.get_mut(&node).filter(|record| !record.requests.is_empty()) else { return };
+        let tasks =
+            tables.node_tasks(node).filter(|it| it.desired < TaskState::Shutdown && !it.status.state.is_terminal());
+        let references: BTreeSet<&String> = tasks.map(|task| &task.spec.container.image).collect();
+        let used: BTreeSet<_> = references.into_iter().filter_map(|it| ImageDigest::of_reference(it)).collect();
+        for (digest, request) in &mut record.requests {
+            if std::mem::replace(&mut request.has_task, used.contains(digest)) != request.has_task {
+                self.next_pass.images.insert(*digest);
+            }
+        }
+    }
+
+    /// Handles a node whose daemon is away. Its downloads have ended, but its copies still count.
+    fn disconnect(&mut self, node: NodeId) {
+        self.unreported.remove(&node);
+        self.reachability.forget(node);
+        self.are_unfinished_due = true;
+        let Some(record) = self.nodes.get_mut(&node) else { return };
+        record.close();
+        let kept: Vec<ImageDigest> = record.keep.keys().copied().collect();
+        for digest in std::mem::take(&mut record.requests).into_keys().chain(kept) {
+            self.change_image(digest, |image| image.set_requester(node, false, false));
+        }
+    }
+
+    fn remove_node(&mut self, node: NodeId) {
+        self.disconnect(node);
+        let Some(NodeImages { held, keep, grants, .. }) = self.nodes.remove(&node) else { return };
+        let granted = grants.into_iter().map(|ImageGrant { digest, .. }| digest);
+        for digest in held.into_keys().chain(keep.into_keys()).chain(granted) {
+            self.change_image(digest, |image| image.forget(node));
+        }
+    }
+}
+
+/// Returns the service's image and the one that a rollback would use, if they are pinned.
+fn pinned_images(service: Option<&Service>) -> BTreeMap<ImageDigest, &String> {
+    let Some(service) = service else { return BTreeMap::new() };
+    let previous = service.previous_spec.as_ref().map(|spec| &spec.task.container.image);
+    let references = previous.into_iter().chain([&service.spec.task.container.image]);
+    references.filter_map(|reference| Some((ImageDigest::of_reference(reference)?, reference))).collect()
+}

@@ -1,0 +1,205 @@
+//! What the leader knows about each node's images and about each image's nodes. The two views are kept consistent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_proto::model::{
+    HeldImage, ImageAnswer, ImageDigest, ImageGrant, ImagePlan, ImageRequest, ImageSource, NodeDescription, NodeId,
+    Platform, ServiceId,
+};
+
+use crate::SessionId;
+
+/// The nodes of format version 5 or later that have connected in this term and are not down.
+pub(super) type Nodes = BTreeMap<NodeId, NodeImages>;
+
+/// One node's part in the distribution.
+#[derive(Debug, Default)]
+pub(super) struct NodeImages {
+    pub(super) session: Option<SessionId>,
+    /// Whether the node has reported in its current session, and so can be sent plans.
+    pub(super) has_reported: bool,
+    /// Whether `keep` reflects that report.
+    pub(super) is_keep_decided: bool,
+    pub(super) name: String,
+    pub(super) address: Option<String>,
+    pub(super) platform: Platform,
+    pub(super) held: BTreeMap<ImageDigest, HeldImage>,
+    pub(super) requests: BTreeMap<ImageDigest, Request>,
+    /// One for each upload in progress.
+    pub(super) grants: BTreeSet<ImageGrant>,
+    /// The images to keep, with their references.
+    pub(super) keep: BTreeMap<ImageDigest, String>,
+    sent: ImagePlan,
+}
+
+/// A node's request and its answer.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) reported: ImageRequest,
+    /// The answer of this leader or an earlier one.
+    pub(super) source: Option<ImageSource>,
+    /// Whether the node has a task with the image.
+    pub(super) has_task: bool,
+}
+
+impl NodeImages {
+    pub(super) fn open(&mut self, session: SessionId, description: &NodeDescription) {
+        self.close();
+        self.session = Some(session);
+        self.name.clone_from(&description.hostname);
+        self.address.clone_from(&description.peer_address);
+        self.platform.clone_from(&description.platform);
+    }
+
+    pub(super) fn close(&mut self) {
+        (self.session, self.has_reported, self.is_keep_decided) = (None, false, false);
+        self.sent = ImagePlan::default();
+    }
+
+    /// Returns the node's plan if it differs from the last one in this session.
+    pub(super) fn take_plan(&mut self) -> Option<(SessionId, ImagePlan)> {
+        let session = self.session.filter(|_| self.has_reported)?;
+        let answer = |(digest, request): (&ImageDigest, &Request)| {
+            Some((*digest, ImageAnswer { attempt: request.reported.attempt, source: request.source.clone()? }))
+        };
+        let plan = ImagePlan {
+            answers: self.requests.iter().filter_map(answer).collect(),
+            grants: self.grants.clone(),
+            keep: self.is_keep_decided.then(|| self.keep.values().cloned().collect()),
+        };
+        (std::mem::replace(&mut self.sent, plan) != self.sent).then(|| (session, self.sent.clone()))
+    }
+}
+
+/// The nodes and services that have to do with one image.
+#[derive(Debug, Default)]
+pub(super) struct Image {
+    pub(super) holders: BTreeSet<NodeId>,
+    pub(super) requesters: BTreeSet<NodeId>,
+    /// The services that use the image or would roll back to it, each with its reference.
+    pub(super) services: BTreeMap<ServiceId, String>,
+    pub(super) keepers: BTreeSet<NodeId>,
+    /// The nodes that failed to fetch a spare copy. Others are tried first.
+    pub(super) failed_keepers: BTreeSet<NodeId>,
+    /// The failed downloads from the registry since a node last got the image.
+    pub(super) registry_failures: u32,
+    /// The granted transfers, as source and requester.
+    transfers: BTreeSet<(NodeId, NodeId)>,
+}
+
+impl Image {
+    /// Returns whether there is anything to decide about the image.
+    pub(super) fn is_in_use(&self) -> bool {
+        !(self.requesters.is_empty()
+            && self.services.is_empty()
+            && self.keepers.is_empty()
+            && self.transfers.is_empty())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        !self.is_in_use() && self.holders.is_empty()
+    }
+
+    /// Returns each node that holds the image, with its copy.
+    pub(super) fn copies<'a>(
+        &'a self,
+        digest: ImageDigest,
+        nodes: &'a Nodes,
+    ) -> impl Iterator<Item = (NodeId, &'a NodeImages, &'a HeldImage)> {
+        self.holders.iter().filter_map(move |id| nodes.get(id).and_then(|it| Some((*id, it, it.held.get(&digest)?))))
+    }
+
+    /// Returns the requests of the nodes that may have the image.
+    pub(super) fn requests<'a>(
+        &'a self,
+        digest: ImageDigest,
+        nodes: &'a Nodes,
+    ) -> impl Iterator<Item = (NodeId, &'a NodeImages, &'a Request)> {
+        self.requesters.iter().filter_map(move |id| {
+            let node = nodes.get(id)?;
+            let request = node.requests.get(&digest).filter(|it| it.has_task || self.keepers.contains(id))?;
+            Some((*id, node, request))
+        })
+    }
+
+    pub(super) fn is_in_registry(&self, digest: ImageDigest, nodes: &Nodes) -> bool {
+        self.copies(digest, nodes).any(|(.., copy)| copy.in_registry)
+    }
+
+    pub(super) fn set_holder(&mut self, node: NodeId, holds: bool) {
+        if !holds {
+            self.holders.remove(&node);
+        } else if self.holders.insert(node) {
+            self.registry_failures = 0;
+        }
+    }
+
+    pub(super) fn set_requester(&mut self, node: NodeId, requests: bool, has_registry_failed: bool) {
+        self.registry_failures = self.registry_failures.saturating_add(u32::from(has_registry_failed));
+        if requests {
+            self.requesters.insert(node);
+        } else if self.requesters.remove(&node) && self.requesters.is_empty() {
+            self.registry_failures = 0;
+        }
+    }
+
+    /// Drops a node whose record is gone.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.holders.remove(&node);
+        self.keepers.remove(&node);
+        self.transfers.retain(|(source, _)| *source != node);
+    }
+
+    pub(super) fn answer(&mut self, digest: ImageDigest, (node, source): (NodeId, ImageSource), nodes: &mut Nodes) {
+        if source == ImageSource::Nowhere && self.keepers.contains(&node) {
+            self.failed_keepers.insert(node);
+        }
+        if let Some(request) = nodes.get_mut(&node).and_then(|node| node.requests.get_mut(&digest)) {
+            request.source = Some(source);
+        }
+    }
+
+    /// Replaces the keepers. Returns the old and the new ones.
+    pub(super) fn set_keepers(
+        &mut self,
+        digest: ImageDigest,
+        keepers: BTreeSet<NodeId>,
+        nodes: &mut Nodes,
+    ) -> BTreeSet<NodeId> {
+        let affected = &self.keepers | &keepers;
+        for id in &affected {
+            let Some(node) = nodes.get_mut(id) else { continue };
+            match self.services.values().next().filter(|_| keepers.contains(id)) {
+                Some(reference) => node.keep.insert(digest, reference.clone()),
+                None => node.keep.remove(&digest),
+            };
+        }
+        // Either the image has its copies or every candidate has failed, so all candidates start afresh.
+        if keepers.is_subset(&self.holders) || !keepers.is_disjoint(&self.failed_keepers) {
+            self.failed_keepers.clear();
+        }
+        self.keepers = keepers;
+        affected
+    }
+
+    /// Makes the grants match the answered requests. Returns the sources whose grants have changed.
+    pub(super) fn update_grants(&mut self, digest: ImageDigest, nodes: &mut Nodes) -> Vec<NodeId> {
+        let transfers = self.requests(digest, nodes).filter_map(|(id, _, request)| match &request.source {
+            Some(ImageSource::Peer(peer)) if self.holders.contains(&peer.node) => Some((peer.node, id)),
+            _ => None,
+        });
+        let transfers: BTreeSet<(NodeId, NodeId)> = transfers.collect();
+        let mut changed = Vec::new();
+        for &(source, node) in transfers.symmetric_difference(&self.transfers) {
+            let Some(record) = nodes.get_mut(&source) else { continue };
+            if transfers.contains(&(source, node)) {
+                record.grants.insert(ImageGrant { digest, node });
+            } else {
+                record.grants.remove(&ImageGrant { digest, node });
+            }
+            changed.push(source);
+        }
+        self.transfers = transfers;
+        changed
+    }
+}

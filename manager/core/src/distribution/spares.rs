@@ -1,0 +1,50 @@
+//! Chooses the nodes that keep a service's image if it is in no registry.
+//!
+//! Nodes that already hold the image come first, so that a copy is never released for one that does not exist yet.
+//! Otherwise managers are preferred, because they are replaced less often and every node can reach them.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{ImageDigest, NodeId};
+
+use super::records::{Image, NodeImages, Nodes};
+use super::sources::is_manager;
+use crate::limits::{IMAGE_COPIES, KEPT_IMAGES_PER_NODE};
+use crate::store::Tables;
+
+/// The outcome for one image.
+#[derive(Debug, Default)]
+pub(super) struct Choice {
+    pub(super) keepers: BTreeSet<NodeId>,
+    /// The image has too few copies so far.
+    pub(super) is_short: bool,
+    /// The number of nodes visited, apart from the holders.
+    pub(super) work: usize,
+}
+
+pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tables) -> Choice {
+    if image.services.is_empty() || image.holders.is_empty() || image.is_in_registry(digest, nodes) {
+        return Choice::default();
+    }
+    let has_room =
+        |id: NodeId, node: &NodeImages| image.keepers.contains(&id) || node.keep.len() < KEPT_IMAGES_PER_NODE;
+    let rank = |(id, node): (NodeId, &NodeImages)| {
+        let (is_keeper, is_fetching) = (image.keepers.contains(&id), image.requesters.contains(&id));
+        (image.failed_keepers.contains(&id), !is_keeper, !is_fetching, !is_manager(tables, id), node.keep.len(), id)
+    };
+    let holders = image.copies(digest, nodes).map(|(id, node, _)| (id, node)).filter(|(id, node)| has_room(*id, node));
+    let mut ranked: Vec<_> = holders.map(rank).collect();
+    ranked.sort_unstable();
+    let is_short = ranked.len() < IMAGE_COPIES;
+    if is_short {
+        let can_fetch = |node: &NodeImages| {
+            node.has_reported && image.copies(digest, nodes).any(|(.., copy)| copy.serves(&node.platform))
+        };
+        let others = nodes.iter().map(|(id, node)| (*id, node)).filter(|(id, _)| !image.holders.contains(id));
+        let mut others: Vec<_> = others.filter(|(id, node)| has_room(*id, node) && can_fetch(node)).map(rank).collect();
+        others.sort_unstable();
+        ranked.extend(others);
+    }
+    let keepers = ranked.into_iter().take(IMAGE_COPIES).map(|(.., id)| id).collect();
+    Choice { keepers, is_short, work: if is_short { nodes.len() } else { 0 } }
+}

@@ -1,0 +1,31 @@
+//! The bounds of image distribution, each with its reason.
+
+use std::time::Duration;
+
+/// How long a new leader waits for the nodes that were up at its election to report their images. A node that is gone
+/// is normally marked down sooner.
+pub(crate) const IMAGE_REPORTS_WAIT: Duration = Duration::from_secs(20);
+
+/// The nodes visited in one call, after which the remaining images wait for the next. It takes a few milliseconds.
+pub(crate) const DISTRIBUTION_WORK_PER_CALL: usize = 10_000;
+
+/// The platforms that are recorded for one copy of an index. Official images have about ten.
+pub(crate) const IMAGE_PLATFORMS_MAX: usize = 32;
+
+/// The concurrent uploads of one node. They leave bandwidth for its tasks, and reach 1,000 nodes in five rounds.
+pub(crate) const UPLOADS_PER_NODE: usize = 4;
+
+/// The failed peers after which a node uses the registry without waiting for its turn.
+pub(crate) const PEER_ATTEMPTS_BEFORE_REGISTRY: usize = 3;
+
+/// How long a node that refused connections is avoided. After that, a corrected firewall takes effect.
+pub(crate) const UNREACHABLE_PEER_MEMORY: Duration = Duration::from_hours(1);
+
+/// The unreachable workers that suggest a firewall on all of them. A single one may have a fault of its own.
+pub(crate) const UNREACHABLE_PEERS_BLOCKED: usize = 2;
+
+/// The copies of an image that is in no registry, so that it survives the loss of any one node.
+pub(crate) const IMAGE_COPIES: usize = 2;
+
+/// The images that one node must keep. It is half of what a node reports, which leaves room for its tasks' images.
+pub(crate) const KEPT_IMAGES_PER_NODE: usize = shoal_proto::model::REPORTED_IMAGES_MAX / 2;

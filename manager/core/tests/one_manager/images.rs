@@ -1,0 +1,194 @@
+//! Tests of the leader's answers to image requests, its grants, and its choice of spare copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use shoal_manager_core::{Input, RequestId, SessionId};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Availability, ControlRequest, HeldImage, Id, ImageDigest, ImageGrant, ImagePlan, ImageReport, ImageRequest,
+    ImageSource, NodeDescription, NodeId, PeerFault, Platform, Role, Rollback, ServiceMode, ServiceSpec,
+};
+
+use super::host::{Host, description, get};
+
+const IMAGE: ImageDigest = ImageDigest([1; 32]);
+
+fn worker(number: u64) -> NodeId {
+    NodeId::from_random(u128::from(100 + number))
+}
+
+fn linux(architecture: &str) -> Platform {
+    Platform { architecture: architecture.to_owned(), os: "linux".to_owned() }
+}
+
+fn connect(host: &mut Host, number: u64, architecture: &str) {
+    let description = Box::new(NodeDescription {
+        hostname: format!("w{number}"),
+        platform: linux(architecture),
+        format_version: FormatVersion::CURRENT,
+        peer_address: Some(format!("w{number}:2377")),
+        ..description()
+    });
+    let (node, session, observed_address) = (worker(number), SessionId(100 + number), IpAddr::from([10, 0, 0, 2]));
+    host.input(Input::SessionOpened { node, session, description, observed_address, data_path_address: None });
+}
+
+fn spec(digest: ImageDigest, mode: ServiceMode) -> Box<ServiceSpec> {
+    let mut spec = ServiceSpec { name: "web".to_owned(), mode, ..ServiceSpec::default() };
+    spec.task.container.image = format!("app@{digest}");
+    Box::new(spec)
+}
+
+/// Returns a swarm with these workers and one service. The manager's own node is too old to take part.
+fn swarm(workers: u64, mode: ServiceMode) -> Host {
+    let mut host = Host::swarm();
+    for number in 0..workers {
+        let (id, node) = (RequestId(1000 + number), worker(number));
+        host.input(Input::AdmitNode { id, node, role: Role::Worker, availability: Availability::Active });
+        connect(&mut host, number, "x86_64");
+    }
+    host.request(ControlRequest::CreateService { spec: spec(IMAGE, mode) }).unwrap();
+    host.advance(Duration::from_millis(200));
+    host
+}
+
+fn report(host: &mut Host, number: u64, held: &[(ImageDigest, HeldImage)], request: Option<ImageRequest>) {
+    let requests = request.map(|request| (IMAGE, request)).into_iter().collect();
+    let report = ImageReport { held: Some(held.iter().cloned().collect()), requests };
+    host.input(Input::Images { node: worker(number), session: SessionId(100 + number), report });
+}
+
+fn ask(host: &mut Host, number: u64) {
+    report(host, number, &[], Some(ImageRequest::default()));
+}
+
+fn hold(host: &mut Host, number: u64, in_registry: bool) {
+    report(host, number, &[(IMAGE, HeldImage { platforms: Vec::new(), in_registry })], None);
+}
+
+fn plan(host: &Host, number: u64) -> ImagePlan {
+    host.image_plans.get(&worker(number)).cloned().unwrap_or_default()
+}
+
+/// Returns a worker's answer: a peer's name, `registry`, `nowhere`, or `wait` if it has none.
+fn answer(host: &Host, number: u64) -> String {
+    match plan(host, number).answers.remove(&IMAGE).map(|answer| answer.source) {
+        Some(ImageSource::Peer(peer)) => peer.name,
+        Some(ImageSource::Registry) => "registry".to_owned(),
+        Some(ImageSource::Nowhere) => "nowhere".to_owned(),
+        None => "wait".to_owned(),
+    }
+}
+
+#[test]
+fn distribution_forms_a_tree_with_bounded_uploads() {
+    let mut host = swarm(100, ServiceMode::Global);
+    (0..100).for_each(|number| ask(&mut host, number));
+    let mut rounds = Vec::new();
+    loop {
+        let answered: Vec<u64> = (0..100).filter(|number| answer(&host, *number) != "wait").collect();
+        if answered.is_empty() {
+            break;
+        }
+        let from_registry = answered.iter().filter(|number| answer(&host, **number) == "registry").count();
+        assert_eq!(from_registry, usize::from(rounds.is_empty()));
+        assert!(host.image_plans.values().all(|plan| plan.grants.len() <= 4));
+        rounds.push(answered.len());
+        answered.into_iter().for_each(|number| hold(&mut host, number, true));
+    }
+    assert_eq!(rounds, [1, 4, 20, 75]);
+    assert!(host.image_plans.values().all(|plan| plan.grants.is_empty()));
+}
+
+#[test]
+fn a_stall_allows_a_second_download_but_no_third() {
+    let mut host = swarm(3, ServiceMode::Global);
+    (0..3).for_each(|number| ask(&mut host, number));
+    let stalled = ImageRequest { source: Some(ImageSource::Registry), is_stalled: true, ..ImageRequest::default() };
+    report(&mut host, 0, &[], Some(stalled.clone()));
+    let second = (1..3).find(|number| answer(&host, *number) == "registry").unwrap();
+    report(&mut host, second, &[], Some(stalled));
+    assert_eq!(answer(&host, 3 - second), "wait");
+}
+
+#[test]
+fn a_failed_peer_leads_to_another_then_to_the_registry() {
+    let mut host = swarm(3, ServiceMode::Global);
+    (0..2).for_each(|number| hold(&mut host, number, true));
+    let (mut request, mut sources) = (ImageRequest::default(), BTreeSet::new());
+    for _ in 0..2 {
+        report(&mut host, 2, &[], Some(request.clone()));
+        let source = (0..2).find(|number| answer(&host, 2) == format!("w{number}")).unwrap();
+        assert_eq!(plan(&host, source).grants, [ImageGrant { digest: IMAGE, node: worker(2) }].into());
+        assert!(sources.insert(source) && plan(&host, 1 - source).grants.is_empty());
+        request.failed_peers.insert(worker(source), PeerFault::Failed);
+        request.attempt += 1;
+    }
+    report(&mut host, 2, &[], Some(request.clone()));
+    assert_eq!(answer(&host, 2), "registry");
+    report(&mut host, 2, &[], Some(ImageRequest { attempt: 3, skips_registry: true, ..request }));
+    assert_eq!(answer(&host, 2), "nowhere");
+}
+
+#[test]
+fn a_copy_for_another_platform_is_not_a_source() {
+    let mut host = swarm(3, ServiceMode::Global);
+    connect(&mut host, 2, "aarch64");
+    report(&mut host, 0, &[(IMAGE, HeldImage { platforms: vec![linux("amd64")], in_registry: true })], None);
+    (1..3).for_each(|number| ask(&mut host, number));
+    assert_eq!([answer(&host, 1), answer(&host, 2)], ["w0", "registry"]);
+}
+
+#[test]
+fn a_node_without_a_task_gets_no_grant() {
+    let mut host = swarm(2, ServiceMode::Global);
+    hold(&mut host, 0, true);
+    ask(&mut host, 1);
+    assert_eq!(plan(&host, 0).grants.len(), 1);
+    let source = plan(&host, 1).answers.remove(&IMAGE).map(|answer| answer.source);
+    let mut node = (**host.plane.tables().node(worker(1)).unwrap()).clone();
+    node.spec.availability = Availability::Drain;
+    host.request(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec: node.spec }).unwrap();
+    host.advance(Duration::from_millis(200));
+    assert!(plan(&host, 0).grants.is_empty());
+    for (attempt, source) in [(1, None), (2, source)] {
+        report(&mut host, 1, &[], Some(ImageRequest { attempt, source, ..ImageRequest::default() }));
+        assert!(plan(&host, 0).grants.is_empty());
+    }
+}
+
+#[test]
+fn a_new_leader_waits_for_every_report() {
+    let mut host = swarm(3, ServiceMode::Global).restart_with(|_| {});
+    (0..3).for_each(|number| connect(&mut host, number, "x86_64"));
+    ask(&mut host, 1);
+    report(&mut host, 2, &[], Some(ImageRequest { skips_registry: true, ..ImageRequest::default() }));
+    assert_eq!(host.image_plans, BTreeMap::new(), "no node is sent to the registry, refused or released");
+    hold(&mut host, 0, false);
+    assert_eq!([answer(&host, 1), answer(&host, 2)], ["w0", "w0"]);
+}
+
+#[test]
+fn two_nodes_keep_the_image_and_the_rollback_image_until_they_are_pushed() {
+    let (idle, newer) = (ServiceMode::Replicated { replicas: 0 }, ImageDigest([2; 32]));
+    let mut host = swarm(4, idle.clone());
+    let service = get(&mut host).service;
+    let (version, spec) = (service.meta.version, spec(newer, idle));
+    host.request(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No }).unwrap();
+    (1..4).for_each(|number| report(&mut host, number, &[], None));
+    report(&mut host, 0, &[(IMAGE, HeldImage::default()), (newer, HeldImage::default())], None);
+    let keepers = |host: &Host, digest: ImageDigest| {
+        let keeps = |number: &u64| plan(host, *number).keep.unwrap().contains(&format!("app@{digest}"));
+        (0..4).filter(keeps).collect::<Vec<_>>()
+    };
+    assert!(matches!((&keepers(&host, IMAGE)[..], &keepers(&host, newer)[..]), ([0, _], [0, _])));
+    let spare = keepers(&host, IMAGE)[1];
+    report(&mut host, spare, &[], Some(ImageRequest { skips_registry: true, ..ImageRequest::default() }));
+    assert_eq!(answer(&host, spare), "w0");
+    let pushed = HeldImage { platforms: Vec::new(), in_registry: true };
+    report(&mut host, 0, &[(IMAGE, pushed), (newer, HeldImage::default())], None);
+    assert_eq!((keepers(&host, IMAGE).len(), keepers(&host, newer).len()), (0, 2));
+    assert!(plan(&host, 0).grants.is_empty());
+}

@@ -1,0 +1,59 @@
+//! The images that this host can serve, and the bounded selection of them that the leader is told about.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_proto::model::{AssignmentSet, HeldImage, ImageDigest, Platform, REPORTED_IMAGES_MAX};
+
+/// The image store's contents, as last reported by the shell.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Holdings {
+    /// Newest first.
+    images: Vec<(ImageDigest, HeldImage)>,
+    /// The selection that was last sent in this session.
+    reported: Option<BTreeMap<ImageDigest, HeldImage>>,
+    is_stale: bool,
+}
+
+impl Holdings {
+    pub(crate) fn set(&mut self, images: Vec<(ImageDigest, HeldImage)>) {
+        self.images = images;
+        self.is_stale = true;
+    }
+
+    /// Records an image that has just arrived, in case the shell has not listed it yet. Otherwise the leader would see
+    /// neither a download nor a copy, and send another node to the registry.
+    pub(crate) fn add(&mut self, digest: ImageDigest, image: HeldImage) {
+        if self.images.iter().all(|(held, _)| *held != digest) {
+            self.images.insert(0, (digest, image));
+            self.is_stale = true;
+        }
+    }
+
+    pub(crate) fn has(&self, digest: ImageDigest, platform: &Platform) -> bool {
+        self.images.iter().any(|(held, image)| *held == digest && image.serves(platform))
+    }
+
+    pub(crate) fn reset_session(&mut self) {
+        self.reported = None;
+    }
+
+    /// Notes that the selection may have changed, because it prefers the images in the assignments.
+    pub(crate) fn assignments_changed(&mut self) {
+        self.is_stale |= self.images.len() > REPORTED_IMAGES_MAX;
+    }
+
+    /// Returns the selection if the leader does not have it: the images in the assignments, then the newest others.
+    pub(crate) fn take_report(&mut self, assignments: &AssignmentSet) -> Option<BTreeMap<ImageDigest, HeldImage>> {
+        if !std::mem::take(&mut self.is_stale) && self.reported.is_some() {
+            return None;
+        }
+        let tasks = assignments.tasks.values();
+        let of_tasks = tasks.flat_map(|it| it.rollback_image.iter().chain([&it.task.spec.container.image]));
+        let used: BTreeSet<ImageDigest> =
+            of_tasks.chain(&assignments.kept_images).filter_map(|image| ImageDigest::of_reference(image)).collect();
+        let mut ranked: Vec<_> = self.images.iter().collect();
+        ranked.sort_by_key(|(digest, _)| !used.contains(digest));
+        let selection: BTreeMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();
+        (self.reported.replace(selection.clone()).as_ref() != Some(&selection)).then_some(selection)
+    }
+}
