@@ -5,6 +5,12 @@ use super::{Labels, LogDriver};
 /// The log drivers that every node supports.
 pub const LOG_DRIVERS: [&str; 7] = ["fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"];
 
+/// Docker's other built-in drivers. A plugin cannot have these names.
+const UNSUPPORTED_DRIVERS: [&str; 5] = ["awslogs", "etwlogs", "gcplogs", "logentries", "splunk"];
+
+/// The options that apply to the local files of a plugin's log. The plugin validates all others.
+const PLUGIN_OPTIONS: [&str; 4] = ["cache-max-size", "cache-max-file", "labels", "env"];
+
 /// Maximum number of files per container log. Bounded because a reader opens all of them.
 pub const LOG_FILES_MAX: u32 = 1000;
 
@@ -52,6 +58,18 @@ pub enum LogAddress {
     Unixgram(String),
 }
 
+impl LogDriver {
+    /// Returns whether the name can only be that of a log plugin.
+    #[must_use]
+    pub fn is_plugin(&self) -> bool {
+        let name = self.name.as_str();
+        name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
+            && !LOG_DRIVERS.contains(&name)
+            && !UNSUPPORTED_DRIVERS.contains(&name)
+    }
+}
+
 impl LogConfig {
     /// The fields that a tag template may use.
     pub const TAG_FIELDS: [&str; 7] = ["ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "DaemonName"];
@@ -62,16 +80,19 @@ impl LogConfig {
     /// Returns every problem found, each with its fix.
     pub fn parse(driver: &LogDriver) -> Result<Option<Self>, Vec<String>> {
         let name = if driver.name.is_empty() { "json-file" } else { &driver.name };
-        if !LOG_DRIVERS.contains(&name) {
-            return Err(vec![format!("unsupported log driver '{name}': use one of {}", LOG_DRIVERS.join(", "))]);
+        let is_plugin = driver.is_plugin();
+        if !LOG_DRIVERS.contains(&name) && !is_plugin {
+            let (name, known) = (name.escape_debug(), LOG_DRIVERS.join(", "));
+            return Err(vec![format!("unsupported log driver '{name}': use a log plugin or one of {known}")]);
         }
         if name == "none" {
             return Ok(None);
         }
         let mut options = Options { remaining: driver.options.clone(), known: Vec::new(), problems: Vec::new() };
+        options.remaining.retain(|key, _| !is_plugin || PLUGIN_OPTIONS.contains(&key.as_str()));
         let sink = options.sink(name);
         let [bytes, files] =
-            if sink.is_some() { ["cache-max-size", "cache-max-file"] } else { ["max-size", "max-file"] };
+            if sink.is_some() || is_plugin { ["cache-max-size", "cache-max-file"] } else { ["max-size", "max-file"] };
         let defaults = if name == "json-file" { (None, 1) } else { (Some(20 << 20), 5) };
         let list = |text: &str| Some(text.split(',').map(str::to_owned).collect());
         let count = |text: &str| text.parse().ok().filter(|files| (1..=LOG_FILES_MAX).contains(files));
@@ -220,6 +241,16 @@ mod tests {
     fn parse(name: &str, options: &[(&str, &str)]) -> Result<LogConfig, Vec<String>> {
         let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         LogConfig::parse(&LogDriver { name: name.to_owned(), options }).map(Option::unwrap)
+    }
+
+    #[test]
+    fn a_plugin_validates_its_own_options() {
+        let options = [("loki-url", "http://far"), ("tag", "{{.Other}}"), ("max-file", "x"), ("cache-max-file", "2")];
+        let config = parse("grafana/loki:3", &options).unwrap();
+        assert_eq!((config.files, config.sink), (2, None));
+        for name in ["splunk", "a b", "../a"] {
+            assert!(parse(name, &[]).unwrap_err()[0].starts_with("unsupported log driver"), "{name}");
+        }
     }
 
     #[test]

@@ -178,6 +178,25 @@ fn go_name(architecture: &str) -> &str {
     }
 }
 
+impl NodeDescription {
+    /// Returns whether the node has a driver of a kind such as `Volume`.
+    #[must_use]
+    pub fn has_plugin(&self, kind: &str, name: &str) -> bool {
+        self.plugins.iter().any(|plugin| plugin.kind == kind && is_same_plugin(&plugin.name, name))
+    }
+
+    /// Returns what a CSI plugin has reported about the node.
+    #[must_use]
+    pub fn csi_node(&self, driver: &str) -> Option<&super::CsiNode> {
+        self.csi.iter().find(|(name, _)| is_same_plugin(name, driver)).map(|(_, node)| node)
+    }
+}
+
+/// A managed plugin's name has a tag, and the default one may be omitted.
+fn is_same_plugin(one: &str, other: &str) -> bool {
+    one.trim_end_matches(":latest") == other.trim_end_matches(":latest")
+}
+
 /// A driver that a node supports.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Plugin {

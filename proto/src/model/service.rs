@@ -132,7 +132,7 @@ pub struct NetworkAttachmentSpec {
 /// A log driver and its options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogDriver {
-    /// One of [`LOG_DRIVERS`](super::LOG_DRIVERS).
+    /// One of [`LOG_DRIVERS`](super::LOG_DRIVERS), or the name of a log plugin.
     pub name: String,
     /// Options, such as max-size.
     pub options: Labels,

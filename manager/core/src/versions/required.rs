@@ -112,17 +112,22 @@ pub(crate) fn for_placement(tables: &Tables, spec: &TaskSpec) -> FormatVersion {
 }
 
 fn for_task_fields(spec: &TaskSpec) -> FormatVersion {
-    let TaskSpec { container, resources, restart: _, placement: _, networks, log_driver: _, force_update: _ } = spec;
+    let TaskSpec { container, resources, restart: _, placement: _, networks, log_driver, force_update: _ } = spec;
     // An older worker would reject the task.
     let mut options = networks.iter().flat_map(|attachment| attachment.driver_options.keys());
     let for_options = if options.any(|key| EndpointOptions::is_foreign(key)) { V4 } else { V1 };
-    for_container(container).max(for_resources(resources)).max(for_options)
+    for_container(container).max(for_resources(resources)).max(for_options).max(for_log_driver(log_driver.as_ref()))
 }
 
 /// Labels are not part of [`for_write`]: an older release may have stored them, and the leader must be able to write such
 /// a service while older managers remain.
 fn for_labels(spec: &ContainerSpec) -> FormatVersion {
     if HostAccess::is_requested(&spec.labels) { V4 } else { V1 }
+}
+
+/// An older node has no log plugins, and would refuse the driver.
+fn for_log_driver(driver: Option<&shoal_proto::model::LogDriver>) -> FormatVersion {
+    if driver.is_some_and(|driver| driver.is_plugin()) { FormatVersion::V5 } else { V1 }
 }
 
 fn for_resources(resources: &Resources) -> FormatVersion {
@@ -182,9 +187,9 @@ fn for_service(spec: &ServiceSpec) -> FormatVersion {
 fn for_cluster(spec: &ClusterSpec) -> FormatVersion {
     let ClusterSpec {
         labels: _, task_history_retention_limit: _, raft: _, heartbeat_period: _, ca: _, autolock_managers: _,
-        log_driver: _,
+        log_driver,
     } = spec;
-    V1
+    for_log_driver(log_driver.as_ref())
 }
 
 fn for_node(spec: &NodeSpec) -> FormatVersion {
