@@ -1,6 +1,6 @@
 //! The scheduling filters, in swarm mode's order. Their rejection reasons are in [`super::filter_reasons`].
 
-use shoal_proto::model::{Availability, GenericAmount, MountKind, NodeState, Platform, Task};
+use shoal_proto::model::{Availability, GenericAmount, MountKind, NodeState, Task};
 
 use super::candidate::Candidate;
 use super::filter_reasons::FilterReason;
@@ -107,26 +107,13 @@ fn constraint<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReaso
 fn platform<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let wanted = task.spec.placement.platforms.as_slice();
     let own = &node.node.description.platform;
-    let matches = |required: &Platform| {
-        (required.os.is_empty() || required.os.eq_ignore_ascii_case(&own.os))
-            && (required.architecture.is_empty() || go_name(&required.architecture) == go_name(&own.architecture))
-    };
-    let rejected = !wanted.is_empty() && !wanted.iter().any(matches);
+    let rejected = !wanted.is_empty() && !wanted.iter().any(|required| required.matches(own));
     rejected.then_some(FilterReason::Platform { wanted, own })
 }
 
 fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let required = required::for_placement(node.tables, &task.spec);
     (node.node.description.format_version < required).then_some(FilterReason::Outdated { required })
-}
-
-/// Converts a `uname` architecture name to Go's name.
-fn go_name(architecture: &str) -> &str {
-    match architecture {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }
 
 fn host_port<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
