@@ -20,7 +20,7 @@ pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), Con
         ));
     }
     problems.add_if(matches!(spec.driver.as_str(), "" | "local"), || {
-        "driver must be specified: use a plugin that was passed to the daemons with --csi-plugin".to_owned()
+        "driver must be specified: use a managed CSI plugin, or one passed to the daemons with --csi-plugin".to_owned()
     });
     let (required, limit) = (spec.required_bytes, spec.limit_bytes);
     problems.add_if(required < 0 || (limit != 0 && limit < required), || {

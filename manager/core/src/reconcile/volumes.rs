@@ -48,7 +48,7 @@ pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
     }
     let may_publish = |node: &NodeId| !volume.publications.contains_key(node) && holder(volume, *node).is_none();
     for node in wanted.into_iter().filter(may_publish) {
-        if let Some(plugin) = tables.node(node).and_then(|node| node.description.csi.get(&volume.spec.driver)) {
+        if let Some(plugin) = tables.node(node).and_then(|node| node.description.csi_node(&volume.spec.driver)) {
             let (since, node_handle) = (volume.meta.version, plugin.handle.clone());
             set_publication(node, Publication { state: PendingPublish, since, node_handle, context: Labels::new() });
         }

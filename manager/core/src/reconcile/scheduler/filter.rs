@@ -78,7 +78,7 @@ fn bridge_capacity<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Filter
 
 fn plugin<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let plugins = &node.node.description.plugins;
-    let lacks = |kind: &str, name: &str| !plugins.iter().any(|plugin| plugin.kind == kind && plugin.name == name);
+    let lacks = |kind: &str, name: &str| !node.node.description.has_plugin(kind, name);
     for mount in &task.spec.container.mounts {
         if let MountKind::Volume { options, .. } = &mount.kind {
             let driver = options.driver.as_str();

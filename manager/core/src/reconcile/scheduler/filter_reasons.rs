@@ -238,7 +238,7 @@ impl FilterReason<'_> {
             Self::VolumeDriver(driver) => format!("install volume driver {driver} on {name}"),
             Self::Volume(obstacle) => obstacle.remedy(&name),
             Self::NetworkDriver(driver) => format!("upgrade {name} to a release with network driver {driver}"),
-            Self::LogDriver(driver) => format!("choose a log driver other than {driver}"),
+            Self::LogDriver(driver) => format!("install log plugin {driver} on {name}, or choose another log driver"),
             Self::Platform { own, .. } => format!("use an image that is available for {}", PlatformName(own)),
             Self::Outdated { .. } => format!("upgrade {name}"),
         }

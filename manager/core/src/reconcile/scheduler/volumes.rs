@@ -55,7 +55,7 @@ impl VolumeObstacle<'_> {
             ObstacleCause::Missing => format!("create cluster volume {source}"),
             ObstacleCause::NotCreated(_) => format!("check that the plugin of {source} works on the leader's host"),
             ObstacleCause::NoPlugin(driver) => {
-                format!("start the plugin on {node}, and shoald with --csi-plugin {driver}=SOCKET")
+                format!("install the plugin on {node}, or start it and shoald with --csi-plugin {driver}=SOCKET")
             }
             ObstacleCause::OutsideTopology | ObstacleCause::NodeFull => {
                 format!("add a node in the topology of {source}")
@@ -124,7 +124,7 @@ fn check_accessible<'a>(
 ) -> Result<(), ObstacleCause<'a>> {
     let driver = &volume.spec.driver;
     let info = volume.info.as_ref().ok_or(ObstacleCause::NotCreated(&volume.error))?;
-    let plugin = node.description.csi.get(driver).ok_or(ObstacleCause::NoPlugin(driver))?;
+    let plugin = node.description.csi_node(driver).ok_or(ObstacleCause::NoPlugin(driver))?;
     let is_here = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
     let others = || {
         let on_node = tables.node_volumes(node.id).chain(chosen.keys().filter_map(|id| tables.volume(*id)));
