@@ -46,8 +46,8 @@ impl Claims {
 
 impl ImageStore {
     /// If the disk is at least `threshold_percent` full, deletes unused build cache and then images that only tasks
-    /// pulled, oldest first, until it is a few points below that. Keeps images that a container uses or that `keep` names by reference or ID. A
-    /// threshold of 0 disables collection.
+    /// pulled, oldest first, until it is a few points below that. Keeps images that a container uses or that `keep` names by
+    /// reference or by any digest. A threshold of 0 disables collection.
     ///
     /// # Errors
     /// Fails if a disk operation fails.
@@ -96,7 +96,9 @@ impl Inner {
         if self.shrink_build_cache(target)? && usage()? < target {
             return Ok(pruned);
         }
-        let keep: BTreeSet<ImageId> = keep.iter().filter_map(|name| Some(snapshot.resolve(name).ok()?.0)).collect();
+        let by_digest = |name: &str| snapshot.with_digest(&name.rsplit('@').next()?.parse().ok()?);
+        let find = |name: &String| snapshot.resolve(name).ok().map(|(id, _)| id).or_else(|| by_digest(name));
+        let keep: BTreeSet<ImageId> = keep.iter().filter_map(find).collect();
         let images = snapshot.images.values().map(|image| &image.stored);
         let mut candidates: Vec<_> = images.filter(|image| image.collectible && !keep.contains(&image.id)).collect();
         candidates.sort_by_key(|image| image.last_tag_time);

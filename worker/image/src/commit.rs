@@ -118,7 +118,7 @@ impl Installer {
             document: ConfigDocument::parse(&config)?,
             config,
             layers: chain.layers.to_vec(),
-            manifest: None,
+            manifests: Vec::new(),
             names: names.clone(),
             source: ImageSource::Local { parent },
         };

@@ -1,4 +1,4 @@
-//! Looks up a reference's digest and platforms in its registry, without pulling the image.
+//! Looks up a reference's digest and platforms in its registry, without pulling the image, or in the store.
 //!
 //! Docker Hub counts each manifest download as a pull. The last result for each reference is therefore remembered, and
 //! reused if a HEAD request with the caller's credentials returns the same digest.
@@ -10,9 +10,11 @@ use std::{
 
 use super::{
     config::RegistryAuth,
+    digest::Digest,
     error::ImageError,
     limits,
     manifest::Document,
+    peer::wire::CONFIG_TYPE,
     platform::Platform,
     record::{ConfigDocument, Descriptor},
     reference::Reference,
@@ -58,6 +60,21 @@ impl DistributionCache {
 }
 
 impl ImageStore {
+    /// Describes a local image by one of its digests, as its registry would. The descriptor of an ID is that of the
+    /// configuration. Returns `None` unless the image can be sent to other hosts under that digest.
+    pub async fn local_distribution(&self, digest: &Digest) -> Option<Distribution> {
+        let image = self.snapshot().sendable(digest).pop()?;
+        let bytes = tokio::fs::read(self.inner.paths.blob(digest)).await.ok()?;
+        let manifest = image.stored.manifests().find(|manifest| manifest.digest == *digest);
+        let media_type = manifest.map_or(CONFIG_TYPE, |manifest| manifest.media_type.as_str()).to_owned();
+        let platforms = match Document::parse(&bytes, &media_type) {
+            Ok(Document::Index(entries)) => entries.into_iter().filter_map(|entry| entry.platform).collect(),
+            _ => vec![image.document.platform.clone()],
+        };
+        let descriptor = Descriptor { media_type, digest: digest.clone(), size: bytes.len() as u64 };
+        Some(Distribution { descriptor, platforms })
+    }
+
     /// Fetches a reference's descriptor and platforms from the registry without pulling the image.
     pub async fn distribution(
         &self,

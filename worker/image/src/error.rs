@@ -160,6 +160,12 @@ pub enum ImageError {
         registry: String,
         reason: String,
     },
+    /// The Docker CLI matches this text and suggests `docker plugin install`.
+    #[error("Encountered remote \"application/vnd.docker.plugin.v1+json\"(plugin) when fetching")]
+    IsPlugin,
+    /// A transfer to or from another node failed.
+    #[error("image transfer failed: {0}")]
+    Peer(String),
     #[error("{what} is corrupt: expected {expected}, got {actual}")]
     DigestMismatch {
         /// The kind of content.
@@ -274,6 +280,7 @@ impl ImageError {
             | Self::AmbiguousId(_)
             | Self::TagIsDigest
             | Self::PushDigest
+            | Self::IsPlugin
             | Self::Archive(_) => ErrorKind::InvalidArgument,
             Self::Unauthorized { .. } | Self::PushDenied { .. } => ErrorKind::Unauthorized,
             Self::NoSuchImage(_)
@@ -295,6 +302,7 @@ impl ImageError {
             | Self::Unreachable { .. }
             | Self::Stalled { .. }
             | Self::Protocol { .. }
+            | Self::Peer(_)
             | Self::DigestMismatch { .. }
             | Self::SizeMismatch { .. }
             | Self::Malformed { .. }

@@ -14,6 +14,7 @@ use std::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shoal_fs::chain;
 use shoal_fs::state_file::unreadable;
+use tokio::sync::watch;
 
 use super::{
     content::{LayerBlob, Referenced},
@@ -21,6 +22,7 @@ use super::{
     error::ImageError,
     files::{self, Paths},
     layers::{self, LayerFile},
+    limits,
     record::{ConfigDocument, Descriptor, ImageRecord},
     reference::Reference,
 };
@@ -32,6 +34,9 @@ pub(super) struct StoredImage {
     pub(super) id: ImageId,
     /// The manifest that the image was pulled with, if any. Its content is stored as a blob.
     pub(super) manifest: Option<Descriptor>,
+    /// The indexes and the other manifests that lead to the image, oldest first. They prove its digests to other hosts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) other_manifests: Vec<Descriptor>,
     /// Bottom layer first.
     pub(super) layers: Vec<StoredLayer>,
     pub(super) last_tag_time: i64,
@@ -54,9 +59,20 @@ pub(super) struct StoredLayer {
 }
 
 impl StoredImage {
-    /// Returns the digests of the configuration and the manifest.
+    /// Returns the digests of the configuration, the manifests and the indexes.
     pub(super) fn documents(&self) -> impl Iterator<Item = Digest> {
-        self.manifest.iter().map(|manifest| manifest.digest.clone()).chain([self.id.0.clone()])
+        self.manifests().map(|manifest| manifest.digest.clone()).chain([self.id.0.clone()])
+    }
+
+    pub(super) fn manifests(&self) -> impl Iterator<Item = &Descriptor> {
+        self.other_manifests.iter().chain(&self.manifest)
+    }
+
+    pub(super) fn add_manifest(&mut self, manifest: &Descriptor) {
+        if !self.manifests().any(|known| known.digest == manifest.digest) {
+            self.other_manifests.push(manifest.clone());
+            self.other_manifests.drain(..self.other_manifests.len().saturating_sub(limits::OTHER_MANIFESTS_MAX));
+        }
     }
 }
 
@@ -245,6 +261,7 @@ pub(super) struct Index {
     paths: Paths,
     snapshot: RwLock<Arc<Snapshot>>,
     writer: Mutex<()>,
+    changes: watch::Sender<()>,
 }
 
 impl Index {
@@ -278,7 +295,12 @@ impl Index {
                 tracing::warn!(%name, image = %id, "dropping a name that points to a missing image");
             }
         }
-        Ok(Self { paths: paths.clone(), snapshot: RwLock::new(Arc::new(snapshot)), writer: Mutex::new(()) })
+        let snapshot = RwLock::new(Arc::new(snapshot));
+        Ok(Self { paths: paths.clone(), snapshot, writer: Mutex::new(()), changes: watch::Sender::new(()) })
+    }
+
+    pub(super) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
     pub(super) fn snapshot(&self) -> Arc<Snapshot> {
@@ -373,6 +395,7 @@ impl Writer<'_> {
 
     fn publish(&self) {
         *self.index.snapshot.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(self.next.clone());
+        self.index.changes.send_replace(());
     }
 
     fn image_path(&self, id: &ImageId) -> std::path::PathBuf {
@@ -422,7 +445,9 @@ pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageError> {
     let damaged = |reason: String| ImageError::Damaged { path: path.into(), reason };
     let bytes = fs::read(path).map_err(|e| ImageError::storage("read", path, e))?;
-    let stored: StoredImage = parse(&bytes).map_err(damaged)?;
+    let mut stored: StoredImage = parse(&bytes).map_err(damaged)?;
+    // An earlier release deletes these blobs as garbage.
+    stored.other_manifests.retain(|manifest| paths.blob(&manifest.digest).exists());
     if stored.id != *id {
         return Err(damaged(format!("it describes image {}", stored.id)));
     }

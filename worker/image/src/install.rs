@@ -54,8 +54,8 @@ pub(super) struct StagedImage {
     pub(super) config: Vec<u8>,
     pub(super) document: ConfigDocument,
     pub(super) layers: Vec<StoredLayer>,
-    /// The manifest, for images that have one.
-    pub(super) manifest: Option<(Descriptor, Vec<u8>)>,
+    /// Any indexes and then the manifest, for images that have one.
+    pub(super) manifests: Vec<(Descriptor, Vec<u8>)>,
     pub(super) names: Vec<Reference>,
     pub(super) source: ImageSource,
 }
@@ -63,7 +63,7 @@ pub(super) struct StagedImage {
 /// Where an image comes from.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ImageSource {
-    /// If the store has the image, the registry's manifest and archives replace the stored ones.
+    /// Pulled from a registry or another host. If the store has the image, this manifest and archives replace the stored ones.
     Registry(PullOrigin),
     /// Loaded or created on this host. If the image is already stored, only its missing parts are added.
     Local { parent: Option<ImageId> },
@@ -276,28 +276,28 @@ impl Installer {
     pub(super) async fn finish(&self, image: StagedImage) -> Result<ImageId, ImageError> {
         self.blocking(move |inner| {
             let id = ImageId(Digest::sha256(&image.config));
-            let manifest = image.manifest.as_ref().map(|(descriptor, bytes)| (&descriptor.digest, bytes));
-            let documents: Vec<_> = manifest.into_iter().chain([(&id.0, &image.config)]).collect();
+            let manifests = image.manifests.iter().map(|(descriptor, bytes)| (&descriptor.digest, bytes));
+            let documents: Vec<_> = manifests.chain([(&id.0, &image.config)]).collect();
             // The caller's lease ends if the job is cancelled, but this thread runs to its end.
             let layers = image.layers.iter().flat_map(StoredLayer::digests);
             let _lease = inner.leases.take(documents.iter().map(|(digest, _)| Digest::clone(digest)).chain(layers));
             image.layers.iter().try_for_each(|layer| layers::check(&inner.paths, &layer.chain_id))?;
             let is_synced = inner.is_synced(&image.layers);
+            // Another job may find a file and refer to it at once, so its content is always synced.
+            let durability = if is_synced { Durability::Synced } else { Durability::ContentSynced };
             for (digest, bytes) in documents {
-                let (path, temp) = (inner.paths.blob(digest), TempPath::new(inner.paths.temp_path("blob")));
-                if !fs::read(&path).is_ok_and(|stored| stored == *bytes) {
-                    // Another job may find the file and refer to it at once, so its content is always synced.
-                    let durability = if is_synced { Durability::Synced } else { Durability::ContentSynced };
-                    let written = state_file::replace_via(temp.path(), &path, bytes, durability);
-                    written.map_err(|e| ImageError::storage("write", path, e))?;
-                }
+                inner.write_document(digest, bytes, durability)?;
             }
             if !is_synced {
                 // One syncfs call covers all files of the new layers.
                 files::sync_filesystem(&inner.paths.layers())?;
             }
             let mut writer = inner.index.write();
-            let stored = inner.record_of(writer.snapshot(), &id, &image);
+            let mut stored = inner.record_of(writer.snapshot(), &id, &image);
+            let known = writer.snapshot().images.get(&id).into_iter().flat_map(|known| known.stored.manifests());
+            for manifest in known.chain(image.manifests.iter().map(|(descriptor, _)| descriptor)) {
+                stored.add_manifest(manifest);
+            }
             writer.add(Image::new(stored, image.document), &image.names)?;
             inner.claim(&id);
             Ok(id)
@@ -307,13 +307,30 @@ impl Installer {
 }
 
 impl Inner {
+    /// Stores a manifest, index or configuration. The caller holds a lease on the digest.
+    pub(super) fn write_document(
+        &self,
+        digest: &Digest,
+        bytes: &[u8],
+        durability: Durability,
+    ) -> Result<(), ImageError> {
+        let (path, temp) = (self.paths.blob(digest), TempPath::new(self.paths.temp_path("blob")));
+        if fs::read(&path).is_ok_and(|stored| stored == bytes) {
+            return Ok(());
+        }
+        state_file::replace_via(temp.path(), &path, bytes, durability)
+            .map_err(|e| ImageError::storage("write", path, e))
+    }
+
     /// Returns the record to store for an image, which the store may already have.
     fn record_of(&self, snapshot: &Snapshot, id: &ImageId, image: &StagedImage) -> StoredImage {
         let known = snapshot.images.get(id).map(|known| &known.stored);
+        let manifest = image.manifests.last().map(|(descriptor, _)| descriptor.clone());
         let mut stored = StoredImage {
             version: VERSION,
             id: id.clone(),
-            manifest: image.manifest.as_ref().map(|(descriptor, _)| descriptor.clone()),
+            manifest: manifest.or_else(|| known?.manifest.clone()),
+            other_manifests: Vec::new(),
             layers: image.layers.clone(),
             last_tag_time: time::OffsetDateTime::now_utc().unix_timestamp(),
             collectible: image.source == ImageSource::Registry(PullOrigin::Task)

@@ -1,7 +1,8 @@
 //! The on-disk image store, the registry client, and the directories that make up container root filesystems.
 //!
-//! It pulls, loads, imports and commits images, pushes and saves them, and holds the build cache. The runtime performs the
-//! overlay mount, the worker core decides when to pull, the builder what to cache, and node/api owns the Engine API's JSON.
+//! It pulls, loads, imports and commits images, pushes and saves them, copies them between hosts, and holds the build
+//! cache. The runtime performs the overlay mount, the worker core decides when to pull, the builder what to cache, and
+//! node/api owns the Engine API's JSON.
 //!
 //! Layout under the data root (directories have mode 0700):
 //!
@@ -33,10 +34,12 @@ mod distribution;
 mod error;
 mod events;
 mod export;
+mod fetch;
 mod files;
 #[cfg(test)]
 mod fixture;
 mod gzip;
+mod holdings;
 mod image_config;
 mod import;
 mod index;
@@ -49,6 +52,7 @@ mod limits;
 mod list;
 mod load;
 mod manifest;
+mod peer;
 mod platform;
 mod progress;
 mod progress_total;
@@ -77,10 +81,12 @@ pub use digest::{Digest, DigestError, ImageId};
 pub use distribution::Distribution;
 pub use error::{ErrorKind, ImageError, SharedSource};
 pub use events::ImageEvent;
+pub use holdings::HeldImage;
 pub use image_config::{ImageConfig, timestamp_now};
 pub use import::ImportSource;
 pub use list::ImageFilters;
 pub use load::LoadedImage;
+pub use peer::WantedImage;
 pub use platform::{Platform, PlatformError};
 pub use progress::{Counter, Progress, Status};
 pub use progress_total::{PullState, PullTotals};

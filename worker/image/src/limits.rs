@@ -14,6 +14,14 @@ pub(super) const LAYERS_MAX: usize = 500;
 pub(super) const INDEX_ENTRIES_MAX: usize = 1000;
 /// Maximum indexes above a manifest. Real images have at most two.
 pub(super) const INDEX_DEPTH_MAX: usize = 4;
+/// Further manifests and indexes that are kept for one image. It gains one whenever another platform of its tag is rebuilt.
+pub(super) const OTHER_MANIFESTS_MAX: usize = 64;
+/// Maximum size of a message of an image transfer between hosts. A list of 500 layers has about 100 KiB.
+pub(super) const PEER_MESSAGE_BYTES_MAX: u32 = 256 << 10;
+/// Maximum wait for a reply or a block from another host. It is shorter than for a registry, because others may have the image.
+pub(super) const PEER_STALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the sender of an image waits for the next request. The receiver unpacks and syncs layers meanwhile.
+pub(super) const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Layers that one pull or push transfers concurrently. Docker's default for pulls is also 3.
 pub(super) const CONCURRENT_LAYERS_MAX: usize = 3;
 /// Maximum concurrent pulls. More would only compete for the same network and disk.

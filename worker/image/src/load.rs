@@ -95,7 +95,8 @@ impl Load {
             leases.push(lease);
         }
         let source = ImageSource::Local { parent: None };
-        let staged = StagedImage { config, document, layers, manifest, names: names.clone(), source };
+        let manifests = Vec::from_iter(manifest);
+        let staged = StagedImage { config, document, layers, manifests, names: names.clone(), source };
         let id = self.installer.finish(staged).await?;
         self.installer.store.inner.emit("load", &id);
         Ok(LoadedImage { id, names })

@@ -12,6 +12,9 @@ pub struct PullTotals {
     layers: BTreeMap<String, Counter>,
     /// Bytes downloaded at the previous sample.
     last_sampled: u64,
+    extracted: BTreeMap<String, u64>,
+    /// Extraction has advanced since the previous sample.
+    is_extracting: bool,
 }
 
 /// A sample of a pull's overall progress.
@@ -21,12 +24,18 @@ pub struct PullState {
     pub bytes: Counter,
     /// Bytes per second since the previous sample.
     pub rate: u64,
+    /// Bytes extracted so far, if that has advanced since the previous sample.
+    pub extracted: Option<u64>,
 }
 
 impl PullTotals {
     /// Updates the totals from a progress message.
     pub fn record(&mut self, progress: Progress) {
         let Some(layer) = progress.id else { return };
+        if let Status::Extracting(counter) = progress.status {
+            self.extracted.insert(layer.clone(), counter.current);
+            self.is_extracting = true;
+        }
         match progress.status {
             Status::Downloading(counter) => drop(self.layers.insert(layer, counter)),
             Status::VerifyingChecksum | Status::DownloadComplete | Status::Extracting(_) | Status::PullComplete => {
@@ -44,7 +53,8 @@ impl PullTotals {
         let bytes = Counter { current: sum(|one| one.current), total: sum(|one| one.total.max(one.current)) };
         // The count can decrease when a layer's download restarts.
         let received = bytes.current.saturating_sub(std::mem::replace(&mut self.last_sampled, bytes.current));
-        PullState { bytes, rate: (received as f64 / since.as_secs_f64().max(0.001)) as u64 }
+        let extracted = std::mem::take(&mut self.is_extracting).then(|| self.extracted.values().sum());
+        PullState { bytes, extracted, rate: (received as f64 / since.as_secs_f64().max(0.001)) as u64 }
     }
 }
 
@@ -53,9 +63,10 @@ impl fmt::Display for PullState {
         let megabytes = |bytes: u64| bytes as f64 / 1e6;
         let Counter { current, total } = self.bytes;
         write!(out, "{:.1} of {:.1} MB fetched, ", megabytes(current), megabytes(total))?;
-        match self.rate {
-            0 => out.write_str("currently stalled"),
-            rate => write!(out, "{:.1} MB/s", megabytes(rate)),
+        match (self.rate, self.extracted) {
+            (0, None) => out.write_str("currently stalled"),
+            (0, Some(extracted)) => write!(out, "{:.1} MB extracted", megabytes(extracted)),
+            (rate, _) => write!(out, "{:.1} MB/s", megabytes(rate)),
         }
     }
 }
@@ -74,5 +85,8 @@ mod tests {
         record("c", Status::AlreadyExists);
         assert_eq!(totals.sample(Duration::from_secs(2)).to_string(), "3.0 of 6.0 MB fetched, 1.5 MB/s");
         assert_eq!(totals.sample(Duration::from_secs(2)).to_string(), "3.0 of 6.0 MB fetched, currently stalled");
+        let status = Status::Extracting(Counter { current: 700_000, total: 2_000_000 });
+        totals.record(Progress { id: Some("b".to_owned()), status });
+        assert_eq!(totals.sample(Duration::from_secs(2)).to_string(), "3.0 of 6.0 MB fetched, 0.7 MB extracted");
     }
 }

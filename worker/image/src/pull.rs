@@ -1,15 +1,16 @@
 //! Pulls images. Concurrent requests for the same image share one pull, and its layers download in parallel.
 //!
 //! Owns the steps of a pull and its progress messages. Each pull runs in its own task, which is cancelled when its last
-//! caller drops it; [`Installer`] then cleans up. `registry` implements the protocol and `install` does the disk work.
+//! caller drops it; [`Installer`] then cleans up. `registry` implements the protocol and `fetch` gets the content.
 
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 
-use futures_util::future::try_join_all;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot, watch};
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::DropGuard;
 
 use super::{
@@ -18,19 +19,16 @@ use super::{
     digest::{Digest, ImageId},
     error::ImageError,
     export::restore_archives,
+    fetch::{Fetch, Source, Target},
     index::StoredLayer,
-    install::{Blob, ImageSource, Installer, StagedImage, StagedLayer},
-    layers,
-    leases::Lease,
+    install::Installer,
     limits,
-    manifest::{self, Document, Manifest},
     platform::Platform,
-    progress::{Counter, Progress, ProgressSender, Status},
-    record::{ConfigDocument, Descriptor, ImageRecord},
+    progress::{Progress, ProgressSender, Status},
+    record::{Descriptor, ImageRecord},
     reference::Reference,
-    registry::{DownloadEvent, ManifestContent, Session},
+    registry::{ManifestContent, Session},
     store::ImageStore,
-    writeback,
 };
 
 /// A pull's outcome.
@@ -169,16 +167,6 @@ struct Pull {
     key: PullKey,
 }
 
-/// An image as the registry describes it.
-struct ResolvedImage {
-    /// Digest of the manifest or index that the reference resolved to.
-    top: Digest,
-    manifest: ManifestContent,
-    layers: Vec<Descriptor>,
-    config: bytes::Bytes,
-    document: ConfigDocument,
-}
-
 impl Pull {
     async fn run(self) -> Result<PulledImage, ImageError> {
         let (store, reference) = (&self.installer.store, &self.key.reference);
@@ -207,8 +195,7 @@ impl Pull {
         if let Some(id) = self.reuse(self.local_if_current(&content.digest)).await? {
             return Ok(self.done(id, content.digest, true));
         }
-        let resolved = self.resolve_image(&session, content).await?;
-        self.install(&session, resolved).await
+        self.install(&session, content).await
     }
 
     /// Fetches the layer archives that an earlier release did not keep. The image runs without them, so a failure is
@@ -277,212 +264,47 @@ impl Pull {
         PulledImage { id, digest, name, up_to_date }
     }
 
-    /// Fetches the platform's manifest and configuration. `content` is the manifest or index that the reference
-    /// resolved to.
-    async fn resolve_image(&self, session: &Session, content: ManifestContent) -> Result<ResolvedImage, ImageError> {
-        let reference = &self.key.reference;
-        let wanted = self.key.options.platform.clone();
-        let top = content.digest.clone();
-        let (content, manifest) = self.platform_manifest(session, content).await?;
-        let Manifest { config, layers } = manifest;
-        let bytes = session.small_blob("image configuration", &config.digest, config.size).await?;
-        let document = ConfigDocument::parse(&bytes)?;
-        if document.rootfs.diff_ids.len() != layers.len() {
-            let reason = format!(
-                "it has {} layers but its configuration lists {}",
-                layers.len(),
-                document.rootfs.diff_ids.len()
-            );
-            return Err(ImageError::malformed("manifest", reason));
-        }
-        if let Some(wanted) = wanted.filter(|wanted| wanted.rank(&document.platform).is_none()) {
-            let (wanted, actual) = (Box::new(wanted), Box::new(document.platform));
+    async fn install(&self, session: &Session, content: ManifestContent) -> Result<PulledImage, ImageError> {
+        let (reference, options) = (&self.key.reference, &self.key.options);
+        let (source, top) = (RegistrySource { session, reference }, content.digest.clone());
+        let fetch = Fetch { installer: &self.installer, progress: &self.progress, source: &source };
+        let resolved = fetch.resolve(content, &options.platform.clone().unwrap_or_else(Platform::host)).await?;
+        if let Some(wanted) = options.platform.clone().filter(|_| !self.matches_platform(&resolved.document.platform)) {
+            let (wanted, actual) = (Box::new(wanted), Box::new(resolved.document.platform));
             return Err(ImageError::PlatformMismatch { reference: reference.familiar(), wanted, actual });
         }
-        Ok(ResolvedImage { top, manifest: content, layers, config: bytes, document })
-    }
-
-    /// Descends through indexes to the manifest for the wanted platform.
-    async fn platform_manifest(
-        &self,
-        session: &Session,
-        mut content: ManifestContent,
-    ) -> Result<(ManifestContent, Manifest), ImageError> {
-        let wanted = self.key.options.platform.clone().unwrap_or_else(Platform::host);
-        for _ in 0..=limits::INDEX_DEPTH_MAX {
-            let entries = match Document::parse(&content.bytes, &content.media_type)? {
-                Document::Manifest(manifest) => return Ok((content, manifest)),
-                Document::Index(entries) => entries,
-            };
-            let digest = manifest::choose(&entries, &wanted)?.descriptor.digest.clone();
-            content = session.manifest(&self.key.reference.at_digest(digest)).await?;
-        }
-        Err(ImageError::TooLarge { what: "manifest list", limit: format!("{} levels", limits::INDEX_DEPTH_MAX) })
-    }
-
-    async fn install(&self, session: &Session, resolved: ResolvedImage) -> Result<PulledImage, ImageError> {
-        let store = &self.installer.store;
-        let reference = &self.key.reference;
-        let chain = layers::chain_ids(&resolved.document.rootfs.diff_ids);
-        let id = ImageId(Digest::sha256(&resolved.config));
-        let leased = chain.iter().chain(resolved.layers.iter().map(|layer| &layer.digest)).cloned();
-        // Take the lease before any lookup so that none of this content can be garbage-collected.
-        let _lease = store.inner.leases.take(leased);
-        let mut names = vec![reference.at_digest(resolved.top.clone())];
+        let mut names = vec![reference.at_digest(top.clone())];
         if reference.digest().is_none() {
             names.push(reference.clone());
         }
-        let up_to_date = names.iter().all(|name| store.snapshot().names.get(name) == Some(&id));
-        let (layers, _leases): (Vec<_>, Vec<_>) = self.layers(session, &resolved, &chain).await?.into_iter().unzip();
-        let manifest = resolved.manifest;
-        let descriptor =
-            Descriptor { media_type: manifest.media_type, digest: manifest.digest, size: manifest.bytes.len() as u64 };
-        let staged = StagedImage {
-            config: resolved.config.to_vec(),
-            document: resolved.document,
-            layers,
-            manifest: Some((descriptor, manifest.bytes.to_vec())),
-            names,
-            source: ImageSource::Registry(self.key.options.origin),
-        };
-        let id = self.installer.finish(staged).await?;
-        Ok(self.done(id, resolved.top, up_to_date))
-    }
-
-    /// Downloads and unpacks all layers concurrently, then commits them from the bottom up.
-    async fn layers(
-        &self,
-        session: &Session,
-        resolved: &ResolvedImage,
-        chain: &[Digest],
-    ) -> Result<Vec<(StoredLayer, Option<Lease>)>, ImageError> {
-        let slots = Semaphore::new(limits::CONCURRENT_LAYERS_MAX);
-        let mut below = None;
-        let mut jobs = Vec::with_capacity(chain.len());
-        for (at, descriptor) in resolved.layers.iter().enumerate() {
-            let (done, next) = oneshot::channel();
-            let diff_id = &resolved.document.rootfs.diff_ids[at];
-            let job = Layer { pull: self, session, descriptor, diff_id, chain: &chain[..=at], slots: &slots };
-            self.progress.layer(descriptor.digest.short(), Status::PullingFsLayer);
-            jobs.push(job.install(below.replace(next), done));
-        }
-        try_join_all(jobs).await
+        let id = resolved.id();
+        let up_to_date = names.iter().all(|name| self.installer.store.snapshot().names.get(name) == Some(&id));
+        fetch.install(resolved, names, options.origin).await?;
+        Ok(self.done(id, top, up_to_date))
     }
 }
 
-/// One layer of a pull.
-struct Layer<'a> {
-    pull: &'a Pull,
+struct RegistrySource<'a> {
     session: &'a Session,
-    descriptor: &'a Descriptor,
-    diff_id: &'a Digest,
-    /// Chain IDs from the bottom layer up to and including this one.
-    chain: &'a [Digest],
-    slots: &'a Semaphore,
+    reference: &'a Reference,
 }
 
-impl Layer<'_> {
-    /// Returns the layer, and a lease on its archive if that is not the manifest's.
-    async fn install(
-        self,
-        below: Option<oneshot::Receiver<()>>,
-        done: oneshot::Sender<()>,
-    ) -> Result<(StoredLayer, Option<Lease>), ImageError> {
-        let installer = &self.pull.installer;
-        let Some(chain_id) = self.chain.last() else { return Err(ImageError::Cancelled) };
-        let _layer_lock = installer.store.inner.layer_locks.acquire(chain_id).await;
-        let found = installer.find(chain_id).await?;
-        let (blob, lease, staged) = match (&found, self.stored_blob(chain_id)) {
-            (Some(_), Some((blob, lease))) => (blob, Some(lease), None),
-            (Some(_), None) => (self.add_archive().await?, None, None),
-            (None, _) => (self.blob(), None, Some(self.fetch().await?)),
-        };
-        if let Some(below) = below {
-            below.await.map_err(|_| ImageError::Cancelled)?;
-        }
-        let (stored, status) = match (found, staged) {
-            (Some(stored), _) => (stored, Status::AlreadyExists),
-            (None, Some(staged)) => (installer.commit_layer(staged, self.chain).await?, Status::PullComplete),
-            (None, None) => return Err(ImageError::Cancelled),
-        };
-        self.report_status(status);
-        // The top layer has no receiver.
-        let _ = done.send(());
-        Ok((StoredLayer { blob: Some(blob), ..stored }, lease))
+#[async_trait]
+impl Source for RegistrySource<'_> {
+    async fn manifest(&self, digest: &Digest) -> Result<ManifestContent, ImageError> {
+        self.session.manifest(&self.reference.at_digest(digest.clone())).await
     }
 
-    fn blob(&self) -> LayerBlob {
-        LayerBlob { digest: self.descriptor.digest.clone(), size: self.descriptor.size, compress: false }
+    async fn config(&self, config: &Descriptor) -> Result<Bytes, ImageError> {
+        self.session.small_blob("image configuration", &config.digest, config.size).await
     }
 
-    /// Returns the archive if an image already has it for this layer, or has the tar that a push compressed to it.
-    fn stored_blob(&self, chain_id: &Digest) -> Option<(LayerBlob, Lease)> {
-        let inner = &self.pull.installer.store.inner;
-        let wanted = self.blob();
-        if let Some((_, lease)) =
-            inner.known_blob(self.diff_id, |blob| (&blob.digest, blob.size) == (&wanted.digest, wanted.size))
-        {
-            return Some((wanted, lease));
-        }
-        layers::compressed(&inner.paths, chain_id).filter(|compressed| compressed.digest == wanted.digest)?;
-        inner.known_blob(self.diff_id, |blob| blob.compress)
+    async fn layer(&self, blob: &LayerBlob, target: Target<'_>) -> Result<(), ImageError> {
+        let descriptor = Descriptor { media_type: String::new(), digest: blob.digest.clone(), size: blob.size };
+        self.session.fetch(&descriptor, target.file, target.path, target.report).await
     }
 
-    /// Gets the archive of a layer that is already unpacked.
-    async fn add_archive(&self) -> Result<LayerBlob, ImageError> {
-        let (installer, blob) = (&self.pull.installer, self.blob());
-        let paths = &installer.store.inner.paths;
-        if blob.is_present(paths) {
-            return installer.verify(paths.blob(&blob.digest), self.diff_id).await.map(|()| blob);
-        }
-        let (file, _slot) = self.download().await?;
-        installer.verify(file.file.path().into(), self.diff_id).await?;
-        installer.commit_blob(blob, file).await
-    }
-
-    /// Downloads and unpacks the layer, and keeps its archive.
-    async fn fetch(&self) -> Result<StagedLayer, ImageError> {
-        let installer = &self.pull.installer;
-        let (file, _slot) = self.download().await?;
-        let (progress_sender, id) = (self.pull.progress.clone(), self.descriptor.digest.short().to_owned());
-        let (total, path) = (file.length, file.file.path().to_owned());
-        let report =
-            Arc::new(move |current| progress_sender.layer(&id, Status::Extracting(Counter { current, total })));
-        // The archive reaches the disk while it is unpacked, so it adds nothing to the sync at the end of the pull.
-        let write_back = installer.blocking(move |_| {
-            writeback::start(&path);
-            Ok(())
-        });
-        let (staged, ()) =
-            tokio::try_join!(installer.unpack(file.clone(), Some(self.diff_id.clone()), report), write_back)?;
-        installer.commit_blob(self.blob(), file).await?;
-        Ok(staged)
-    }
-
-    async fn download(&self) -> Result<(Blob, SemaphorePermit<'_>), ImageError> {
-        let slot = match self.slots.try_acquire() {
-            Ok(slot) => slot,
-            Err(_) => {
-                self.report_status(Status::Waiting);
-                self.slots.acquire().await.map_err(|_| ImageError::Cancelled)?
-            }
-        };
-        let installer = &self.pull.installer;
-        let total = self.descriptor.size;
-        let (temp, file) = installer.create("blob").await?;
-        let report = |step: DownloadEvent| {
-            self.report_status(match step {
-                DownloadEvent::Bytes(current) => Status::Downloading(Counter { current, total }),
-                DownloadEvent::Retrying(seconds) => Status::Retrying { seconds },
-                DownloadEvent::Verifying => Status::VerifyingChecksum,
-            });
-        };
-        self.session.fetch(self.descriptor, file, temp.path(), &report).await?;
-        self.report_status(Status::DownloadComplete);
-        Ok((Blob::whole(temp, total), slot))
-    }
-
-    fn report_status(&self, status: Status) {
-        self.pull.progress.layer(self.descriptor.digest.short(), status);
+    fn has_original_archives(&self) -> bool {
+        true
     }
 }

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all};
+use shoal_fs::Durability;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{
@@ -14,7 +15,9 @@ use super::{
     digest::{Digest, ImageId},
     error::ImageError,
     export::{DOCKER_LAYER, Export, ExportLayer, SentLayer},
-    gzip, layers, limits,
+    gzip,
+    index::Image,
+    layers, limits,
     platform::Platform,
     progress::{Counter, Progress, ProgressSender, Status},
     record::Descriptor,
@@ -96,12 +99,18 @@ impl Push<'_> {
         let (layers, ()) = tokio::try_join!(self.push_layers(&export), self.push_config(&export))?;
         let (manifest, bytes) = export.manifest(&layers, true);
         let tag = name.tag().unwrap_or_default().to_owned();
-        self.session.put_manifest(&tag, &manifest.media_type, bytes.into()).await?;
+        self.session.put_manifest(&tag, &manifest.media_type, bytes.clone().into()).await?;
         let (id, pinned) = (export.id.clone(), name.at_digest(manifest.digest.clone()));
+        let pushed = manifest.clone();
         let named = self.store.blocking(move |inner| {
+            // Garbage collection needs this lock too, so the manifest needs no lease.
             let mut writer = inner.index.write();
             // The image may have been removed during the push.
-            if writer.snapshot().contains(&id) { writer.add_names(&id, &[pinned]) } else { Ok(()) }
+            let Some(image) = writer.snapshot().images.get(&id).cloned() else { return Ok(()) };
+            inner.write_document(&pushed.digest, &bytes, Durability::Synced)?;
+            let mut stored = image.stored.clone();
+            stored.add_manifest(&pushed);
+            writer.add(Image::new(stored, image.document.clone()), &[pinned])
         });
         named.await?;
         self.store.inner.emit_transfer("push", &export.id, &name);

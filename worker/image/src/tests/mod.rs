@@ -7,6 +7,7 @@ mod certificates;
 mod collection;
 mod crash;
 mod misbehaving;
+mod peers;
 mod proxies;
 mod rate_limits;
 mod redirects;

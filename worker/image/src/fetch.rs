@@ -1,0 +1,261 @@
+//! Fetches one image from a [`Source`], which is a registry or another host, and installs it.
+//!
+//! Only missing layers are downloaded, in parallel with unpacking. No source is trusted: manifests and the configuration
+//! are verified against the digests that lead to them, and each unpacked layer against the configuration.
+
+use std::{path::Path, sync::Arc};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+
+use super::{
+    config::PullOrigin,
+    content::LayerBlob,
+    digest::{Digest, ImageId},
+    error::ImageError,
+    index::StoredLayer,
+    install::{Blob, ImageSource, Installer, StagedImage, StagedLayer},
+    layers,
+    leases::Lease,
+    limits,
+    manifest::{self, Document, Manifest},
+    platform::Platform,
+    progress::{Counter, ProgressSender, Status},
+    record::{ConfigDocument, Descriptor},
+    reference::Reference,
+    registry::{DownloadEvent, ManifestContent},
+    writeback,
+};
+
+/// Supplies content by digest. Each method fails unless the content has that digest.
+#[async_trait]
+pub(super) trait Source: Sync {
+    async fn manifest(&self, digest: &Digest) -> Result<ManifestContent, ImageError>;
+    async fn config(&self, config: &Descriptor) -> Result<Bytes, ImageError>;
+    async fn layer(&self, blob: &LayerBlob, target: Target<'_>) -> Result<(), ImageError>;
+    /// Returns whether its archives are those of the manifest, and so worth keeping beside others of the same layers.
+    fn has_original_archives(&self) -> bool;
+}
+
+/// The empty file that receives a layer's archive.
+pub(super) struct Target<'a> {
+    pub(super) file: tokio::fs::File,
+    pub(super) path: &'a Path,
+    pub(super) report: &'a (dyn Fn(DownloadEvent) + Sync),
+}
+
+/// An image as its source describes it.
+pub(super) struct ResolvedImage {
+    /// Any indexes, outermost first, and then the manifest. Empty for an image that was requested by its ID.
+    pub(super) manifests: Vec<ManifestContent>,
+    /// Bottom layer first.
+    pub(super) layers: Vec<LayerBlob>,
+    pub(super) config: Bytes,
+    pub(super) document: ConfigDocument,
+}
+
+impl ResolvedImage {
+    pub(super) fn id(&self) -> ImageId {
+        ImageId(Digest::sha256(&self.config))
+    }
+}
+
+/// The fetch of one image.
+#[derive(Clone, Copy)]
+pub(super) struct Fetch<'a> {
+    pub(super) installer: &'a Installer,
+    pub(super) progress: &'a ProgressSender,
+    pub(super) source: &'a dyn Source,
+}
+
+impl Fetch<'_> {
+    /// Descends from a manifest or index to the configuration for a platform.
+    pub(super) async fn resolve(&self, top: ManifestContent, wanted: &Platform) -> Result<ResolvedImage, ImageError> {
+        let (mut content, mut manifests) = (top, Vec::new());
+        while manifests.len() <= limits::INDEX_DEPTH_MAX {
+            let parsed = Document::parse(&content.bytes, &content.media_type)?;
+            manifests.push(content);
+            match parsed {
+                Document::Index(entries) => {
+                    content = self.source.manifest(&manifest::choose(&entries, wanted)?.descriptor.digest).await?;
+                }
+                Document::Manifest(Manifest { config, layers }) => {
+                    if config.media_type == "application/vnd.docker.plugin.v1+json" {
+                        return Err(ImageError::IsPlugin);
+                    }
+                    let config = self.source.config(&config).await?;
+                    let blob =
+                        |layer: Descriptor| LayerBlob { digest: layer.digest, size: layer.size, compress: false };
+                    let layers = layers.into_iter().map(blob).collect();
+                    return Ok(ResolvedImage { manifests, layers, document: ConfigDocument::parse(&config)?, config });
+                }
+            }
+        }
+        Err(ImageError::TooLarge { what: "manifest list", limit: format!("{} levels", limits::INDEX_DEPTH_MAX) })
+    }
+
+    pub(super) async fn install(
+        &self,
+        resolved: ResolvedImage,
+        names: Vec<Reference>,
+        origin: PullOrigin,
+    ) -> Result<ImageId, ImageError> {
+        let chain = layers::chain_ids(&resolved.document.rootfs.diff_ids);
+        if chain.len() != resolved.layers.len() {
+            let reason = format!("it has {} layers but its configuration lists {}", resolved.layers.len(), chain.len());
+            return Err(ImageError::malformed("manifest", reason));
+        }
+        let archives: Vec<Digest> = resolved.layers.iter().map(|layer| layer.digest.clone()).collect();
+        // Take the lease before any lookup so that none of this content can be garbage-collected.
+        let _lease = self.installer.store.inner.leases.take([chain.clone(), archives].concat());
+        let (layers, _leases): (Vec<_>, Vec<_>) = self.layers(&resolved, &chain).await?.into_iter().unzip();
+        let described = |ManifestContent { media_type, digest, bytes }| {
+            (Descriptor { media_type, digest, size: bytes.len() as u64 }, bytes.to_vec())
+        };
+        let staged = StagedImage {
+            config: resolved.config.to_vec(),
+            document: resolved.document,
+            layers,
+            manifests: resolved.manifests.into_iter().map(described).collect(),
+            names,
+            source: ImageSource::Registry(origin),
+        };
+        self.installer.finish(staged).await
+    }
+
+    /// Downloads and unpacks all layers concurrently, then commits them from the bottom up.
+    async fn layers(
+        &self,
+        resolved: &ResolvedImage,
+        chain: &[Digest],
+    ) -> Result<Vec<(StoredLayer, Option<Lease>)>, ImageError> {
+        let slots = Semaphore::new(limits::CONCURRENT_LAYERS_MAX);
+        let mut below = None;
+        let mut jobs = Vec::with_capacity(chain.len());
+        for (at, blob) in resolved.layers.iter().enumerate() {
+            let (done, next) = oneshot::channel();
+            let diff_id = &resolved.document.rootfs.diff_ids[at];
+            let job = Layer { fetch: *self, blob, diff_id, chain: &chain[..=at], slots: &slots };
+            self.progress.layer(blob.digest.short(), Status::PullingFsLayer);
+            jobs.push(job.install(below.replace(next), done));
+        }
+        try_join_all(jobs).await
+    }
+}
+
+/// One layer of a fetch.
+struct Layer<'a> {
+    fetch: Fetch<'a>,
+    blob: &'a LayerBlob,
+    diff_id: &'a Digest,
+    /// Chain IDs from the bottom layer up to and including this one.
+    chain: &'a [Digest],
+    slots: &'a Semaphore,
+}
+
+impl Layer<'_> {
+    /// Returns the layer, and a lease on its archive if that is not the source's.
+    async fn install(
+        self,
+        below: Option<oneshot::Receiver<()>>,
+        done: oneshot::Sender<()>,
+    ) -> Result<(StoredLayer, Option<Lease>), ImageError> {
+        let installer = self.fetch.installer;
+        let Some(chain_id) = self.chain.last() else { return Err(ImageError::Cancelled) };
+        let _layer_lock = installer.store.inner.layer_locks.acquire(chain_id).await;
+        let found = installer.find(chain_id).await?;
+        let (blob, lease, staged) = match (&found, self.stored_blob(chain_id)) {
+            (Some(_), Some((blob, lease))) => (blob, Some(lease), None),
+            (Some(_), None) => (self.add_archive().await?, None, None),
+            (None, _) => (self.blob.clone(), None, Some(self.unpack().await?)),
+        };
+        if let Some(below) = below {
+            below.await.map_err(|_| ImageError::Cancelled)?;
+        }
+        let (stored, status) = match (found, staged) {
+            (Some(stored), _) => (stored, Status::AlreadyExists),
+            (None, Some(staged)) => (installer.commit_layer(staged, self.chain).await?, Status::PullComplete),
+            (None, None) => return Err(ImageError::Cancelled),
+        };
+        self.report_status(status);
+        // The top layer has no receiver.
+        let _ = done.send(());
+        Ok((StoredLayer { blob: Some(blob), ..stored }, lease))
+    }
+
+    /// Returns the archive if an image already has it for this layer, or has the tar that a push compressed to it.
+    fn stored_blob(&self, chain_id: &Digest) -> Option<(LayerBlob, Lease)> {
+        let inner = &self.fetch.installer.store.inner;
+        if !self.fetch.source.has_original_archives() {
+            return inner.known_blob(self.diff_id, |_| true);
+        }
+        let wanted = self.blob.clone();
+        if let Some((_, lease)) =
+            inner.known_blob(self.diff_id, |blob| (&blob.digest, blob.size) == (&wanted.digest, wanted.size))
+        {
+            return Some((wanted, lease));
+        }
+        layers::compressed(&inner.paths, chain_id).filter(|compressed| compressed.digest == wanted.digest)?;
+        inner.known_blob(self.diff_id, |blob| blob.compress)
+    }
+
+    /// Gets the archive of a layer that is already unpacked.
+    async fn add_archive(&self) -> Result<LayerBlob, ImageError> {
+        let (installer, blob) = (self.fetch.installer, self.blob.clone());
+        let paths = &installer.store.inner.paths;
+        if blob.is_present(paths) {
+            return installer.verify(paths.blob(&blob.digest), self.diff_id).await.map(|()| blob);
+        }
+        let (file, _slot) = self.download().await?;
+        installer.verify(file.file.path().into(), self.diff_id).await?;
+        installer.commit_blob(blob, file).await
+    }
+
+    /// Downloads and unpacks the layer, and keeps its archive.
+    async fn unpack(&self) -> Result<StagedLayer, ImageError> {
+        let installer = self.fetch.installer;
+        let (file, _slot) = self.download().await?;
+        let (progress_sender, id) = (self.fetch.progress.clone(), self.blob.digest.short().to_owned());
+        let (total, path) = (file.length, file.file.path().to_owned());
+        let report =
+            Arc::new(move |current| progress_sender.layer(&id, Status::Extracting(Counter { current, total })));
+        // The archive reaches the disk while it is unpacked, so it adds nothing to the sync at the end of the pull.
+        let write_back = installer.blocking(move |_| {
+            writeback::start(&path);
+            Ok(())
+        });
+        let (staged, ()) =
+            tokio::try_join!(installer.unpack(file.clone(), Some(self.diff_id.clone()), report), write_back)?;
+        installer.commit_blob(self.blob.clone(), file).await?;
+        Ok(staged)
+    }
+
+    async fn download(&self) -> Result<(Blob, SemaphorePermit<'_>), ImageError> {
+        let slot = match self.slots.try_acquire() {
+            Ok(slot) => slot,
+            Err(_) => {
+                self.report_status(Status::Waiting);
+                self.slots.acquire().await.map_err(|_| ImageError::Cancelled)?
+            }
+        };
+        let installer = self.fetch.installer;
+        let total = self.blob.size;
+        let (temp, file) = installer.create("blob").await?;
+        let report = |step: DownloadEvent| {
+            self.report_status(match step {
+                DownloadEvent::Bytes(current) => Status::Downloading(Counter { current, total }),
+                DownloadEvent::Retrying(seconds) => Status::Retrying { seconds },
+                DownloadEvent::Verifying => Status::VerifyingChecksum,
+            });
+        };
+        self.fetch.source.layer(self.blob, Target { file, path: temp.path(), report: &report }).await?;
+        self.report_status(Status::DownloadComplete);
+        Ok((Blob::whole(temp, total), slot))
+    }
+
+    fn report_status(&self, status: Status) {
+        self.fetch.progress.layer(self.blob.digest.short(), status);
+    }
+}

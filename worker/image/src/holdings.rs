@@ -1,0 +1,103 @@
+//! Finds images by any of their digests, and lists those that this host can send to another.
+//!
+//! An image's digests are its ID and those of the manifests and indexes that lead to it. The ID is the only digest of an
+//! image that was never in a registry, and no push or tag changes it. No I/O.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use tokio::sync::watch;
+
+use super::{
+    digest::{Digest, ImageId},
+    index::{Image, Snapshot},
+    manifest::{DOCKER_MANIFEST, OCI_MANIFEST},
+    platform::Platform,
+    store::ImageStore,
+};
+
+/// One digest under which an image can be sent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldImage {
+    pub digest: Digest,
+    /// The image's platform if the digest is that of an index, which may list other images too.
+    pub platform: Option<Platform>,
+    /// The image was pulled or pushed with this digest.
+    pub in_registry: bool,
+}
+
+impl ImageStore {
+    /// Lists the images that can be sent, once for each digest. The most recently stored or tagged come first.
+    #[must_use]
+    pub fn held(&self) -> Vec<HeldImage> {
+        let snapshot = self.snapshot();
+        let mut images: Vec<_> = snapshot.images.values().filter(|image| image.has_archives()).collect();
+        images.sort_by_key(|image| std::cmp::Reverse(image.stored.last_tag_time));
+        let (mut held, in_registry) = (Vec::new(), snapshot.registry_digests());
+        for image in images {
+            for digest in image.stored.documents() {
+                let platform = image.is_in_index(&digest).then(|| image.document.platform.clone());
+                held.push(HeldImage { platform, in_registry: in_registry.contains(&digest), digest });
+            }
+        }
+        held
+    }
+
+    /// Returns a receiver that is notified when an image or a name is added or removed.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.inner.index.changes()
+    }
+
+    /// Returns the image with this digest, in any repository. A running collection keeps that image.
+    #[must_use]
+    pub fn find_by_digest(&self, digest: &Digest) -> Option<ImageId> {
+        self.snapshot().with_digest(digest).filter(|id| self.inner.claim(id))
+    }
+
+    /// Returns false if no image has this digest, or if it was stored without its layer archives or its index.
+    #[must_use]
+    pub fn can_send(&self, digest: &Digest) -> bool {
+        !self.snapshot().sendable(digest).is_empty()
+    }
+}
+
+impl Snapshot {
+    /// Of an index, it returns only an image that this host can run.
+    pub(super) fn with_digest(&self, digest: &Digest) -> Option<ImageId> {
+        let named = self.names.iter().filter(|(name, _)| name.digest() == Some(digest));
+        let named = named.filter_map(|(_, id)| self.images.get(id));
+        let host = Platform::host();
+        let rank =
+            |image: &Image| if image.is_in_index(digest) { host.rank(&image.document.platform) } else { Some(0) };
+        let found = self.images.values().filter(|image| image.has_document(digest)).chain(named);
+        found.filter_map(|image| Some((rank(image)?, image.stored.id.clone()))).min().map(|(_, id)| id)
+    }
+
+    /// Returns the digests that images were pulled or pushed with.
+    pub(super) fn registry_digests(&self) -> BTreeSet<&Digest> {
+        self.names.iter().filter_map(|(name, id)| name.digest().filter(|digest| **digest != id.0)).collect()
+    }
+
+    /// Returns the images that can be sent under a digest. An index may have several.
+    pub(super) fn sendable(&self, digest: &Digest) -> Vec<Arc<Image>> {
+        self.images.values().filter(|image| image.has_document(digest) && image.has_archives()).cloned().collect()
+    }
+}
+
+impl Image {
+    fn has_document(&self, digest: &Digest) -> bool {
+        self.stored.documents().any(|known| known == *digest)
+    }
+
+    /// Returns whether `digest`, which is one of the image's, is that of an index.
+    fn is_in_index(&self, digest: &Digest) -> bool {
+        let stored = &self.stored;
+        let others = stored.other_manifests.iter();
+        let others = others.filter(|other| [OCI_MANIFEST, DOCKER_MANIFEST].contains(&other.media_type.as_str()));
+        stored.id.0 != *digest && !others.chain(&stored.manifest).any(|manifest| manifest.digest == *digest)
+    }
+
+    fn has_archives(&self) -> bool {
+        self.stored.layers.iter().all(|layer| layer.blob.is_some())
+    }
+}
