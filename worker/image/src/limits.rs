@@ -106,3 +106,6 @@ pub(super) const CACHE_STEPS_MAX: usize = 5000;
 pub(super) const CACHE_DESCRIPTION_CHARS_MAX: usize = 300;
 /// How long the last use of a cache record may stay in memory only, so that a fully cached build need not sync.
 pub(super) const CACHE_USE_SAVE_DELAY: Duration = Duration::from_secs(600);
+
+/// Largest `config.json` of a plugin that is created here. A real one has a few kilobytes.
+pub(super) const PLUGIN_CONFIG_BYTES_MAX: u64 = 1 << 20;

@@ -53,6 +53,12 @@ impl Session {
         self
     }
 
+    /// Also asks for access to the repository as a plugin, which Docker Hub grants separately.
+    pub(crate) fn for_plugin(mut self, actions: &str) -> Self {
+        self.scopes.push(format!("repository(plugin):{}:{actions}", self.repository));
+        self
+    }
+
     /// Returns whether the repository has a blob. A refusal counts as no: the upload then gets an error with a message.
     pub(crate) async fn has_blob(&self, digest: &Digest) -> Result<bool, ImageError> {
         let head = || self.request(REGISTRY, (Method::HEAD, self.blob_path(digest)), HeaderMap::new(), None);
