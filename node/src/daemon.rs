@@ -159,13 +159,16 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let facts = HostFacts::gather();
     let generic = settings.generic.clone();
     let description = NodeDescription { generic, routes: host_routes(), ..facts.description(&settings.labels) };
-    let (runner, worker, events) = Worker::start(worker_config(&settings, description.clone())).await?;
+    let config = worker_config(&settings, description.clone());
+    let peers = config.peers.clone();
+    let (runner, worker, events) = Worker::start(config).await?;
     let runner = tokio::spawn(runner.run());
     worker.containers().set_api_sockets(mountable).await;
     let config = SwarmNodeConfig {
         directory: settings.data_root.join("swarm"),
         advertise_default: settings.advertise_default.clone(),
         description,
+        peers,
     };
     let (node, swarm) = SwarmNode::new(config, worker.clone(), events);
     let node = tokio::spawn(node.run());

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use shoal_engine::CDI_SPEC_DIRS;
 use shoal_image::{DEFAULT_COLLECTION_THRESHOLD, RegistrySettings};
+use shoal_peer::Peers;
 use shoal_proto::model::{DnsConfig, LogDriver, NodeDescription, Ulimit};
 pub use shoal_runtime::seccomp::SeccompProfile;
 pub use shoal_runtime::spec::RlimitKind;
@@ -53,6 +54,8 @@ pub struct WorkerConfig {
     pub prefer_offline_image: bool,
     /// Age at which the key for encrypted networks is rotated.
     pub tunnel_key_age: Duration,
+    /// Connections with the other nodes of the swarm.
+    pub peers: Peers,
 }
 
 /// The daemon's defaults for containers' namespaces, shared memory, devices and real-time scheduling.
@@ -116,6 +119,7 @@ impl WorkerConfig {
             default_log_driver: None,
             prefer_offline_image: false,
             tunnel_key_age: TUNNEL_KEY_AGE,
+            peers: Peers::default(),
         }
     }
 }

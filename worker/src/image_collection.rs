@@ -34,10 +34,10 @@ impl ImageCollector {
     }
 }
 
-/// Returns the images of the assigned tasks, and those that a rollback of their services would need.
+/// Returns the images of the assigned tasks, those that a rollback would need, and the copies that the leader relies on.
 pub(crate) fn images_to_keep(set: &AssignmentSet) -> Vec<String> {
     let current = set.tasks.values().map(|assigned| &assigned.task.spec.container.image);
     let previous = set.tasks.values().filter_map(|assigned| assigned.rollback_image.as_ref());
-    let distinct: BTreeSet<&String> = current.chain(previous).collect();
+    let distinct: BTreeSet<&String> = current.chain(previous).chain(&set.kept_images).collect();
     distinct.into_iter().cloned().collect()
 }

@@ -14,6 +14,7 @@ mod error;
 mod executor;
 mod image_collection;
 mod limits;
+mod peer_images;
 mod session;
 mod state;
 mod swarm;

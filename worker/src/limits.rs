@@ -20,8 +20,12 @@ pub(crate) const REQUEST_QUEUE_CAPACITY: usize = 8;
 pub(crate) const EVENT_QUEUE_CAPACITY: usize = 64;
 /// Containers removed concurrently. Removal is disk-bound, not CPU-bound.
 pub(crate) const CONCURRENT_REMOVALS_MAX: usize = 32;
-/// Images pulled concurrently. Each pull also downloads its layers in parallel.
+/// Images pulled concurrently from registries, and again from peers. Each pull also downloads its layers in parallel.
 pub(crate) const CONCURRENT_PULLS_MAX: usize = 4;
+/// How long a node waits for the grant that a caller needs. The leader informs both at once, and the caller may be faster.
+pub(crate) const IMAGE_GRANT_WAIT: Duration = Duration::from_secs(3);
+/// Timeout for a request for an image and for its reply, which may wait for a grant.
+pub(crate) const IMAGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Capacity of a pull's progress channel. The pull itself never blocks on it.
 pub(crate) const PULL_PROGRESS_QUEUE_CAPACITY: usize = 16;
 /// Interval between pull progress reports to the managers. Each adds a Raft log entry for every waiting task.

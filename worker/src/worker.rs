@@ -24,6 +24,7 @@ use crate::executor::{
 };
 use crate::image_collection::ImageCollector;
 use crate::limits::{EVENT_QUEUE_CAPACITY, HOSTNAME_INTERVAL, REQUEST_QUEUE_CAPACITY};
+use crate::peer_images::PeerImages;
 use crate::session::Announcer;
 use crate::state::StateFiles;
 use crate::{SwarmSession, WorkerConfig, WorkerError, WorkerEvent};
@@ -161,6 +162,7 @@ impl Membership {
         let images = StoreImages {
             downloaded: Arc::clone(&downloaded),
             store: self.parts.images.clone(),
+            peers: PeerImages::serve(self.parts.images.clone(), self.config.peers.clone()),
             prefer_offline: self.config.prefer_offline_image,
         };
         let scope = networks.actor().clone();
@@ -183,6 +185,7 @@ impl Membership {
             state,
             description,
             hostname,
+            peer_address: self.config.peers.address(),
             announcer: self.parts.announcer.clone(),
             tunnel_keys,
             logs: Arc::new(self.parts.containers.clone()),

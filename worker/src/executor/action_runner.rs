@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use shoal_network::PortReadiness;
-use shoal_proto::model::{NetworkId, PullCredentials, TaskId};
+use shoal_proto::model::{ImagePeer, NetworkId, PullCredentials, TaskId};
 use shoal_worker_core::{
     Action, AdoptedContainer, AdoptedState, EndpointPlan, Failure, FailureKind, Input, NetworkNamespace, Operation,
     PullId,
@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::traits::{Containers, CreateRequest, Endpoints, Images, TaskEndpoint};
 use crate::csi::ClusterVolumes;
 use crate::limits::{CONCURRENT_PULLS_MAX, CONCURRENT_REMOVALS_MAX};
+use crate::peer_images::FetchError;
 
 /// Performs actions. Clones share their state and limits.
 #[derive(Debug, Clone)]
@@ -33,6 +34,8 @@ pub(crate) struct ActionRunner {
 struct Permits {
     removals: Semaphore,
     pulls: Semaphore,
+    /// Separate from pulls, so that a slow registry does not delay fetches from peers.
+    fetches: Semaphore,
 }
 
 /// An image that tasks wait for.
@@ -40,7 +43,13 @@ struct Permits {
 pub(super) struct PullRequest {
     pub(super) pull: PullId,
     pub(super) image: String,
-    pub(super) credentials: Option<PullCredentials>,
+    pub(super) source: PullSource,
+}
+
+#[derive(Debug)]
+pub(super) enum PullSource {
+    Registry(Option<PullCredentials>),
+    Peer(ImagePeer),
 }
 
 impl ActionRunner {
@@ -50,8 +59,11 @@ impl ActionRunner {
         containers: Arc<dyn Containers>,
         volumes: ClusterVolumes,
     ) -> Self {
-        let permits =
-            Permits { removals: Semaphore::new(CONCURRENT_REMOVALS_MAX), pulls: Semaphore::new(CONCURRENT_PULLS_MAX) };
+        let permits = Permits {
+            removals: Semaphore::new(CONCURRENT_REMOVALS_MAX),
+            pulls: Semaphore::new(CONCURRENT_PULLS_MAX),
+            fetches: Semaphore::new(CONCURRENT_PULLS_MAX),
+        };
         Self { images, endpoints, containers, volumes, task_endpoints: Arc::default(), permits: Arc::new(permits) }
     }
 
@@ -84,23 +96,35 @@ impl ActionRunner {
 
     /// Pulls an image and reports its progress.
     pub(super) async fn pull(self, request: PullRequest, inputs: mpsc::Sender<Input>) -> Vec<Input> {
-        let PullRequest { pull, image, credentials } = request;
+        let PullRequest { pull, image, source } = request;
         let report = |progress: String| {
             // If the queue is full, the next report replaces this one.
             let _full = inputs.try_send(Input::ImageProgress { pull, progress });
         };
-        let permit = match self.permits.pulls.try_acquire() {
+        let permits = if matches!(source, PullSource::Peer(_)) { &self.permits.fetches } else { &self.permits.pulls };
+        let permit = match permits.try_acquire() {
             Ok(permit) => Ok(permit),
             Err(_) => {
                 report("waiting for other image pulls to finish".to_owned());
-                self.permits.pulls.acquire().await
+                permits.acquire().await
             }
         };
-        let outcome = self.images.ensure(&image, credentials.as_ref(), &report).await;
+        let outcome = match &source {
+            PullSource::Registry(credentials) => {
+                self.images.ensure(&image, credentials.as_ref(), &report).await.map_err(FetchError::Failed)
+            }
+            PullSource::Peer(peer) => self.images.fetch(&image, peer, &report).await,
+        };
         drop(permit);
+        if let (PullSource::Peer(peer), Err(FetchError::Failed(failure) | FetchError::Unreachable(failure))) =
+            (&source, &outcome)
+        {
+            tracing::warn!(image, node = peer.name, reason = %failure.message, "failed to fetch an image from another node");
+        }
         vec![match outcome {
             Ok(image) => Input::ImageReady { pull, image },
-            Err(failure) => Input::ImageFailed { pull, failure },
+            Err(FetchError::Failed(failure)) => Input::ImageFailed { pull, failure },
+            Err(FetchError::Unreachable(failure)) => Input::PeerUnreachable { pull, failure },
         }]
     }
 

@@ -1,4 +1,4 @@
-//! Implements the executor's traits for the image store and the networks.
+//! Implements the executor's trait for the networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,93 +7,20 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use shoal_image::{ImageError, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth};
 use shoal_network::probe::Prober;
 use shoal_network::{
     Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, HostPort, InterfaceOptions,
     NetworkError, Peer, PortReadiness, SwarmNetworks, TunnelEnd, await_listeners, bound_addresses, count_traffic,
 };
 use shoal_proto::model::{
-    EndpointOptions, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig, PublishMode,
-    PullCredentials, ServiceSet, TaskId, TaskTraffic,
+    EndpointOptions, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig, PublishMode, ServiceSet,
+    TaskId, TaskTraffic,
 };
 use shoal_worker_core::{EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
-use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, interval_at};
+use tokio::sync::mpsc;
 
 use super::failure::{fatal, temporary};
-use super::traits::{Endpoints, Images, TaskEndpoint};
-use crate::limits::{PULL_PROGRESS_QUEUE_CAPACITY, PULL_REPORT_INTERVAL};
-
-/// The image store, with the pull policy of services.
-#[derive(Debug, Clone)]
-pub(crate) struct StoreImages {
-    pub(crate) store: ImageStore,
-    /// Use a local image without contacting the registry.
-    pub(crate) prefer_offline: bool,
-    /// Wakes the image collector after a download.
-    pub(crate) downloaded: Arc<Notify>,
-}
-
-#[async_trait]
-impl Images for StoreImages {
-    async fn ensure(
-        &self,
-        image: &str,
-        credentials: Option<&PullCredentials>,
-        report: &(dyn Fn(String) + Send + Sync),
-    ) -> Result<String, Failure> {
-        let reference = Reference::parse(image).map_err(|error| fatal(&error))?;
-        let local = || self.store.resolve_local(&reference).map(|record| record.id.to_string());
-        // A digest is immutable, so a local copy is always current.
-        if (self.prefer_offline || reference.digest().is_some())
-            && let Some(id) = local()
-        {
-            return Ok(id);
-        }
-        let auth = credentials.and_then(|credentials| RegistryAuth::decode(&credentials.registry_auth.0));
-        let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
-        let pull =
-            self.store.pull(&reference, PullOptions { auth, platform: None, origin: PullOrigin::Task }, Some(progress));
-        let (pulled, ()) = tokio::join!(pull, report_progress(updates, report));
-        match pulled {
-            Ok(pulled) => {
-                if !pulled.up_to_date {
-                    self.downloaded.notify_one();
-                }
-                Ok(pulled.id.to_string())
-            }
-            Err(error) => match local() {
-                Some(id) => {
-                    let reason = super::chain(&error);
-                    tracing::warn!(image, %reason, "failed to pull the image; using the local copy");
-                    Ok(id)
-                }
-                None => Err(pull_failure(&error)),
-            },
-        }
-    }
-}
-
-/// A name that does not resolve is usually a mistake, and retrying would only delay the report.
-fn pull_failure(error: &ImageError) -> Failure {
-    if error.is_unreachable() && !error.is_unresolvable() { temporary(error) } else { fatal(error) }
-}
-
-/// Reports a pull's progress periodically until it ends.
-async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn(String) + Send + Sync)) {
-    let mut totals = PullTotals::default();
-    let mut due = interval_at(Instant::now() + PULL_REPORT_INTERVAL, PULL_REPORT_INTERVAL);
-    loop {
-        tokio::select! {
-            progress = updates.recv() => match progress {
-                Some(progress) => totals.record(progress),
-                None => return,
-            },
-            _ = due.tick() => report(totals.sample(PULL_REPORT_INTERVAL).to_string()),
-        }
-    }
-}
+use super::traits::{Endpoints, TaskEndpoint};
 
 /// Implements [`Endpoints`] with the swarm scope of the host's networks.
 #[derive(Debug, Clone)]
@@ -271,23 +198,5 @@ fn failure(error: NetworkError) -> Failure {
     match error {
         NetworkError::Invalid { .. } | NetworkError::UnknownHostAddress(_) => fatal(&error),
         _ => temporary(&error),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use shoal_worker_core::FailureKind;
-
-    use super::*;
-
-    #[test]
-    fn a_pull_is_not_retried_if_the_name_of_the_registry_does_not_resolve() {
-        let kind = |cause: &str| {
-            let (registry, url) = ("registry.example".to_owned(), "https://registry.example/v2/".to_owned());
-            let source = Arc::new(std::io::Error::other(cause));
-            pull_failure(&ImageError::Unreachable { registry, url, hint: "", source }).kind
-        };
-        assert_eq!(kind("dns error: failed to lookup address information"), FailureKind::Fatal);
-        assert_eq!(kind("tcp connect error: Connection refused"), FailureKind::Temporary);
     }
 }

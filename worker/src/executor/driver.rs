@@ -12,7 +12,7 @@ use shoal_worker_core::{Action, CoreConfig, Input, PersistedState, PullId, Worke
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::action_runner::{ActionRunner, PullRequest};
+use super::action_runner::{ActionRunner, PullRequest, PullSource};
 use super::clock::Clock;
 use crate::limits::{
     BATCH_PAUSE_MAX, BATCH_PAUSE_PER_OPERATION, INPUT_QUEUE_CAPACITY, INPUTS_PER_ITERATION, LEAVE_GRACE, LEAVE_TIMEOUT,
@@ -31,6 +31,8 @@ pub(crate) struct Driver {
     state: StateFiles,
     description: NodeDescription,
     hostname: watch::Receiver<String>,
+    peer_address: watch::Receiver<Option<String>>,
+    image_changes: watch::Receiver<()>,
     announcer: Announcer,
     tunnel_keys: TunnelKeys,
     logs: Arc<dyn LogSource>,
@@ -64,6 +66,8 @@ pub(crate) struct DriverParts {
     pub(crate) description: NodeDescription,
     /// The host's current name.
     pub(crate) hostname: watch::Receiver<String>,
+    /// Where other nodes reach this one.
+    pub(crate) peer_address: watch::Receiver<Option<String>>,
     pub(crate) announcer: Announcer,
     /// This node's public WireGuard keys.
     pub(crate) tunnel_keys: TunnelKeys,
@@ -111,10 +115,12 @@ impl Driver {
         let driver = Self {
             core: WorkerCore::new(parts.config, saved),
             clock: Clock::start(),
+            image_changes: parts.runner.images.changes(),
             runner: parts.runner,
             state: parts.state,
             description: parts.description,
             hostname: parts.hostname,
+            peer_address: parts.peer_address,
             announcer: parts.announcer,
             tunnel_keys: parts.tunnel_keys,
             logs: parts.logs,
@@ -155,6 +161,7 @@ impl Driver {
                 Ok(()) = self.hostname.changed() => {
                     vec![Input::HostRenamed { hostname: self.hostname.borrow_and_update().clone() }]
                 }
+                Ok(()) = self.image_changes.changed() => vec![self.held_images()],
                 Some(done) = self.performing.join_next() => self.after_inbox(results(done)),
                 () = until(self.timer, self.clock.now()) => {
                     self.timer = None;
@@ -192,8 +199,8 @@ impl Driver {
             match self.runner.discover_existing().await {
                 Ok((networks, containers)) => {
                     let attachments = self.requested_attachments();
-                    self.handle_inputs(vec![attachments, Input::NetworksFound(networks), Input::Adopted(containers)])
-                        .await;
+                    let (held, networks) = (self.held_images(), Input::NetworksFound(networks));
+                    self.handle_inputs(vec![held, attachments, networks, Input::Adopted(containers)]).await;
                     return;
                 }
                 Err(failure) => {
@@ -202,6 +209,11 @@ impl Driver {
                 }
             }
         }
+    }
+
+    fn held_images(&mut self) -> Input {
+        self.image_changes.mark_unchanged();
+        Input::ImagesHeld(self.runner.images.held())
     }
 
     fn requested_attachments(&mut self) -> Input {
@@ -219,6 +231,7 @@ impl Driver {
                 let parts = SessionParts {
                     description: NodeDescription { certificate: session.certificate, ..self.description.clone() },
                     hostname: self.hostname.clone(),
+                    peer_address: self.peer_address.clone(),
                     announcer: self.announcer.clone(),
                     tunnel_keys: self.tunnel_keys.clone(),
                     volumes: self.runner.volumes.clone(),
@@ -266,6 +279,11 @@ impl Driver {
             } else {
                 break;
             }
+        }
+        if self.image_changes.has_changed().unwrap_or(false) {
+            // A new image is reported before the result of its pull.
+            inputs.retain(|input| !matches!(input, Input::ImagesHeld(_)));
+            inputs.insert(0, self.held_images());
         }
         let actions = self.core.handle_all(self.clock.now(), inputs);
         let (update, ready) = self.write_queue.submit(actions);
@@ -354,17 +372,26 @@ impl Driver {
                 }
             }
             Action::Pull { pull, image, credentials } => {
-                tracing::debug!(image, "pull");
-                let request = PullRequest { pull, image, credentials };
-                let running = self.performing.spawn(self.runner.clone().pull(request, self.inputs.clone()));
-                self.pulls.retain(|_, running| !running.is_finished());
-                self.pulls.insert(pull, running);
+                self.start_pull(PullRequest { pull, image, source: PullSource::Registry(credentials) });
             }
+            Action::FetchImage { pull, image, peer } => {
+                self.start_pull(PullRequest { pull, image, source: PullSource::Peer(peer) });
+            }
+            Action::GrantImages(grants) => self.runner.images.set_grants(grants),
+            Action::ReportImages(report) => self.outgoing.images(report),
             action => {
                 tracing::debug!(%action, "begin");
                 self.performing.spawn(self.runner.clone().perform(action));
             }
         }
+    }
+
+    fn start_pull(&mut self, request: PullRequest) {
+        tracing::debug!(image = request.image, "pull");
+        let pull = request.pull;
+        let running = self.performing.spawn(self.runner.clone().pull(request, self.inputs.clone()));
+        self.pulls.retain(|_, running| !running.is_finished());
+        self.pulls.insert(pull, running);
     }
 
     /// Completes a leave request once all tasks are gone or it has timed out. Returns true if the node has left.

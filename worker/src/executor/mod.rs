@@ -2,7 +2,7 @@
 //!
 //! [`Driver`] owns the core. It handles inputs in batches, records what must survive a restart of the daemon, and lets
 //! [`ActionRunner`] perform the other actions concurrently while the state is synced to disk. The runner works through
-//! the traits in `traits`. `adapters` implements them for images and networks, and `containers` for the engine.
+//! the traits in `traits`. `images` implements them for images, `adapters` for networks, and `containers` for the engine.
 //!
 //! Invariants: no action runs before the state that precedes it is recorded. A task's final status is not reported
 //! before it is on disk. Every operation that the core waits for gets a result.
@@ -13,13 +13,15 @@ mod clock;
 mod containers;
 mod driver;
 mod failure;
+mod images;
 mod task_spec;
 mod traits;
 
 pub(crate) use action_runner::ActionRunner;
-pub(crate) use adapters::{StoreImages, SwarmEndpoints};
+pub(crate) use adapters::SwarmEndpoints;
 pub(crate) use driver::{Driver, DriverHandle, DriverParts, TaskShutdown};
 pub(crate) use failure::chain;
+pub(crate) use images::StoreImages;
 #[cfg(test)]
 pub(crate) use task_spec::common_fields;
 pub use task_spec::process_problems;

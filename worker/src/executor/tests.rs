@@ -66,6 +66,7 @@ impl Host {
             state,
             description: Default::default(),
             hostname: hostname.subscribe(),
+            peer_address: watch::channel(None).1,
             announcer: announcer.clone(),
             tunnel_keys: Default::default(),
             logs: Arc::new(crate::testing::NoLogs),
@@ -246,10 +247,11 @@ async fn a_renamed_host_registers_again() {
 }
 
 #[test]
-fn current_and_rollback_images_are_kept() {
+fn current_rollback_and_spare_images_are_kept() {
     let mut assignments = set(&[(1, TaskState::Running), (2, TaskState::Running)]);
     Arc::make_mut(assignments.tasks.get_mut(&task_id(2)).unwrap()).rollback_image = Some("web:0".to_owned());
-    assert_eq!(images_to_keep(&assignments), ["web:0", "web:1"]);
+    assignments.kept_images.insert("spare:1".to_owned());
+    assert_eq!(images_to_keep(&assignments), ["spare:1", "web:0", "web:1"]);
 }
 
 #[tokio::test]

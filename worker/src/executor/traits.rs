@@ -11,12 +11,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use shoal_network::{ContainerInterface, PortReadiness};
 use shoal_proto::model::{
-    NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
+    HeldImage, ImageDigest, ImageGrant, ImagePeer, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials,
+    ServiceSet, Task, TaskId, TaskTraffic,
 };
 use shoal_worker_core::{AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
-/// Pulls images.
+use crate::peer_images::FetchError;
+
+/// Pulls images, and exchanges them with other nodes.
 #[async_trait]
 pub(crate) trait Images: Debug + Send + Sync {
     /// Makes the image available under the pull policy of services, and returns its ID. Reports progress periodically.
@@ -26,6 +29,19 @@ pub(crate) trait Images: Debug + Send + Sync {
         credentials: Option<&PullCredentials>,
         report: &(dyn Fn(String) + Send + Sync),
     ) -> Result<String, Failure>;
+    /// Like [`Self::ensure`], but makes one attempt at one peer.
+    async fn fetch(
+        &self,
+        image: &str,
+        peer: &ImagePeer,
+        report: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, FetchError>;
+    /// Replaces the set of images that other nodes may fetch.
+    fn set_grants(&self, grants: BTreeSet<ImageGrant>);
+    /// Lists the images that this node can serve, newest first.
+    fn held(&self) -> Vec<(ImageDigest, HeldImage)>;
+    /// Returns a receiver that is notified when [`Self::held`] may have changed.
+    fn changes(&self) -> watch::Receiver<()>;
 }
 
 /// Manages this host's swarm networks and the endpoints of tasks.

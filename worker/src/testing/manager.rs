@@ -165,7 +165,9 @@ impl FakeManager {
         let heartbeat_ms = self.heartbeat_ms.load(Ordering::Relaxed);
         session.hostname = codec::decode::<NodeDescription>(&register.description).unwrap().hostname;
         register.data_path_address.parse::<std::net::IpAddr>().unwrap();
-        session.send_frame(ToWorker::Welcome(Welcome { session_id: "s".into(), heartbeat_ms })).await;
+        session
+            .send_frame(ToWorker::Welcome(Welcome { session_id: "s".into(), heartbeat_ms, format_version: 0 }))
+            .await;
         session
     }
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use shoal_network::PortReadiness;
 use shoal_proto::model::{
-    GenericResources, Id, LocalNetwork, Meta, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceId,
-    ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus, TaskTraffic, Timestamp,
-    Version,
+    GenericResources, HeldImage, Id, ImageDigest, ImageGrant, ImagePeer, LocalNetwork, Meta, NetworkAssignment,
+    NetworkId, NodeId, Peers, PullCredentials, ServiceId, ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec,
+    TaskState, TaskStatus, TaskTraffic, Timestamp, Version,
 };
 use shoal_worker_core::{
     AdoptedState, ContainerExit, EndpointInfo, EndpointPlan, Failure, FailureKind, Input, ProbedHost,
@@ -18,6 +18,7 @@ use shoal_worker_core::{
 use tokio::sync::{mpsc, watch};
 
 use crate::executor::traits::{Containers, CreateRequest, Endpoints, ExistingContainer, Images, Started, TaskEndpoint};
+use crate::peer_images::FetchError;
 use crate::testing::task_id;
 
 pub(super) fn node() -> NodeId {
@@ -84,6 +85,25 @@ impl Images for FakeImages {
             Some(message) => Err(Failure { message: message.clone(), kind: FailureKind::Fatal }),
             None => Ok("sha256:1".to_owned()),
         }
+    }
+
+    async fn fetch(
+        &self,
+        image: &str,
+        _peer: &ImagePeer,
+        report: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, FetchError> {
+        self.ensure(image, None, report).await.map_err(FetchError::Failed)
+    }
+
+    fn set_grants(&self, _grants: BTreeSet<ImageGrant>) {}
+
+    fn held(&self) -> Vec<(ImageDigest, HeldImage)> {
+        Vec::new()
+    }
+
+    fn changes(&self) -> watch::Receiver<()> {
+        watch::channel(()).1
     }
 }
 

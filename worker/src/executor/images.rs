@@ -1,0 +1,147 @@
+//! Implements the executor's trait for images, with the image store and the peer service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use shoal_image::{ImageError, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth};
+use shoal_proto::model::{HeldImage, ImageDigest, ImageGrant, ImagePeer, Platform, PullCredentials};
+use shoal_worker_core::Failure;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::{Instant, interval_at};
+
+use super::failure::{fatal, temporary};
+use super::traits::Images;
+use crate::limits::{PULL_PROGRESS_QUEUE_CAPACITY, PULL_REPORT_INTERVAL};
+use crate::peer_images::{FetchError, PeerImages};
+
+/// The image store, with the pull policy of services.
+#[derive(Debug, Clone)]
+pub(crate) struct StoreImages {
+    pub(crate) store: ImageStore,
+    pub(crate) peers: PeerImages,
+    /// Use a local image without contacting the registry.
+    pub(crate) prefer_offline: bool,
+    /// Wakes the image collector after a download.
+    pub(crate) downloaded: Arc<Notify>,
+}
+
+#[async_trait]
+impl Images for StoreImages {
+    async fn ensure(
+        &self,
+        image: &str,
+        credentials: Option<&PullCredentials>,
+        report: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, Failure> {
+        let reference = Reference::parse(image).map_err(|error| fatal(&error))?;
+        let local = || {
+            let named = self.store.resolve_local(&reference).map(|record| record.id);
+            named.or_else(|| self.store.find_by_digest(reference.digest()?)).map(|id| id.to_string())
+        };
+        // A digest is immutable, so a local copy is always current.
+        if (self.prefer_offline || reference.digest().is_some())
+            && let Some(id) = local()
+        {
+            return Ok(id);
+        }
+        let auth = credentials.and_then(|credentials| RegistryAuth::decode(&credentials.registry_auth.0));
+        let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
+        let pull =
+            self.store.pull(&reference, PullOptions { auth, platform: None, origin: PullOrigin::Task }, Some(progress));
+        let (pulled, ()) = tokio::join!(pull, report_progress(updates, report));
+        match pulled {
+            Ok(pulled) => {
+                if !pulled.up_to_date {
+                    self.downloaded.notify_one();
+                }
+                Ok(pulled.id.to_string())
+            }
+            Err(error) => match local() {
+                Some(id) => {
+                    let reason = super::chain(&error);
+                    tracing::warn!(image, %reason, "failed to pull the image; using the local copy");
+                    Ok(id)
+                }
+                None => Err(pull_failure(&error)),
+            },
+        }
+    }
+
+    async fn fetch(
+        &self,
+        image: &str,
+        peer: &ImagePeer,
+        report: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, FetchError> {
+        let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
+        let (fetched, ()) = tokio::join!(self.peers.fetch(image, peer, progress), report_progress(updates, report));
+        self.downloaded.notify_one();
+        fetched.map(|id| id.to_string())
+    }
+
+    fn set_grants(&self, grants: BTreeSet<ImageGrant>) {
+        self.peers.set_grants(grants);
+    }
+
+    fn held(&self) -> Vec<(ImageDigest, HeldImage)> {
+        by_digest(self.store.held())
+    }
+
+    fn changes(&self) -> watch::Receiver<()> {
+        self.store.changes()
+    }
+}
+
+/// A name that does not resolve is usually a mistake, and retrying would only delay the report.
+fn pull_failure(error: &ImageError) -> Failure {
+    if error.is_unreachable() && !error.is_unresolvable() { temporary(error) } else { fatal(error) }
+}
+
+/// Reports a pull's progress periodically until it ends.
+async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn(String) + Send + Sync)) {
+    let mut totals = PullTotals::default();
+    let mut due = interval_at(Instant::now() + PULL_REPORT_INTERVAL, PULL_REPORT_INTERVAL);
+    loop {
+        tokio::select! {
+            progress = updates.recv() => match progress {
+                Some(progress) => totals.record(progress),
+                None => return,
+            },
+            _ = due.tick() => report(totals.sample(PULL_REPORT_INTERVAL).to_string()),
+        }
+    }
+}
+
+/// Merges the images of one index into one entry, and keeps the order.
+fn by_digest(images: Vec<shoal_image::HeldImage>) -> Vec<(ImageDigest, HeldImage)> {
+    let (mut merged, mut positions) = (Vec::new(), BTreeMap::new());
+    for image in images {
+        let Ok(digest) = image.digest.as_str().parse::<ImageDigest>() else { continue };
+        let position = *positions.entry(digest).or_insert_with(|| {
+            merged.push((digest, HeldImage { platforms: Vec::new(), in_registry: image.in_registry }));
+            merged.len() - 1
+        });
+        let platform = image.platform.map(|platform| Platform { architecture: platform.architecture, os: platform.os });
+        merged[position].1.platforms.extend(platform);
+    }
+    merged
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_worker_core::FailureKind;
+
+    use super::*;
+
+    #[test]
+    fn a_pull_is_not_retried_if_the_name_of_the_registry_does_not_resolve() {
+        let kind = |cause: &str| {
+            let (registry, url) = ("registry.example".to_owned(), "https://registry.example/v2/".to_owned());
+            let source = Arc::new(std::io::Error::other(cause));
+            pull_failure(&ImageError::Unreachable { registry, url, hint: "", source }).kind
+        };
+        assert_eq!(kind("dns error: failed to lookup address information"), FailureKind::Fatal);
+        assert_eq!(kind("tcp connect error: Connection refused"), FailureKind::Temporary);
+    }
+}
