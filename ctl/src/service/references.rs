@@ -100,8 +100,8 @@ fn not_found(kind: &'static str, flag: &FileFlag) -> Error {
     Error::Reference { kind, name: flag.source.clone() }
 }
 
-/// Adds the default tag to the image and, if the registry responds, its digest and platforms, so that every task runs
-/// the same image. If the registry does not respond, prints a warning and continues.
+/// Adds the default tag to the image and, if the registry or the manager has it, its digest and platforms, so that every
+/// task runs the same image. Otherwise, prints a warning and continues.
 pub(crate) async fn pin_image(client: &Client, registry: RegistryFlags, spec: &mut ServiceSpec) -> Result<(), Error> {
     let task = &mut spec.task_template;
     let image = container(task).image.clone();
@@ -113,7 +113,7 @@ pub(crate) async fn pin_image(client: &Client, registry: RegistryFlags, spec: &m
     if registry.no_resolve_image {
         return Ok(());
     }
-    let mut call = client.get(format!("/distribution/{tagged}/json"), "find the image");
+    let mut call = client.get(format!("/distribution/{tagged}/json"), "find the image").query("service", "1");
     if registry.with_registry_auth {
         call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &image)?);
     }

@@ -8,16 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine;
 use futures_util::StreamExt;
-use shoal_api::ApiError;
-use shoal_api::types::AuthConfig;
+use shoal_api::{ApiError, ImageBackend};
 use shoal_manager::watch_interval;
-use shoal_proto::model::{ControlRequest, PullCredentials, Rollback, Service, ServiceId};
+use shoal_proto::model::{ControlRequest, Rollback, Service, ServiceId};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Daemon;
 use super::control::ControlClient;
+use super::services::{auth_config, set_pin, without_digest};
 use crate::limits::{IMAGE_LOOKUP_TIMEOUT, IMAGE_LOOKUPS_MAX, IMAGE_WATCH_INTERVAL};
 
 impl Daemon {
@@ -69,12 +68,13 @@ impl Daemon {
     /// Updates a service if its tag now resolves to a different digest.
     async fn follow_tag(&self, control: &ControlClient, service: Service) -> Result<(), ApiError> {
         let container = &service.spec.task.container;
-        let auth = container.pull_credentials.as_ref().map(credentials).unwrap_or_default();
+        let auth = container.pull_credentials.as_ref().map(auth_config).unwrap_or_default();
         let mut spec = service.spec.clone();
-        let resolved = timeout(IMAGE_LOOKUP_TIMEOUT, self.resolve_image(&mut spec.task, auth));
-        resolved
+        let resolved = timeout(IMAGE_LOOKUP_TIMEOUT, self.inspect_distribution(without_digest(&container.image), auth));
+        let found = resolved
             .await
             .map_err(|_| ApiError::system(format!("timed out waiting for the registry of {}", container.image)))??;
+        set_pin(&mut spec.task, found);
         let image = &spec.task.container.image;
         if *image == container.image {
             return Ok(());
@@ -89,9 +89,4 @@ impl Daemon {
             .execute(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No })
             .await
     }
-}
-
-fn credentials(stored: &PullCredentials) -> AuthConfig {
-    let json = base64::engine::general_purpose::URL_SAFE.decode(&stored.registry_auth.0);
-    json.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
 }

@@ -1,6 +1,8 @@
 //! API backend for local images and registries.
 
-use std::collections::BTreeMap;
+mod pinning;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use async_trait::async_trait;
@@ -11,7 +13,7 @@ use shoal_api::types::{
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
 use shoal_image::{
-    self as image, ImageError, ImageFilters, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
+    self as image, ImageError, ImageFilters, ImageId, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -90,16 +92,22 @@ impl ImageBackend for Daemon {
 
     async fn inspect_distribution(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
         let reference = parse(name)?;
-        let found =
-            self.images().distribution(&reference, registry_auth(auth)).await.map_err(|error| image_error(&error))?;
-        Ok(DistributionInspect {
-            descriptor: descriptor(found.descriptor),
-            platforms: found.platforms.into_iter().map(platform).collect(),
-        })
+        let found = self.images().distribution(&reference, registry_auth(auth)).await;
+        found.map(distribution).map_err(|error| image_error(&error))
+    }
+
+    async fn resolve_service_image(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
+        self.find_pin(&parse(name)?, auth).await.map(distribution).map_err(|error| image_error(&error))
     }
 }
 
 impl Daemon {
+    /// Returns the images that the leader relies on this node to keep.
+    pub(super) fn images_kept_for_swarm(&self) -> BTreeSet<ImageId> {
+        let find = |name: &String| self.images().find_by_digest(Reference::parse(name).ok()?.digest()?);
+        self.worker.assignments().kept_images.iter().filter_map(find).collect()
+    }
+
     /// Clients match on whether the container that uses an image is running or stopped, which the store does not know.
     fn removal_error(&self, error: &ImageError) -> ApiError {
         let ImageError::InUse { image, container } = error else { return image_error(error) };
@@ -346,6 +354,13 @@ fn image_config(config: image::ContainerConfig) -> types::ImageConfig {
         stop_signal: config.stop_signal,
         shell: config.shell.unwrap_or_default(),
         on_build: config.on_build,
+    }
+}
+
+fn distribution(found: image::Distribution) -> DistributionInspect {
+    DistributionInspect {
+        descriptor: descriptor(found.descriptor),
+        platforms: found.platforms.into_iter().map(platform).collect(),
     }
 }
 

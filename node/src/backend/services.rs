@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_trait::async_trait;
 use base64::Engine;
 use shoal_api::types::{
-    AuthConfig, Filters, Forecast, PlanRequest, Service, ServiceCreateResponse, ServiceExplanation, ServiceSpec,
-    ServiceUpdateResponse, Survival, Task, TaskEndpoint, TaskExplanation,
+    AuthConfig, DistributionInspect, Filters, Forecast, PlanRequest, Service, ServiceCreateResponse,
+    ServiceExplanation, ServiceSpec, ServiceUpdateResponse, Survival, Task, TaskEndpoint, TaskExplanation,
 };
 use shoal_api::{
-    ApiError, LogFeed, LogsQuery, RegistryAuthFrom, ServiceBackend, ServiceCreateQuery, ServiceListQuery,
+    ApiError, ImageBackend, LogFeed, LogsQuery, RegistryAuthFrom, ServiceBackend, ServiceCreateQuery, ServiceListQuery,
     ServiceUpdateQuery,
 };
 use shoal_proto::model::{
@@ -39,7 +39,8 @@ impl ServiceBackend for Daemon {
         let mut spec = self.convert_service_spec(spec).await?;
         generate_name_if_empty(&mut spec);
         spec.task.container.pull_credentials = query.registry_auth.as_ref().map(credentials);
-        if query.resolve_image {
+        // Old clients expect the daemon to pin the image.
+        if query.resolve_image && !spec.task.container.image.contains('@') {
             self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
         }
         let (id, warnings) = control.create_service(ControlRequest::CreateService { spec: Box::new(spec) }).await?;
@@ -70,6 +71,7 @@ impl ServiceBackend for Daemon {
     ) -> Result<ServiceUpdateResponse, ApiError> {
         let control = self.control()?;
         let current = control.service(id).await?.service;
+        let (image, force_update) = (current.spec.task.container.image.clone(), current.spec.task.force_update);
         convert::keep_bindings(&mut spec, &current.spec.endpoint);
         // Convert a rollback's spec leniently, because an earlier release may have accepted values that this one
         // rejects.
@@ -85,8 +87,14 @@ impl ServiceBackend for Daemon {
                 current.previous_spec.and_then(|previous| previous.task.container.pull_credentials)
             }
         };
-        if query.resolve_image {
+        if query.resolve_image && !spec.task.container.image.contains('@') {
             self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
+        } else if !query.rollback && spec.task.force_update != force_update && spec.task.container.image == image {
+            // A forced update picks up a rebuild of an image that is in no registry.
+            let auth = spec.task.container.pull_credentials.as_ref().map(auth_config).unwrap_or_default();
+            if self.is_pinned_locally(&image, auth.clone()).await {
+                self.pin_image(&mut spec.task, auth).await;
+            }
         }
         let rollback = if query.rollback { Rollback::Previous } else { Rollback::No };
         let request = ControlRequest::UpdateService {
@@ -249,31 +257,35 @@ fn credentials(auth: &AuthConfig) -> PullCredentials {
     PullCredentials { registry_auth: Sensitive(encoded) }
 }
 
+/// The inverse of [`credentials`].
+pub(super) fn auth_config(stored: &PullCredentials) -> AuthConfig {
+    let json = base64::engine::general_purpose::URL_SAFE.decode(&stored.registry_auth.0);
+    json.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+}
+
 impl Daemon {
-    /// Pins the image to its current digest, which old clients expect the daemon to do. If the lookup fails, the tag is
-    /// kept and each worker resolves it.
+    /// Pins the image to the digest that its tag currently points to. If the lookup fails, the image stays as it is.
     async fn pin_image(&self, task: &mut model::TaskSpec, auth: AuthConfig) {
-        if !task.container.image.contains('@')
-            && let Err(error) = self.resolve_image(task, auth).await
-        {
-            let image = &task.container.image;
-            tracing::warn!(%image, %error, "failed to resolve the image digest; using the tag");
+        let tag = without_digest(&task.container.image).to_owned();
+        match self.resolve_service_image(&tag, auth).await {
+            Ok(found) => set_pin(task, found),
+            Err(error) => tracing::warn!(image = tag, %error, "failed to resolve the image digest"),
         }
     }
+}
 
-    /// Sets the task's image to the digest that its tag currently points to, and its platforms to those that the image
-    /// supports.
-    pub(super) async fn resolve_image(&self, task: &mut model::TaskSpec, auth: AuthConfig) -> Result<(), ApiError> {
-        let tag = task.container.image.split('@').next().unwrap_or_default();
-        let found = shoal_api::ImageBackend::inspect_distribution(self, tag, auth).await?;
-        task.container.image = format!("{tag}@{}", found.descriptor.digest);
-        // As in the Docker CLI, leave out the architecture for 32-bit ARM, because hosts report it under many names.
-        let named = |architecture: String| if architecture == "arm" { String::new() } else { architecture };
-        let platforms = found.platforms.into_iter();
-        task.placement.platforms =
-            platforms.map(|it| model::Platform { architecture: named(it.architecture), os: it.os }).collect();
-        Ok(())
-    }
+pub(super) fn without_digest(image: &str) -> &str {
+    image.split('@').next().unwrap_or_default()
+}
+
+/// Sets the digest of the task's image, and its platforms to those that the image supports.
+pub(super) fn set_pin(task: &mut model::TaskSpec, found: DistributionInspect) {
+    task.container.image = format!("{}@{}", without_digest(&task.container.image), found.descriptor.digest);
+    // As in the Docker CLI, leave out the architecture for 32-bit ARM, because hosts report it under many names.
+    let named = |architecture: String| if architecture == "arm" { String::new() } else { architecture };
+    let platforms = found.platforms.into_iter();
+    task.placement.platforms =
+        platforms.map(|it| model::Platform { architecture: named(it.architecture), os: it.os }).collect();
 }
 
 #[cfg(test)]

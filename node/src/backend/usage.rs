@@ -91,9 +91,11 @@ impl UsageBackend for Daemon {
 
     async fn prune_images(&self, query: PruneQuery) -> Result<ImagesPruneResponse, ApiError> {
         let dangling_only = !query.filters.values("dangling").any(|value| matches!(value, "false" | "0"));
+        let kept = self.images_kept_for_swarm();
         let pruned = self.images().prune(move |image| {
             let built = Timestamp(image.created_seconds().saturating_mul(1_000_000_000));
             (!dangling_only || image.repo_tags.is_empty())
+                && !kept.contains(&image.id)
                 && matches_prune_query(built, image.config.labels.clone().into_iter().collect(), &query)
         });
         let pruned = pruned.await.map_err(|error| image_error(&error))?;

@@ -1,17 +1,30 @@
 //! The handler that queries a registry about an image.
+//!
+//! Programs use this route to learn whether an image was pushed, so a local image is considered only for a client that is
+//! pinning a service's image: the Docker CLI, which uses the route for nothing else, or one that passes `service=1`.
 
 use axum::extract::{Path, State};
+use axum::http::HeaderMap;
+use axum::http::header::USER_AGENT;
 
 use super::app::App;
-use super::params::RegistryAuth;
+use super::params::{Params, RegistryAuth};
 use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 
 pub(super) async fn inspect(
     State(app): State<App>,
     Path(rest): Path<String>,
+    params: Params,
+    headers: HeaderMap,
     RegistryAuth(auth): RegistryAuth,
 ) -> HandlerResult {
     let name = rest.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
-    response::json(&app.backend.inspect_distribution(name, auth.unwrap_or_default()).await?)
+    let is_docker_cli = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
+    let found = if params.flag_or("service", is_docker_cli) {
+        app.backend.resolve_service_image(name, auth.unwrap_or_default()).await?
+    } else {
+        app.backend.inspect_distribution(name, auth.unwrap_or_default()).await?
+    };
+    response::json(&found)
 }

@@ -1,0 +1,133 @@
+//! Chooses the digest to which a service's image is pinned: the registry's, or that of this manager's own copy.
+//!
+//! An image that is in no registry is pinned by its ID, and the nodes fetch it from each other. Invariant: while a tag
+//! points to the same image, neither a push nor an outage of the registry changes the digest that its services use.
+
+use std::collections::BTreeSet;
+
+use shoal_api::types::AuthConfig;
+use shoal_image::{Digest, Distribution, ImageError, ImageRecord, Reference};
+use shoal_proto::format::FormatVersion;
+
+use super::registry_auth;
+use crate::backend::Daemon;
+
+/// The digests of the local image that a reference names.
+#[derive(Debug)]
+struct LocalDigests {
+    id: Digest,
+    /// Those with which it was pulled from or pushed to the reference's repository.
+    in_registry: Vec<Digest>,
+}
+
+impl LocalDigests {
+    fn new(reference: &Reference, image: &ImageRecord) -> Self {
+        let names = image.repo_digests.iter().filter_map(|name| Reference::parse(name).ok());
+        let digests = names.filter(|name| name.name() == reference.name()).filter_map(|name| name.digest().cloned());
+        Self { id: image.id.0.clone(), in_registry: digests.filter(|digest| *digest != image.id.0).collect() }
+    }
+
+    /// Returns the digest to use when the registry does not answer. `pinned` has those that services use for the tag.
+    fn fallback(&self, pinned: &BTreeSet<Digest>) -> Option<&Digest> {
+        let in_use = self.in_registry.iter().chain([&self.id]).find(|digest| pinned.contains(*digest));
+        in_use.or_else(|| match self.in_registry.first() {
+            None => Some(&self.id),
+            // Tasks do not move local tags, so this copy may be older than the image that the services run.
+            Some(digest) => pinned.is_empty().then_some(digest),
+        })
+    }
+
+    /// Returns whether the registry's digest is that of this image, which services still know only by its ID.
+    fn is_pinned_by_id(&self, found: &Digest, pinned: &BTreeSet<Digest>) -> bool {
+        self.in_registry.contains(found) && pinned.contains(&self.id) && !pinned.contains(found)
+    }
+}
+
+impl Daemon {
+    /// Describes the image for a service. Fails with the registry's error if there is no usable local image either.
+    pub(super) async fn find_pin(&self, reference: &Reference, auth: AuthConfig) -> Result<Distribution, ImageError> {
+        let found = self.images().distribution(reference, registry_auth(auth)).await;
+        match self.local_pin(reference, found.as_ref().ok()).await {
+            Some(local) => Ok(local),
+            None => found,
+        }
+    }
+
+    async fn local_pin(&self, reference: &Reference, found: Option<&Distribution>) -> Option<Distribution> {
+        let image = self.images().resolve_local(reference)?;
+        // An image with a manifest was not built here.
+        if found.is_some() && (image.manifest.is_some() || reference.digest().is_some()) {
+            return None;
+        }
+        let (control, local) = (self.control().ok()?, LocalDigests::new(reference, &image));
+        // A node that is still joining has not reported its version.
+        let mut nodes = control.nodes().await.ok()?.into_iter().map(|view| view.node.description);
+        if nodes.any(|node| node.format_version < FormatVersion::V5 && !node.hostname.is_empty()) {
+            return None;
+        }
+        let services = control.services().await.ok()?;
+        let used = services.iter().filter_map(|view| Reference::parse(&view.service.spec.task.container.image).ok());
+        let same_tag = used.filter(|used| (used.name(), used.tag()) == (reference.name(), reference.tag()));
+        let pinned: BTreeSet<Digest> = same_tag.filter_map(|used| used.digest().cloned()).collect();
+        let digest = match (found, reference.digest()) {
+            (Some(found), _) => local.is_pinned_by_id(&found.descriptor.digest, &pinned).then_some(&local.id),
+            (None, Some(digest)) => Some(digest),
+            (None, None) => local.fallback(&pinned),
+        };
+        self.images().local_distribution(digest?).await
+    }
+
+    /// Returns whether a service's image has a tag and is pinned to an image that is in no registry.
+    pub(in crate::backend) async fn is_pinned_locally(&self, image: &str, auth: AuthConfig) -> bool {
+        let Ok(reference) = Reference::parse(image) else { return false };
+        let (Some(tag), Some(digest)) = (reference.tag(), reference.digest()) else { return false };
+        if let Some(id) = self.images().find_by_digest(digest) {
+            return id.0 == *digest;
+        }
+        // This manager lacks the pinned image. That matters only if it has built another one under the tag.
+        let tagged = reference.at_tag(tag).ok().and_then(|tagged| self.images().resolve_local(&tagged));
+        if tagged.is_none_or(|image| !LocalDigests::new(&reference, &image).in_registry.is_empty()) {
+            return false;
+        }
+        // A name without a registry stands for Docker Hub, which an isolated swarm never reaches.
+        let found = self.images().distribution(&reference, registry_auth(auth)).await;
+        found.is_err_and(|error| !error.is_unreachable() || reference.registry() == "docker.io")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn digest(name: &str) -> Digest {
+        Digest::sha256(name.as_bytes())
+    }
+
+    fn digests<T: FromIterator<Digest>>(names: &str) -> T {
+        names.split_whitespace().map(digest).collect()
+    }
+
+    #[test]
+    fn without_the_registry_a_service_keeps_its_digest_unless_the_image_was_rebuilt() {
+        for (in_registry, pinned, expected) in [
+            ("", "", Some("id")),
+            ("", "older", Some("id")),
+            ("manifest", "", Some("manifest")),
+            ("manifest", "id", Some("id")),
+            ("index manifest", "manifest other", Some("manifest")),
+            ("manifest", "newer", None),
+        ] {
+            let local = LocalDigests { id: digest("id"), in_registry: digests(in_registry) };
+            assert_eq!(local.fallback(&digests(pinned)), expected.map(digest).as_ref(), "{in_registry}; {pinned}");
+        }
+    }
+
+    #[test]
+    fn a_push_does_not_change_the_digest_of_a_service() {
+        let local = LocalDigests { id: digest("id"), in_registry: digests("manifest") };
+        assert!(local.is_pinned_by_id(&digest("manifest"), &digests("id")));
+        for (found, pinned) in [("manifest", ""), ("manifest", "id manifest"), ("newer", "id")] {
+            assert!(!local.is_pinned_by_id(&digest(found), &digests(pinned)), "{found}; {pinned}");
+        }
+    }
+}
