@@ -39,7 +39,12 @@ fn row(volume: &Volume) -> Row {
     let cluster_field =
         |text: fn(&ClusterVolume) -> String| volume.cluster_volume.as_ref().map_or("N/A".to_owned(), text);
     let labels: Vec<String> = volume.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let error = volume.status.get("Error").map(|error| format!(": {error}")).unwrap_or_default();
+    let error = volume
+        .status
+        .get("Error")
+        .and_then(|error| error.as_str())
+        .map(|error| format!(": {error}"))
+        .unwrap_or_default();
     Row::default()
         .with("Name", &volume.name)
         .with("Driver", &volume.driver)

@@ -315,6 +315,9 @@ pub trait NetworkBackend: Send + Sync + 'static {
     /// With `force`, a missing volume is not an error.
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError>;
 
+    /// Asks the volume plugins for a volume, with its status. Returns `None` if none has it.
+    async fn inspect_plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError>;
+
     /// Filter keys: dangling, driver, label, name.
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError>;
 }

@@ -122,7 +122,7 @@ const HOST_CONFIG: Schema = &[
     ("UsernsMode", RefusedExcept(&["host"])),
     ("Isolation", RefusedExcept(&["default"])),
     ("Runtime", RefusedExcept(&["shoal", "runc", "io.containerd.runc.v2"])),
-    ("VolumeDriver", NoEffect("the only driver is `local`; with another name, a container that needs it is refused")),
+    ("VolumeDriver", Applied),
     ("ContainerIDFile", FOR_CLIENT),
     ("Mounts", Object(CONTAINER_MOUNT)),
 ];

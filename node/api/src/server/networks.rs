@@ -74,7 +74,10 @@ pub(super) async fn inspect_volume(State(app): State<App>, Path(name): Path<Stri
     let mut local = Filters::default();
     local.insert("driver", "local");
     let mut messages = vec![format!("get {name}: no such volume")];
-    for filters in [local, Filters::default()] {
+    for (filters, asks_plugins) in [(local, false), (Filters::default(), true)] {
+        if asks_plugins && let Some(volume) = app.backend.inspect_plugin_volume(&name).await? {
+            return response::json(&volume);
+        }
         let listed = app.backend.list_volumes(filters).await?;
         if let Some(volume) = listed.volumes.iter().find(is_match) {
             return response::json(volume);

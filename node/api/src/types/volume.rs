@@ -1,5 +1,7 @@
 //! Types for local volumes and cluster volumes.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::json::unset;
@@ -20,9 +22,9 @@ pub struct Volume {
     pub options: Option<StringMap>,
     /// `local` or `global`.
     pub scope: String,
-    /// For a cluster volume, the `Error` key holds the plugin's last error.
+    /// What a volume plugin reports. For a cluster volume, the `Error` key holds the CSI plugin's last error.
     #[serde(skip_serializing_if = "unset")]
-    pub status: StringMap,
+    pub status: BTreeMap<String, serde_json::Value>,
     #[serde(skip_serializing_if = "unset")]
     pub usage_data: Option<VolumeUsage>,
 }

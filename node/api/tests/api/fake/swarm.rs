@@ -169,6 +169,10 @@ impl NetworkBackend for Fake {
         Ok(())
     }
 
+    async fn inspect_plugin_volume(&self, _name: &str) -> Result<Option<Volume>, ApiError> {
+        Ok(None)
+    }
+
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
         self.record(format!("list_volumes({})", filters.to_json()));
         let volume = Volume { name: "data".into(), driver: "local".into(), scope: "local".into(), ..Volume::default() };
