@@ -10,19 +10,21 @@ use clap::ArgMatches;
 use sd_notify::NotifyState;
 use shoal_api::{ListenAccess, Listener, ServerTls};
 use shoal_network::host_routes;
+use shoal_plugin::{Directories, Plugins};
 use shoal_proto::model::NodeDescription;
 use shoal_worker::csi::CsiPlugins;
 use shoal_worker::{Worker, WorkerConfig, WorkerError, WorkerHandle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::backend::Daemon;
+use crate::backend::{Daemon, DaemonParts};
 use crate::events::SwarmEvents;
 use crate::host::HostFacts;
 use crate::limits::DRAIN_TIMEOUT;
 use crate::listeners::{self, Activation, ActivationError, ApiSockets};
 use crate::logging::{LogError, LogLevel};
 use crate::pidfile::{Pidfile, PidfileError};
+use crate::plugins::{LoadedPlugins, ManagedPluginError};
 use crate::roots::{RootError, Roots};
 use crate::settings::{Settings, SettingsError};
 use crate::swarm::{SwarmHandle, SwarmNode, SwarmNodeConfig};
@@ -60,6 +62,9 @@ pub enum DaemonError {
     /// The worker failed to start.
     #[error(transparent)]
     Worker(#[from] WorkerError),
+    /// The managed plugins cannot be listed.
+    #[error(transparent)]
+    Plugins(#[from] ManagedPluginError),
     /// The registry settings are invalid.
     #[error(transparent)]
     Images(shoal_image::ImageError),
@@ -161,7 +166,9 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let description = NodeDescription { generic, routes: host_routes(), ..facts.description(&settings.labels) };
     let config = worker_config(&settings, description.clone());
     let peers = config.peers.clone();
+    let plugins = LoadedPlugins::open(&settings.data_root, &settings.exec_root, config.plugins.clone())?;
     let (runner, worker, events) = Worker::start(config).await?;
+    let managed_plugins = plugins.start(worker.containers().keeper().clone());
     let runner = tokio::spawn(runner.run());
     worker.containers().set_api_sockets(mountable).await;
     let config = SwarmNodeConfig {
@@ -174,10 +181,12 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let node = tokio::spawn(node.run());
     let (watcher, events) = SwarmEvents::new(swarm.clone(), settings.exec_root.join("events"));
     let watcher = tokio::spawn(watcher.run());
-    let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), swarm.clone(), worker.clone(), events));
+    let parts = DaemonParts { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events };
+    let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), parts));
     let stopping = CancellationToken::new();
     let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));
-    let volumes = Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone()));
+    let volumes =
+        Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone(), worker.plugins().clone()));
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
     let clients = serve_clients(listeners, Arc::clone(&backend), swarm.clone(), notifier.clone(), stopping.clone());
     let api = requests.spawn(clients);
@@ -227,6 +236,7 @@ async fn serve_clients(
 }
 
 fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerConfig {
+    let plugins = Plugins::new(settings.plugin_dir.as_deref().map(Directories::only).unwrap_or_default());
     let defaults = WorkerConfig::new(&settings.data_root, &settings.exec_root, runtime_binary());
     WorkerConfig {
         description,
@@ -241,7 +251,8 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
         default_ulimits: settings.protection.ulimits.clone(),
         no_new_privileges: settings.protection.no_new_privileges,
         default_seccomp_profile: settings.protection.seccomp_profile.clone(),
-        csi_plugins: CsiPlugins::new(settings.csi_plugins.clone()),
+        csi_plugins: CsiPlugins::new(settings.csi_plugins.clone(), plugins.clone()),
+        plugins,
         default_log_driver: Some(settings.log_driver.clone()),
         prefer_offline_image: std::env::var("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE").is_ok_and(|value| value == "1"),
         tunnel_key_age: settings.tunnel_key_age.unwrap_or(defaults.tunnel_key_age),

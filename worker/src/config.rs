@@ -7,6 +7,7 @@ use std::time::Duration;
 use shoal_engine::CDI_SPEC_DIRS;
 use shoal_image::{DEFAULT_COLLECTION_THRESHOLD, RegistrySettings};
 use shoal_peer::Peers;
+use shoal_plugin::Plugins;
 use shoal_proto::model::{DnsConfig, LogDriver, NodeDescription, Ulimit};
 pub use shoal_runtime::seccomp::SeccompProfile;
 pub use shoal_runtime::spec::RlimitKind;
@@ -46,6 +47,8 @@ pub struct WorkerConfig {
     pub default_seccomp_profile: SeccompProfile,
     /// Subnets and filtering of the bridges on this host.
     pub bridges: BridgeSettings,
+    /// The managed plugins and the socket plugins of this host.
+    pub plugins: Plugins,
     /// CSI plugins that mount cluster volumes.
     pub csi_plugins: CsiPlugins,
     /// Log driver for containers whose spec sets none. `None` means json-file without rotation.
@@ -115,6 +118,7 @@ impl WorkerConfig {
             no_new_privileges: false,
             default_seccomp_profile: SeccompProfile::Default,
             bridges: BridgeSettings::default(),
+            plugins: Plugins::default(),
             csi_plugins: CsiPlugins::default(),
             default_log_driver: None,
             prefer_offline_image: false,

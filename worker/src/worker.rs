@@ -11,6 +11,7 @@ use shoal_engine::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEven
 use shoal_engine::{ContainerDefaults, Engine, EngineParts, KEEPER_DIRECTORY, Supervisor};
 use shoal_image::{ImageStore, StoreConfig};
 use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
+use shoal_plugin::Plugins;
 use shoal_proto::model::{AssignmentSet, NodeDescription};
 use shoal_runtime::client::{Keeper, KeeperOptions};
 use shoal_volume::Volumes;
@@ -90,6 +91,7 @@ impl Worker {
         let Self { config, parts, mut requests, events, swarm, driver, supervisor } = self;
         let mounter = Mounter::new(parts.cluster_volumes.clone(), parts.containers.clone(), &config);
         let hostname = parts.hostname.clone();
+        let plugins = config.plugins.clone();
         let mut membership = Membership { config, parts, events, swarm, driver, is_shutting_down: false };
         let serving = async {
             while let Some(request) = requests.recv().await {
@@ -99,6 +101,7 @@ impl Worker {
         tokio::select! {
             () = serving => {}
             () = mounter.run() => {}
+            () = plugins.run() => {}
             () = supervisor.run() => {}
             () = follow_hostname(&hostname) => {}
         }
@@ -234,7 +237,8 @@ impl Parts {
         let images =
             ImageStore::open(&StoreConfig { root: config.data_root.clone(), registries: config.registries.clone() });
         let images = images.map_err(WorkerError::Images)?;
-        let volumes = Volumes::open(&config.data_root).map_err(|error| WorkerError::Containers(error.into()))?;
+        let volumes = Volumes::with_plugins(&config.data_root, config.plugins.clone())
+            .map_err(|error| WorkerError::Containers(error.into()))?;
         let keeper_directory = config.exec_root.join(KEEPER_DIRECTORY);
         create_root(&keeper_directory)?;
         let mut options = KeeperOptions::in_directory(&config.runtime_binary, keeper_directory);
@@ -256,6 +260,7 @@ impl Parts {
             keeper,
             images: images.clone(),
             volumes: volumes.clone(),
+            plugins: config.plugins.clone(),
             networks: networks.clone(),
             events: events.clone(),
             defaults: container_defaults(config),
@@ -380,6 +385,12 @@ impl WorkerHandle {
     #[must_use]
     pub fn networks(&self) -> &HostNetworks {
         &self.parts.networks
+    }
+
+    /// The plugins of this host.
+    #[must_use]
+    pub fn plugins(&self) -> &Plugins {
+        self.parts.volumes.plugins()
     }
 
     /// The volumes of this host.
