@@ -1,6 +1,6 @@
 services:
   web:
-    image: 10.98.0.100:5000/web:${TAG:-1}
+    image: web:${TAG:-1}
     hostname: "{{.Node.Hostname}}"
     environment:
       SLOT: "{{.Task.Slot}}"

@@ -61,6 +61,17 @@ impl Registry {
         self.wait_ready();
     }
 
+    /// Returns the digest of each blob that was downloaded from a repository, once per download.
+    ///
+    /// # Panics
+    /// Panics if the registry's log cannot be read.
+    #[must_use]
+    pub fn blob_downloads(&self, repository: &str) -> Vec<String> {
+        let log = std::fs::read_to_string(self.directory.join("registry.log")).expect("failed to read the log");
+        let request = format!("\"GET /v2/{repository}/blobs/");
+        log.lines().filter_map(|line| Some(line.split_once(&request)?.1.split_once(' ')?.0.to_owned())).collect()
+    }
+
     fn wait_ready(&self) {
         wait_for("the registry responds", Duration::from_secs(20), || {
             let url = format!("http://{}/", self.address);

@@ -106,11 +106,10 @@ fn the_tutorial_works_as_written() {
     assert_eq!(count(&reader.step("sandbox.sh up"), &["host", "10.98.0."]), 3);
     reader.functions = reader.next_command("on()").to_owned();
 
-    assert!(reader.step("shoal build").ends_with("Successfully tagged 10.98.0.100:5000/web:1"));
+    assert!(reader.step("shoal build").ends_with("Successfully tagged web:1"));
     reader.step("shoal run");
     reader.observe(":7000/", |output| output == "trial - 1\n");
     reader.step("shoal rm");
-    reader.step("shoal push");
 
     assert!(reader.step("swarm init").contains("SWMTKN-1-"));
     reader.step("host2 shoal swarm join");
@@ -127,7 +126,6 @@ fn the_tutorial_works_as_written() {
     reader.observe("service logs", |log| count_responses(log, &hosts, "1") >= 4);
 
     assert!(count(&reader.step("VERSION=2"), &["Using cache"]) >= 2);
-    reader.step("shoal push");
     reader.step("TAG=2");
     reader.observe("service ps shop_web", |tasks| {
         // The failover below is only a test if host1 has tasks.
