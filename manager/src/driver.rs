@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{
-    Change, ChangeSet, ControlPlane, Input, Leadership, Member, Output, RequestId, Snapshot, SnapshotOutcome,
-    removal_target_exists,
+    Change, ChangeSet, ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId, Snapshot,
+    SnapshotOutcome, removal_target_exists,
 };
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeId, Role};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
