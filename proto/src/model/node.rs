@@ -187,7 +187,7 @@ impl NodeDescription {
 
     /// Returns what a CSI plugin has reported about the node.
     #[must_use]
-    pub fn csi_node(&self, driver: &str) -> Option<&super::CsiNode> {
+    pub fn csi_node(&self, driver: &str) -> Option<&CsiNode> {
         self.csi.iter().find(|(name, _)| is_same_plugin(name, driver)).map(|(_, node)| node)
     }
 }

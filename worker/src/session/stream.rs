@@ -1,6 +1,6 @@
 //! One session stream, from `Register` until it ends.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use shoal_network::{host_routes, host_routes_changed_from};
@@ -13,7 +13,7 @@ use shoal_proto::grpc::{
     Applied, Attachments, Cluster, Heartbeat, Images, ManagerFrame, PathFaults, Pressure, Register, TaskStatuses,
     Verified, VolumesReleased, WorkerFrame,
 };
-use shoal_proto::model::{self, AssignmentDiff, CsiNode, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey};
+use shoal_proto::model::{self, AssignmentDiff, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey};
 use shoal_worker_core::Input;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -26,6 +26,7 @@ use super::announcer::{Announcement, SessionAnnouncer};
 use super::manager_picker::ManagerPicker;
 use super::outgoing::PendingReports;
 use super::pressure::PressureGauge;
+use crate::csi::NodePlugins;
 use crate::limits::{
     ASSIGNMENT_BYTES_MAX, FRAME_QUEUE_CAPACITY, HEARTBEAT_DEFAULT, HEARTBEAT_RANGE, HEARTBEATS_MISSED, REGISTER_TIMEOUT,
 };
@@ -56,7 +57,7 @@ pub(super) enum SessionEnd {
     HostRenamed,
     #[error("this node's listen address changed; registering again")]
     AddressChanged,
-    #[error("a CSI plugin became available; registering again")]
+    #[error("this node's plugins changed; registering again")]
     PluginsChanged,
     #[error("the worker is stopping")]
     Stopped,
@@ -102,8 +103,8 @@ pub(super) struct Stream {
     registered_keys: Vec<TunnelKey>,
     /// The host routes that this session registered.
     routes: Vec<HostRoute>,
-    /// Signals when the CSI plugins change after registration.
-    plugins: watch::Receiver<BTreeMap<String, CsiNode>>,
+    /// Signals when the plugins change after registration.
+    plugins: watch::Receiver<NodePlugins>,
     pressure: PressureGauge,
 }
 
@@ -122,7 +123,7 @@ impl Stream {
         let registered_keys = parts.tunnel_keys.current();
         let routes = tokio::task::spawn_blocking(host_routes).await.map_err(|_| SessionEnd::Stopped)?;
         let mut plugins = parts.volumes.node_info();
-        let csi = plugins.borrow_and_update().clone();
+        let NodePlugins { csi, drivers } = plugins.borrow_and_update().clone();
         let mut hostname = parts.hostname.clone();
         let peer_address = parts.peer_address.borrow().clone();
         let description = NodeDescription {
@@ -131,6 +132,7 @@ impl Stream {
             tunnel_keys: registered_keys.clone(),
             routes: routes.clone(),
             csi,
+            plugins: [parts.description.plugins.clone(), drivers].concat(),
             ..parts.description.clone()
         };
         let register = Register {
