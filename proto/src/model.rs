@@ -24,6 +24,7 @@ mod lease;
 mod log;
 mod log_options;
 mod meta;
+mod moves;
 mod network;
 mod node;
 mod peers;
@@ -64,7 +65,7 @@ pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceE
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
 pub use id::{
-    AttachmentId, ClusterId, ContainerKey, Id, IdError, NetworkId, NodeId, SecretOrConfigId, ServiceId, TaskId,
+    AttachmentId, ClusterId, ContainerKey, Id, IdError, MoveId, NetworkId, NodeId, SecretOrConfigId, ServiceId, TaskId,
     VolumeId,
 };
 pub use image_distribution::{
@@ -75,6 +76,9 @@ pub use lease::{AT_MOST_ONE, LEASE, LEASE_EXPIRY};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
 pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogConfig, LogFormat, SyslogHeader};
 pub use meta::{Labels, Meta, Timestamp, Version};
+pub use moves::{
+    Move, MoveAssignment, MovePhase, MoveProgress, MoveReport, MoveReports, MoveRequest, MoveSubject, MoveView,
+};
 pub use network::{
     AddressFamilies, IpamConfig, Listening, LocalDriver, LocalNetwork, Network, NetworkDriver, NetworkSpec, PathFaults,
     PerHost, ProbedHost,

@@ -11,6 +11,8 @@ mod event;
 pub mod fault_test;
 mod host;
 mod limits;
+#[cfg(test)]
+mod move_test;
 mod network;
 mod queue;
 mod rng;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use shoal_manager_core::CloseReason;
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, AttachmentSpec, Departure, ImagePlan, ImageReport, NodeId, PathFaults, Revision,
-    TaskReport, Timestamp, Verification,
+    AssignmentDiff, AttachmentId, AttachmentSpec, Departure, ImagePlan, ImageReport, MoveReports, NodeId, PathFaults,
+    Revision, TaskReport, Timestamp, Verification,
 };
 
 use crate::host::SwarmInfo;
@@ -53,6 +53,7 @@ pub(crate) enum Up {
     Verified(Verification),
     Images(ImageReport),
     Attachments(BTreeMap<AttachmentId, AttachmentSpec>),
+    Moves(MoveReports),
     Closed,
 }
 

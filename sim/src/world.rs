@@ -12,6 +12,7 @@ pub(crate) mod fault_rates;
 mod health;
 mod images;
 mod managers;
+mod moves;
 mod nodes;
 mod streams;
 

@@ -372,5 +372,6 @@ fn resynced(tables: &Tables) -> ChangeSet {
     let changes = changes.chain(tables.volumes().map(|it| Change::Volume(created(it))));
     let changes = changes.chain(tables.services().map(|it| Change::Service(created(it))));
     let changes = changes.chain(tables.tasks().map(|it| Change::Task(created(it))));
+    let changes = changes.chain(tables.moves().map(|it| Change::Move(created(it))));
     ChangeSet { index: tables.index(), resynced: true, changes: changes.collect() }
 }

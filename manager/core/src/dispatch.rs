@@ -7,6 +7,7 @@ mod assignments;
 mod discovery;
 mod drain;
 mod endpoints;
+mod moves;
 mod secret_driver;
 mod secrets;
 mod session;
@@ -183,6 +184,11 @@ impl Dispatcher {
             // The data is immutable, and an object that tasks refer to cannot be removed.
             Change::SecretOrConfig(_) => {}
             Change::Volume(volume) => self.on_volume_change(volume),
+            Change::Move(object) => {
+                for node in object.id(|it| [it.source, it.target]).into_iter().flatten() {
+                    self.mark_stale(node, |stale| stale.moves = true);
+                }
+            }
             Change::Node(node) => return self.on_node_change(node, tables),
         }
         None

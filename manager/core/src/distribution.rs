@@ -112,6 +112,7 @@ impl Distribution {
                 let has_requests = |node: &NodeId| self.nodes.get(node).is_some_and(|it| !it.requests.is_empty());
                 self.stale_tasks.extend(nodes.filter(has_requests));
             }
+            Change::Move(object) => self.stale_tasks.extend(object.id(|object| object.target)),
             Change::Node(node) => {
                 let Some(id) = node.id(|node| node.id) else { return };
                 match pending.node(id).map(|node| node.status.state) {
@@ -305,8 +306,9 @@ impl Distribution {
     /// Finds out which of a node's requests are for its tasks.
     fn match_tasks(&mut self, node: NodeId, tables: &Tables) {
         let Some(record) = self.nodes.get_mut(&node).filter(|record| !record.requests.is_empty()) else { return };
-        let tasks =
-            tables.node_tasks(node).filter(|it| it.desired < TaskState::Shutdown && !it.status.state.is_terminal());
+        // The target of a move fetches the image before the task is stopped.
+        let tasks = tables.node_tasks(node).chain(tables.tasks_moving_to(node));
+        let tasks = tasks.filter(|it| it.desired < TaskState::Shutdown && !it.status.state.is_terminal());
         let references: BTreeSet<&String> = tasks.map(|task| &task.spec.container.image).collect();
         let used: BTreeSet<_> = references.into_iter().filter_map(|it| ImageDigest::of_reference(it)).collect();
         for (digest, request) in &mut record.requests {

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, Departure, ImageReport,
-    JoinTokens, NodeDescription, NodeId, NodePressure, PathFaults, ReleasedVolumes, Revision, Role, RootCa,
-    SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification,
+    JoinTokens, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults, ReleasedVolumes, Revision, Role,
+    RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification,
 };
 
 use crate::Member;
@@ -155,6 +155,8 @@ pub enum Input {
         #[serde(rename = "wishes")]
         requests: BTreeMap<AttachmentId, AttachmentSpec>,
     },
+    /// The state of all moves that a worker has been assigned in this session.
+    MoveReports { node: NodeId, session: SessionId, reports: MoveReports },
     /// A worker has compared its kernel state with its assignments.
     Verified { node: NodeId, session: SessionId, verification: Verification },
     /// The images that a worker has and needs.

@@ -10,6 +10,7 @@ mod dry_runs;
 mod heartbeats;
 mod leases;
 mod membership;
+mod moves;
 mod node_liveness;
 mod proposals;
 mod read_index;

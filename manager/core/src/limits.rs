@@ -1,10 +1,12 @@
 //! All limits and timing constants of this crate, each with its reason.
 
 mod distribution;
+mod moves;
 
 use std::time::Duration;
 
 pub(crate) use distribution::*;
+pub(crate) use moves::*;
 
 /// The maximum size of a Raft message, excluding snapshot data. It must exceed the largest entry (one batch of
 /// maximum-size objects) and stay below the managers' transport limit. A larger entry would never reach a follower.

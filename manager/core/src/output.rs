@@ -10,8 +10,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::codec::CodecError;
 use shoal_proto::model::{
-    AssignmentDiff, Cluster, ClusterId, ControlError, ControlReply, ImagePlan, Network, NetworkId, Node, NodeId, Role,
-    SecretOrConfig, SecretOrConfigId, Service, ServiceId, Task, TaskId, Volume, VolumeId,
+    AssignmentDiff, Cluster, ClusterId, ControlError, ControlReply, ImagePlan, Move, MoveId, Network, NetworkId, Node,
+    NodeId, Role, SecretOrConfig, SecretOrConfigId, Service, ServiceId, Task, TaskId, Volume, VolumeId,
 };
 
 use crate::store::StoreSnapshot;
@@ -225,6 +225,7 @@ pub enum Change {
     /// A cluster volume.
     Volume(Difference<Volume>),
     Task(Difference<Task>),
+    Move(Difference<Move>),
 }
 
 /// An object before and after a change. At least one of the two is set.
@@ -247,4 +248,5 @@ pub enum ObjectKey {
     #[serde(rename = "Payload")]
     SecretOrConfig(SecretOrConfigId),
     Volume(VolumeId),
+    Move(MoveId),
 }

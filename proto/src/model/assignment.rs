@@ -9,9 +9,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AttachmentId, Cidr, EndpointDigest, Listening, LocalNetwork, NetworkId, NetworkSpec, NodeId, PeerTable, PerHost,
-    PortConfig, SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId,
-    TaskStatus, TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
+    AttachmentId, Cidr, EndpointDigest, Listening, LocalNetwork, MoveAssignment, MoveId, NetworkId, NetworkSpec,
+    NodeId, PeerTable, PerHost, PortConfig, SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId,
+    StandaloneAttachment, Task, TaskId, TaskStatus, TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
 };
 
 /// Sequence number of the assignment sets within one session, starting at 1.
@@ -262,6 +262,10 @@ pub struct AssignmentDiff {
     /// Cluster volumes. They contain secrets, so they are not part of [`AssignmentSet`] either.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<VolumeId, Option<Arc<VolumeAssignment>>>,
+    /// The moves that wait for this node. They are not part of [`AssignmentSet`], because a node must not act on a saved
+    /// phase.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub moves: BTreeMap<MoveId, Option<Arc<MoveAssignment>>>,
     /// The Raft log index that the resulting set reflects.
     pub index: u64,
     /// Asks the node to compare its kernel state with this set and report the differences under this request number.
@@ -294,6 +298,7 @@ impl AssignmentDiff {
             && self.verify.is_none()
             && self.secrets_and_configs.is_empty()
             && self.volumes.is_empty()
+            && self.moves.is_empty()
     }
 
     /// Merges `next` into this diff. `next` must start at this diff's resulting revision.
@@ -310,6 +315,7 @@ impl AssignmentDiff {
             attachments,
             secrets_and_configs,
             volumes,
+            moves,
             index,
             verify,
         } = next;
@@ -327,6 +333,7 @@ impl AssignmentDiff {
         self.attachments.attachable.extend(attachments.attachable);
         self.secrets_and_configs.extend(secrets_and_configs);
         self.volumes.extend(volumes);
+        self.moves.extend(moves);
         self.verify = verify.or(self.verify);
     }
 }
@@ -350,6 +357,7 @@ impl AssignmentSet {
             }),
             secrets_and_configs: BTreeMap::new(),
             volumes: BTreeMap::new(),
+            moves: BTreeMap::new(),
             index: 0,
             verify: None,
         }

@@ -20,6 +20,8 @@ pub(crate) struct AgentProcess {
     pub(crate) saving: Option<StateUpdate>,
     pub(crate) operations: BTreeMap<u64, Action>,
     pub(crate) operations_started: u64,
+    /// The state of moves that is lost with the process.
+    pub(crate) transfers: super::moves::Transfers,
     pub(crate) grants: BTreeSet<ImageGrant>,
     /// The fetches for which the source has had a grant.
     pub(crate) admitted_fetches: BTreeSet<PullId>,
@@ -65,6 +67,7 @@ impl AgentProcess {
             saving: None,
             operations: BTreeMap::new(),
             operations_started: 0,
+            transfers: super::moves::Transfers::new(),
             grants: BTreeSet::new(),
             admitted_fetches: BTreeSet::new(),
             timer: None,

@@ -31,6 +31,8 @@ pub(crate) struct Kernel {
     pub(crate) saved: PersistedState,
     /// Until when containers that need a lease may run, in simulated time.
     pub(crate) lease: Timestamp,
+    /// The data that moves transfer, and their records.
+    pub(crate) data: super::moves::HostData,
     starts: u64,
 }
 

@@ -7,6 +7,7 @@ mod agent;
 mod disk;
 mod kernel;
 mod manager;
+pub(crate) mod moves;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -31,6 +31,7 @@ impl<S: Scenario> World<S> {
         let (networks, containers) = self.hosts[host.0].kernel.adopt();
         containers.iter().for_each(|found| self.schedule_health_check(host, found.task));
         self.feed_attachments(host);
+        self.feed_move_records(host);
         self.feed_images(host);
         self.feed_agent(host, Input::NetworksFound(networks));
         self.feed_agent(host, Input::Adopted(containers));
@@ -102,6 +103,7 @@ impl<S: Scenario> World<S> {
                 Action::RenewLease { number } => self.send_to_leader(host, Up::Renew(number)),
                 Action::ReportImages(report) => self.send_to_leader(host, Up::Images(report)),
                 Action::GrantImages(grants) => self.grant_images(host, grants),
+                Action::ReportMoves(reports) => self.report_moves(host, reports),
                 Action::AnnounceShutdown => self.announce(host, Departure::Shutdown),
                 Action::HoldLease { until } => self.hold_lease(host, until),
                 Action::Resync => self.end_session(host, None),
@@ -139,7 +141,7 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    fn session_of(&self, host: HostId) -> Option<SessionId> {
+    pub(super) fn session_of(&self, host: HostId) -> Option<SessionId> {
         self.hosts[host.0].agent.as_ref()?.session.as_ref().map(|session| session.id)
     }
 

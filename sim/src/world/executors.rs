@@ -74,6 +74,9 @@ impl<S: Scenario> World<S> {
     pub(crate) fn on_operation_done(&mut self, host: HostId, operation: u64) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         let Some(action) = agent.operations.remove(&operation) else { return };
+        if self.move_step_waits(host, &action) {
+            return self.begin_operation(host, action);
+        }
         let fails = self.fault_rates.operation_fails(&mut self.rng);
         let input = if fails { self.fail_operation(&action) } else { self.apply_operation(host, &action) };
         self.trace.record(self.queue.now(), "done", host.0 as u64, || format!("{host:?} {action}: {fails}"));
@@ -87,6 +90,9 @@ impl<S: Scenario> World<S> {
 
     /// Applies an operation to the kernel and returns the input that reports its result.
     pub(crate) fn apply_operation(&mut self, host: HostId, action: &Action) -> Option<Input> {
+        if let Action::Move { id, step } = action {
+            return self.apply_move_step(host, *id, step);
+        }
         if let Some(input) = self.end_download(host, action) {
             return Some(input);
         }
@@ -186,6 +192,7 @@ impl<S: Scenario> World<S> {
                     listening: Listening::default(),
                 });
             }
+            Action::Move { id, step } => return super::moves::result(*id, step, Err(failure.message)),
             Action::CreateEndpoint(plan) => (plan.task, Operation::CreateEndpoint),
             Action::RemoveEndpoint { task } => (*task, Operation::RemoveEndpoint),
             Action::CreateContainer { task, .. } => (task.id, Operation::CreateContainer),

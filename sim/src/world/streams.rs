@@ -137,6 +137,7 @@ impl<S: Scenario> World<S> {
             Up::Verified(verification) => Input::Verified { node, session, verification },
             Up::Attachments(attachments) => Input::Attachments { node, session, requests: attachments },
             Up::Images(report) => Input::Images { node, session, report },
+            Up::Moves(reports) => Input::MoveReports { node, session, reports },
             Up::Applied(revision) => Input::Applied { node, session, revision },
             Up::Closed => {
                 self.close_manager_end(session);
@@ -285,6 +286,7 @@ fn describe_up(frame: &Up) -> String {
         Up::Verified(verification) => format!("verified {}", verification.number),
         Up::Attachments(attachments) => format!("{} attachments", attachments.len()),
         Up::Images(report) => format!("{report:?}"),
+        Up::Moves(reports) => format!("{} moves", reports.len()),
         Up::Applied(revision) => format!("applied {}", revision.0),
         Up::Closed => "closed".to_owned(),
     }

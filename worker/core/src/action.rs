@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    AssignmentSet, AttachmentId, AttachmentSpec, HostAttachment, ImageGrant, ImagePeer, ImageReport, Labels,
-    NetworkAssignment, NetworkAttachment, NetworkId, NodeId, PathFaults, Peers, PortConfig, ProbedHost,
+    AssignmentSet, AttachmentId, AttachmentSpec, HostAttachment, ImageGrant, ImagePeer, ImageReport, Labels, MoveId,
+    MoveReports, NetworkAssignment, NetworkAttachment, NetworkId, NodeId, PathFaults, Peers, PortConfig, ProbedHost,
     PullCredentials, Revision, SensitiveBytes, ServiceSet, Task, TaskId, TaskReport, TaskStatus, Timestamp,
     Verification,
 };
@@ -131,6 +131,10 @@ pub enum Action {
     /// Send the leader the result of the verification that it requested.
     #[serde(rename = "TellVerified")]
     ReportVerification(Verification),
+    /// Perform a step of a move. Result: `Move`.
+    Move { id: MoveId, step: crate::MoveStep },
+    /// Send the leader the state of all moves that it has assigned in this session.
+    ReportMoves(MoveReports),
     /// Ask the leader to renew this host's lease. Issued only while a session is up. Result: `LeaseRenewed`, or none.
     RenewLease {
         /// Echoed by the result.
@@ -331,6 +335,8 @@ impl Action {
                 write!(out, "create container of {} from {image} in {namespace:?}", task.id)?;
                 files.iter().try_for_each(|file| write!(out, " with {}", file.path))
             }
+            Self::Move { id, step } => write!(out, "move {id}: {step}"),
+            Self::ReportMoves(reports) => write!(out, "report moves: {reports:?}"),
             Self::StartContainer { task, .. } => write!(out, "start {task}"),
             Self::AwaitPorts { task, ports, .. } => write!(out, "await ports of {task}: {ports:?}"),
             Self::StopContainer { task, signal, grace, .. } => {

@@ -6,6 +6,7 @@
 //! Invariant: in the result of `handle`, persist actions come before reports.
 
 mod lease;
+mod moves;
 mod pulls;
 mod services;
 mod shutdown;
@@ -24,6 +25,7 @@ use crate::attachments::Attachments;
 use crate::datapath::{DataPath, NetworkOutcome};
 use crate::images::Images;
 use crate::lease::Lease;
+use crate::moves::Moves;
 use crate::outbox::Outbox;
 use crate::outputs::Outputs;
 use crate::peer_health::PeerHealth;
@@ -57,6 +59,7 @@ pub struct WorkerCore {
     peer_health: PeerHealth,
     attachments: Attachments,
     lease: Lease,
+    moves: Moves,
     verifier: Verifier,
     outbox: Outbox,
     armed: Option<Timestamp>,
@@ -84,6 +87,7 @@ impl WorkerCore {
             peer_health: PeerHealth::default(),
             attachments: Attachments::default(),
             lease: Lease::default(),
+            moves: Moves::default(),
             verifier: Verifier::default(),
             outbox: Outbox::default(),
             armed: None,
@@ -101,12 +105,14 @@ impl WorkerCore {
         let mut out = Outputs { now, ..Outputs::default() };
         for input in inputs {
             self.step_tasks(&mut out);
+            self.moves.observe_session(&input);
             self.dispatch(input, &mut out);
         }
         if self.adopted {
             self.maintain_lease(&mut out);
             self.step_tasks(&mut out);
             self.step_images(&mut out);
+            self.step_moves(&mut out);
             self.step_datapath(&mut out);
         }
         self.emit_reports(&mut out);
@@ -187,6 +193,7 @@ impl WorkerCore {
             }
             Input::PathFaults(faults) => out.services_changed |= self.peer_health.set_faults(faults),
             Input::AttachmentRequests(requests) => self.attachments.set_requests(requests),
+            Input::Move(input) => self.on_move_input(input, out),
             Input::HostShutdown => self.begin_shutdown(out),
             Input::HostRenamed { hostname } => self.config.description.hostname = hostname,
             Input::Tick => {
@@ -276,6 +283,7 @@ impl WorkerCore {
             self.verifier.request(number);
         }
         self.secrets.apply(diff.base == Revision(0), std::mem::take(&mut diff.secrets_and_configs));
+        self.moves.assign(self.config.node, diff.base == Revision(0), std::mem::take(&mut diff.moves));
         let before = Arc::clone(&self.assignments);
         if !self.leader_distributes_images() {
             // The node is leaving the swarm, or its leader knows nothing of spare copies.
@@ -382,7 +390,7 @@ impl WorkerCore {
     }
 
     fn arm_timer(&mut self, out: &mut Outputs) {
-        let waits = self.tasks.values().filter_map(|machine| machine.wake);
+        let waits = self.tasks.values().filter_map(|machine| machine.wake).chain(self.moves.wake(out.now));
         let repeat = self.outbox.repeat_at(self.config.limits.report_repeat);
         let waits = waits.chain(self.images.wake());
         let next = waits.chain(self.datapath.wake(out.now)).chain(repeat).chain(self.lease_wake(out.now)).min();

@@ -137,6 +137,8 @@ pub enum Input {
     HostShutdown,
     /// The host's name has changed. It applies to the templates of containers that are created from now on.
     HostRenamed { hostname: String },
+    /// An event of a move.
+    Move(crate::MoveInput),
     /// The time from `ArmTimer` has arrived. Extra ticks are harmless.
     Tick,
 }

@@ -12,6 +12,7 @@
 //! - `attachments` reports standalone containers on swarm networks.
 //! - `secrets` holds secrets and configs and expands the templates in specs.
 //! - `lease` limits how long at-most-one tasks run without contact with the leader.
+//! - `moves` takes this node through its part in moving a container or a task's volumes.
 //! - `verifier` compares the kernel state with the assignments when the leader requests it.
 //! - `outbox` numbers the reports.
 //! - `persistence` decides which actions must wait for a disk write.
@@ -32,6 +33,7 @@ mod image_search;
 mod images;
 mod input;
 mod lease;
+mod moves;
 mod outbox;
 mod outputs;
 mod peer_health;
@@ -47,6 +49,7 @@ pub use self::core::WorkerCore;
 pub use action::{Action, ContainerFile, EndpointPlan, NetworkNamespace, PullId};
 pub use config::{CoreConfig, CoreLimits};
 pub use input::{AdoptedContainer, AdoptedState, ContainerExit, EndpointInfo, Failure, FailureKind, Input, Operation};
+pub use moves::{MoveInput, MoveRecord, MoveStage, MoveStep};
 pub use persisted_state::PersistedState;
 pub use persistence::{StateUpdate, WriteQueue};
 pub use shoal_proto::model::ProbedHost;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, ImageReport, PathFaults, Revision, TaskId, TaskReport, TaskStatus, Verification,
+    AttachmentId, AttachmentSpec, ImageReport, MoveReports, PathFaults, Revision, TaskId, TaskReport, TaskStatus,
+    Verification,
 };
 use tokio::sync::Notify;
 
@@ -29,6 +30,7 @@ pub(crate) struct PendingReports {
     pub(crate) verified: Option<Verification>,
     pub(crate) attachments: Option<BTreeMap<AttachmentId, AttachmentSpec>>,
     pub(crate) images: Option<ImageReport>,
+    pub(crate) moves: Option<MoveReports>,
     /// The most recently requested lease renewal.
     pub(crate) renewal: Option<u64>,
     pub(crate) resync: bool,
@@ -69,6 +71,11 @@ impl Outgoing {
             let held = report.held.or_else(|| pending.images.take()?.held);
             pending.images = Some(ImageReport { held, requests: report.requests });
         });
+    }
+
+    /// Reports the state of the moves that the leader has assigned.
+    pub(crate) fn moves(&self, reports: MoveReports) {
+        self.put(|pending| pending.moves = Some(reports));
     }
 
     /// Requests a lease renewal.

@@ -10,8 +10,8 @@ use shoal_proto::grpc::dispatcher_client::DispatcherClient;
 use shoal_proto::grpc::manager_frame::Kind as FromManager;
 use shoal_proto::grpc::worker_frame::Kind as ToManager;
 use shoal_proto::grpc::{
-    Applied, Attachments, Cluster, Heartbeat, Images, ManagerFrame, PathFaults, Pressure, Register, TaskStatuses,
-    Verified, VolumesReleased, WorkerFrame,
+    Applied, Attachments, Cluster, Heartbeat, Images, ManagerFrame, MoveStatuses, PathFaults, Pressure, Register,
+    TaskStatuses, Verified, VolumesReleased, WorkerFrame,
 };
 use shoal_proto::model::{self, AssignmentDiff, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey};
 use shoal_worker_core::Input;
@@ -347,6 +347,9 @@ impl Stream {
         // A report that the core made for the previous leader would make an older one end the session.
         if let Some(report) = pending.images.as_ref().filter(|_| self.leader_version >= FormatVersion::V5) {
             send(&self.frames, ToManager::Images(Images { report: codec::encode(report)?.into() })).await?;
+        }
+        if let Some(reports) = &pending.moves {
+            send(&self.frames, ToManager::Moves(MoveStatuses { reports: codec::encode(reports)?.into() })).await?;
         }
         if pending.has_reports() {
             let reports = codec::encode(&pending.reports())?.into();

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, Drained, NetworkAssignment, NetworkAttachment, NetworkId, NodeId, Revision,
-    SecretOrConfigAssignment, SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskId, TaskState,
-    VolumeAssignment, VolumeId,
+    AssignmentDiff, AttachmentId, Drained, MoveAssignment, MoveId, NetworkAssignment, NetworkAttachment, NetworkId,
+    NodeId, Revision, SecretOrConfigAssignment, SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskId,
+    TaskState, VolumeAssignment, VolumeId,
 };
 
 use super::assignments::{self, is_assigned};
 use super::discovery::{Discovery, DiscoveryChanges};
 use super::drain::Drains;
+use super::moves::node_moves;
 use super::secret_driver::DriverRequests;
 use super::secrets::SessionSecrets;
 use crate::store::Tables;
@@ -35,6 +36,7 @@ pub(super) struct Session {
     networks: BTreeMap<NetworkId, NetworkAssignment>,
     secrets: SessionSecrets,
     volumes: BTreeMap<VolumeId, Arc<VolumeAssignment>>,
+    moves: BTreeMap<MoveId, Arc<MoveAssignment>>,
     attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
     attachable: Arc<BTreeMap<NetworkId, String>>,
 }
@@ -46,6 +48,7 @@ pub(super) struct StaleAssignments {
     pub(super) drained: BTreeSet<TaskId>,
     pub(super) networks: bool,
     pub(super) volumes: bool,
+    pub(super) moves: bool,
     /// The sequence number of a data-path verification to request from the worker.
     pub(super) verify: Option<u64>,
 }
@@ -88,6 +91,7 @@ impl Session {
             networks: BTreeMap::new(),
             secrets: SessionSecrets::default(),
             volumes: BTreeMap::new(),
+            moves: BTreeMap::new(),
             attachments: BTreeMap::new(),
             attachable: Arc::default(),
         }
@@ -177,6 +181,10 @@ impl Session {
             let before = std::mem::replace(&mut self.volumes, assignments::volumes(flush.tables, node));
             diff.volumes = changes(&before, &self.volumes);
         }
+        if stale.moves && self.format_version >= FormatVersion::V5 {
+            let before = std::mem::replace(&mut self.moves, node_moves(flush.tables, node));
+            diff.moves = changes(&before, &self.moves);
+        }
         for id in stale.tasks {
             self.add_task(flush, (node, id), diff);
         }
@@ -247,5 +255,5 @@ fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
     let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();
     let drained = tasks.iter().copied().filter(|task| flush.drains.drained(*task).is_some()).collect();
-    StaleAssignments { tasks, drained, networks: true, volumes: true, verify: None }
+    StaleAssignments { tasks, drained, networks: true, volumes: true, moves: true, verify: None }
 }

@@ -36,6 +36,12 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
             for_secret_or_config(spec)
         }
         Request::CreateVolume { spec } => for_volume(spec),
+        // An older leader cannot decode these.
+        Request::CreateMove { .. }
+        | Request::DrainWithVolumes { .. }
+        | Request::CancelMove { .. }
+        | Request::ListMoves
+        | Request::GetMove { .. } => FormatVersion::V5,
         Request::UpdateVolume { .. }
         | Request::ReportVolume { .. }
         | Request::RemoveNode { .. }
@@ -76,6 +82,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Network { object, .. } => for_network(&object.spec),
         Write::SecretOrConfig { object, .. } => for_secret_or_config(&object.spec),
         Write::Volume { object, .. } => for_volume(&object.spec),
+        Write::Move { .. } => FormatVersion::V5,
         // The task's spec was written with its service.
         Write::Task { .. } | Write::TaskPatch(_) => V1,
         Write::Remove { key, .. } => match key {
@@ -86,6 +93,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             | ObjectKey::Task(_)
             | ObjectKey::SecretOrConfig(_)
             | ObjectKey::Volume(_) => V1,
+            ObjectKey::Move(_) => FormatVersion::V5,
         },
     }
 }
@@ -95,7 +103,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
 pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVersion) {
     let AssignmentDiff {
         tasks, base: _, result: _, networks: _, peers: _, services: _, discovery: _, drained: _, attachments: _, secrets_and_configs: _,
-        volumes: _, index: _, verify: _,
+        volumes: _, moves: _, index: _, verify: _,
     } = diff;
     tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|it| for_task(&it.task.spec) <= supported));
 }
