@@ -175,6 +175,7 @@ impl WorkerCore {
             Input::ImageFailed { pull, failure } => self.image_failed(pull, failure, PeerFault::Failed, out),
             Input::PeerUnreachable { pull, failure } => self.image_failed(pull, failure, PeerFault::Unreachable, out),
             Input::ImagesHeld(held) => self.images.set_held(held),
+            Input::ImagesUnservable(digests) => self.images.set_unservable(digests),
             Input::ImagePlan(plan) => self.follow_image_plan(plan, out),
             Input::NetworkReady { network } => self.network_done(network, NetworkOutcome::Ready, out),
             Input::NetworkRemoved { network } => self.network_done(network, NetworkOutcome::Removed, out),

@@ -9,6 +9,8 @@ use shoal_proto::model::{AssignmentSet, HeldImage, ImageDigest, Platform, REPORT
 pub(crate) struct Holdings {
     /// Newest first.
     images: Vec<(ImageDigest, HeldImage)>,
+    /// Tasks can use these images, but the leader is not told about them.
+    pub(crate) unservable: BTreeSet<ImageDigest>,
     /// The selection that was last sent in this session.
     reported: Option<BTreeMap<ImageDigest, HeldImage>>,
     is_stale: bool,
@@ -23,14 +25,15 @@ impl Holdings {
     /// Records an image that has just arrived, in case the shell has not listed it yet. Otherwise the leader would see
     /// neither a download nor a copy, and send another node to the registry.
     pub(crate) fn add(&mut self, digest: ImageDigest, image: HeldImage) {
-        if self.images.iter().all(|(held, _)| *held != digest) {
+        if !self.unservable.contains(&digest) && self.images.iter().all(|(held, _)| *held != digest) {
             self.images.insert(0, (digest, image));
             self.is_stale = true;
         }
     }
 
     pub(crate) fn has(&self, digest: ImageDigest, platform: &Platform) -> bool {
-        self.images.iter().any(|(held, image)| *held == digest && image.serves(platform))
+        self.unservable.contains(&digest)
+            || self.images.iter().any(|(held, image)| *held == digest && image.serves(platform))
     }
 
     pub(crate) fn reset_session(&mut self) {

@@ -157,6 +157,11 @@ impl Images {
         self.are_spares_stale = true;
     }
 
+    pub(crate) fn set_unservable(&mut self, digests: BTreeSet<ImageDigest>) {
+        self.holdings.get_or_insert_default().unservable = digests;
+        self.are_spares_stale = true;
+    }
+
     pub(crate) fn assignments_changed(&mut self) {
         self.holdings.iter_mut().for_each(Holdings::assignments_changed);
         self.are_spares_stale = true;

@@ -59,6 +59,9 @@ pub enum Input {
     /// All images that this host can serve to others, newest first. Sent before `Adopted` and whenever they change. A
     /// core that has never received it uses only registries.
     ImagesHeld(Vec<(ImageDigest, HeldImage)>),
+    /// All images that this host can run but not serve, because an earlier release stored them without their archives.
+    /// Sent after `ImagesHeld`, whenever they change.
+    ImagesUnservable(BTreeSet<ImageDigest>),
     /// This session's leader has sent new instructions about images.
     ImagePlan(ImagePlan),
     /// `EnsureNetwork` is done.

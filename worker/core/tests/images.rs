@@ -83,6 +83,15 @@ fn a_held_image_is_used_at_once_and_reported_even_if_it_is_the_oldest_of_many() 
 }
 
 #[test]
+fn an_image_that_cannot_be_served_is_used_without_waiting_and_not_offered() {
+    let mut worker = Worker::new(FormatVersion::V5, Vec::new());
+    worker.feed(0, [Input::ImagesUnservable([IMAGE].into())]);
+    assert!(worker.pulls());
+    worker.feed(0, [Input::ImageReady { pull: PULL, image: "id".to_owned() }]);
+    assert!(!worker.actions.iter().any(|action| matches!(action, Action::ReportImages(_))));
+}
+
+#[test]
 fn without_a_leader_the_registry_is_used_after_a_wait_and_its_failure_does_not_reject_the_task() {
     let mut worker = Worker::new(FormatVersion::V5, Vec::new());
     worker.feed(0, [Input::SessionDown]);
