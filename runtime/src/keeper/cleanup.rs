@@ -39,14 +39,17 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
     let (mut running, mut cgroups) = find_containers(&host, &records)
         .map_err(|source| KeepError::StateDirectory { path: directory.to_owned(), source })?;
 
-    let signalled = Instant::now();
-    running.iter().for_each(|process| process.signal(process.stop_signal));
-    // A cgroup that stays frozen is reported when it cannot be removed.
-    cgroups.iter().for_each(|location| drop(cgroup::thaw(location)));
-    running.sort_by_key(|process| process.grace);
-    for process in &running {
-        wait_until(signalled + process.grace, || process.has_exited());
-        process.signal(Signal::KILL);
+    // Plugins stop last, because containers use their volumes until they exit.
+    running.sort_by_key(|process| (process.is_plugin, process.grace));
+    for group in running.chunk_by(|left, right| left.is_plugin == right.is_plugin) {
+        let signalled = Instant::now();
+        group.iter().for_each(|process| process.signal(process.stop_signal));
+        // A cgroup that stays frozen is reported when it cannot be removed.
+        cgroups.iter().for_each(|location| drop(cgroup::thaw(location)));
+        for process in group {
+            wait_until(signalled + process.grace, || process.has_exited());
+            process.signal(Signal::KILL);
+        }
     }
     if let Some(keeper) = find_keeper(&socket) {
         // The keeper writes a container's last output before it records the exit.
@@ -72,19 +75,21 @@ struct Process {
     start_ticks: Option<u64>,
     stop_signal: Signal,
     grace: Duration,
+    is_plugin: bool,
 }
 
 impl Process {
     fn with_defaults(pid: u32) -> Self {
         let grace = Duration::from_secs(defaults::STOP_TIMEOUT_S);
-        Self { pid, start_ticks: start_ticks(pid), stop_signal: defaults::STOP_SIGNAL, grace }
+        Self { pid, start_ticks: start_ticks(pid), stop_signal: defaults::STOP_SIGNAL, grace, is_plugin: false }
     }
 
     fn of(record: &Record) -> Self {
         let grace = Duration::from_secs(record.stop_timeout_s.unwrap_or(defaults::STOP_TIMEOUT_S)).min(GRACE_MAX);
         // Before it has executed its command, only SIGKILL affects an init process.
         let stop_signal = if record.started_at.is_some() { record.stop_signal } else { Signal::KILL };
-        Self { pid: record.pid, start_ticks: record.start_ticks, stop_signal, grace }
+        let is_plugin = record.id.plugin().is_some();
+        Self { pid: record.pid, start_ticks: record.start_ticks, stop_signal, grace, is_plugin }
     }
 
     fn open(&self) -> Option<OwnedFd> {

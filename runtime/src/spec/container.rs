@@ -190,6 +190,16 @@ impl ContainerId {
         if ok { Ok(Self(value)) } else { Err(ContainerIdError { value: value.chars().take(64).collect() }) }
     }
 
+    /// Returns the ID of the container that runs a managed plugin. Fails like [`Self::new`].
+    pub fn for_plugin(plugin: &str) -> Result<Self, ContainerIdError> {
+        Self::new(format!("plugin-{plugin}"))
+    }
+
+    /// Returns the ID of the managed plugin that this container runs, if any.
+    pub fn plugin(&self) -> Option<&str> {
+        self.0.strip_prefix("plugin-")
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }
