@@ -42,6 +42,17 @@ impl ImageStore {
         held
     }
 
+    /// Returns the digests of the images that can be run but not sent, because an earlier release stored them.
+    #[must_use]
+    pub fn unsendable(&self) -> BTreeSet<Digest> {
+        let snapshot = self.snapshot();
+        let (complete, incomplete): (Vec<_>, Vec<_>) = snapshot.images.values().partition(|image| image.has_archives());
+        let sendable: BTreeSet<Digest> = complete.iter().flat_map(|image| image.stored.documents()).collect();
+        let named = snapshot.names.keys().filter_map(|name| name.digest().cloned());
+        let all = incomplete.iter().flat_map(|image| image.stored.documents()).chain(named);
+        all.filter(|digest| !sendable.contains(digest)).collect()
+    }
+
     /// Returns a receiver that is notified when an image or a name is added or removed.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<()> {

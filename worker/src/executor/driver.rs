@@ -161,7 +161,7 @@ impl Driver {
                 Ok(()) = self.hostname.changed() => {
                     vec![Input::HostRenamed { hostname: self.hostname.borrow_and_update().clone() }]
                 }
-                Ok(()) = self.image_changes.changed() => vec![self.held_images()],
+                Ok(()) = self.image_changes.changed() => self.held_images(),
                 Some(done) = self.performing.join_next() => self.after_inbox(results(done)),
                 () = until(self.timer, self.clock.now()) => {
                     self.timer = None;
@@ -199,8 +199,9 @@ impl Driver {
             match self.runner.discover_existing().await {
                 Ok((networks, containers)) => {
                     let attachments = self.requested_attachments();
-                    let (held, networks) = (self.held_images(), Input::NetworksFound(networks));
-                    self.handle_inputs(vec![held, attachments, networks, Input::Adopted(containers)]).await;
+                    let mut inputs = self.held_images();
+                    inputs.extend([attachments, Input::NetworksFound(networks), Input::Adopted(containers)]);
+                    self.handle_inputs(inputs).await;
                     return;
                 }
                 Err(failure) => {
@@ -211,9 +212,9 @@ impl Driver {
         }
     }
 
-    fn held_images(&mut self) -> Input {
+    fn held_images(&mut self) -> Vec<Input> {
         self.image_changes.mark_unchanged();
-        Input::ImagesHeld(self.runner.images.held())
+        self.runner.images.held()
     }
 
     fn requested_attachments(&mut self) -> Input {
@@ -282,8 +283,8 @@ impl Driver {
         }
         if self.image_changes.has_changed().unwrap_or(false) {
             // A new image is reported before the result of its pull.
-            inputs.retain(|input| !matches!(input, Input::ImagesHeld(_)));
-            inputs.insert(0, self.held_images());
+            inputs.retain(|input| !matches!(input, Input::ImagesHeld(_) | Input::ImagesUnservable(_)));
+            inputs.splice(..0, self.held_images());
         }
         let actions = self.core.handle_all(self.clock.now(), inputs);
         let (update, ready) = self.write_queue.submit(actions);

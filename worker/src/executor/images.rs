@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use shoal_image::{ImageError, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth};
 use shoal_proto::model::{HeldImage, ImageDigest, ImageGrant, ImagePeer, Platform, PullCredentials};
-use shoal_worker_core::Failure;
+use shoal_worker_core::{Failure, Input};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, interval_at};
 
@@ -84,8 +84,9 @@ impl Images for StoreImages {
         self.peers.set_grants(grants);
     }
 
-    fn held(&self) -> Vec<(ImageDigest, HeldImage)> {
-        by_digest(self.store.held())
+    fn held(&self) -> Vec<Input> {
+        let unservable = self.store.unsendable().iter().filter_map(|digest| digest.as_str().parse().ok()).collect();
+        vec![Input::ImagesHeld(by_digest(self.store.held())), Input::ImagesUnservable(unservable)]
     }
 
     fn changes(&self) -> watch::Receiver<()> {

@@ -11,8 +11,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use shoal_network::{ContainerInterface, PortReadiness};
 use shoal_proto::model::{
-    HeldImage, ImageDigest, ImageGrant, ImagePeer, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials,
-    ServiceSet, Task, TaskId, TaskTraffic,
+    ImageGrant, ImagePeer, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceSet, Task, TaskId,
+    TaskTraffic,
 };
 use shoal_worker_core::{AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
 use tokio::sync::{mpsc, watch};
@@ -38,8 +38,8 @@ pub(crate) trait Images: Debug + Send + Sync {
     ) -> Result<String, FetchError>;
     /// Replaces the set of images that other nodes may fetch.
     fn set_grants(&self, grants: BTreeSet<ImageGrant>);
-    /// Lists the images that this node can serve, newest first.
-    fn held(&self) -> Vec<(ImageDigest, HeldImage)>;
+    /// Returns the inputs that tell the core which images this node has.
+    fn held(&self) -> Vec<Input>;
     /// Returns a receiver that is notified when [`Self::held`] may have changed.
     fn changes(&self) -> watch::Receiver<()>;
 }

@@ -18,10 +18,11 @@ const ONLY_COPY: &str = "is in no registry and on no other node";
 /// Builds an image on the first host and returns its ID.
 fn build(swarm: &Swarm, name: &str, version: &str) -> String {
     let context = swarm.directory().join("context");
-    fs::create_dir_all(&context).unwrap();
-    fs::copy("/bin/busybox", context.join("busybox")).unwrap();
-    fs::write(context.join("Dockerfile"), DOCKERFILE).unwrap();
-    fs::write(context.join("version"), version).unwrap();
+    let written = fs::create_dir_all(&context)
+        .and_then(|()| fs::copy("/bin/busybox", context.join("busybox")))
+        .and_then(|_| fs::write(context.join("Dockerfile"), DOCKERFILE))
+        .and_then(|()| fs::write(context.join("version"), version));
+    assert!(written.is_ok(), "{written:?}");
     swarm.hosts[0].shoal(&["build", "--tag", name, &context.to_string_lossy()]).ok();
     swarm.cli_ok(&format!("image inspect --format {{{{.Id}}}} {name}"))
 }
@@ -94,7 +95,7 @@ fn assert_refused(swarm: &Swarm, caller: usize, digest: &str) {
     let mut python = swarm.hosts[caller].command("python3");
     python.args(["-c", include_str!("peer_images.py")]).arg(swarm.hosts[caller].data_root().join("swarm/certificates"));
     let output = run(python.args([swarm.hosts[0].address().as_str(), digest]), TIMEOUT);
-    let (reply, further_bytes) = output.ok().split_once('\n').unwrap();
+    let (reply, further_bytes) = output.ok().split_once('\n').unwrap_or_default();
     assert!(reply.contains("the leader has not granted the caller this image"), "{reply}");
     assert_eq!(further_bytes, "0");
 }

@@ -18,6 +18,7 @@ use super::{
     registry::Registry,
     reload,
     server::Server,
+    transfer::without_archives,
 };
 
 fn host() -> (ImageStore, TempDir) {
@@ -126,6 +127,17 @@ async fn damaged_content_is_refused_and_leaves_nothing() {
         fs::write(&path, intact).unwrap();
     }
     assert_eq!(copy(&source, &target, &web.id()).await.unwrap().0.0, web.id());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_without_archives_is_found_but_not_offered() {
+    let (store, root) = host();
+    let id = build(&store, &["base"]).await;
+    assert!(store.unsendable().is_empty());
+    drop(store);
+    let store = without_archives(root.path());
+    assert!(store.held().is_empty() && !store.can_send(&id.0) && store.unsendable().contains(&id.0));
+    assert_eq!(store.find_by_digest(&id.0), Some(id));
 }
 
 #[tokio::test(flavor = "multi_thread")]

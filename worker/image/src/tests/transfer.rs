@@ -33,7 +33,7 @@ fn count(messages: &[String], start: &str) -> usize {
 }
 
 /// Reopens the store with its records as releases without layer archives wrote them.
-fn without_archives(root: &Path) -> ImageStore {
+pub(super) fn without_archives(root: &Path) -> ImageStore {
     for entry in fs::read_dir(root.join("image/images")).unwrap() {
         let path = entry.unwrap().path();
         let mut record: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();

@@ -8,9 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use shoal_network::PortReadiness;
 use shoal_proto::model::{
-    GenericResources, HeldImage, Id, ImageDigest, ImageGrant, ImagePeer, LocalNetwork, Meta, NetworkAssignment,
-    NetworkId, NodeId, Peers, PullCredentials, ServiceId, ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec,
-    TaskState, TaskStatus, TaskTraffic, Timestamp, Version,
+    GenericResources, Id, ImageGrant, ImagePeer, LocalNetwork, Meta, NetworkAssignment, NetworkId, NodeId, Peers,
+    PullCredentials, ServiceId, ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus,
+    TaskTraffic, Timestamp, Version,
 };
 use shoal_worker_core::{
     AdoptedState, ContainerExit, EndpointInfo, EndpointPlan, Failure, FailureKind, Input, ProbedHost,
@@ -98,7 +98,7 @@ impl Images for FakeImages {
 
     fn set_grants(&self, _grants: BTreeSet<ImageGrant>) {}
 
-    fn held(&self) -> Vec<(ImageDigest, HeldImage)> {
+    fn held(&self) -> Vec<Input> {
         Vec::new()
     }
 
