@@ -107,3 +107,19 @@ pub(crate) const CSI_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a task waits for a cluster volume before its status reports the wait. The task cannot be stopped meanwhile.
 pub(crate) const VOLUME_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long a request of the peer service `move` may take to arrive, and a container lookup to be answered. Both are
+/// single messages, and a user waits for the lookup on every node.
+pub(crate) const MOVE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Passes before a moving container is stopped. Each at least halves the changes, and more gain little.
+pub(crate) const MOVE_LIVE_PASSES_MAX: usize = 5;
+
+/// A pass that sends less than this is the last before the stop: the final pass will be as short.
+pub(crate) const MOVE_SMALL_PASS_BYTES: u64 = 1 << 20;
+
+/// Space that must stay free on the target of a move, for its state files and for data that grows during the copy.
+pub(crate) const MOVE_SPACE_MARGIN: u64 = 64 << 20;
+
+/// How often a move's progress is reported: enough for a progress bar.
+pub(crate) const MOVE_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);

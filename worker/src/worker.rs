@@ -25,6 +25,7 @@ use crate::executor::{
 };
 use crate::image_collection::ImageCollector;
 use crate::limits::{EVENT_QUEUE_CAPACITY, HOSTNAME_INTERVAL, REQUEST_QUEUE_CAPACITY};
+use crate::moves::{Mover, MoverParts, abandon_moves};
 use crate::peer_images::PeerImages;
 use crate::session::Announcer;
 use crate::state::StateFiles;
@@ -124,6 +125,7 @@ struct Membership {
 struct SwarmParts {
     driver: DriverHandle,
     endpoints: SwarmEndpoints,
+    mover: Mover,
     /// Dropping it stops the image collector.
     _collector: JoinSet<()>,
 }
@@ -174,6 +176,7 @@ impl Membership {
         let attachment_requests =
             self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.may_run(id));
         let endpoints = SwarmEndpoints::new(networks);
+        let mover = self.serve_moves(images.clone());
         let runner = ActionRunner::new(
             Arc::new(images),
             Arc::new(endpoints.clone()),
@@ -185,6 +188,7 @@ impl Membership {
         let parts = DriverParts {
             config: CoreConfig::new(session.node, description.clone()),
             runner,
+            moves: Arc::new(mover.clone()),
             state,
             description,
             hostname,
@@ -203,8 +207,14 @@ impl Membership {
             let _stopped = scope.close().await;
             return Err(error);
         }
-        self.swarm = Some(SwarmParts { driver, endpoints, _collector: self.spawn_collector(downloaded) });
+        self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: self.spawn_collector(downloaded) });
         Ok(())
+    }
+
+    fn serve_moves(&self, images: StoreImages) -> Mover {
+        let (engine, networks) = (self.parts.containers.clone(), self.parts.networks.clone());
+        let (store, peers) = (images.store.clone(), self.config.peers.clone());
+        Mover::serve(MoverParts { engine, store, images: Arc::new(images), networks, peers })
     }
 
     fn spawn_collector(&self, downloaded: Arc<Notify>) -> JoinSet<()> {
@@ -215,16 +225,18 @@ impl Membership {
 
     async fn leave(&mut self) -> Result<(), WorkerError> {
         self.parts.containers.disconnect_overlay_networks().await;
-        let Some(SwarmParts { driver, .. }) = &self.swarm else {
+        let Some(SwarmParts { driver, mover, .. }) = &self.swarm else {
+            abandon_moves(&self.parts.containers).await.map_err(WorkerError::Containers)?;
             return StateFiles::open(&self.config.data_root, &self.config.exec_root)?.clear();
         };
         self.parts.networks.begin_leave().await.map_err(WorkerError::Networks)?;
         driver.leave().await?;
+        mover.close().await;
         self.parts.cluster_volumes.leave();
         self.swarm = None;
         // The driver stops after its reply.
         while self.driver.join_next().await.is_some() {}
-        Ok(())
+        abandon_moves(&self.parts.containers).await.map_err(WorkerError::Containers)
     }
 }
 

@@ -8,12 +8,13 @@ use shoal_network::RequestedAttachments;
 use shoal_network::TunnelKeys;
 use shoal_proto::grpc::Departure;
 use shoal_proto::model::{AssignmentDiff, AssignmentSet, NodeDescription, Revision, Timestamp};
-use shoal_worker_core::{Action, CoreConfig, Input, PersistedState, PullId, WorkerCore, WriteQueue};
+use shoal_worker_core::{Action, CoreConfig, Input, MoveInput, PersistedState, PullId, WorkerCore, WriteQueue};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::action_runner::{ActionRunner, PullRequest, PullSource};
 use super::clock::Clock;
+use super::traits::Moves;
 use crate::limits::{
     BATCH_PAUSE_MAX, BATCH_PAUSE_PER_OPERATION, INPUT_QUEUE_CAPACITY, INPUTS_PER_ITERATION, LEAVE_GRACE, LEAVE_TIMEOUT,
     LOG_REQUEST_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY, SHUTDOWN_MARGIN, UNBATCHED_OPERATIONS_MAX,
@@ -28,6 +29,7 @@ pub(crate) struct Driver {
     core: WorkerCore,
     clock: Clock,
     runner: ActionRunner,
+    moves: Arc<dyn Moves>,
     state: StateFiles,
     description: NodeDescription,
     hostname: watch::Receiver<String>,
@@ -61,6 +63,7 @@ pub(crate) struct Driver {
 pub(crate) struct DriverParts {
     pub(crate) config: CoreConfig,
     pub(crate) runner: ActionRunner,
+    pub(crate) moves: Arc<dyn Moves>,
     pub(crate) state: StateFiles,
     /// The description that this node registers with.
     pub(crate) description: NodeDescription,
@@ -117,6 +120,7 @@ impl Driver {
             clock: Clock::start(),
             image_changes: parts.runner.images.changes(),
             runner: parts.runner,
+            moves: parts.moves,
             state: parts.state,
             description: parts.description,
             hostname: parts.hostname,
@@ -200,7 +204,8 @@ impl Driver {
                 Ok((networks, containers)) => {
                     let attachments = self.requested_attachments();
                     let mut inputs = self.held_images();
-                    inputs.extend([attachments, Input::NetworksFound(networks), Input::Adopted(containers)]);
+                    let moves = Input::Move(MoveInput::Found(self.moves.records()));
+                    inputs.extend([attachments, Input::NetworksFound(networks), moves, Input::Adopted(containers)]);
                     self.handle_inputs(inputs).await;
                     return;
                 }
@@ -358,6 +363,8 @@ impl Driver {
             Action::Applied { revision } => self.outgoing.applied(revision),
             Action::ReportPathFaults(faults) => self.outgoing.path_faults(faults),
             Action::ReportAttachments(requests) => self.outgoing.attachments(requests),
+            Action::ReportMoves(reports) => self.outgoing.moves(reports),
+            Action::Move { id, step } => drop(self.performing.spawn(self.moves.begin(id, step, self.inputs.clone()))),
             Action::ReportVerification(verification) => self.outgoing.verified(verification),
             Action::RenewLease { number } => self.outgoing.renew(number),
             Action::HoldLease { until } => {

@@ -63,6 +63,7 @@ impl Host {
         let parts = DriverParts {
             config: shoal_worker_core::CoreConfig::new(node(), Default::default()),
             runner,
+            moves: Arc::new(crate::testing::NoMoves),
             state,
             description: Default::default(),
             hostname: hostname.subscribe(),

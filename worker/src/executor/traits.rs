@@ -9,12 +9,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use shoal_network::{ContainerInterface, PortReadiness};
 use shoal_proto::model::{
-    ImageGrant, ImagePeer, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceSet, Task, TaskId,
-    TaskTraffic,
+    ImageGrant, ImagePeer, MoveId, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceSet, Task,
+    TaskId, TaskTraffic,
 };
-use shoal_worker_core::{AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
+use shoal_worker_core::{
+    AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, MoveRecord, MoveStep, ProbedHost,
+};
 use tokio::sync::{mpsc, watch};
 
 use crate::peer_images::FetchError;
@@ -42,6 +45,14 @@ pub(crate) trait Images: Debug + Send + Sync {
     fn held(&self) -> Vec<Input>;
     /// Returns a receiver that is notified when [`Self::held`] may have changed.
     fn changes(&self) -> watch::Receiver<()>;
+}
+
+/// Moves containers and volumes between nodes.
+pub(crate) trait Moves: Debug + Send + Sync {
+    /// Lists the moves that an earlier daemon began.
+    fn records(&self) -> Vec<MoveRecord>;
+    /// Begins a step, and returns its result. This is synchronous, so that a cancellation finds the step before it.
+    fn begin(&self, id: MoveId, step: MoveStep, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>>;
 }
 
 /// Manages this host's swarm networks and the endpoints of tasks.

@@ -1,7 +1,9 @@
-//! Shared test helpers: a mock manager and an empty log source.
+//! Shared test helpers: a mock manager, an empty log source and a node without moves.
 
 mod logs;
 mod manager;
+mod moves;
 
 pub(crate) use logs::NoLogs;
 pub(crate) use manager::{FakeManager, LeaderSession, PlaintextConnector, task_id};
+pub(crate) use moves::NoMoves;
