@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use shoal_plugin::Plugins;
 use shoal_proto::model::{
     Availability, Cidr, ClusterId, ClusterSpec, JoinTokens, NodeDescription, NodeId, RootCa, Sensitive,
 };
@@ -27,6 +28,8 @@ pub struct ManagerConfig {
     pub data_keys: DataKeys,
     /// The node's certificate and the swarm's root CA.
     pub tls: NodeTls,
+    /// The plugins of this host, which provide the secrets that have a driver.
+    pub plugins: Plugins,
     /// Shares the listen address with gRPC.
     pub other_protocol: Option<OtherProtocol>,
 }

@@ -37,15 +37,12 @@ pub const EXTERNAL_CA_RESPONSE_BYTES: usize = 256 << 10;
 /// plugins, but Shoal retries the request anyway.
 pub const PLUGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum size of a secret driver's response: the largest secret in base64, plus JSON overhead.
+/// The maximum size of a secret driver's value: the largest secret in base64, with room to spare.
 pub const PLUGIN_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The maximum number of concurrent secret driver requests. Dozens can hang without blocking the rest, and all
 /// responses fit in memory.
 pub const PLUGIN_CALLS: usize = 256;
-
-/// The maximum size of a plugin spec file, which holds an address and key file names.
-pub const PLUGIN_SPEC_BYTES: u64 = 64 << 10;
 
 /// How much a worker's clock offset must change before it is reported again, in milliseconds. Heartbeats from
 /// synchronized clocks then cost the leader nothing.

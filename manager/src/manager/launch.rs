@@ -16,7 +16,7 @@ use crate::handle::{ManagerHandle, Shared};
 use crate::leader_client::LeaderClient;
 use crate::limits::{CHANGES_KEPT, PEER_EVENTS};
 use crate::member_file::MemberFile;
-use crate::plugins::{PluginDirectories, Plugins};
+use crate::plugins::Plugins;
 use crate::priority;
 use crate::tls::ManagerConnector;
 use crate::transport::Peers;
@@ -42,7 +42,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
     let (view, view_receiver) = watch::channel(View::default());
     let (leadership, leadership_receiver) = watch::channel(Leadership::Follower { leader: None });
     let (changes, _) = broadcast::channel(CHANGES_KEPT);
-    let (plugins, calls) = Plugins::new(PluginDirectories::default(), mailbox.clone());
+    let (plugins, calls) = Plugins::new(config.plugins.clone(), mailbox.clone());
     tokio::spawn(calls.run());
     let handle = ManagerHandle(Arc::new(Shared {
         node: config.node,

@@ -143,6 +143,7 @@ impl Swarm {
             data_dir: host.directory.path().join("swarm"),
             data_keys: DataKey([9; 32]).into(),
             tls: host.tls.clone(),
+            plugins: shoal_plugin::Plugins::default(),
         }
     }
 }

@@ -27,7 +27,8 @@ impl SwarmNode {
 
     async fn resume_with_key(&mut self, state: SwarmState, unlock: Option<UnlockKey>) -> Result<(), SwarmError> {
         let (keystore, credentials) = Keystore::open(&self.directory, unlock)?.ok_or(SwarmError::NotMember)?;
-        let mut member = Member::new(&self.directory, keystore, credentials, state, self.peers.clone())?;
+        let shared = (self.peers.clone(), self.worker.plugins().clone());
+        let mut member = Member::new(&self.directory, keystore, credentials, state, shared)?;
         self.locked = None;
         if member.role() == Role::Manager {
             self.member = Some(member);

@@ -60,7 +60,8 @@ impl SwarmNode {
     ) -> Result<(), SwarmError> {
         self.state_file.remove()?;
         let keystore = Keystore::create(&self.directory, &enrolled)?;
-        let mut member = Member::new(&self.directory, keystore, enrolled.credentials, state, self.peers.clone())?;
+        let shared = (self.peers.clone(), self.worker.plugins().clone());
+        let mut member = Member::new(&self.directory, keystore, enrolled.credentials, state, shared)?;
         member.identity.clock().set(enrolled.time);
         let is_join = matches!(start, StartMode::Join);
         if member.role() == Role::Manager

@@ -9,6 +9,7 @@ use shoal_manager::keys::UnlockKey;
 use shoal_manager::tls::NodeTls;
 use shoal_manager::{Manager, ManagerConfig, ManagerError, ManagerExit};
 use shoal_peer::Peers;
+use shoal_plugin::Plugins;
 use shoal_proto::model::Role;
 use shoal_worker::Authority;
 use tokio::time::{Instant, sleep_until};
@@ -33,6 +34,7 @@ pub(super) struct Member {
     peer_port: PeerPort,
     pub(super) keystore: Keystore,
     directory: PathBuf,
+    plugins: Plugins,
     /// The root CA and issuer that the managers last reported.
     authority: Authority,
     /// After a failed unlock key change, the time of the next attempt.
@@ -74,7 +76,7 @@ impl Member {
         keystore: Keystore,
         credentials: Credentials,
         state: SwarmState,
-        peers: Peers,
+        (peers, plugins): (Peers, Plugins),
     ) -> Result<Self, SwarmError> {
         let identity = NodeIdentity::new(credentials);
         let tls = node_tls(&identity)?;
@@ -88,6 +90,7 @@ impl Member {
             responder: None,
             keystore,
             directory: directory.to_owned(),
+            plugins,
             authority: Authority::default(),
             relock_at: None,
             renewed_at: None,
@@ -170,6 +173,7 @@ impl Member {
             data_dir: self.raft_directory(),
             data_keys: self.keystore.keys().cloned().ok_or(SwarmError::NotManager)?,
             tls: self.tls.clone(),
+            plugins: self.plugins.clone(),
             other_protocol: Some(self.peer_port.protocol()),
         })
     }
