@@ -3,6 +3,7 @@
 # run on this machine, and prints the tables of docs/performance.md. As root, on Debian 12 or Ubuntu with Rust.
 # Usage: tests/bench/run.sh [--shoal-alone] [--short] [NAME...]
 #   scale first-answer failover    beside docker.io
+#   image-fan-out                  five nodes start one image from a slow registry, beside docker.io
 #   engine                         run, build, push, save and pull, beside docker.io
 #   encryption                     an encrypted network beside a clear one
 #   data-path                      or parts of it: throughput connections in-a-row resolver updates cut barrier

@@ -7,6 +7,7 @@ mod encryption;
 mod engine;
 mod footprint;
 mod growth;
+mod image_fan_out;
 mod interrupt;
 mod measure;
 mod measurement;

@@ -7,6 +7,7 @@ use shoal_cluster_tests::{Client, Engine, Swarm, wait_for};
 use crate::encryption::ENCRYPTION;
 use crate::footprint::{engine_processes, mib, proportional_kib};
 use crate::growth;
+use crate::image_fan_out::IMAGE_FAN_OUT;
 use crate::measurement::{Measurement, WAIT_TIMEOUT, wait_containers};
 use crate::table::Row;
 
@@ -18,6 +19,7 @@ pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "growth", run: growth::growth },
     Measurement { name: "daemon-away", run: growth::daemon_away },
     ENCRYPTION,
+    IMAGE_FAN_OUT,
 ];
 
 const SCALE_UP: Row =
