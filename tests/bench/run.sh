@@ -4,6 +4,7 @@
 # Usage: tests/bench/run.sh [--shoal-alone] [--short] [NAME...]
 #   scale first-answer failover    beside docker.io
 #   image-fan-out                  five nodes start one image from a slow registry, beside docker.io
+#   move                           the pause of a container that moves with a 1 GB volume
 #   engine                         run, build, push, save and pull, beside docker.io
 #   encryption                     an encrypted network beside a clear one
 #   data-path                      or parts of it: throughput connections in-a-row resolver updates cut barrier

@@ -11,6 +11,7 @@ mod image_fan_out;
 mod interrupt;
 mod measure;
 mod measurement;
+mod moves;
 mod table;
 
 use data_path::RunLength;

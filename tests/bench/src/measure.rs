@@ -9,6 +9,7 @@ use crate::footprint::{engine_processes, mib, proportional_kib};
 use crate::growth;
 use crate::image_fan_out::IMAGE_FAN_OUT;
 use crate::measurement::{Measurement, WAIT_TIMEOUT, wait_containers};
+use crate::moves::MOVES;
 use crate::table::Row;
 
 pub(crate) const ALL: &[Measurement] = &[
@@ -20,6 +21,7 @@ pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "daemon-away", run: growth::daemon_away },
     ENCRYPTION,
     IMAGE_FAN_OUT,
+    MOVES,
 ];
 
 const SCALE_UP: Row =
