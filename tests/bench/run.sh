@@ -6,6 +6,7 @@
 #   image-fan-out                  five nodes start one image from a slow registry, beside docker.io
 #   move                           the pause of a container that moves with a 1 GB volume
 #   engine                         run, build, push, save and pull, beside docker.io
+#   oci-runtime                    run of /bin/true, beside crun and runc
 #   encryption                     an encrypted network beside a clear one
 #   data-path                      or parts of it: throughput connections in-a-row resolver updates cut barrier
 # Without daemons, each alone:
@@ -22,7 +23,8 @@ managers)
     ;;
 esac
 missing=()
-for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry dockerd:docker.io ip:iproute2 curl:curl haproxy:haproxy; do
+for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry dockerd:docker.io ip:iproute2 curl:curl haproxy:haproxy \
+    crun:crun runc:runc busybox:busybox-static; do
     command -v "${pair%%:*}" >/dev/null || [ -x "/usr/sbin/${pair%%:*}" ] || missing+=("${pair##*:}")
 done
 if [ ${#missing[@]} -gt 0 ]; then

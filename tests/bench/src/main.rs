@@ -12,6 +12,7 @@ mod interrupt;
 mod measure;
 mod measurement;
 mod moves;
+mod oci_runtime;
 mod table;
 
 use data_path::RunLength;
@@ -28,6 +29,7 @@ fn main() {
         .map(|measurement| measurement.name)
         .chain(data_path::names())
         .chain([engine::NAME])
+        .chain([oci_runtime::NAME])
         .collect();
     if let Some(unknown) = selected.iter().find(|name| !known.contains(&name.as_str())) {
         eprintln!("unknown benchmark {unknown}; available benchmarks: {}", known.join(", "));
@@ -51,6 +53,9 @@ fn main() {
     }
     let length = if short { RunLength::Short } else { RunLength::Full };
     data_path::measure(&selected, length);
+    if selected.is_empty() || selected.iter().any(|name| name == oci_runtime::NAME) {
+        oci_runtime::measure(length);
+    }
     if selected.is_empty() || selected.iter().any(|name| name == engine::NAME) {
         engine::measure(engines, length);
     }
