@@ -50,13 +50,8 @@ pub(crate) fn file_mounts(dir: &Path, files: &[MemoryFile]) -> Vec<runtime::Moun
     let bind = |(number, file): (usize, &MemoryFile)| runtime::Mount {
         target: PathBuf::from(&file.path),
         kind: runtime::MountKind::Bind(runtime::BindMount {
-            source: host_path(dir, number),
-            read_only: true,
-            writable_below: false,
             recursive: false,
-            propagation: runtime::Propagation::Rprivate,
-            flags: runtime::BindFlags::default(),
-            beneath: None,
+            ..runtime::BindMount::new(host_path(dir, number), true)
         }),
     };
     files.iter().enumerate().map(bind).collect()

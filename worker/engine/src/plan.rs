@@ -177,6 +177,7 @@ fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Names
         ipc: namespace(shared.ipc, ipc_container)?,
         uts: namespace(shared.uts, None)?,
         cgroup: namespace(shared.cgroup || (spec.owner.is_some() && defaults_to_host), None)?,
+        user: None,
     })
 }
 
