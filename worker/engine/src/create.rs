@@ -78,6 +78,7 @@ impl Engine {
         if view.state.has_process() {
             return Ok(());
         }
+        self.inner.moves.check_unfenced(id)?;
         let stored = self.inner.index.stored(id).ok_or_else(|| ContainerError::NotRunning(id.to_owned()))?;
         self.close_files(id).await?;
         // The supervisor may not have handled the previous exit yet.
@@ -106,7 +107,7 @@ impl Engine {
 
 impl Inner {
     /// Validates the spec by planning the container, then stores the record and the spec.
-    fn register(&self, id: &str, stored: StoredSpec) -> Result<(), ContainerError> {
+    pub(crate) fn register(&self, id: &str, stored: StoredSpec) -> Result<(), ContainerError> {
         let (dir, name) = (self.roots.dir(id), stored.spec.name.clone());
         self.unreadable.check_name(&name)?;
         let _reservation = self.index.reserve_name(&name, id)?;

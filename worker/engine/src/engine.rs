@@ -28,6 +28,7 @@ use crate::index::Index;
 use crate::limits::{CONCURRENT_STARTS, EXIT_QUEUE};
 use crate::logs::Shippers;
 use crate::memory_files::unmount_files;
+use crate::moves::{Moves, move_of};
 use crate::plan::ETC_FILES;
 use crate::record::{RECORD_FILE, Roots};
 use crate::runtime_events::{follow_keeper, state_of};
@@ -88,6 +89,7 @@ pub(crate) struct Inner {
     pub(crate) defaults: ContainerDefaults,
     pub(crate) index: Index,
     pub(crate) unreadable: UnreadableContainers,
+    pub(crate) moves: Moves,
     pub(crate) execs: Execs,
     pub(crate) open_files: OpenFiles,
     pub(crate) health: HealthStore,
@@ -131,6 +133,7 @@ impl Engine {
             defaults,
             index: Index::default(),
             unreadable: UnreadableContainers::default(),
+            moves: Moves::default(),
             execs: Execs::default(),
             open_files: OpenFiles::default(),
             health: HealthStore::default(),
@@ -244,6 +247,8 @@ impl Inner {
             self.keeper.list()?.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect();
         self.remove_build_steps(&mut live)?;
         let mut ids = names_in(&self.roots.parents())?;
+        let moves: Vec<_> = ids.iter().filter_map(|name| move_of(name)).collect();
+        ids.retain(|name| move_of(name).is_none());
         ids.extend(live.keys().cloned());
         for id in ids {
             let (dir, live) = (self.roots.dir(&id), live.remove(&id));
@@ -272,6 +277,7 @@ impl Inner {
             }
             self.add_unreadable(&id, &dir.file(file), reason, state);
         }
+        self.load_moves(moves)?;
         self.adopt_volumes()
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use shoal_format_tests::{Host, Json};
 
+use crate::moves::MoveRecord;
 use crate::stored::StoredSpec;
 use crate::{ContainerRecord, ExitInfo, Owner, RestartPolicy};
 
@@ -21,6 +22,11 @@ fn container_records() {
     }
     assert_eq!([found["web"], found["once"]], [(true, None), (true, Some(0))]);
     assert_eq!([found["standalone"], found["exited"]], [(false, None), (false, Some(3))]);
+}
+
+#[test]
+fn move_records() {
+    Json.check_samples::<MoveRecord>("move-record");
 }
 
 #[test]

@@ -183,6 +183,13 @@ impl Entry {
     }
 }
 
+impl NameReservation<'_> {
+    /// Keeps the name reserved until another reservation for the same container is dropped.
+    pub(crate) fn keep(self) {
+        std::mem::forget(self);
+    }
+}
+
 impl Drop for NameReservation<'_> {
     fn drop(&mut self) {
         let Maps { entries, names } = &mut *self.index.maps();

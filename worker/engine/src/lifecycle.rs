@@ -35,6 +35,7 @@ impl Engine {
     pub async fn start(&self, reference: &str) -> Result<(), ContainerError> {
         let id = self.resolve(reference)?;
         self.check_not_shutting_down()?;
+        self.inner.moves.check_unfenced(&id)?;
         let acquired = self.acquire_remote_resources(&id).await;
         let _lock = self.lock(&id).await;
         self.start_on_request(&id, acquired).await
@@ -50,7 +51,7 @@ impl Engine {
                 Err(error) => return Err(error),
             }
         }
-        let _lock = self.lock(&id).await;
+        let _lock = self.lock_unfenced(&id).await?;
         if let Some(view) = self.inner.index.get(&id).filter(|view| view.is_active() && !force) {
             let reason = match (view.paused, view.restarting) {
                 (true, _) => "paused and must be unpaused first",
@@ -67,7 +68,7 @@ impl Engine {
     pub async fn rename(&self, reference: &str, name: &str) -> Result<(), ContainerError> {
         let id = self.resolve(reference)?;
         check_name(name)?;
-        let _lock = self.lock(&id).await;
+        let _lock = self.lock_unfenced(&id).await?;
         let (record, new_name) = (self.inspect(&id)?.record, name.to_owned());
         self.blocking(move |inner| inner.rename(&record, &new_name)).await?;
         self.inner.networks.rename(&id, name);
@@ -165,6 +166,7 @@ impl Engine {
         }
         // This is not a failed start, which would keep the restart policy from applying after the reboot.
         self.check_not_shutting_down()?;
+        self.inner.moves.check_unfenced(id)?;
         let started = async {
             acquired?;
             self.save_start(id).await?;
@@ -196,7 +198,9 @@ impl Engine {
         self.inner.index.cancel_restart(id);
         self.inner.volumes.release(id);
         self.set_should_run(id, false).await?;
-        if self.inner.index.stored(id).is_some_and(|stored| stored.spec.auto_remove) {
+        if self.inner.index.stored(id).is_some_and(|stored| stored.spec.auto_remove)
+            && !self.inner.moves.has_stopped(id)
+        {
             return self.remove_locked(id, true).await;
         }
         let released = self.release_endpoint(id).await;

@@ -17,7 +17,7 @@ impl Engine {
         if self.has_process(id) {
             networks.allocate_addresses(ContainerRef { id, name: &spec.name }, std::slice::from_ref(&new)).await?;
         }
-        let _lock = self.lock(id).await;
+        let _lock = self.lock_unfenced(id).await?;
         // Another request may have connected it in the meantime.
         let mut spec = self.check_connect(id, &config)?;
         if self.has_process(id) {
@@ -39,7 +39,7 @@ impl Engine {
     /// Disconnects a container from a network.
     pub async fn disconnect(&self, reference: &str, network: AttachmentNetwork) -> Result<(), ContainerError> {
         let (id, networks) = (&self.resolve(reference)?, &self.inner.networks);
-        let _lock = self.lock(id).await;
+        let _lock = self.lock_unfenced(id).await?;
         let spec = self.connectable_spec(id)?;
         if !spec.networks.iter().any(|config| config.network == network) {
             let network = networks.name_of(network).unwrap_or_default();

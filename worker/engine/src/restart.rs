@@ -87,7 +87,7 @@ impl Engine {
         let _lock = self.lock(id).await;
         let has_exited = matches!(self.inner.index.get(id)?.state, RunState::Exited(_));
         let restart = self.inner.index.with_entry(id, |entry| entry.restart.clone())?;
-        let stored = self.inner.index.stored(id).filter(|_| restart.requests == 0)?;
+        let stored = self.inner.index.stored(id).filter(|_| !restart.is_suspended())?;
         let spec = &stored.spec;
         let awaits_reboot = self.check_not_shutting_down().is_err() && stored.restart_policy() != RestartPolicy::No;
         let cleaned = if !has_exited {

@@ -11,6 +11,8 @@ use crate::{ExitInfo, RestartPolicy};
 pub(crate) struct RestartState {
     /// Restart requests that are between their stop and their start. They suspend the policy and auto-removal.
     pub(crate) requests: u32,
+    /// A move has fenced the container, which also suspends the policy and auto-removal.
+    pub(crate) is_fenced: bool,
     /// Automatic restarts, including the pending one.
     pub(crate) count: u32,
     /// The delay before the latest of them.
@@ -54,8 +56,12 @@ impl RestartState {
         (self.count, self.delay) = (0, Duration::ZERO);
     }
 
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.requests > 0 || self.is_fenced
+    }
+
     fn should_restart(&self, policy: RestartPolicy, exit: &ExitInfo) -> bool {
-        self.requests == 0
+        !self.is_suspended()
             && match policy {
                 RestartPolicy::No => false,
                 RestartPolicy::Always | RestartPolicy::UnlessStopped => true,

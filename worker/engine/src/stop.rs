@@ -35,7 +35,7 @@ impl Engine {
             return self.stop_process(reference, state, signal, timeout).await;
         }
         let id = self.resolve(reference)?;
-        let lock = self.lock(&id).await;
+        let lock = self.lock_unfenced(&id).await?;
         self.set_should_run(&id, false).await?;
         if self.cancel_restart(&id).await? {
             self.inner.publish(&id, "stop", BTreeMap::new());
@@ -56,7 +56,7 @@ impl Engine {
         let record = self.inspect(reference)?.record;
         let id = &record.id;
         self.check_not_shutting_down()?;
-        let lock = self.lock(id).await;
+        let lock = self.lock_unfenced(id).await?;
         self.inner.index.with_entry(id, |entry| entry.restart.requests += 1);
         self.inner.index.cancel_restart(id);
         let stopped = match self.stop_locked(id, lock, signal, timeout).await {
@@ -85,7 +85,7 @@ impl Engine {
         let own = Signal::parse(&view.record.config.stop_signal).ok();
         // Other signals, such as SIGHUP for a reload, leave the restart policy in force.
         if signal == Signal::KILL || own == Some(signal) {
-            let _lock = self.lock(&id).await;
+            let _lock = self.lock_unfenced(&id).await?;
             self.set_should_run(&id, false).await?;
             if self.cancel_restart(&id).await? {
                 return Ok(());
@@ -128,7 +128,7 @@ impl Engine {
         Err(ContainerError::NotRunning(id))
     }
 
-    async fn stop_locked(
+    pub(crate) async fn stop_locked(
         &self,
         id: &str,
         lock: OwnedMutexGuard<()>,

@@ -18,7 +18,7 @@ impl Engine {
         change: impl FnOnce(&ContainerSpec) -> Result<ContainerSpec, ContainerError>,
     ) -> Result<(), ContainerError> {
         let id = self.resolve(reference)?;
-        let _lock = self.lock(&id).await;
+        let _lock = self.lock_unfenced(&id).await?;
         let current = self.inner.index.stored(&id).ok_or_else(|| ContainerError::NotFound(id.clone()))?;
         let (container, spec) = (id.clone(), change(&current.spec)?);
         let never_restarts = spec.restart_policy == RestartPolicy::No;

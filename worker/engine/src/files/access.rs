@@ -92,7 +92,7 @@ impl Engine {
 
     /// Returns `None` after it had to wait for another view to close, or for the container's exit to be recorded.
     async fn try_open_view(&self, id: &str, scope: Scope) -> Result<Option<Arc<SharedView>>, ContainerError> {
-        let lock = self.lock(id).await;
+        let lock = self.lock_unfenced(id).await?;
         let (container, mut state) = (self.inspect(id)?, self.watch(id)?);
         if let Some(open) = self.inner.open_files.find(id).filter(|open| !open.cancel.is_closed()) {
             let shared = open.shared.upgrade().filter(|shared| shared.view.covers(scope));

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::PortProtocol;
 
-use crate::HostPort;
+use super::{HostNetworkError, HostNetworks};
+use crate::ports::hold;
+use crate::{HostPort, NetworkError};
 
 /// A request to publish a container's port on the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +21,26 @@ pub struct PortRequest {
     pub last: u16,
     /// The container's port.
     pub target: u16,
+}
+
+impl HostNetworks {
+    /// Checks that these ports could be published now. It reserves nothing.
+    ///
+    /// # Errors
+    /// Fails if the host lacks a request's address, or every port of its range is in use.
+    pub fn check_ports(&self, requests: &[PortRequest]) -> Result<(), HostNetworkError> {
+        for request in requests {
+            let host_ip = request.host_ip.filter(|address| !address.is_unspecified());
+            let mut port = HostPort { host_ip, ..first_choice(request) };
+            while let Err(error) = hold(&mut port) {
+                if !matches!(error, NetworkError::PortTaken { .. }) || port.published >= request.last {
+                    return Err(error.into());
+                }
+                port.published += 1;
+            }
+        }
+        Ok(())
+    }
 }
 
 pub(super) fn first_choice(request: &PortRequest) -> HostPort {

@@ -1,0 +1,136 @@
+//! Finds the reasons why a container cannot leave its host, or could not run on this one, before anything is stopped.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use shoal_network::{AttachmentNetwork, EndpointConfig, LocalMember};
+use shoal_plugin::Capability;
+use shoal_proto::model::MountKind;
+
+use super::manifest::ContainerDescription;
+use super::{MoveManifest, refusal};
+use crate::engine::Inner;
+use crate::mounts::{check, requested_mounts};
+use crate::{ContainerError, ContainerSpec, ContainerView, Engine};
+
+impl Engine {
+    /// Fails if this host lacks a bind source, a device or a driver that the spec names.
+    pub async fn check_requirements(&self, spec: ContainerSpec) -> Result<(), ContainerError> {
+        self.check_log_driver(&spec).await?;
+        for mount in requested_mounts(&spec) {
+            if let MountKind::Volume { options, .. } = mount.kind {
+                self.check_volume_driver(&options.driver).await?;
+            }
+        }
+        self.blocking(move |inner| inner.check_paths(&spec)).await
+    }
+
+    pub(super) async fn check_volume_driver(&self, name: &str) -> Result<(), ContainerError> {
+        if matches!(name, "" | "local") {
+            return Ok(());
+        }
+        let found = self.inner.plugins.get(name, Capability::Volume).await;
+        found.map(drop).map_err(|error| refusal(format!("volume driver {name}: {}", shoal_fs::chain(&error))))
+    }
+}
+
+impl Inner {
+    /// Returns the container's spec, unless the container is tied to others on this host.
+    pub(super) fn movable_spec(&self, view: &ContainerView) -> Result<ContainerSpec, ContainerError> {
+        let (id, name) = (view.record.id.as_str(), &view.record.name);
+        let stored = self.index.stored(id).ok_or_else(|| refusal(format!("{name} is not a standalone container")))?;
+        if view.paused {
+            return Err(refusal(format!("container {name} is paused: unpause it first")));
+        }
+        check_independent(&stored.spec)?;
+        let others = self.index.all().into_iter().filter_map(|other| self.index.stored(&other.record.id));
+        for other in others {
+            if dependencies(&other.spec).any(|reference| reference == id || reference == name) {
+                let other = &other.spec.name;
+                return Err(refusal(format!(
+                    "container {other} links to {name} or shares its namespaces: remove {other} first"
+                )));
+            }
+        }
+        Ok(stored.spec.clone())
+    }
+
+    /// Replaces the source's local networks by those of this host that have the same names.
+    pub(super) fn localize_networks(&self, container: &mut ContainerDescription) -> Result<(), ContainerError> {
+        let (spec, local) = (&mut container.spec, self.networks.list());
+        for config in &mut spec.networks {
+            let AttachmentNetwork::Local(id) = config.network else { continue };
+            let name = container.networks.get(&id).cloned().unwrap_or_else(|| id.to_string());
+            let found = local.iter().find(|view| view.record.spec.name == name);
+            let found = found.ok_or_else(|| refusal(format!("network {name} not found: create it there first")))?;
+            config.network = AttachmentNetwork::Local(found.record.id);
+            if id.to_string().starts_with(&spec.network_mode) {
+                spec.network_mode = name;
+            }
+        }
+        Ok(())
+    }
+
+    /// Validates a localized manifest like a create request, as far as that is possible without the image.
+    pub(super) fn check_host(&self, manifest: &MoveManifest) -> Result<(), ContainerError> {
+        manifest.volumes.iter().try_for_each(|volume| self.volumes.check_arrival(volume))?;
+        let Some(ContainerDescription { spec, networks, .. }) = &manifest.container else { return Ok(()) };
+        spec.check()?;
+        check_independent(spec)?;
+        self.check_paths(spec)?;
+        for config in &spec.networks {
+            if let (Some(id), None) = (config.network.id(), self.networks.name_of(config.network)) {
+                let name = networks.get(&id).cloned().unwrap_or_else(|| id.to_string());
+                return Err(refusal(format!("network {name} not found")));
+            }
+            self.networks.check(config)?;
+            self.check_addresses(config)?;
+        }
+        Ok(self.networks.check_ports(&spec.ports)?)
+    }
+
+    /// Checks the bind sources and devices.
+    fn check_paths(&self, spec: &ContainerSpec) -> Result<(), ContainerError> {
+        let mounts = requested_mounts(spec);
+        // Unlike a create request, a move never creates a bind source: the container expects its files there.
+        for mount in &mounts {
+            match &mount.kind {
+                MountKind::Bind { source, .. } if !Path::new(source).exists() => {
+                    return Err(ContainerError::BindSourceMissing(source.into()));
+                }
+                _ => {}
+            }
+        }
+        check(&mounts, spec)?;
+        self.host_resources(spec).map(drop)
+    }
+
+    fn check_addresses(&self, config: &EndpointConfig) -> Result<(), ContainerError> {
+        let AttachmentNetwork::Local(id) = config.network else { return Ok(()) };
+        let network = self.networks.find(&id.to_string())?;
+        for address in [config.address.map(IpAddr::V4), config.address6.map(IpAddr::V6)].into_iter().flatten() {
+            let has_it =
+                |member: &LocalMember| member.ipv6.iter().chain([&member.address]).any(|own| own.address == address);
+            if network.members.values().any(has_it) {
+                return Err(refusal(format!(
+                    "Address already in use: {address} on network {}",
+                    network.record.spec.name
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_independent(spec: &ContainerSpec) -> Result<(), ContainerError> {
+    let Some(other) = dependencies(spec).next() else { return Ok(()) };
+    Err(refusal(format!(
+        "container {} links to container {other} or shares its namespaces, which works only on one host",
+        spec.name
+    )))
+}
+
+/// The containers that a spec links to or whose namespaces it joins.
+fn dependencies(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
+    spec.joined_containers().chain(spec.links.iter().filter_map(|link| link.split(':').next()))
+}

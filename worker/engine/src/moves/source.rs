@@ -1,0 +1,244 @@
+//! The source's steps of a move: describe what moves, fence it, and then release or drop it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, DirEntryExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use shoal_image::Platform;
+use shoal_proto::model::{MoveId, MoveSubject, container_id};
+use shoal_volume::VolumeLock;
+
+use super::manifest::ContainerDescription;
+use super::{
+    FinalState, LOG_DIRECTORY, MoveContent, MoveManifest, MoveRecord, MoveStage, WRITABLE_LAYER, is_log_file, refusal,
+};
+use crate::engine::Inner;
+use crate::index::Entry;
+use crate::{ContainerError, ContainerRecord, Engine, MountPoint, Owner, RunState};
+
+impl Engine {
+    /// Describes the content, or fails with the reason why it cannot leave this host.
+    pub async fn describe_move(&self, content: MoveContent) -> Result<MoveManifest, ContainerError> {
+        self.blocking(move |inner| inner.describe(&content)).await
+    }
+
+    /// Returns the directories to copy, in the order of [`Self::stage_move`]. Call it before each pass, because the
+    /// log's directory is a snapshot of hard links.
+    pub async fn move_sources(&self, id: MoveId, manifest: &MoveManifest) -> Result<Vec<PathBuf>, ContainerError> {
+        let manifest = manifest.clone();
+        self.blocking(move |inner| {
+            let mut trees = Vec::new();
+            if let Some(container) = manifest.container_id() {
+                let (dir, links) = (inner.roots.dir(&container), inner.move_path(id, LOG_DIRECTORY));
+                link_log(&container, &dir.data, &links)
+                    .map_err(|error| ContainerError::file("write", &links, error))?;
+                trees.extend([dir.file(WRITABLE_LAYER), links]);
+            }
+            for name in manifest.copied_volumes() {
+                trees.push(inner.volumes.inspect(name)?.mountpoint);
+            }
+            Ok(trees)
+        })
+        .await
+    }
+
+    /// Writes the fence to disk, and then stops a container that moves.
+    pub async fn fence_move(
+        &self,
+        id: MoveId,
+        subject: MoveSubject,
+        content: MoveContent,
+    ) -> Result<(), ContainerError> {
+        let MoveContent::Container(container) = content.clone() else {
+            return self.blocking(move |inner| inner.fence(id, subject, &content)).await;
+        };
+        let lock = self.lock(&container).await;
+        self.blocking(move |inner| inner.fence(id, subject, &content)).await?;
+        drop(lock);
+        self.stop_fenced(&container).await
+    }
+
+    /// Fails unless the content is fenced, nothing can write to it, and it is still as described by `sent`.
+    pub fn final_state(
+        &self,
+        id: MoveId,
+        content: &MoveContent,
+        sent: &MoveManifest,
+    ) -> Result<FinalState, ContainerError> {
+        let record = self.inner.moves.get(id);
+        let Some(MoveRecord { manifest, stage: MoveStage::Fenced { was_running }, .. }) = record.as_deref() else {
+            return Err(refusal("the container has not been stopped"));
+        };
+        if manifest != sent {
+            return Err(refusal("the container or its volumes were changed during the move: move it again"));
+        }
+        self.inner.check_users(content, manifest)?;
+        let mut users = content.users().iter().filter_map(|user| self.inner.index.get(user));
+        if let Some(user) = users.find(|view| view.state.is_running()) {
+            return Err(refusal(format!("container {} is still running", user.record.name)));
+        }
+        let Some(stored) = manifest.container_id().and_then(|container| self.inner.index.stored(&container)) else {
+            return Ok(FinalState::default());
+        };
+        let exit = match self.inspect(&container_id(stored.key))?.state {
+            RunState::Exited(exit) => Some(exit),
+            _ => None,
+        };
+        let (should_run, restart_count) = (stored.should_run, stored.restart_count);
+        Ok(FinalState { was_running: *was_running, should_run, restart_count, exit })
+    }
+
+    /// Ends a move after which this host keeps its copy. With `restart`, a container that the move has stopped is
+    /// started again. Otherwise it stays stopped until a user starts it.
+    pub async fn release_move(&self, id: MoveId, restart: bool) -> Result<(), ContainerError> {
+        if let Some(container) = self.inner.moves.fenced_by(id) {
+            // An earlier daemon may have sent the stop signal.
+            if self.has_process(&container) {
+                self.stop_fenced(&container).await?;
+            }
+            let _lock = self.lock(&container).await;
+            if !restart {
+                self.park(&container).await?;
+            }
+        }
+        match if restart { self.resume(id).await } else { Ok(()) } {
+            Ok(()) => {}
+            Err(error @ ContainerError::ShuttingDown) => return Err(error),
+            Err(error) => tracing::warn!(error = shoal_fs::chain(&error), "failed to restart a container after a move"),
+        }
+        self.blocking(move |inner| inner.end_move(id)).await
+    }
+
+    /// Ends a committed move: removes the container and the volumes that were copied.
+    pub async fn drop_move(&self, id: MoveId) -> Result<(), ContainerError> {
+        let record = self.inner.moves.get(id).filter(|record| matches!(record.stage, MoveStage::Fenced { .. }));
+        if let Some(container) = record.as_ref().and_then(|record| record.manifest.container_id()) {
+            let _lock = self.lock(&container).await;
+            self.remove_locked(&container, false).await?;
+        }
+        self.blocking(move |inner| {
+            for name in record.iter().flat_map(|record| record.manifest.copied_volumes()) {
+                inner.volumes.lock(id, name, VolumeLock::Moved)?;
+                inner.volumes.remove(name)?;
+            }
+            inner.end_move(id)
+        })
+        .await
+    }
+
+    /// Unlike a stop request, this leaves the stored spec as it is.
+    async fn stop_fenced(&self, id: &str) -> Result<(), ContainerError> {
+        let lock = self.lock(id).await;
+        self.inner.index.cancel_restart(id);
+        match self.stop_locked(id, lock, None, None).await {
+            Ok(()) | Err(ContainerError::Unchanged(_)) => {}
+            Err(error) => return Err(error),
+        }
+        let _lock = self.lock(id).await;
+        self.close_files(id).await?;
+        // The target may need the container's static addresses.
+        if self.has_process(id) { Ok(()) } else { self.leave_networks(id).await }
+    }
+}
+
+impl Inner {
+    /// Requires the lock of a container that moves.
+    fn fence(&self, id: MoveId, subject: MoveSubject, content: &MoveContent) -> Result<(), ContainerError> {
+        if self.moves.get(id).is_some() {
+            return Ok(());
+        }
+        let manifest = self.describe(content)?;
+        let is_active = |entry: &mut Entry| {
+            entry.state.borrow().is_running() || entry.restart.pending.is_some() || entry.restart.requests > 0
+        };
+        let was_running = manifest.container_id().and_then(|id| self.index.with_entry(&id, is_active)) == Some(true);
+        let record = MoveRecord { subject, manifest, stage: MoveStage::Fenced { was_running } };
+        let fenced = self.enforce(id, &record).and_then(|()| self.save_move(id, &record));
+        fenced.or_else(|error| self.end_move(id).and(Err(error)))
+    }
+
+    fn describe(&self, content: &MoveContent) -> Result<MoveManifest, ContainerError> {
+        let (container, names) = match content {
+            MoveContent::Volumes { names, .. } => (None, names.clone()),
+            MoveContent::Container(id) => {
+                self.unreadable.check_id(id)?;
+                self.moves.check_unfenced(id)?;
+                let view = self.index.get(id).ok_or_else(|| ContainerError::NotFound(id.clone()))?;
+                let spec = self.movable_spec(&view)?;
+                let networks = spec.networks.iter().map(|config| config.network);
+                let networks =
+                    networks.filter_map(|network| network.id().zip(self.networks.name_of(network))).collect();
+                let ContainerRecord { key, image_id, created_at, mounts, .. } = Arc::unwrap_or_clone(view.record);
+                let names: BTreeSet<&str> = mounts.iter().filter_map(MountPoint::volume).collect();
+                let names = names.into_iter().map(str::to_owned).collect();
+                (Some(ContainerDescription { key, image_id, created_at, spec, networks }), names)
+            }
+        };
+        let volumes = names.iter().map(|name| self.volumes.definition(name)).collect::<Result<_, _>>()?;
+        let manifest = MoveManifest { platform: Platform::host(), container, volumes };
+        self.check_users(content, &manifest)?;
+        Ok(manifest)
+    }
+
+    /// Fails if another container uses a volume that is copied. Finished containers that have an owner never run again.
+    fn check_users(&self, content: &MoveContent, manifest: &MoveManifest) -> Result<(), ContainerError> {
+        let others = self.index.all().into_iter().filter(|view| !content.users().contains(&view.record.id));
+        for other in others.filter(|view| view.record.owner != Owner::Client || !view.state.is_finished()) {
+            let mut used = other.record.mounts.iter().filter_map(MountPoint::volume);
+            if let Some(volume) = used.find(|name| manifest.copied_volumes().any(|copied| copied == *name)) {
+                let name = &other.record.name;
+                return Err(refusal(format!("volume {volume} is also used by container {name}: remove it first")));
+            }
+        }
+        match self.unreadable.live().first().filter(|_| manifest.copied_volumes().next().is_some()) {
+            Some(other) => Err(refusal(format!("unreadable container {other} may use the volumes: remove it first"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Makes `links` hold a hard link to each file of a container's log, and nothing else.
+fn link_log(container: &str, directory: &Path, links: &Path) -> io::Result<()> {
+    let inodes = |directory: &Path| -> io::Result<BTreeMap<OsString, u64>> {
+        let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+        let log = entries.iter().filter(|entry| is_log_file(container, &entry.file_name().to_string_lossy()));
+        Ok(log.map(|entry| (entry.file_name(), entry.ino())).collect())
+    };
+    DirBuilder::new().recursive(true).mode(0o700).create(links)?;
+    let (wanted, linked) = (inodes(directory)?, inodes(links)?);
+    for (name, _) in linked.iter().filter(|(name, inode)| wanted.get(*name) != Some(inode)) {
+        fs::remove_file(links.join(name))?;
+    }
+    for (name, _) in wanted.iter().filter(|(name, inode)| linked.get(*name) != Some(inode)) {
+        match fs::hard_link(directory.join(name), links.join(name)) {
+            // The log was rotated. The next pass finds the file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            linked => linked?,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_links_follow_a_rotation_and_leave_out_other_files() {
+        let root = tempfile::tempdir().unwrap();
+        let (path, links) = (|name: &str| root.path().join(name), root.path().join("links"));
+        fs::write(path("record.json"), "").unwrap();
+        fs::write(path("c-json.log"), "old").unwrap();
+        link_log("c", root.path(), &links).unwrap();
+        fs::rename(path("c-json.log"), path("c-json.log.1")).unwrap();
+        fs::write(path("c-json.log"), "new").unwrap();
+        link_log("c", root.path(), &links).unwrap();
+        let read = |name| fs::read_to_string(links.join(name)).unwrap();
+        assert_eq!([read("c-json.log"), read("c-json.log.1")], ["new", "old"]);
+        assert_eq!(fs::read_dir(&links).unwrap().count(), 2);
+    }
+}

@@ -1,0 +1,229 @@
+//! The volume store's part in moving volumes between hosts: locks, and staged volumes that no request can see.
+//!
+//! `volumes/.move-<id>/<name>/` is a complete volume directory, so one rename publishes it. Locks are in memory. The
+//! engine stores them with the move, and restores them before it serves any request.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use shoal_fs::sync_directory;
+use shoal_proto::model::{Labels, MoveId, Timestamp};
+
+use super::store::{DATA, VolumeMetadata, create_volume_directory};
+use super::{DriverOptions, Volume, VolumeError, Volumes};
+
+/// What another host needs to create the same volume. Serialized field names are part of the disk and wire formats.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeDefinition {
+    pub name: String,
+    /// `None` for the local driver.
+    pub plugin: Option<String>,
+    /// Not validated, because a plugin has its own.
+    pub options: DriverOptions,
+    pub labels: Labels,
+    pub created_at: Timestamp,
+    pub anonymous: bool,
+}
+
+impl VolumeDefinition {
+    /// Whether the data is in the store's directory, and not in a mounted file system or a plugin.
+    #[must_use]
+    pub fn has_local_data(&self) -> bool {
+        self.plugin.is_none() && self.options.is_empty()
+    }
+}
+
+/// What a move allows to be done with a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeLock {
+    /// On the source before the outcome: nothing.
+    Fenced,
+    /// On the source after the commit: only its removal.
+    Moved,
+    /// On the target: only its use, once it exists.
+    Reserved,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct VolumeLocks(Mutex<BTreeMap<String, (MoveId, VolumeLock)>>);
+
+impl VolumeLocks {
+    /// Fails if the volume must not be created or mounted.
+    pub(super) fn check_use(&self, name: &str, exists: bool) -> Result<(), VolumeError> {
+        match self.all().get(name) {
+            Some((_, lock)) if !(exists && *lock == VolumeLock::Reserved) => Err(VolumeError::Moving(name.to_owned())),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn allows_removal(&self, name: &str) -> bool {
+        self.all().get(name).is_none_or(|(_, lock)| *lock == VolumeLock::Moved)
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<String, (MoveId, VolumeLock)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Volumes {
+    /// Describes a local volume or a plugin's.
+    pub fn definition(&self, name: &str) -> Result<VolumeDefinition, VolumeError> {
+        if let Some(volume) = self.plugin_volume(name)? {
+            let (plugin, options) = (Some(volume.driver), DriverOptions::unchecked(volume.options));
+            return Ok(VolumeDefinition {
+                name: volume.name,
+                plugin,
+                options,
+                labels: volume.labels,
+                ..Default::default()
+            });
+        }
+        let Volume { name, labels, options, created_at, anonymous, .. } = self.inspect(name)?;
+        Ok(VolumeDefinition { name, plugin: None, options, labels, created_at, anonymous })
+    }
+
+    /// Locks a name for a move, or changes its lock. Fails if another move has locked it.
+    pub fn lock(&self, id: MoveId, name: &str, lock: VolumeLock) -> Result<(), VolumeError> {
+        // A request that has passed its check must finish first.
+        let _create_guard = self.lock_names();
+        let mut locks = self.shared.locks.all();
+        if locks.get(name).is_some_and(|(holder, _)| *holder != id) {
+            return Err(VolumeError::Moving(name.to_owned()));
+        }
+        locks.insert(name.to_owned(), (id, lock));
+        Ok(())
+    }
+
+    /// Removes all locks of a move.
+    pub fn unlock(&self, id: MoveId) {
+        self.shared.locks.all().retain(|_, (holder, _)| *holder != id);
+    }
+
+    /// Validates a volume from another host. Its name must be free, unless both volumes refer to the same storage.
+    pub fn check_arrival(&self, volume: &VolumeDefinition) -> Result<(), VolumeError> {
+        if volume.plugin.is_none() {
+            self.directory(&volume.name)?;
+            let options = DriverOptions::new(volume.options.clone().into_labels())?;
+            let device = options.file_system().device;
+            // `//server/share` is a CIFS share.
+            if device.starts_with('/') && !device.starts_with("//") && !Path::new(&device).exists() {
+                return Err(VolumeError::option("device", &device, "the path does not exist"));
+            }
+        }
+        match self.definition(&volume.name) {
+            Err(VolumeError::NotFound(_)) => Ok(()),
+            Err(error) => Err(error),
+            Ok(own) if !own.has_local_data() && (&own.plugin, &own.options) == (&volume.plugin, &volume.options) => {
+                Ok(())
+            }
+            Ok(_) => Err(VolumeError::NameTaken(volume.name.clone())),
+        }
+    }
+
+    /// Creates the local volumes out of sight. Returns the data directories of those that have local data.
+    pub fn stage(&self, id: MoveId, volumes: &[VolumeDefinition]) -> Result<Vec<PathBuf>, VolumeError> {
+        let (staging, mut directories) = (self.staging(id), Vec::new());
+        let failed = |error| VolumeError::file("create", &staging, error);
+        DirBuilder::new().mode(0o700).create(&staging).map_err(failed)?;
+        for volume in volumes.iter().filter(|volume| volume.plugin.is_none()) {
+            self.directory(&volume.name)?;
+            let VolumeDefinition { labels, options, created_at, anonymous, .. } = volume.clone();
+            let directory = staging.join(&volume.name);
+            create_volume_directory(&directory, &VolumeMetadata { labels, options, created_at, anonymous })
+                .map_err(failed)?;
+            directories.extend(volume.has_local_data().then(|| directory.join(DATA)));
+        }
+        sync_directory(self.root()).map_err(failed)?;
+        Ok(directories)
+    }
+
+    /// Makes the staged volumes visible. It can be repeated after a crash.
+    pub fn publish_staged(&self, id: MoveId, volumes: &[VolumeDefinition]) -> Result<(), VolumeError> {
+        let _create_guard = self.lock_names();
+        for volume in volumes.iter().filter(|volume| volume.plugin.is_none()) {
+            let (directory, staged) = (self.directory(&volume.name)?, self.staging(id).join(&volume.name));
+            if staged.exists() && (volume.has_local_data() || !directory.exists()) {
+                fs::rename(&staged, &directory)
+                    .map_err(|error| VolumeError::file("create volume", &directory, error))?;
+                self.notify(&volume.name, "create");
+            }
+        }
+        sync_directory(self.root()).map_err(|error| VolumeError::file("sync", self.root(), error))
+    }
+
+    /// Deletes what is still staged, and makes that and the move's other removals durable.
+    pub fn discard_staged(&self, id: MoveId) -> Result<(), VolumeError> {
+        let staging = self.staging(id);
+        match fs::remove_dir_all(&staging) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(VolumeError::file("remove", staging, error)),
+            _ => sync_directory(self.root()).map_err(|error| VolumeError::file("sync", self.root(), error)),
+        }
+    }
+
+    /// No volume name starts with a dot.
+    fn staging(&self, id: MoveId) -> PathBuf {
+        self.root().join(format!(".move-{id}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Id;
+
+    use super::*;
+
+    fn create(volumes: &Volumes, name: &str) -> Result<Volume, VolumeError> {
+        volumes.create(name, &Labels::new(), DriverOptions::default())
+    }
+
+    #[test]
+    fn a_fenced_volume_can_be_removed_only_after_the_commit() {
+        let root = tempfile::tempdir().unwrap();
+        let (volumes, id) = (Volumes::open(root.path()).unwrap(), MoveId::from_random(1));
+        create(&volumes, "db").unwrap();
+        volumes.lock(id, "db", VolumeLock::Fenced).unwrap();
+        volumes.lock(MoveId::from_random(2), "db", VolumeLock::Fenced).unwrap_err();
+        assert!(matches!(create(&volumes, "db"), Err(VolumeError::Moving(_))));
+        assert!(matches!(volumes.remove("db"), Err(VolumeError::InUse(_))));
+        volumes.lock(id, "db", VolumeLock::Moved).unwrap();
+        volumes.remove("db").unwrap();
+        create(&volumes, "db").unwrap_err();
+        volumes.unlock(id);
+        create(&volumes, "db").unwrap();
+    }
+
+    #[test]
+    fn a_staged_volume_is_invisible_until_it_is_published() {
+        let root = tempfile::tempdir().unwrap();
+        let (volumes, id) = (Volumes::open(root.path()).unwrap(), MoveId::from_random(1));
+        let labels = Labels::from([("tier".to_owned(), "data".to_owned())]);
+        let moved = [VolumeDefinition { name: "db".into(), labels, created_at: Timestamp(7), ..Default::default() }];
+        volumes.lock(id, "db", VolumeLock::Reserved).unwrap();
+        volumes.check_arrival(&moved[0]).unwrap();
+        fs::write(volumes.stage(id, &moved).unwrap()[0].join("rows"), "1").unwrap();
+        assert_eq!(volumes.list().unwrap(), []);
+        create(&volumes, "db").unwrap_err();
+        for _ in 0..2 {
+            volumes.publish_staged(id, &moved).unwrap();
+            volumes.discard_staged(id).unwrap();
+        }
+        assert_eq!(fs::read_to_string(create(&volumes, "db").unwrap().mountpoint.join("rows")).unwrap(), "1");
+        assert_eq!(volumes.definition("db").unwrap(), moved[0]);
+        assert!(matches!(volumes.check_arrival(&moved[0]), Err(VolumeError::NameTaken(_))));
+    }
+
+    #[test]
+    fn a_name_from_another_host_cannot_leave_the_store() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = Volumes::open(root.path()).unwrap();
+        let moved = [VolumeDefinition { name: "../../outside".into(), ..Default::default() }];
+        assert!(matches!(volumes.check_arrival(&moved[0]), Err(VolumeError::Name(_))));
+        assert!(matches!(volumes.stage(MoveId::from_random(1), &moved), Err(VolumeError::Name(_))));
+        assert!(!root.path().join("outside").exists());
+    }
+}
