@@ -166,6 +166,12 @@ impl Engine {
         Ok((engine.clone(), Supervisor::new(engine, exited)))
     }
 
+    /// The keeper, which also runs the managed plugins. The engine ignores their containers.
+    #[must_use]
+    pub fn keeper(&self) -> &Keeper {
+        &self.inner.keeper
+    }
+
     /// All readable containers, newest first.
     #[must_use]
     pub fn list(&self) -> Vec<ContainerView> {
@@ -245,6 +251,7 @@ impl Inner {
     fn load(&self) -> Result<(), ContainerError> {
         let mut live: HashMap<String, ContainerState> =
             self.keeper.list()?.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect();
+        live.retain(|_, state| state.id.plugin().is_none());
         self.remove_build_steps(&mut live)?;
         let mut ids = names_in(&self.roots.parents())?;
         let moves: Vec<_> = ids.iter().filter_map(|name| move_of(name)).collect();

@@ -29,6 +29,7 @@ pub enum LocalEventKind {
     Container,
     Image,
     Network,
+    Plugin,
     Volume,
 }
 

@@ -67,7 +67,7 @@ pub use held::{KEEPER_DIRECTORY, held_api_socket};
 pub use lifecycle::WaitFor;
 pub use logs::{LogQuery, LogRecord, OutputStream};
 pub use moves::{FinalState, MoveContent, MoveManifest, MoveStage};
-pub use plan::{CDI_SPEC_DIRS, ContainerDefaults, resource_warnings};
+pub use plan::{CDI_SPEC_DIRS, ContainerDefaults, mapped_nodes, resource_warnings};
 pub use process::process_problems;
 pub use ps::Process;
 pub use record::{

@@ -23,6 +23,7 @@ use shoal_runtime::spec as runtime;
 pub use self::cdi::CDI_SPEC_DIRS;
 use self::cdi::DeviceEdits;
 pub(crate) use self::devices::check_devices;
+pub use self::devices::mapped_nodes;
 pub(crate) use self::host::{HostResources, online};
 pub(crate) use self::resources::check_cpusets;
 pub use self::resources::resource_warnings;

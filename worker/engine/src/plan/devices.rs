@@ -82,8 +82,8 @@ fn parse_rules(spec: &ContainerSpec) -> Result<Vec<DeviceRule>, ContainerError> 
     rules.map(|rule| rule.map_err(|error| ContainerError::InvalidRequest(error.to_string()))).collect()
 }
 
-/// Returns the node for a device, or those for the devices below a directory.
-fn mapped_nodes(source: &Path, target: &Path) -> io::Result<Vec<DeviceNode>> {
+/// Returns the node for a device, or those for the devices below a directory. Fails if there is none.
+pub fn mapped_nodes(source: &Path, target: &Path) -> io::Result<Vec<DeviceNode>> {
     let metadata = fs::metadata(source)?;
     let nodes = if metadata.is_dir() {
         nodes_below(source, target, &[])?
