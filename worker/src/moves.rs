@@ -1,0 +1,193 @@
+//! Performs the steps of moves that the core decides on, and serves the peer service `move`.
+//!
+//! The engine fences, stages and publishes, and keeps each move's record. This module carries the data between the two
+//! engines: the target connects to the source, fetches the image and asks for one pass after another. The connection
+//! stays open from the first pass to the last. If it breaks, the move fails.
+//!
+//! Invariants: the source serves only the target of a move that it has offered, once. A step that deletes or publishes
+//! files waits until the move's transfer has ended.
+
+mod connection;
+mod lookup;
+mod source;
+mod space;
+mod target;
+
+use std::collections::HashMap;
+use std::error::Error;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use shoal_engine::{ContainerError, Engine, MoveContent, Owner};
+use shoal_fs::chain;
+use shoal_image::ImageStore;
+use shoal_network::HostNetworks;
+use shoal_peer::Peers;
+use shoal_proto::model::{MoveAssignment, MoveId, MoveSubject};
+use shoal_worker_core::{Input, MoveInput, MoveRecord, MoveStage, MoveStep};
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+pub use self::lookup::{FoundContainer, find_container, find_local_container};
+use self::target::Download;
+use crate::executor::{Images, Moves};
+
+/// Performs this node's steps of all moves. Clones share their state.
+#[derive(Debug, Clone)]
+pub(crate) struct Mover {
+    parts: Arc<MoverParts>,
+    transfers: Arc<Mutex<HashMap<MoveId, Arc<Transfer>>>>,
+}
+
+/// The mover's dependencies.
+#[derive(Debug)]
+pub(crate) struct MoverParts {
+    pub(crate) engine: Engine,
+    pub(crate) store: ImageStore,
+    pub(crate) images: Arc<dyn Images>,
+    pub(crate) networks: HostNetworks,
+    pub(crate) peers: Peers,
+}
+
+/// The part of a move that does not survive the daemon.
+#[derive(Debug, Default)]
+struct Transfer {
+    cancel: CancellationToken,
+    /// Locked while data is being copied. On the target, it holds the connection between the passes.
+    download: tokio::sync::Mutex<Option<Download>>,
+    /// On the source: the move, once it has been offered.
+    offer: OnceLock<Arc<MoveAssignment>>,
+    /// On the source: the subject has stopped, so the final pass may begin.
+    is_stopped: watch::Sender<bool>,
+    /// On the source: how the target's connection ended.
+    served: watch::Sender<Option<Result<(), String>>>,
+}
+
+/// Why a step failed, as a message for the user.
+#[derive(Debug)]
+struct StepError(String);
+
+impl<E: Error> From<E> for StepError {
+    fn from(error: E) -> Self {
+        Self(chain(&error))
+    }
+}
+
+impl Mover {
+    /// Starts to serve other nodes.
+    pub(crate) fn serve(parts: MoverParts) -> Self {
+        let mover = Self { parts: Arc::new(parts), transfers: Arc::default() };
+        mover.parts.peers.serve(connection::SERVICE, Arc::new(mover.clone()));
+        mover
+    }
+
+    /// Ends all transfers.
+    pub(crate) async fn close(&self) {
+        let transfers: Vec<_> = self.transfers().drain().map(|(_, transfer)| transfer).collect();
+        for transfer in transfers {
+            transfer.close().await;
+        }
+    }
+
+    async fn perform(
+        &self,
+        id: MoveId,
+        step: MoveStep,
+        transfer: &Transfer,
+        inputs: &mpsc::Sender<Input>,
+    ) -> Result<(), StepError> {
+        let engine = &self.parts.engine;
+        if matches!(step, MoveStep::Release { .. } | MoveStep::DropOld | MoveStep::Discard) {
+            transfer.close().await;
+            self.transfers().remove(&id);
+        }
+        match step {
+            MoveStep::Offer(assignment) => self.offer(assignment, transfer).await,
+            MoveStep::Fence => self.fence(transfer).await,
+            MoveStep::SendFinal => transfer.send_final().await,
+            MoveStep::Release { restart } => Ok(engine.release_move(id, restart).await?),
+            MoveStep::DropOld => Ok(engine.drop_move(id).await?),
+            MoveStep::Receive(assignment) => self.receive(assignment, transfer, inputs).await,
+            MoveStep::ReceiveFinal => self.receive_final(transfer).await,
+            MoveStep::Publish => Ok(engine.publish_move(id).await?),
+            MoveStep::Start => Ok(engine.start_moved(id).await?),
+            MoveStep::Discard => Ok(engine.discard_move(id).await?),
+            MoveStep::Cancel => Ok(()),
+        }
+    }
+
+    /// What the subject consists of on this node now.
+    fn content(&self, subject: &MoveSubject) -> MoveContent {
+        match subject {
+            MoveSubject::Container { id, .. } => MoveContent::Container(id.clone()),
+            MoveSubject::Task { service_name, slot, volumes, .. } => {
+                let (prefix, all) = (format!("{service_name}.{slot}."), self.parts.engine.list());
+                let records = all.iter().map(|view| &view.record);
+                let users = records.filter(|record| record.owner == Owner::Client && record.name.starts_with(&prefix));
+                MoveContent::Volumes { names: volumes.clone(), users: users.map(|record| record.id.clone()).collect() }
+            }
+        }
+    }
+
+    fn transfers(&self) -> MutexGuard<'_, HashMap<MoveId, Arc<Transfer>>> {
+        self.transfers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Moves for Mover {
+    fn records(&self) -> Vec<MoveRecord> {
+        let record = |(id, subject, stage)| MoveRecord { id, subject, stage: stage_of(&stage) };
+        self.parts.engine.moves().into_iter().map(record).collect()
+    }
+
+    fn begin(&self, id: MoveId, step: MoveStep, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>> {
+        if step == MoveStep::Cancel {
+            self.transfers().get(&id).inspect(|transfer| transfer.cancel.cancel());
+            return std::future::ready(Vec::new()).boxed();
+        }
+        let (mover, transfer) = (self.clone(), Arc::clone(self.transfers().entry(id).or_default()));
+        // A step is not interrupted when the node leaves the swarm, because it may be writing files.
+        let running = tokio::spawn(async move {
+            let name = step.to_string();
+            let result = mover.perform(id, step, &transfer, &inputs).await.map_err(|StepError(reason)| reason);
+            match &result {
+                Ok(()) => tracing::info!(%id, step = name, "completed a step of a move"),
+                Err(reason) => tracing::warn!(%id, step = name, ?reason, "a step of a move failed"),
+            }
+            Input::Move(MoveInput::Done { id, result })
+        });
+        running.map(|done| done.into_iter().collect()).boxed()
+    }
+}
+
+impl Transfer {
+    async fn close(&self) {
+        self.cancel.cancel();
+        *self.download.lock().await = None;
+    }
+}
+
+/// Ends the moves of a node that has left its swarm. It keeps every complete copy, and starts none.
+pub(crate) async fn abandon_moves(engine: &Engine) -> Result<(), ContainerError> {
+    for (id, _, stage) in engine.moves() {
+        match stage_of(&stage) {
+            MoveStage::Fenced => engine.release_move(id, false).await?,
+            MoveStage::Verified => {
+                engine.publish_move(id).await?;
+                engine.discard_move(id).await?;
+            }
+            MoveStage::Staging | MoveStage::Published => engine.discard_move(id).await?,
+        }
+    }
+    Ok(())
+}
+
+fn stage_of(stage: &shoal_engine::MoveStage) -> MoveStage {
+    match stage {
+        shoal_engine::MoveStage::Fenced { .. } => MoveStage::Fenced,
+        shoal_engine::MoveStage::Staged => MoveStage::Staging,
+        shoal_engine::MoveStage::Verified(_) => MoveStage::Verified,
+        shoal_engine::MoveStage::Published { .. } => MoveStage::Published,
+    }
+}

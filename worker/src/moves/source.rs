@@ -1,0 +1,157 @@
+//! The source's side of a transfer, and the handler of the peer service `move`.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use shoal_engine::{FinalState, MoveContent, MoveManifest};
+use shoal_fs::chain;
+use shoal_image::Digest;
+use shoal_peer::{Caller, Handler, Stream};
+use shoal_proto::model::{MoveAssignment, MoveId, NodeId, Role};
+use shoal_transfer::{Pass, Progress, Sender, measure};
+use tokio::time::timeout;
+
+use super::connection::{Command, Connection, Offer, Reply, Request, TreeSize, blocking, unless_cancelled};
+use super::{Mover, StepError, Transfer, find_local_container};
+use crate::limits::MOVE_REQUEST_TIMEOUT;
+
+#[async_trait]
+impl Handler for Mover {
+    async fn handle(&self, caller: Caller, mut stream: Stream) {
+        // A caller that has gone away needs no answer.
+        let _gone = match timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Request>()).await {
+            Ok(Ok(Request::Move(id))) => self.accept_target(id, caller.node, stream).await,
+            Ok(Ok(Request::FindContainer(reference))) if caller.role == Role::Manager => {
+                let found = find_local_container(&self.parts.engine, &reference).map_err(|error| chain(&error));
+                stream.send(&found).await
+            }
+            Ok(Ok(Request::FindContainer(_))) => refuse(&mut stream, "only managers may look up containers").await,
+            Ok(Err(_)) | Err(_) => Ok(()),
+        };
+    }
+}
+
+impl Mover {
+    pub(super) async fn offer(&self, assignment: Arc<MoveAssignment>, transfer: &Transfer) -> Result<(), StepError> {
+        self.parts.engine.describe_move(self.content(&assignment.subject)).await?;
+        transfer.offer.get_or_init(|| assignment);
+        Ok(())
+    }
+
+    pub(super) async fn fence(&self, transfer: &Transfer) -> Result<(), StepError> {
+        // Nothing is stopped for a transfer that has already failed.
+        if let Some(Err(reason)) = transfer.served.borrow().clone() {
+            return Err(StepError(reason));
+        }
+        let assignment = transfer.offer.get().ok_or_else(|| StepError("the move has not been offered".to_owned()))?;
+        let (subject, content) = (assignment.subject.clone(), self.content(&assignment.subject));
+        Ok(self.parts.engine.fence_move(assignment.id, subject, content).await?)
+    }
+
+    async fn accept_target(&self, id: MoveId, caller: NodeId, mut stream: Stream) -> std::io::Result<()> {
+        let transfer = self.transfers().get(&id).cloned();
+        let offered = transfer.and_then(|transfer| Some((Arc::clone(transfer.offer.get()?), transfer)));
+        let Some((assignment, transfer)) = offered.filter(|(assignment, _)| assignment.target == caller) else {
+            return refuse(&mut stream, "this node has no such move for the caller").await;
+        };
+        let _copying = transfer.download.lock().await;
+        let earlier = transfer.served.borrow().clone();
+        if let Some(earlier) = earlier {
+            return refuse(&mut stream, &earlier.err().unwrap_or_else(|| "the copy has ended".to_owned())).await;
+        }
+        let connection = Connection { stream, cancel: transfer.cancel.clone() };
+        let served = self.upload(&assignment, &transfer, connection).await.map_err(|StepError(reason)| reason);
+        if let Err(reason) = &served {
+            tracing::warn!(%id, ?reason, "failed to send the data of a move");
+        }
+        transfer.served.send_replace(Some(served));
+        Ok(())
+    }
+
+    /// Follows the target's commands until the final pass is done.
+    async fn upload(
+        &self,
+        assignment: &MoveAssignment,
+        transfer: &Transfer,
+        mut connection: Connection,
+    ) -> Result<(), StepError> {
+        let (engine, id) = (&self.parts.engine, assignment.id);
+        let manifest = engine.describe_move(self.content(&assignment.subject)).await?;
+        let trees = engine.move_sources(id, &manifest).await?;
+        let mut senders: Vec<Sender> = trees.iter().cloned().map(Sender::new).collect();
+        let sizes = blocking(move || {
+            let size = |size: shoal_transfer::Size| TreeSize { bytes: size.bytes, files: size.entries };
+            trees.iter().map(|tree| measure(tree).map(size).map_err(StepError::from)).collect()
+        });
+        let offer = Offer { manifest: manifest.clone(), sizes: sizes.await? };
+        connection.send(&Reply::Ok(offer)).await?;
+        loop {
+            let pass = match connection.receive::<Command>().await? {
+                Command::Image(digest) => {
+                    self.upload_image(assignment, &manifest, &digest.parse()?, &mut connection).await?;
+                    continue;
+                }
+                Command::LivePass => Pass::Live,
+                Command::FinalPass => {
+                    let mut is_stopped = transfer.is_stopped.subscribe();
+                    unless_cancelled(&transfer.cancel, is_stopped.wait_for(|stopped| *stopped)).await??;
+                    self.final_state(assignment, &manifest)?;
+                    Pass::Final
+                }
+            };
+            engine.move_sources(id, &manifest).await?;
+            connection.send(&Reply::Ok(())).await?;
+            let copy = connection.copy(move |stream| {
+                let progress = Progress::default();
+                senders.iter_mut().try_for_each(|sender| sender.send(stream, pass, &progress).map(drop))?;
+                Ok(senders)
+            });
+            (connection, senders) = copy.await?;
+            if pass == Pass::Final {
+                // Checked again, in case a container that was being created at the time of the fence has started.
+                let state = self.final_state(assignment, &manifest)?;
+                return Ok(connection.send(&Reply::Ok(state)).await?);
+            }
+        }
+    }
+
+    fn final_state(&self, assignment: &MoveAssignment, sent: &MoveManifest) -> Result<FinalState, StepError> {
+        Ok(self.parts.engine.final_state(assignment.id, &self.content(&assignment.subject), sent)?)
+    }
+
+    /// Sends an image if the subject uses it. A refusal leaves the connection usable.
+    async fn upload_image(
+        &self,
+        assignment: &MoveAssignment,
+        manifest: &MoveManifest,
+        digest: &Digest,
+        connection: &mut Connection,
+    ) -> Result<(), StepError> {
+        let (store, mut used) = (&self.parts.store, manifest.images());
+        if let MoveContent::Volumes { users, .. } = self.content(&assignment.subject) {
+            let views = users.iter().filter_map(|user| self.parts.engine.inspect(user).ok());
+            used.extend(views.map(|view| view.record.image_id.clone()));
+        }
+        let is_used = store.find_by_digest(digest).is_some_and(|image| used.contains(&image.to_string()));
+        if !is_used || !store.can_send(digest) {
+            let reason = format!("image {digest} cannot be sent: pull or load it on the target first");
+            return Ok(connection.send(&Reply::<()>::Err(reason)).await?);
+        }
+        connection.send(&Reply::Ok(())).await?;
+        Ok(unless_cancelled(&connection.cancel, store.send_image(&mut connection.stream, digest)).await??)
+    }
+}
+
+impl Transfer {
+    /// Lets the target have the final pass, and waits until it has been sent.
+    pub(super) async fn send_final(&self) -> Result<(), StepError> {
+        self.is_stopped.send_replace(true);
+        let mut served = self.served.subscribe();
+        let outcome = unless_cancelled(&self.cancel, served.wait_for(Option::is_some)).await??.clone();
+        outcome.unwrap_or(Ok(())).map_err(StepError)
+    }
+}
+
+async fn refuse(stream: &mut Stream, reason: &str) -> std::io::Result<()> {
+    stream.send(&Err::<(), _>(reason)).await
+}

@@ -1,0 +1,262 @@
+//! The target's side of a transfer: checks that the subject fits, fetches its image, and receives the passes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use shoal_engine::FinalState;
+use shoal_image::{PullOrigin, Reference, Status, WantedImage};
+use shoal_proto::model::{MoveAssignment, MoveProgress, TaskAssignment};
+use shoal_transfer::{Pass, Progress, Receiver, TransferError};
+use shoal_worker_core::{Input, MoveInput};
+use tokio::sync::mpsc;
+use tokio::time::{interval, timeout};
+
+use super::connection::{Command, Connection, Offer, Reply, Request, SERVICE, blocking, unless_cancelled};
+use super::space::check_space;
+use super::{Mover, StepError, Transfer};
+use crate::executor::host_requirements;
+use crate::limits::{
+    MOVE_LIVE_PASSES_MAX, MOVE_PROGRESS_INTERVAL, MOVE_REQUEST_TIMEOUT, MOVE_SMALL_PASS_BYTES,
+    PULL_PROGRESS_QUEUE_CAPACITY,
+};
+
+/// A transfer whose live passes have begun.
+#[derive(Debug)]
+pub(super) struct Download {
+    connection: Connection,
+    receivers: Vec<Receiver>,
+    reporter: Reporter,
+}
+
+/// Tells the core how far a move has come.
+#[derive(Debug)]
+struct Reporter {
+    assignment: Arc<MoveAssignment>,
+    inputs: mpsc::Sender<Input>,
+    /// The size of the trees. The first pass learns it only one tree at a time.
+    expected: u64,
+    progress: Arc<Progress>,
+}
+
+impl Mover {
+    pub(super) async fn receive(
+        &self,
+        assignment: Arc<MoveAssignment>,
+        transfer: &Transfer,
+        inputs: &mpsc::Sender<Input>,
+    ) -> Result<(), StepError> {
+        let mut slot = transfer.download.lock().await;
+        let reporter = Reporter { assignment, inputs: inputs.clone(), expected: 0, progress: Arc::default() };
+        let mut download = self.begin_download(reporter, transfer).await?;
+        // Each pass sends what changed during the one before, so they get shorter unless the container writes too fast.
+        let mut previous = u64::MAX;
+        for _ in 0..MOVE_LIVE_PASSES_MAX {
+            let sent;
+            (download, sent) = self.download_pass(download, Command::LivePass).await?;
+            if sent < MOVE_SMALL_PASS_BYTES || sent > previous / 2 {
+                break;
+            }
+            previous = sent;
+        }
+        *slot = Some(download);
+        Ok(())
+    }
+
+    pub(super) async fn receive_final(&self, transfer: &Transfer) -> Result<(), StepError> {
+        let mut slot = transfer.download.lock().await;
+        let download = slot.take().ok_or_else(|| StepError("the copy has not begun".to_owned()))?;
+        let (Download { mut connection, reporter, .. }, _) = self.download_pass(download, Command::FinalPass).await?;
+        let state: FinalState = self.reply(&reporter.assignment, &mut connection).await?;
+        Ok(self.parts.engine.verify_move(reporter.assignment.id, state).await?)
+    }
+
+    /// Does everything that comes before the first pass, the cheap checks first.
+    async fn begin_download(&self, mut reporter: Reporter, transfer: &Transfer) -> Result<Download, StepError> {
+        let (engine, assignment) = (&self.parts.engine, &Arc::clone(&reporter.assignment));
+        if let Some(task) = &assignment.task {
+            self.check_task(task).await?;
+        }
+        let stream = unless_cancelled(&transfer.cancel, self.connect(assignment)).await??;
+        let mut connection = Connection { stream, cancel: transfer.cancel.clone() };
+        let Offer { manifest, sizes } = self.reply(assignment, &mut connection).await?;
+        if !manifest.describes(&self.content(&assignment.subject)) {
+            return Err(StepError(format!("the source offered something other than {}", assignment.subject)));
+        }
+        let images = manifest.images();
+        let trees = engine.stage_move(assignment.id, assignment.subject.clone(), manifest).await?;
+        reporter.expected = sizes.iter().fold(0, |sum, size| size.bytes.saturating_add(sum));
+        let sized: Arc<[_]> = trees.iter().cloned().zip(sizes).collect();
+        let check = || {
+            let sized = Arc::clone(&sized);
+            blocking(move || check_space(&sized))
+        };
+        check().await?;
+        for image in images {
+            let wanted = WantedImage { digest: image.parse()?, repository: None, origin: PullOrigin::User };
+            let refusal;
+            (connection, refusal) = self.download_image(connection, wanted, &reporter).await?;
+            refusal.map_err(StepError)?;
+        }
+        if let Some(task) = &assignment.task {
+            connection = self.download_task_image(connection, task, &reporter).await?;
+        }
+        // The images have used some of it.
+        check().await?;
+        let create = move || trees.into_iter().map(|tree| Receiver::create(tree).map_err(StepError::from)).collect();
+        let receivers = blocking(create).await?;
+        engine.prepare_move(assignment.id).await?;
+        Ok(Download { connection, receivers, reporter })
+    }
+
+    /// Checks what the scheduler cannot know about this node.
+    async fn check_task(&self, task: &TaskAssignment) -> Result<(), StepError> {
+        let configurations = task.per_host.iter().map(|network| &network.config.configuration);
+        for name in configurations.filter(|name| !name.is_empty()) {
+            self.parts.networks.find(name)?;
+        }
+        Ok(self.parts.engine.check_requirements(host_requirements(&task.task.spec)?).await?)
+    }
+
+    /// Fetches the image from the source if it is pinned, and otherwise as the task itself would.
+    async fn download_task_image(
+        &self,
+        mut connection: Connection,
+        task: &TaskAssignment,
+        reporter: &Reporter,
+    ) -> Result<Connection, StepError> {
+        let spec = &task.task.spec.container;
+        let reference = Reference::parse(&spec.image)?;
+        if let Some(digest) = reference.digest().cloned() {
+            let wanted = WantedImage { digest, repository: Some(reference), origin: PullOrigin::Task };
+            // If the source refuses, the registry may have it.
+            (connection, _) = self.download_image(connection, wanted, reporter).await?;
+        }
+        let pull = self.parts.images.ensure(&spec.image, spec.pull_credentials.as_ref(), &|_| ());
+        unless_cancelled(&connection.cancel, pull).await?.map_err(|failure| StepError(failure.message))?;
+        Ok(connection)
+    }
+
+    /// Also returns whether the source refused.
+    async fn download_image(
+        &self,
+        mut connection: Connection,
+        wanted: WantedImage,
+        reporter: &Reporter,
+    ) -> Result<(Connection, Reply<()>), StepError> {
+        if self.parts.store.find_by_digest(&wanted.digest).is_some() {
+            return Ok((connection, Ok(())));
+        }
+        connection.send(&Command::Image(wanted.digest.to_string())).await?;
+        if let Err(reason) = connection.receive::<Reply<()>>().await? {
+            return Ok((connection, Err(reason)));
+        }
+        let (Connection { stream, cancel }, (progress, updates)) =
+            (connection, mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY));
+        let download = unless_cancelled(&cancel, self.parts.store.receive_image(stream, wanted, Some(progress)));
+        let (received, ()) = tokio::join!(download, reporter.follow_image(updates));
+        let (_, stream) = received??;
+        Ok((Connection { stream, cancel }, Ok(())))
+    }
+
+    /// Also returns how many bytes the pass transferred.
+    async fn download_pass(&self, download: Download, command: Command) -> Result<(Download, u64), StepError> {
+        let Download { mut connection, mut receivers, reporter } = download;
+        connection.send(&command).await?;
+        self.reply::<()>(&reporter.assignment, &mut connection).await?;
+        let (progress, before, cancel) =
+            (Arc::clone(&reporter.progress), reporter.progress.sent(), connection.cancel.clone());
+        let pass = if matches!(command, Command::FinalPass) { Pass::Final } else { Pass::Live };
+        let copy = connection.copy(move |stream| {
+            for receiver in &mut receivers {
+                // Only a final pass is verified.
+                if receiver.receive(stream, &progress)?.pass != pass {
+                    return Err(TransferError::Protocol("expected another kind of pass"));
+                }
+            }
+            Ok(receivers)
+        });
+        match reporter.follow_pass(copy).await {
+            Ok((connection, receivers)) => {
+                let sent = reporter.progress.sent() - before;
+                Ok((Download { connection, receivers, reporter }, sent))
+            }
+            Err(error @ TransferError::Connection(_)) if !cancel.is_cancelled() => {
+                Err(self.explain(&reporter.assignment, error.into()).await)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn connect(&self, assignment: &MoveAssignment) -> Result<shoal_peer::Stream, StepError> {
+        let mut stream = self.parts.peers.connect(assignment.source, &assignment.source_address, SERVICE).await?;
+        stream.send(&Request::Move(assignment.id)).await?;
+        Ok(stream)
+    }
+
+    async fn reply<T: DeserializeOwned>(
+        &self,
+        assignment: &MoveAssignment,
+        connection: &mut Connection,
+    ) -> Result<T, StepError> {
+        match connection.receive::<Reply<T>>().await {
+            Ok(reply) => reply.map_err(source_failure),
+            Err(error) if connection.cancel.is_cancelled() => Err(error.into()),
+            Err(error) => Err(self.explain(assignment, error.into()).await),
+        }
+    }
+
+    /// A source that fails closes the connection. This asks it for the reason, and otherwise returns `error`.
+    async fn explain(&self, assignment: &MoveAssignment, error: StepError) -> StepError {
+        let ask = async { self.connect(assignment).await.ok()?.receive::<Reply<()>>().await.ok()?.err() };
+        timeout(MOVE_REQUEST_TIMEOUT, ask).await.ok().flatten().map_or(error, source_failure)
+    }
+}
+
+fn source_failure(reason: String) -> StepError {
+    StepError(format!("the source failed: {reason}"))
+}
+
+impl Reporter {
+    async fn follow_pass<T>(&self, pass: impl Future<Output = T>) -> T {
+        let (mut pass, mut due) = (std::pin::pin!(pass), interval(MOVE_PROGRESS_INTERVAL));
+        let report = || {
+            let total = self.progress.total().max(self.expected);
+            self.report(MoveProgress { total, done: self.progress.done(), sent: self.progress.sent() });
+        };
+        loop {
+            tokio::select! {
+                outcome = &mut pass => {
+                    report();
+                    return outcome;
+                }
+                _ = due.tick() => report(),
+            }
+        }
+    }
+
+    async fn follow_image(&self, mut updates: mpsc::Receiver<shoal_image::Progress>) {
+        let (mut layers, mut due) = (BTreeMap::new(), interval(MOVE_PROGRESS_INTERVAL));
+        loop {
+            tokio::select! {
+                update = updates.recv() => match update {
+                    Some(shoal_image::Progress { id, status: Status::Downloading(counter) }) => {
+                        layers.insert(id, (counter.current, counter.total));
+                    }
+                    Some(_) => {}
+                    None => return,
+                },
+                _ = due.tick() => {
+                    let done = layers.values().map(|(done, _)| *done).fold(0, u64::saturating_add);
+                    let total = layers.values().map(|(_, total)| *total).fold(0, u64::saturating_add);
+                    self.report(MoveProgress { total, done, sent: done });
+                }
+            }
+        }
+    }
+
+    fn report(&self, progress: MoveProgress) {
+        // If the queue is full, the next report replaces this one.
+        let _full = self.inputs.try_send(Input::Move(MoveInput::Progress { id: self.assignment.id, progress }));
+    }
+}
