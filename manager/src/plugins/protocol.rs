@@ -1,4 +1,4 @@
-//! The JSON types of Docker's plugin protocol.
+//! The JSON types of Docker's secret provider protocol.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,8 @@ use serde::{Deserialize, Serialize};
 use shoal_manager_core::DriverRequest;
 use shoal_proto::model::{EndpointMode, PortProtocol, PublishMode, SensitiveBytes, Service};
 
-use super::PluginError;
-
-/// The response to `Plugin.Activate`, which lists the subsystems that a plugin implements.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub(super) struct Manifest {
-    pub(super) implements: Vec<String>,
-}
-
-impl Manifest {
-    pub(super) fn is_secret_provider(&self) -> bool {
-        self.implements.iter().any(|subsystem| subsystem.eq_ignore_ascii_case("secretprovider"))
-    }
-}
+use super::SecretError;
+use crate::limits::PLUGIN_RESPONSE_BYTES;
 
 /// The `GetSecret` request, which identifies the secret and the task that needs it.
 #[derive(Debug, Serialize)]
@@ -114,27 +102,14 @@ fn endpoint(service: &Service) -> PluginEndpointSpec<'_> {
 pub(super) struct SecretResponse {
     /// Base64.
     value: Option<String>,
-    err: Option<String>,
 }
 
 impl SecretResponse {
-    pub(super) fn value(self) -> Result<SensitiveBytes, PluginError> {
-        if let Some(reason) = self.err.filter(|reason| !reason.is_empty()) {
-            return Err(PluginError::Rejected(reason));
-        }
+    pub(super) fn value(self) -> Result<SensitiveBytes, SecretError> {
         let value = self.value.unwrap_or_default();
-        STANDARD.decode(value).map(SensitiveBytes::from).map_err(|_| PluginError::Encoding)
+        if value.len() > PLUGIN_RESPONSE_BYTES {
+            return Err(SecretError::TooLarge);
+        }
+        STANDARD.decode(value).map(SensitiveBytes::from).map_err(|_| SecretError::Encoding)
     }
 }
-
-/// Extracts the error message from a failed response: its `Err` field. A body that is not valid protocol JSON is shown
-/// as is. A valid one is never shown, because it may contain a secret.
-pub(super) fn error_message(body: &[u8]) -> String {
-    match serde_json::from_slice::<SecretResponse>(body) {
-        Ok(response) => response.err.unwrap_or_else(|| "no reason given: check its log".to_owned()),
-        Err(_) => String::from_utf8_lossy(body).trim().chars().take(ERROR_BODY_CHARS_MAX).collect(),
-    }
-}
-
-/// How many characters of a non-JSON body, such as an HTML page, are shown.
-const ERROR_BODY_CHARS_MAX: usize = 200;

@@ -75,8 +75,8 @@ fn serve(path: &Path, implements: &'static str, reply: (u16, String)) -> mpsc::R
     requests
 }
 
-fn directories(root: &Path) -> PluginDirectories {
-    PluginDirectories { sockets: root.to_owned(), specs: Vec::new() }
+fn directories(root: &Path) -> Registry {
+    Registry::new(shoal_plugin::Directories::only(root))
 }
 
 #[tokio::test]
@@ -99,21 +99,16 @@ async fn request_identifies_the_secret_and_task() {
 async fn errors_name_the_fix_and_never_contain_the_secret() {
     let root = tempfile::tempdir().unwrap();
     let directories = directories(root.path());
-    let large = json!({ "Value": "A".repeat(PLUGIN_RESPONSE_BYTES) }).to_string();
+    let large = json!({ "Value": "A".repeat(PLUGIN_RESPONSE_BYTES + 4) }).to_string();
     let plugins = [
-        (
-            "refuses",
-            "secretprovider",
-            (200, json!({ "Err": "no such path" }).to_string()),
-            "returned an error: no such path",
-        ),
-        ("breaks", "secretprovider", (500, json!({ "Err": "sealed" }).to_string()), "status 500: sealed"),
+        ("refuses", "secretprovider", (200, json!({ "Err": "no such path" }).to_string()), "GetSecret: no such path"),
+        ("breaks", "secretprovider", (500, json!({ "Err": "sealed" }).to_string()), "GetSecret: sealed"),
         ("leaks", "secretprovider", (500, json!({ "Value": "hidden" }).to_string()), "no reason given"),
         ("numbers", "secretprovider", (200, json!({ "Value": 718_281_828 }).to_string()), "GetSecret is invalid"),
         ("garbles", "secretprovider", (200, json!({ "Value": "hidden" }).to_string() + "}"), "is invalid"),
         ("encodes", "secretprovider", (200, json!({ "Value": "hidden!" }).to_string()), "not valid base64"),
-        ("floods", "secretprovider", (200, large), "failed: check its log"),
-        ("volumes", "VolumeDriver", (200, String::new()), "it must implement secretprovider, but it"),
+        ("floods", "secretprovider", (200, large), "store a smaller secret"),
+        ("volumes", "VolumeDriver", (200, String::new()), "it must implement secretprovider"),
     ];
     for (name, implements, reply, expected) in plugins {
         let _received = serve(&root.path().join(format!("{name}.sock")), implements, reply);
@@ -124,7 +119,7 @@ async fn errors_name_the_fix_and_never_contain_the_secret() {
         );
     }
     let error = fetch_secret(&directories, &driver_request("none"), PLUGIN_TIMEOUT).await.unwrap_err().to_string();
-    assert!(error.contains("start it on every manager") && error.ends_with("none.sock"), "{error}");
+    assert!(error.contains("install it on every manager") && error.ends_with("none.sock"), "{error}");
     drop(std::os::unix::net::UnixListener::bind(root.path().join("dead.sock")).unwrap());
     let error = fetch_secret(&directories, &driver_request("dead"), PLUGIN_TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("dead.sock: check that it is running"), "{error}");
@@ -133,7 +128,18 @@ async fn errors_name_the_fix_and_never_contain_the_secret() {
 #[tokio::test]
 async fn hanging_plugin_times_out() {
     let root = tempfile::tempdir().unwrap();
-    let _silent = UnixListener::bind(root.path().join("vault.sock")).unwrap();
-    let error = fetch_secret(&directories(root.path()), &driver_request("vault"), Duration::ZERO).await.unwrap_err();
-    assert!(matches!(error, PluginError::TimedOut(_)), "{error}");
+    let (registry, socket) = (directories(root.path()), root.path().join("silent"));
+    let _silent = UnixListener::bind(&socket).unwrap();
+    // A managed plugin needs no activation, which has a time limit of its own.
+    registry.register(shoal_plugin::Registration {
+        id: "1".to_owned(),
+        name: "vault:latest".to_owned(),
+        enabled: true,
+        capabilities: vec![Capability::Secret],
+        socket,
+        rootfs: PathBuf::new(),
+        propagated_mount: None,
+    });
+    let error = fetch_secret(&registry, &driver_request("vault"), Duration::from_millis(300)).await.unwrap_err();
+    assert!(matches!(error, SecretError::Plugin(PluginError::TimedOut { .. })), "{error}");
 }

@@ -1,5 +1,6 @@
 //! Plugin discovery: finds sockets and spec files in the directories that Docker searches.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read};
 use std::os::unix::fs::FileTypeExt;
@@ -7,54 +8,84 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::PluginError;
-use crate::limits::PLUGIN_SPEC_BYTES;
+use crate::PluginError;
+use crate::limits::SPEC_BYTES_MAX;
 
-/// The plugin directories, in search order.
+/// Where socket plugins are found. The default is Docker's directories.
 #[derive(Debug, Clone)]
-pub(crate) struct PluginDirectories {
-    pub(crate) sockets: PathBuf,
-    pub(crate) specs: Vec<PathBuf>,
+pub struct Directories {
+    sockets: PathBuf,
+    /// In search order.
+    specs: Vec<PathBuf>,
 }
 
 /// The address that a plugin listens on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum PluginAddress {
+pub(crate) enum Address {
     Socket(PathBuf),
     /// host:port, without TLS.
     Host(String),
 }
 
-impl Default for PluginDirectories {
+impl Default for Directories {
     fn default() -> Self {
         let specs = ["/etc/docker/plugins", "/usr/lib/docker/plugins"];
         Self { sockets: "/run/docker/plugins".into(), specs: specs.map(PathBuf::from).into() }
     }
 }
 
-impl PluginDirectories {
-    /// Finds a plugin by name. The managers have already validated the name as a safe path component.
-    pub(super) fn find(&self, name: &str) -> Result<PluginAddress, PluginError> {
+impl Directories {
+    /// Finds both sockets and spec files in this directory, and in no other.
+    #[must_use]
+    pub fn only(directory: &Path) -> Self {
+        Self { sockets: directory.to_owned(), specs: vec![directory.to_owned()] }
+    }
+
+    /// Finds a plugin by name. A name that would lead out of the directories is not found.
+    pub(crate) fn find(&self, name: &str) -> Result<Address, PluginError> {
+        let not_found = || {
+            let socket = self.sockets.join(format!("{}.sock", name.trim_start_matches('/').escape_debug()));
+            PluginError::NotFound { name: name.to_owned(), socket }
+        };
+        if name.split('/').any(|segment| matches!(segment, "" | "." | "..")) || name.contains(char::is_control) {
+            return Err(not_found());
+        }
         let is_socket = |path: &PathBuf| path.metadata().is_ok_and(|it| it.file_type().is_socket());
         if let Some(path) = candidate_paths(&self.sockets, name, "sock").into_iter().find(is_socket) {
-            return Ok(PluginAddress::Socket(path));
+            return Ok(Address::Socket(path));
         }
+        let absent = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::InvalidFilename];
         for directory in &self.specs {
-            for path in
-                candidate_paths(directory, name, "spec").into_iter().chain(candidate_paths(directory, name, "json"))
-            {
+            for path in ["spec", "json"].into_iter().flat_map(|extension| candidate_paths(directory, name, extension)) {
                 match read(&path) {
-                    Ok(text) => {
-                        return parse_address(&path, &text)
-                            .ok_or_else(|| PluginError::Spec(path.display().to_string()));
-                    }
-                    Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
-                    Err(error) => return Err(PluginError::Unreadable(path.display().to_string(), error)),
+                    Ok(text) => return parse_address(&path, &text).ok_or(PluginError::Spec(path)),
+                    Err(error) if absent.contains(&error.kind()) => {}
+                    Err(error) => return Err(PluginError::Unreadable(path, error)),
                 }
             }
         }
-        let [expected, _] = candidate_paths(&self.sockets, name, "sock");
-        Err(PluginError::Missing(expected.display().to_string()))
+        Err(not_found())
+    }
+
+    /// Returns the names of all plugins that have a socket or a valid spec file.
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        let entries = self.specs.iter().chain([&self.sockets]).flat_map(std::fs::read_dir).flatten().flatten();
+        let plugin = |file: String| {
+            let stem = [".sock", ".spec", ".json"].into_iter().find_map(|extension| file.strip_suffix(extension));
+            stem.unwrap_or(&file).to_owned()
+        };
+        let files = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        files.map(plugin).filter(|name| self.find(name).is_ok()).collect()
+    }
+}
+
+impl Address {
+    /// The value of the Host header.
+    pub(crate) fn authority(&self) -> &str {
+        match self {
+            Self::Socket(_) => "localhost",
+            Self::Host(host) => host,
+        }
     }
 }
 
@@ -66,12 +97,12 @@ fn candidate_paths(directory: &Path, name: &str, extension: &str) -> [PathBuf; 2
 
 fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
-    std::fs::File::open(path)?.take(PLUGIN_SPEC_BYTES).read_to_string(&mut text)?;
+    std::fs::File::open(path)?.take(SPEC_BYTES_MAX).read_to_string(&mut text)?;
     Ok(text)
 }
 
 /// Parses a spec file. A `.json` file has the address in its `Addr` field; any other file contains only the address.
-fn parse_address(path: &Path, text: &str) -> Option<PluginAddress> {
+fn parse_address(path: &Path, text: &str) -> Option<Address> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Spec {
@@ -83,17 +114,17 @@ fn parse_address(path: &Path, text: &str) -> Option<PluginAddress> {
     };
     let (scheme, location) = address.split_once("://")?;
     match scheme {
-        "unix" if location.starts_with('/') => Some(PluginAddress::Socket(location.into())),
+        "unix" if location.starts_with('/') => Some(Address::Socket(location.into())),
         "tcp" | "http" => {
             let host = location.trim_end_matches('/');
             host.rsplit_once(':')?.1.parse::<u16>().ok()?;
-            Some(PluginAddress::Host(host.to_owned()))
+            Some(Address::Host(host.to_owned()))
         }
         _ => None,
     }
 }
 
-impl fmt::Display for PluginAddress {
+impl fmt::Display for Address {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Socket(path) => write!(out, "{}", path.display()),
@@ -109,7 +140,7 @@ mod tests {
     #[test]
     fn plugins_are_found_where_docker_finds_them() {
         let root = tempfile::tempdir().unwrap();
-        let directories = PluginDirectories { sockets: root.path().join("run"), specs: vec![root.path().join("etc")] };
+        let directories = Directories { sockets: root.path().join("run"), specs: vec![root.path().join("etc")] };
         let write = |file: &str, text: &str| {
             let path = directories.specs[0].join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -118,9 +149,9 @@ mod tests {
         let missing = directories.find("vault").unwrap_err().to_string();
         assert!(missing.ends_with("/run/vault.sock"), "{missing}");
         write("vault.spec", "tcp://127.0.0.1:8080\n");
-        assert_eq!(directories.find("vault").unwrap(), PluginAddress::Host("127.0.0.1:8080".to_owned()));
+        assert_eq!(directories.find("vault").unwrap(), Address::Host("127.0.0.1:8080".to_owned()));
         write("other/other.json", r#"{"Name": "other", "Addr": "unix:///var/other.sock"}"#);
-        assert_eq!(directories.find("other").unwrap(), PluginAddress::Socket("/var/other.sock".into()));
+        assert_eq!(directories.find("other").unwrap(), Address::Socket("/var/other.sock".into()));
         for bad in ["", "/var/a.sock", "tcp://host", "https://host:1", "unix://relative"] {
             write("bad.spec", bad);
             assert!(matches!(directories.find("bad"), Err(PluginError::Spec(_))), "{bad}");
@@ -130,6 +161,10 @@ mod tests {
         std::fs::write(directories.sockets.join("vault.sock"), "").unwrap();
         let path = directories.sockets.join("vault/vault.sock");
         let _socket = std::os::unix::net::UnixListener::bind(&path).unwrap();
-        assert_eq!(directories.find("vault").unwrap(), PluginAddress::Socket(path));
+        assert_eq!(directories.find("vault").unwrap(), Address::Socket(path));
+        assert_eq!(directories.names(), ["other", "vault"].map(str::to_owned).into());
+        for name in ["", "../run/vault/vault", "./vault/vault", "a\nb"] {
+            assert!(matches!(directories.find(name), Err(PluginError::NotFound { .. })), "{name}");
+        }
     }
 }

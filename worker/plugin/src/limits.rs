@@ -1,0 +1,18 @@
+//! Limits of the plugin client and of managed plugins, with the reason for each value.
+
+use std::time::Duration;
+
+/// How long a call waits for the socket of a plugin that is starting or restarting.
+pub(crate) const SOCKET_WAIT: Duration = Duration::from_secs(10);
+/// The delay between attempts to connect to such a plugin.
+pub(crate) const CONNECT_RETRY: Duration = Duration::from_millis(100);
+/// The timeout of `Plugin.Activate`, which a plugin answers without doing any work.
+pub(crate) const ACTIVATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the plugin directories are read. A socket does not show that its plugin has died, so inotify would not do.
+pub(crate) const SCAN_INTERVAL: Duration = Duration::from_secs(2);
+/// The maximum size of a response: a list of tens of thousands of volumes.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// How much of a plugin's error message is shown. It may be an HTML page, and becomes part of a task's status.
+pub(crate) const ERROR_CHARS_MAX: usize = 1000;
+/// The maximum size of a plugin spec file, which holds an address and key file names.
+pub(crate) const SPEC_BYTES_MAX: u64 = 64 << 10;

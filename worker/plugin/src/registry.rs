@@ -1,0 +1,253 @@
+//! The plugins of this host, by name: the managed ones that have been registered, and those found by their sockets.
+//!
+//! A managed plugin hides a socket plugin of the same name. `NAME` and `NAME:latest` are the same plugin. No lock is
+//! held while a plugin is called.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::SystemTime;
+
+use futures_util::future::join_all;
+use serde::Deserialize;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::discovery::Address;
+use crate::limits::{ACTIVATE_TIMEOUT, CONNECT_RETRY, SCAN_INTERVAL, SOCKET_WAIT};
+use crate::{Capability, Directories, Plugin, PluginError};
+
+/// The plugin registry. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Plugins(Arc<Shared>);
+
+/// An installed managed plugin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Registration {
+    pub id: String,
+    /// The familiar name with its tag, such as `vieux/sshfs:latest`.
+    pub name: String,
+    pub enabled: bool,
+    pub capabilities: Vec<Capability>,
+    /// The path on the host.
+    pub socket: PathBuf,
+    /// The directory of the host that is the plugin's live root file system.
+    pub rootfs: PathBuf,
+    /// The path in the plugin, and on the host, below which the plugin's mounts are visible to both.
+    pub propagated_mount: Option<(PathBuf, PathBuf)>,
+}
+
+/// The name of each available plugin, once for each of its capabilities.
+pub type Drivers = BTreeSet<(Capability, String)>;
+
+/// Marks a plugin as in use until it is dropped.
+#[derive(Debug)]
+pub struct Reference {
+    _counted: Arc<()>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    directories: Directories,
+    state: Mutex<State>,
+    drivers: watch::Sender<Drivers>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// By ID.
+    managed: BTreeMap<String, Registration>,
+    /// The interfaces that each socket plugin named when it was activated.
+    activated: BTreeMap<String, (Instance, Vec<String>)>,
+    /// The socket plugins that the last scan reached.
+    scanned: Drivers,
+    /// By short name.
+    references: BTreeMap<String, Weak<()>>,
+}
+
+/// Identifies a run of a socket plugin, which creates a new socket when it restarts.
+type Instance = (Address, Option<SystemTime>);
+
+/// The response to `Plugin.Activate`.
+#[derive(Deserialize)]
+struct Manifest {
+    #[serde(rename = "Implements", alias = "implements")]
+    implements: Option<Vec<String>>,
+}
+
+/// Removes the parts of a plugin's name that are defaults. Two names mean the same plugin if the results are equal.
+#[must_use]
+pub fn short_name(name: &str) -> &str {
+    let name = name.strip_suffix(":latest").unwrap_or(name);
+    name.strip_prefix("docker.io/").map_or(name, |path| path.strip_prefix("library/").unwrap_or(path))
+}
+
+impl Plugins {
+    #[must_use]
+    pub fn new(directories: Directories) -> Self {
+        Self(Arc::new(Shared { directories, ..Shared::default() }))
+    }
+
+    /// Adds a managed plugin, or replaces the one with the same ID.
+    pub fn register(&self, plugin: Registration) {
+        self.update(|state| drop(state.managed.insert(plugin.id.clone(), plugin)));
+    }
+
+    pub fn unregister(&self, id: &str) {
+        self.update(|state| drop(state.managed.remove(id)));
+    }
+
+    /// Counts a user of a plugin, which need not exist.
+    #[must_use]
+    pub fn acquire(&self, name: &str) -> Reference {
+        let mut state = self.state();
+        state.references.retain(|_, counted| counted.strong_count() > 0);
+        let known = state.references.entry(short_name(name).to_owned()).or_default();
+        let counted = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&counted);
+        Reference { _counted: counted }
+    }
+
+    /// Returns the number of volumes and log streams that use a plugin.
+    #[must_use]
+    pub fn references(&self, name: &str) -> usize {
+        self.state().references.get(short_name(name)).map_or(0, Weak::strong_count)
+    }
+
+    /// Returns whether a socket or a spec file has this name.
+    #[must_use]
+    pub fn is_socket_plugin(&self, name: &str) -> bool {
+        self.0.directories.find(short_name(name)).is_ok()
+    }
+
+    /// Watches the enabled managed plugins and, while [`Self::run`] runs, the socket plugins that accept connections.
+    #[must_use]
+    pub fn drivers(&self) -> watch::Receiver<Drivers> {
+        self.0.drivers.subscribe()
+    }
+
+    /// Returns the names of the plugins that may have a capability now, without calling any.
+    #[must_use]
+    pub fn candidates(&self, capability: Capability) -> BTreeSet<String> {
+        let (mut names, state) = (self.0.directories.names(), self.state());
+        names.retain(|name| {
+            let lacks_it = |(_, interfaces): &(_, Vec<String>)| !capabilities(interfaces).contains(&capability);
+            state.find(name).is_none() && !state.activated.get(name).is_some_and(lacks_it)
+        });
+        let managed = state.managed.values().filter(|it| it.enabled && it.capabilities.contains(&capability));
+        names.extend(managed.map(|it| it.name.clone()));
+        names
+    }
+
+    /// Finds a managed plugin by name or ID. Returns `None` if there is none.
+    ///
+    /// # Errors
+    /// Fails if the plugin is disabled or lacks the capability.
+    pub fn managed(&self, name: &str, wanted: Capability) -> Result<Option<Registration>, PluginError> {
+        match self.state().find(name).cloned() {
+            Some(it) if !it.capabilities.contains(&wanted) => Err(PluginError::WrongKind { name: it.name, wanted }),
+            Some(it) if !it.enabled => Err(PluginError::Disabled(it.name)),
+            found => Ok(found),
+        }
+    }
+
+    /// Finds a plugin. A socket plugin is activated on its first use.
+    ///
+    /// # Errors
+    /// Fails if the plugin is missing or disabled, cannot be activated, or lacks the capability.
+    pub async fn get(&self, name: &str, wanted: Capability) -> Result<Plugin, PluginError> {
+        if let Some(managed) = self.managed(name, wanted)? {
+            let (name, address) = (managed.name.clone(), Address::Socket(managed.socket.clone()));
+            return Ok(Plugin { name, address, managed: Some(managed) });
+        }
+        let (plugin, interfaces) = self.activate(name).await?;
+        if capabilities(&interfaces).contains(&wanted) {
+            return Ok(plugin);
+        }
+        interfaces.iter().try_for_each(|name| Capability::parse(name).map(drop))?;
+        Err(PluginError::WrongKind { name: plugin.name, wanted })
+    }
+
+    /// Like [`Self::get`], but waits for a socket plugin that is not running. After a boot it may start later than
+    /// the containers that need it.
+    pub async fn wait_for(&self, name: &str, wanted: Capability) -> Result<Plugin, PluginError> {
+        let deadline = Instant::now() + SOCKET_WAIT;
+        loop {
+            match self.get(name, wanted).await {
+                Err(PluginError::NotFound { .. } | PluginError::Unreachable { .. }) if Instant::now() < deadline => {}
+                outcome => return outcome,
+            }
+            sleep(CONNECT_RETRY).await;
+        }
+    }
+
+    /// Keeps [`Self::drivers`] up to date with the socket plugins, until the future is dropped.
+    pub async fn run(&self) {
+        loop {
+            self.scan().await;
+            sleep(SCAN_INTERVAL).await;
+        }
+    }
+
+    pub(crate) async fn scan(&self) {
+        let names = self.0.directories.names();
+        let reached = join_all(names.iter().map(|name| self.activate(name))).await.into_iter().flatten();
+        let drivers = reached.flat_map(|(plugin, interfaces)| {
+            capabilities(&interfaces).into_iter().map(move |capability| (capability, plugin.name.clone()))
+        });
+        self.update(|state| {
+            state.scanned = drivers.collect();
+            state.activated.retain(|name, _| self.0.directories.find(name).is_ok());
+        });
+    }
+
+    /// Returns a socket plugin that accepts connections, and its interfaces.
+    async fn activate(&self, name: &str) -> Result<(Plugin, Vec<String>), PluginError> {
+        let name = if self.0.directories.find(name).is_ok() { name } else { short_name(name) };
+        let plugin = Plugin { name: name.to_owned(), address: self.0.directories.find(name)?, managed: None };
+        let created = match &plugin.address {
+            Address::Socket(path) => path.metadata().and_then(|socket| socket.modified()).ok(),
+            Address::Host(_) => None,
+        };
+        let instance = (plugin.address.clone(), created);
+        let known = self.state().activated.get(name).filter(|(known, _)| *known == instance).cloned();
+        if let Some((_, interfaces)) = known {
+            plugin.connect(Instant::now() + ACTIVATE_TIMEOUT).await?;
+            return Ok((plugin, interfaces));
+        }
+        let manifest: Manifest = plugin.call("Plugin.Activate", &serde_json::json!({}), ACTIVATE_TIMEOUT).await?;
+        let interfaces = manifest.implements.unwrap_or_default();
+        for error in interfaces.iter().filter_map(|name| Capability::parse(name).err()) {
+            tracing::warn!(plugin = name, "{error}");
+        }
+        self.state().activated.insert(name.to_owned(), (instance, interfaces.clone()));
+        Ok((plugin, interfaces))
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state();
+        change(&mut state);
+        let enabled = state.managed.values().filter(|it| it.enabled);
+        let managed = enabled.flat_map(|it| it.capabilities.iter().map(|capability| (*capability, it.name.clone())));
+        let visible = state.scanned.iter().filter(|(_, name)| state.find(name).is_none());
+        let drivers: Drivers = managed.chain(visible.cloned()).collect();
+        self.0.drivers.send_if_modified(|known| std::mem::replace(known, drivers.clone()) != drivers);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn find(&self, name: &str) -> Option<&Registration> {
+        self.managed.values().find(|it| it.id == name || short_name(&it.name) == short_name(name))
+    }
+}
+
+fn capabilities(interfaces: &[String]) -> Vec<Capability> {
+    interfaces.iter().filter_map(|name| Capability::parse(name).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests;
