@@ -77,6 +77,8 @@ pub struct Settings {
     pub generic: GenericResources,
     /// The sockets of CSI plugins, by name.
     pub csi_plugins: Vec<(String, PathBuf)>,
+    /// The directory of socket plugins. `None` means Docker's directories.
+    pub plugin_dir: Option<PathBuf>,
     /// The default log driver for containers.
     pub log_driver: LogDriver,
     /// Rotation interval for the encrypted-network key. `None` uses the worker's default.
@@ -144,6 +146,7 @@ impl Settings {
             labels: parse_pairs("--label", &values.all("label"))?,
             generic: parse_generic(&values.all("node-generic-resource"))?,
             csi_plugins: parse_sockets("--csi-plugin", &values.all("csi-plugin"))?,
+            plugin_dir: values.text("plugin-dir").map(PathBuf::from),
             log_driver: parse_log_driver(values, &mut warnings)?,
             tunnel_key_age: values.text("tunnel-key-age").map(parse_key_age).transpose()?,
             warnings,

@@ -145,6 +145,12 @@ pub(super) fn container_error(error: ContainerError) -> ApiError {
         ContainerError::NotRunning(_)
         | ContainerError::Restarting(_)
         | ContainerError::NameTaken { .. }
+        | ContainerError::Volume(
+            VolumeError::OtherDriver { .. }
+            | VolumeError::OtherPluginOptions(_)
+            | VolumeError::Moving(_)
+            | VolumeError::NameTaken(_),
+        )
         | ContainerError::Conflict(_) => ErrorKind::Conflict,
         ContainerError::Ambiguous(_)
         | ContainerError::Invalid { .. }
@@ -153,6 +159,7 @@ pub(super) fn container_error(error: ContainerError) -> ApiError {
         | ContainerError::BindSourceMissing(_)
         | ContainerError::Volume(
             VolumeError::Name { .. }
+            | VolumeError::PluginVolumeName(_)
             | VolumeError::Driver { .. }
             | VolumeError::Option { .. }
             | VolumeError::Subpath { .. },

@@ -163,7 +163,7 @@ impl NetworkBackend for Daemon {
 
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
         if request.cluster_volume_spec.is_none() {
-            return self.create_local_volume(request);
+            return self.create_node_volume(request).await;
         }
         let spec = convert::volume_spec(request).map_err(bad_request)?;
         self.control()?.create_volume(spec).await.map(convert::cluster_volume)
@@ -176,13 +176,17 @@ impl NetworkBackend for Daemon {
     }
 
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
-        let removed = match (self.remove_local_volume(name).await, self.control()) {
+        let removed = match (self.remove_node_volume(name, force).await, self.control()) {
             (Err(error), Ok(control)) if error.kind == ErrorKind::NotFound => {
                 control.execute(ControlRequest::RemoveVolume { reference: name.to_owned(), force }).await
             }
             (removed, _) => removed,
         };
         removed.or_else(|error| if force && error.kind == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    }
+
+    async fn inspect_plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError> {
+        self.plugin_volume(name).await
     }
 
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {

@@ -10,6 +10,7 @@ use shoal_api::types::{
 };
 use shoal_api::{ApiError, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
+use shoal_plugin::Capability;
 use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeView};
 use shoal_runtime::host::HostSupport;
 use tokio::runtime::Handle;
@@ -124,7 +125,9 @@ impl SystemBackend for Daemon {
 
     async fn shut_down_host(&self) -> Result<(), ApiError> {
         tracing::info!("the host is shutting down; stopping all containers");
-        self.worker.shut_down_host().await.map_err(|error| ApiError::system(shoal_fs::chain(&error)))
+        self.worker.shut_down_host().await.map_err(|error| ApiError::system(shoal_fs::chain(&error)))?;
+        self.worker.containers().finish_plugin_calls().await;
+        self.stop_plugins().await
     }
 
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError> {
@@ -142,6 +145,11 @@ impl Daemon {
     fn capabilities(&self) -> SystemInfo {
         let (support, settings) = (HostSupport::get(), &self.settings);
         let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        let drivers = self.worker.plugins().drivers().borrow().clone();
+        let with_plugins = |built_in: &[&str], wanted: Capability| {
+            let plugins = drivers.iter().filter(|(capability, _)| *capability == wanted).map(|(_, name)| name.clone());
+            names(built_in).into_iter().chain(plugins).collect()
+        };
         let pools = settings.bridges.address_pools.iter();
         let has_private_cgroupns = !settings.containers.host_cgroup_namespace;
         SystemInfo {
@@ -149,9 +157,9 @@ impl Daemon {
             driver_status: vec![["Backing Filesystem", file_system_name(&settings.data_root)].map(str::to_owned)],
             docker_root_dir: settings.data_root.display().to_string(),
             plugins: PluginsInfo {
-                volume: names(&["local"]),
+                volume: with_plugins(&["local"], Capability::Volume),
                 network: names(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
-                log: names(&LOG_DRIVERS),
+                log: with_plugins(&LOG_DRIVERS, Capability::Log),
                 ..PluginsInfo::default()
             },
             memory_limit: support.memory,

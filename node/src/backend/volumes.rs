@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use shoal_api::types::{Filters, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
 use shoal_api::{ApiError, ErrorKind};
-use shoal_volume::{self as volumes, DriverOptions, VolumeError};
+use shoal_plugin::{PluginError, short_name};
+use shoal_proto::model::Timestamp;
+use shoal_volume::{self as volumes, DriverOptions, PluginVolumeView, VolumeError};
 use tokio::task::spawn_blocking;
 
 use super::Daemon;
@@ -13,25 +15,30 @@ use super::images::bytes;
 use crate::convert;
 
 impl Daemon {
-    /// Lists local volumes and, on a manager, cluster volumes. If the leader is unavailable, the response has a warning
-    /// instead.
+    /// Lists local volumes, those of plugins and, on a manager, cluster volumes. If a plugin or the leader is
+    /// unavailable, the response has a warning instead.
     pub(super) async fn all_volumes(&self, filters: &Filters) -> Result<VolumeListResponse, ApiError> {
         let volumes = self.worker.volumes().list().map_err(|error| container_error(error.into()))?;
+        let mut used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();
+        let wants_plugins = filters.matches("driver", |driver| driver != "local");
+        let (of_plugins, mut warnings) =
+            if wants_plugins { self.worker.volumes().list_in_plugins(&used).await } else { Default::default() };
         let cluster_volumes = match self.control() {
-            Ok(control) if filters.matches("driver", |driver| driver != "local") => control.volumes().await,
+            Ok(control) if wants_plugins => control.volumes().await,
             _ => Ok(Vec::new()),
         };
-        let mut warnings = self.worker.volumes().unreadable();
+        warnings.extend(self.worker.volumes().unreadable());
         warnings.extend(cluster_volumes.as_ref().err().map(|error| format!("cluster volumes are not listed: {error}")));
         let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
         let cluster_volumes = cluster_volumes.unwrap_or_default();
         let taken =
             cluster_volumes.iter().filter(|volume| !volume.users.is_empty()).map(|volume| volume.spec.name.clone());
-        let used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).chain(taken).collect();
-        let all = volumes.into_iter().map(api_volume).chain(cluster_volumes.into_iter().map(convert::cluster_volume));
+        used.extend(taken);
+        let all = volumes.into_iter().map(api_volume).chain(of_plugins.into_iter().map(api_plugin_volume));
+        let all = all.chain(cluster_volumes.into_iter().map(convert::cluster_volume));
         let is_match = |volume: &Volume| {
             filters.matches_name("name", &volume.name)
-                && filters.matches_exact("driver", &volume.driver)
+                && filters.matches("driver", |driver| short_name(driver) == short_name(&volume.driver))
                 && filters.matches_labels("label", &volume.labels)
                 && filters.matches("dangling", |value| matches!(value, "true" | "1") != used.contains(&volume.name))
         };
@@ -54,22 +61,45 @@ impl Daemon {
         spawn_blocking(measure).await.map_err(|error| ApiError::from_source(&error))?
     }
 
-    pub(super) fn create_local_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
-        if !matches!(request.driver.as_str(), "" | "local") {
-            return Err(volume_error(VolumeError::Driver(request.driver)));
-        }
-        let options = DriverOptions::new(request.driver_opts.into_iter().collect()).map_err(volume_error)?;
-        let labels = request.labels.into_iter().collect();
-        self.worker.volumes().create(&request.name, &labels, options).map(api_volume).map_err(volume_error)
+    pub(super) async fn plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError> {
+        // "Not found" would say that the volume is missing, when only its plugin is.
+        let found = self.worker.volumes().inspect_in_plugin(name).await;
+        Ok(found.map_err(|error| ApiError::from_source(&error))?.map(api_plugin_volume))
     }
 
-    pub(super) async fn remove_local_volume(&self, name: &str) -> Result<(), ApiError> {
-        self.worker.volumes().inspect(name).map_err(volume_error)?;
+    /// Creates a local volume or a plugin's. Without a driver, it returns a plugin's volume of that name if there is one.
+    pub(super) async fn create_node_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
+        let (volumes, name) = (self.worker.volumes(), &request.name);
+        let (labels, options) = (request.labels.into_iter().collect(), request.driver_opts.into_iter().collect());
+        let plugin = match request.driver.as_str() {
+            "" => volumes.find_plugin(name).await.map_err(volume_error)?,
+            "local" => None,
+            _ => Some(request.driver),
+        };
+        let created = match plugin {
+            Some(plugin) => volumes.create_in_plugin(name, &plugin, &labels, &options).await.map(api_plugin_volume),
+            None => DriverOptions::new(options).and_then(|it| volumes.create(name, &labels, it)).map(api_volume),
+        };
+        created.map_err(volume_error)
+    }
+
+    /// Removes a local volume or a plugin's.
+    pub(super) async fn remove_node_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
+        let plugin = self.worker.volumes().find_plugin(name).await.map_err(volume_error)?;
+        if plugin.is_none() {
+            self.worker.volumes().inspect(name).map_err(volume_error)?;
+        }
         self.check_volume_users_are_known()?;
         let users: Vec<String> = self.used_volumes().filter(|(used, _)| used == name).map(|(_, user)| user).collect();
         if !users.is_empty() {
             let message = format!("remove {name}: volume is in use - [{}]", users.join(", "));
             return Err(ApiError::conflict(message));
+        }
+        if let Some(plugin) = plugin {
+            return self.worker.volumes().remove_from_plugin(name, &plugin, force).await.map_err(|error| match error {
+                VolumeError::InUse(_) => volume_error(error),
+                _ => ApiError::from_source(&error),
+            });
         }
         let (volumes, name) = (self.worker.volumes().clone(), name.to_owned());
         let removed = spawn_blocking(move || volumes.remove(&name)).await;
@@ -90,10 +120,34 @@ fn api_volume(volume: volumes::Volume) -> Volume {
     }
 }
 
+fn api_plugin_volume(view: PluginVolumeView) -> Volume {
+    let PluginVolumeView { volume, mountpoint, created_at, status, is_global } = view;
+    let recorded =
+        (volume.created_at != Timestamp::default()).then(|| convert::timestamp(volume.created_at).to_string());
+    Volume {
+        created_at: created_at.or(recorded).unwrap_or_default(),
+        driver: volume.driver,
+        labels: volume.labels.into_iter().collect(),
+        mountpoint: mountpoint.unwrap_or_default().display().to_string(),
+        name: volume.name,
+        options: (!volume.options.is_empty()).then(|| volume.options.into_iter().collect()),
+        scope: if is_global { "global" } else { "local" }.to_owned(),
+        status,
+        ..Volume::default()
+    }
+}
+
 pub(super) fn volume_error(error: VolumeError) -> ApiError {
     let kind = match &error {
-        VolumeError::NotFound(_) | VolumeError::Driver(_) => ErrorKind::NotFound,
-        VolumeError::Name(_) | VolumeError::Option { .. } => ErrorKind::InvalidParameter,
+        VolumeError::NotFound(_) => ErrorKind::NotFound,
+        VolumeError::Driver { source, .. } if matches!(**source, PluginError::NotFound { .. }) => ErrorKind::NotFound,
+        VolumeError::Name(_) | VolumeError::PluginVolumeName(_) | VolumeError::Option { .. } => {
+            ErrorKind::InvalidParameter
+        }
+        VolumeError::OtherDriver { .. }
+        | VolumeError::OtherPluginOptions(_)
+        | VolumeError::Moving(_)
+        | VolumeError::NameTaken(_) => ErrorKind::Conflict,
         VolumeError::OtherOptions { .. } | VolumeError::InUse(_) => ErrorKind::Conflict,
         _ => return container_error(error.into()),
     };
@@ -106,7 +160,8 @@ mod tests {
 
     #[test]
     fn an_unknown_driver_is_not_found_except_for_a_container() {
-        let unknown = || VolumeError::Driver("nfs".into());
+        let source = || Box::new(PluginError::NotFound { name: "nfs".into(), socket: "/nfs.sock".into() });
+        let unknown = || VolumeError::Driver { name: "nfs".into(), source: source() };
         assert_eq!(volume_error(unknown()).kind, ErrorKind::NotFound);
         assert_eq!(container_error(unknown().into()).kind, ErrorKind::InvalidParameter);
     }

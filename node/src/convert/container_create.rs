@@ -15,7 +15,7 @@ use shoal_worker::config::ContainerSettings;
 use super::container::health_check;
 use super::container_checks::{check_config, check_names, check_network_mode, reject_control_characters};
 use super::container_isolation::{set_devices, set_namespaces, set_security};
-use super::container_mounts::{check_volume_driver, clean_path, image_mounts, mounts};
+use super::container_mounts::{clean_path, image_mounts, mounts};
 use super::container_ports::{ports, with_protocol};
 use super::container_resources::{kernel_memory_warning, resource_spec, restart_policy};
 use super::standalone_inspect::StoredRequest;
@@ -44,7 +44,6 @@ pub fn standalone_spec(
     check_config(&config)?;
     check_names(&config, &host)?;
     check_network_mode(&config, &host)?;
-    check_volume_driver(&config, &host, &context.image.volumes)?;
     fill_defaults(&mut host, context);
     let log = &host.log_config;
     let mut spec = ContainerSpec {
@@ -60,6 +59,7 @@ pub fn standalone_spec(
         tmpfs: host.tmpfs.clone(),
         binds: host.binds.clone().unwrap_or_default(),
         volumes: config.volumes.iter().flatten().map(|(target, _)| target.clone()).collect(),
+        volume_driver: host.volume_driver.clone(),
         volumes_from: host.volumes_from.clone().unwrap_or_default(),
         storage_opt: host.storage_opt.clone(),
         ..resource_spec(&host)?

@@ -222,7 +222,7 @@ fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPo
             kind: mount.kind.clone(),
             name: mount.name.clone().unwrap_or_default(),
             source: mount.source.display().to_string(),
-            driver: if mount.kind == "volume" { "local".to_owned() } else { String::new() },
+            driver: if mount.kind == "volume" && mount.driver.is_empty() { "local" } else { &mount.driver }.to_owned(),
             mode: mount_mode(&destination, mount.kind == "volume", record, spec),
             destination,
             read_write: mount.writable,

@@ -55,25 +55,6 @@ pub(super) fn image_mounts(host: &HostConfig) -> Vec<ImageMount> {
     host.mounts.iter().filter(|mount| mount.kind == Some(MountType::Image)).map(convert).collect()
 }
 
-/// Refuses a `VolumeDriver` other than `local` if it applies to a volume: one of `Binds`, `Volumes` or the image.
-pub(super) fn check_volume_driver(
-    config: &ContainerConfig,
-    host: &HostConfig,
-    of_image: &[String],
-) -> Result<(), ValidationError> {
-    let is_volume = |text: &String| bind(text).is_ok_and(|mount| matches!(mount.kind, MountKind::Volume { .. }));
-    let has_volumes = host.binds.iter().flatten().any(is_volume)
-        || config.volumes.as_ref().is_some_and(|volumes| !volumes.is_empty())
-        || !of_image.is_empty();
-    match host.volume_driver.as_str() {
-        name if has_volumes && !matches!(name, "" | "local") => Err(ValidationError::text(format!(
-            "error looking up volume plugin {}: plugin {name:?} not found: set HostConfig.VolumeDriver to local",
-            name.escape_debug()
-        ))),
-        _ => Ok(()),
-    }
-}
-
 /// Removes repeated and trailing slashes from an absolute path, and resolves `.` and `..` without looking at any file.
 /// Any other text is returned unchanged.
 pub(super) fn clean_path(path: &str) -> String {

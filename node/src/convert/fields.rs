@@ -257,7 +257,6 @@ fn errors_start_with_dockers_text() {
         (host(json!({ "RestartPolicy": { "Name": "often" } })), "invalid restart policy: unknown policy 'often'"),
         (host(json!({ "RestartPolicy": { "MaximumRetryCount": 1 } })), "invalid restart policy: maximum retry count"),
         (host(json!({ "Annotations": { "": "a" } })), "invalid Annotations: the empty string"),
-        (host(json!({ "VolumeDriver": "nfs", "Binds": ["data:/data"] })), "error looking up volume plugin nfs"),
     ] {
         let message = container(&request).unwrap_err();
         assert!(message.starts_with(expected), "{request}: {message}");

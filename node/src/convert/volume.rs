@@ -80,7 +80,7 @@ pub fn cluster_volume(volume: Volume) -> types::Volume {
         name: spec.name,
         options: Some(spec.options),
         scope: "global".to_owned(),
-        status: (!volume.error.is_empty()).then(|| ("Error".to_owned(), volume.error)).into_iter().collect(),
+        status: (!volume.error.is_empty()).then(|| ("Error".to_owned(), volume.error.into())).into_iter().collect(),
         ..types::Volume::default()
     }
 }

@@ -202,6 +202,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "Advertise a user-defined resource, by count (gpu=2) or by name (gpu=GPU-1a)",
     ),
     implemented("csi-plugin", None, Kind::Many, "csi-plugins", "CSI plugin for cluster volumes: NAME=SOCKET"),
+    implemented(
+        "plugin-dir",
+        None,
+        Kind::One,
+        "plugin-dir",
+        "Directory of plugin sockets and spec files, instead of Docker's",
+    ),
     implemented("storage-driver", Some('s'), Kind::One, "storage-driver", "Storage driver to use (only overlay2)"),
     implemented(
         "tunnel-key-age",

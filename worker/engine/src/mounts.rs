@@ -7,10 +7,10 @@ use std::path::{Component, Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 use shoal_proto::model::{
-    BindOptions, ContainerKey, Labels, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions,
+    BindOptions, ContainerKey, Labels, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions, container_id,
 };
 use shoal_runtime::spec as runtime;
-use shoal_volume::{DriverOptions, ImageContent, VolumeError, VolumeRequest, Volumes};
+use shoal_volume::{DriverOptions, ImageContent, VolumeError, VolumeRequest, Volumes, subpath};
 
 use crate::engine::Inner;
 use crate::{ContainerError, ContainerRecord, ContainerSpec, Engine, ImageMount, MountPoint};
@@ -77,6 +77,7 @@ impl Inner {
                 target: image.target.clone(),
                 writable: false,
                 propagation: "rprivate".to_owned(),
+                driver: String::new(),
             };
             let subpath = image.subpath.as_ref().map(PathBuf::from);
             let kind = runtime::MountKind::Overlay(runtime::OverlayMount { lower, subpath, writable: false });
@@ -138,7 +139,20 @@ pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
             && spec.volumes.iter().any(|target| is_same_path(target, &mount.target))
             && spec.inherited_mounts.iter().any(|inherited| is_same_path(&inherited.target, &mount.target))
     };
-    let mut mounts: Vec<Mount> = spec.mounts.iter().filter(|mount| !is_replaced(mount)).cloned().collect();
+    // The container's volume driver applies to `Binds` and `Volumes`, which cannot name one.
+    let with_driver = |(index, mount): (usize, &Mount)| {
+        let mut mount = mount.clone();
+        if let MountKind::Volume { source, options } = &mut mount.kind {
+            let is_declared =
+                source.is_empty() && spec.volumes.iter().any(|target| is_same_path(target, &mount.target));
+            if options.driver.is_empty() && (index < spec.binds.len() || is_declared) {
+                options.driver.clone_from(&spec.volume_driver);
+            }
+        }
+        mount
+    };
+    let own = spec.mounts.iter().enumerate().filter(|(_, mount)| !is_replaced(mount));
+    let mut mounts: Vec<Mount> = own.map(with_driver).collect();
     for inherited in &spec.inherited_mounts {
         if !targets(&mounts, spec).any(|target| is_same_path(target, &inherited.target)) {
             mounts.push(inherited.clone());
@@ -161,14 +175,20 @@ pub(crate) fn mounts(
     of_image: &[String],
     context: MountContext<'_>,
 ) -> Result<Vec<Mounted>, ContainerError> {
+    checked_mounts(spec, of_image)?.iter().map(|mount| mounted(mount, context)).collect()
+}
+
+/// Validates the requested mounts, and adds an anonymous volume for each of the image's that they do not replace.
+pub(crate) fn checked_mounts(spec: &ContainerSpec, of_image: &[String]) -> Result<Vec<Mount>, ContainerError> {
     let requested = requested_mounts(spec);
     check(&requested, spec)?;
     let named: BTreeSet<&Path> = targets(&requested, spec).map(Path::new).collect();
     let own = image_volumes(of_image).into_iter().filter(|target| !named.contains(Path::new(target)));
     let own = own.map(|target| {
-        Mount::new(MountKind::Volume { source: String::new(), options: VolumeOptions::default() }, target)
+        let options = VolumeOptions { driver: spec.volume_driver.clone(), ..VolumeOptions::default() };
+        Mount::new(MountKind::Volume { source: String::new(), options }, target)
     });
-    requested.iter().cloned().chain(own).map(|mount| mounted(&mount, context)).collect()
+    Ok(requested.iter().cloned().chain(own).collect())
 }
 
 /// The targets of an image's `VOLUME`s. Images in use have relative paths and several spellings of one path.
@@ -229,11 +249,14 @@ fn check_bind(source: &str, options: &BindOptions) -> Result<(), ContainerError>
 }
 
 fn check_volume(options: &VolumeOptions) -> Result<(), ContainerError> {
-    if !matches!(options.driver.as_str(), "" | "local") {
-        return Err(VolumeError::Driver(options.driver.clone()).into());
+    if !names_plugin(options) {
+        DriverOptions::new(options.driver_options.clone())?;
     }
-    DriverOptions::new(options.driver_options.clone())?;
     Ok(())
+}
+
+pub(crate) fn names_plugin(options: &VolumeOptions) -> bool {
+    !matches!(options.driver.as_str(), "" | "local")
 }
 
 fn mounted(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, ContainerError> {
@@ -267,6 +290,7 @@ fn bind(mount: &Mount, source: &str, options: &BindOptions) -> Result<Mounted, C
         target: mount.target.clone(),
         writable: !mount.read_only,
         propagation: name.to_owned(),
+        driver: String::new(),
     };
     Ok(Mounted { mount: at_target(mount, runtime::MountKind::Bind(bind)), point })
 }
@@ -278,6 +302,11 @@ fn volume(
     context: MountContext<'_>,
 ) -> Result<Mounted, ContainerError> {
     let name = volume_name(context.key, &mount.target, source);
+    match context.volumes.plugin_volume(&name)? {
+        Some(known) if options.driver != "local" => return plugin_volume(mount, known, options, context),
+        None if names_plugin(options) => return Err(VolumeError::NotFound(name).into()),
+        _ => {}
+    }
     let content = ImageContent { layers: context.layers, target: &mount.target, subpath: options.subpath.as_deref() };
     let labels: &Labels = &options.labels;
     let driver_options = &DriverOptions::new(options.driver_options.clone())?;
@@ -297,6 +326,34 @@ fn volume(
         target: mount.target.clone(),
         writable: !mount.read_only,
         propagation: String::new(),
+        driver: String::new(),
+    };
+    Ok(Mounted { mount: at_target(mount, runtime::MountKind::Bind(bind)), point })
+}
+
+/// The source is a link that leads nowhere unless the plugin has mounted the volume for this container.
+fn plugin_volume(
+    mount: &Mount,
+    volume: shoal_volume::PluginVolume,
+    options: &VolumeOptions,
+    context: MountContext<'_>,
+) -> Result<Mounted, ContainerError> {
+    let link = context.volumes.plugin_link(&volume.name, &container_id(context.key));
+    let source = options.subpath.as_ref().map_or_else(|| link.clone(), |inner| link.join(inner));
+    let mut bind = runtime::BindMount::new(&source, mount.read_only);
+    if let Some(inner) = options.subpath.as_ref().filter(|_| link.is_symlink()) {
+        let data = link.canonicalize().map_err(|error| ContainerError::file("resolve", &link, error))?;
+        bind = runtime::BindMount::new(subpath(&data, inner)?, mount.read_only);
+        bind.beneath = Some(data);
+    }
+    let point = MountPoint {
+        kind: "volume".to_owned(),
+        name: Some(volume.name),
+        source,
+        target: mount.target.clone(),
+        writable: !mount.read_only,
+        propagation: String::new(),
+        driver: volume.driver,
     };
     Ok(Mounted { mount: at_target(mount, runtime::MountKind::Bind(bind)), point })
 }
@@ -316,6 +373,7 @@ fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> Mounted {
         target: mount.target.clone(),
         writable: !mount.read_only,
         propagation: String::new(),
+        driver: String::new(),
     };
     Mounted { mount: at_target(mount, runtime::MountKind::Tmpfs(tmpfs)), point }
 }
@@ -416,8 +474,24 @@ mod tests {
         );
         let options = VolumeOptions { driver: "nfs".into(), ..VolumeOptions::default() };
         let foreign = Mount::new(MountKind::Volume { source: "a".into(), options }, "/a");
-        assert!(error_for(vec![foreign]).contains("plugin \"nfs\" not found"));
+        assert!(error_for(vec![foreign]).contains("no such volume"), "it must not become a local volume");
         assert_eq!(volumes.list().unwrap(), []);
+    }
+
+    #[test]
+    fn the_volume_driver_applies_to_binds_and_declared_volumes() {
+        let volume = |source: &str, target| {
+            Mount::new(MountKind::Volume { source: source.into(), options: VolumeOptions::default() }, target)
+        };
+        let spec = ContainerSpec {
+            volume_driver: "nfs".into(),
+            binds: vec!["a:/bind".into()],
+            volumes: vec!["/declared".into()],
+            ..spec(vec![volume("a", "/bind"), volume("b", "/mount"), volume("", "/declared")])
+        };
+        let mut mounts = checked_mounts(&spec, &["/image".into()]).unwrap();
+        mounts.retain(|mount| matches!(&mount.kind, MountKind::Volume { options, .. } if options.driver == "nfs"));
+        assert_eq!(mounts.iter().map(|mount| &mount.target).collect::<Vec<_>>(), ["/bind", "/declared", "/image"]);
     }
 
     #[test]

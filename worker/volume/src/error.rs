@@ -3,7 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use shoal_plugin::PluginError;
+
 use super::DriverOptions;
+use crate::limits::{PLUGIN_VOLUME_NAME_MAX, VOLUME_MOUNT_TIMEOUT};
 
 /// Error from a volume operation.
 #[derive(Debug, thiserror::Error)]
@@ -14,9 +17,30 @@ pub enum VolumeError {
          allowed, and at most 255. If you intended to pass a host directory, use absolute path"
     )]
     Name(String),
-    /// Only the local driver is supported.
-    #[error("error looking up volume plugin {0}: plugin {0:?} not found: use the driver 'local'")]
-    Driver(String),
+    #[error("invalid volume name {0:?}: use at most {PLUGIN_VOLUME_NAME_MAX} bytes and no control characters")]
+    PluginVolumeName(String),
+    /// The plugin is missing, not running, or not a volume driver.
+    #[error("error looking up volume plugin {}", name.escape_debug())]
+    Driver { name: String, source: Box<PluginError> },
+    /// A call to a plugin failed.
+    #[error("{action} {name}")]
+    Plugin { action: &'static str, name: String, source: Box<PluginError> },
+    #[error(transparent)]
+    TimedOut(Box<PluginError>),
+    /// The plugin has mounted the volume, but reading or populating it hangs.
+    #[error("volume {0} did not respond within {VOLUME_MOUNT_TIMEOUT:?}: check its plugin and its storage")]
+    Unresponsive(String),
+    #[error("create {name}: driver '{driver}' already has volume '{name}': volume name must be unique")]
+    OtherDriver { name: String, driver: String },
+    /// The options are not shown, because any of them may be a password.
+    #[error("volume {0} already exists with different options: remove it first or use another name")]
+    OtherPluginOptions(String),
+    #[error(
+        "a plugin's volume is unavailable: failed to read {}: {reason}; repair or restore the file, or delete it to have \
+         the volume found in its plugin again",
+        path.display()
+    )]
+    UnreadableRecord { path: PathBuf, reason: io::Error },
     /// An invalid or unsupported option.
     #[error("invalid volume option '{option}={value}': {remedy}")]
     Option {
@@ -35,6 +59,11 @@ pub enum VolumeError {
     },
     #[error("remove {0}: volume is in use")]
     InUse(String),
+    #[error("volume {0} is being moved between nodes: wait for the move to end")]
+    Moving(String),
+    /// A volume cannot be moved to this host.
+    #[error("volume {0} already exists: remove it there first")]
+    NameTaken(String),
     #[error("failed to mount volume {name} ({options})")]
     Mount { name: String, options: DriverOptions, source: io::Error },
     /// The subpath does not exist or escapes the volume.
@@ -79,6 +108,14 @@ impl VolumeError {
         Self::File { action, path: path.into(), source }
     }
 
+    pub(super) fn driver(name: &str, source: PluginError) -> Self {
+        Self::Driver { name: name.to_owned(), source: Box::new(source) }
+    }
+
+    pub(super) fn plugin(action: &'static str, name: &str, source: PluginError) -> Self {
+        Self::Plugin { action, name: name.to_owned(), source: Box::new(source) }
+    }
+
     pub(super) fn option(option: &str, value: &str, remedy: &'static str) -> Self {
         Self::Option { option: option.to_owned(), value: value.to_owned(), remedy }
     }
@@ -86,7 +123,12 @@ impl VolumeError {
     /// Returns whether a retry may succeed.
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::File { .. } => true,
+            Self::File { .. } | Self::Moving(_) => true,
+            Self::TimedOut(_) | Self::Unresponsive(_) => true,
+            Self::Driver { source, .. } | Self::Plugin { source, .. } => matches!(
+                **source,
+                PluginError::Unreachable { .. } | PluginError::TimedOut { .. } | PluginError::Http { .. }
+            ),
             Self::Populate { source, .. } => source.is_temporary(),
             // These errors are permanent: the source is missing or the kernel rejects the options.
             Self::Mount { source, .. } => {

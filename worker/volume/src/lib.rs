@@ -1,4 +1,5 @@
-//! The local volume driver. Volumes are directories at `<data-root>/volumes/<name>/_data` that outlive containers.
+//! Volumes, which outlive containers. A local one is a directory at `<data-root>/volumes/<name>/_data`. The `plugin_`
+//! modules handle those that plugins provide.
 //!
 //! Creates, lists and removes volumes, populates them from images, and mounts the filesystems that their options
 //! specify. The runtime mounts volumes into containers.
@@ -11,13 +12,20 @@ mod error;
 mod file_system;
 mod limits;
 mod mounts;
+mod moves;
 mod options;
+mod plugin_mounts;
+mod plugin_records;
+mod plugin_volumes;
 mod store;
 
 pub use error::VolumeError;
 pub use mounts::MountSpec;
+pub use moves::{VolumeDefinition, VolumeLock};
 pub use options::DriverOptions;
-pub use store::{ImageContent, VolumeRequest};
+pub use plugin_records::PluginVolume;
+pub use plugin_volumes::PluginVolumeView;
+pub use store::{ANONYMOUS_LABEL, ImageContent, VolumeRequest, subpath};
 pub use store::{Volume, Volumes};
 
 #[cfg(test)]

@@ -7,3 +7,19 @@ pub(crate) const COPY_DEPTH_MAX: usize = 256;
 /// Timeout for mounting a volume and, if it is empty, populating it. It covers a file server restart. A slower mount
 /// continues in the background, and the next attempt reuses it.
 pub(crate) const VOLUME_MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for creating or mounting a plugin's volume, as in Docker. Attaching a cloud disk takes tens of seconds.
+pub(crate) const PLUGIN_ATTACH_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout for unmounting or removing a plugin's volume, as in Docker.
+pub(crate) const PLUGIN_DETACH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for inspecting a plugin's volume. The plugin may ask a remote service, and a person waits for the answer.
+pub(crate) const PLUGIN_INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an operation waits for a plugin that it can do without: listing volumes, looking for an unknown name and
+/// removing a container. It is all that a plugin that hangs can cost the users of other volumes.
+pub(crate) const PLUGIN_SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before an unmount is sent again to a plugin that did not answer. Another host may be waiting for the volume.
+pub(crate) const PLUGIN_UNMOUNT_RETRY: Duration = Duration::from_secs(2);
+/// The longest name of a plugin's volume, in bytes. Some plugins take their options in the name.
+pub(crate) const PLUGIN_VOLUME_NAME_MAX: usize = 1024;
+/// How long the file system of a killed container may take to answer statfs(2) before it counts as hung. With the wait
+/// that precedes it, this must be shorter than the engine's wait for the exit.
+pub(crate) const STATFS_TIMEOUT: Duration = Duration::from_secs(4);

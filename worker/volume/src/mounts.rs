@@ -49,7 +49,10 @@ pub struct MountSpec {
 impl Volumes {
     /// Mounts a volume's filesystem and keeps it mounted until the container is [released](Self::release).
     pub async fn mount(&self, spec: MountSpec) -> Result<(), VolumeError> {
-        self.mount_within(VOLUME_MOUNT_TIMEOUT, spec).await
+        match self.plugin_volume(&spec.volume)? {
+            Some(volume) => self.mount_in_plugin(volume, spec).await,
+            None => self.mount_within(VOLUME_MOUNT_TIMEOUT, spec).await,
+        }
     }
 
     async fn mount_within(&self, limit: Duration, spec: MountSpec) -> Result<(), VolumeError> {
@@ -74,6 +77,7 @@ impl Volumes {
 
     /// Releases a container's volumes. Those with no other users are unmounted in the background.
     pub fn release(&self, container: &str) {
+        self.release_plugin_mounts(container);
         let released: Vec<String> = {
             let mut users = self.mount_users();
             let used =
@@ -86,7 +90,10 @@ impl Volumes {
     /// Recovers the mounts of a previous daemon. `used` lists the (volume, container) pairs of surviving containers.
     pub fn adopt(&self, used: impl Iterator<Item = (String, String)>) -> Result<(), VolumeError> {
         let mounted = self.mounted_by_daemon()?;
-        for (volume, container) in used.filter(|(volume, _)| mounted.contains(volume)) {
+        let used: BTreeSet<_> = used.collect();
+        self.keep_plugin_mounts(|mount| used.contains(mount));
+        self.release_unused_plugin_mounts();
+        for (volume, container) in used.into_iter().filter(|(volume, _)| mounted.contains(volume)) {
             self.mount_users().entry(volume).or_default().containers.insert(container);
         }
         // Unmount before any new use: a killed daemon may have bind-mounted a volume without making it read-only yet.
@@ -96,6 +103,7 @@ impl Volumes {
 
     /// Keeps every mounted volume mounted until `container` is released. Call it before [`Self::adopt`].
     pub fn hold_all_mounted(&self, container: &str) -> Result<(), VolumeError> {
+        self.keep_plugin_mounts(|(_, user)| user == container);
         for volume in self.mounted_by_daemon()? {
             self.mount_users().entry(volume).or_default().containers.insert(container.to_owned());
         }
@@ -134,18 +142,7 @@ impl Volumes {
         if !self.mounted()?.contains(&spec.volume) {
             file_system.mount(data).map_err(|error| self.failed_mount(&spec.volume, error))?;
         }
-        // Always read the directory: if the server has gone since it was mounted, the container would hang on it.
-        let is_empty = |path: &Path| is_empty(path).map_err(|error| VolumeError::file("read", data, error));
-        is_empty(data)?;
-        let Some(directory) = open_subdirectory(data, spec.subpath.as_deref().unwrap_or(".")) else { return Ok(()) };
-        let destination = descriptor_path(&directory);
-        match &spec.content {
-            Some((layers, target)) if !file_system.flags.contains(MsFlags::MS_RDONLY) && is_empty(&destination)? => {
-                let populated = copy::populate_shared(&destination, layers, target);
-                populated.map_err(|error| VolumeError::Populate { name: spec.volume.clone(), source: Box::new(error) })
-            }
-            _ => Ok(()),
-        }
+        populate_mounted(data, spec, file_system.flags.contains(MsFlags::MS_RDONLY))
     }
 
     fn unmount_on_thread(&self, volume: String) {
@@ -195,6 +192,22 @@ impl Volumes {
 
     fn mount_users(&self) -> MutexGuard<'_, BTreeMap<String, VolumeUsers>> {
         self.shared.mount_users.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Populates a mounted volume if it is empty. Blocks for as long as its server does not respond.
+pub(super) fn populate_mounted(data: &Path, spec: &MountSpec, read_only: bool) -> Result<(), VolumeError> {
+    // Always read the directory: if the server has gone since it was mounted, the container would hang on it.
+    let is_empty = |path: &Path| is_empty(path).map_err(|error| VolumeError::file("read", data, error));
+    is_empty(data)?;
+    let Some(directory) = open_subdirectory(data, spec.subpath.as_deref().unwrap_or(".")) else { return Ok(()) };
+    let destination = descriptor_path(&directory);
+    match &spec.content {
+        Some((layers, target)) if !read_only && is_empty(&destination)? => {
+            let populated = copy::populate_shared(&destination, layers, target);
+            populated.map_err(|error| VolumeError::Populate { name: spec.volume.clone(), source: Box::new(error) })
+        }
+        _ => Ok(()),
     }
 }
 

@@ -28,6 +28,11 @@ impl DriverOptions {
         Ok(options)
     }
 
+    /// Wraps the options of another driver, so that they are redacted too.
+    pub(super) fn unchecked(options: Labels) -> Self {
+        Self(options)
+    }
+
     /// Returns whether the volume is a plain local directory.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -4,7 +4,7 @@ use std::fs::{self, DirBuilder, File};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::{fmt, io};
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -12,13 +12,19 @@ use serde::{Deserialize, Serialize};
 use shoal_fs::descriptor_path;
 use shoal_fs::disk::directory_size;
 use shoal_fs::state_file::{self, Durability};
+use shoal_plugin::Plugins;
 use shoal_proto::model::{Labels, Timestamp};
+use tokio::runtime::Handle;
 
 use super::file_system::unmount;
 use super::mounts::MountUsers;
+use super::moves::VolumeLocks;
+use super::plugin_mounts::PluginMounts;
+use super::plugin_records::PluginRecords;
 use super::{DriverOptions, VolumeError, copy};
 
-/// This node's volumes. Clones share state. Methods do blocking disk I/O.
+/// This node's volumes. Clones share state. Methods that are not async do blocking disk I/O, and those without `plugin`
+/// in their name list, create and remove only local volumes.
 #[derive(Debug, Clone)]
 pub struct Volumes {
     pub(super) shared: Arc<Shared>,
@@ -29,12 +35,18 @@ pub(super) struct Shared {
     root: PathBuf,
     /// Held while a volume is created and populated, because two containers may request the same one concurrently.
     create_lock: Mutex<()>,
+    pub(super) locks: VolumeLocks,
     pub(super) mount_users: MountUsers,
     listener: OnceLock<Listener>,
+    pub(super) plugins: Plugins,
+    pub(super) records: PluginRecords,
+    pub(super) plugin_mounts: PluginMounts,
+    /// Runs the calls to plugins that nobody waits for. `None` if the store was opened outside of a runtime.
+    pub(super) runtime: Option<Handle>,
 }
 
-/// Receives a volume's name, and `create` or `destroy`.
-type Notify = dyn Fn(&str, &str) + Send + Sync;
+/// Receives a volume's name, its driver, and `create` or `destroy`.
+type Notify = dyn Fn(&str, &str, &str) + Send + Sync;
 
 struct Listener(Box<Notify>);
 
@@ -61,11 +73,11 @@ pub struct Volume {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct VolumeMetadata {
-    labels: Labels,
+    pub(super) labels: Labels,
     #[serde(skip_serializing_if = "DriverOptions::is_empty")]
-    options: DriverOptions,
-    created_at: Timestamp,
-    anonymous: bool,
+    pub(super) options: DriverOptions,
+    pub(super) created_at: Timestamp,
+    pub(super) anonymous: bool,
 }
 
 /// Image content that populates an empty volume.
@@ -96,11 +108,28 @@ impl Volumes {
     /// # Errors
     /// Fails if the directory cannot be created.
     pub fn open(data_root: &Path) -> Result<Self, VolumeError> {
+        Self::with_plugins(data_root, Plugins::default())
+    }
+
+    /// Like [`Self::open`], with the daemon's plugins. Must be called inside a Tokio runtime. It calls no plugin.
+    pub fn with_plugins(data_root: &Path, plugins: Plugins) -> Result<Self, VolumeError> {
         let root = data_root.join("volumes");
         let created = DirBuilder::new().recursive(true).mode(0o701).create(&root);
         created.map_err(|error| VolumeError::file("create", &root, error))?;
         let (mount_users, listener) = (MountUsers::default(), OnceLock::new());
-        let volumes = Self { shared: Arc::new(Shared { root, create_lock: Mutex::new(()), mount_users, listener }) };
+        let volumes = Self {
+            shared: Arc::new(Shared {
+                root,
+                create_lock: Mutex::new(()),
+                locks: VolumeLocks::default(),
+                records: PluginRecords::open(data_root, plugins.clone()),
+                plugins,
+                plugin_mounts: PluginMounts::default(),
+                runtime: Handle::try_current().ok(),
+                mount_users,
+                listener,
+            }),
+        };
         for name in volumes.names()?.into_iter().filter(|name| name.starts_with(REMOVED_PREFIX)) {
             let path = volumes.root().join(name);
             if let Err(error) = fs::remove_dir_all(&path) {
@@ -111,14 +140,16 @@ impl Volumes {
         Ok(volumes)
     }
 
-    /// Sets the function that is called with a volume's name and `create` or `destroy`. Only the first call has an effect.
-    pub fn set_listener(&self, listener: impl Fn(&str, &str) + Send + Sync + 'static) {
+    /// Sets the function that is called with a volume's name, its driver, and `create` or `destroy`. Only the first
+    /// call has an effect.
+    pub fn set_listener(&self, listener: impl Fn(&str, &str, &str) + Send + Sync + 'static) {
         self.shared.listener.get_or_init(|| Listener(Box::new(listener)));
     }
 
-    fn notify(&self, name: &str, action: &str) {
+    pub(super) fn notify(&self, name: &str, action: &str) {
         if let Some(Listener(listener)) = self.shared.listener.get() {
-            listener(name, action);
+            let driver = self.shared.records.get(name).ok().flatten().map(|volume| volume.driver);
+            listener(name, driver.as_deref().unwrap_or("local"), action);
         }
     }
 
@@ -136,7 +167,9 @@ impl Volumes {
     #[must_use]
     pub fn unreadable(&self) -> Vec<String> {
         let errors = self.names().into_iter().flatten().filter_map(|name| self.inspect(&name).err());
-        errors.filter(|error| matches!(error, VolumeError::Unreadable { .. })).map(|error| error.to_string()).collect()
+        let errors = errors.filter(|error| matches!(error, VolumeError::Unreadable { .. }));
+        let of_plugins = self.shared.records.all().into_iter().filter_map(Result::err);
+        errors.chain(of_plugins).map(|error| error.to_string()).collect()
     }
 
     fn names(&self) -> Result<Vec<String>, VolumeError> {
@@ -164,8 +197,7 @@ impl Volumes {
     /// # Errors
     /// Fails if the name is invalid, the volume exists with different options or a disk operation fails.
     pub fn create(&self, name: &str, labels: &Labels, options: DriverOptions) -> Result<Volume, VolumeError> {
-        let random: [u128; 2] = rand::random();
-        let generated = format!("{:032x}{:032x}", random[0], random[1]);
+        let generated = random_name();
         let anonymous = name.is_empty();
         let name = if anonymous { generated.as_str() } else { name };
         self.ensure(VolumeRequest { name, labels, options: &options, anonymous, content: None })?;
@@ -176,9 +208,13 @@ impl Volumes {
     pub fn ensure(&self, request: VolumeRequest<'_>) -> Result<PathBuf, VolumeError> {
         let directory = self.directory(request.name)?;
         let data = directory.join(DATA);
-        let _create_guard = self.shared.create_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _create_guard = self.lock_names();
         let is_new = !volume_exists(&directory);
+        self.shared.locks.check_use(request.name, !is_new)?;
         if is_new {
+            if let Some(other) = self.shared.records.get(request.name)? {
+                return Err(VolumeError::OtherDriver { name: other.name, driver: other.driver });
+            }
             let metadata = VolumeMetadata {
                 labels: request.labels.clone(),
                 options: request.options.clone(),
@@ -229,7 +265,7 @@ impl Volumes {
     /// Fails if the name is invalid, a container needs the volume mounted or a disk operation fails.
     pub fn remove(&self, name: &str) -> Result<(), VolumeError> {
         let directory = self.directory(name)?;
-        if self.is_needed(name) {
+        if self.is_needed(name) || !self.shared.locks.allows_removal(name) {
             return Err(VolumeError::InUse(name.to_owned()));
         }
         if let Err(error @ VolumeError::Unreadable { .. }) = self.inspect(name) {
@@ -256,11 +292,22 @@ impl Volumes {
         }
     }
 
+    /// The registry in which volume drivers are found.
+    #[must_use]
+    pub fn plugins(&self) -> &Plugins {
+        &self.shared.plugins
+    }
+
+    /// While the guard is held, no volume is created.
+    pub(super) fn lock_names(&self) -> MutexGuard<'_, ()> {
+        self.shared.create_lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn root(&self) -> &Path {
         &self.shared.root
     }
 
-    fn directory(&self, name: &str) -> Result<PathBuf, VolumeError> {
+    pub(super) fn directory(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
         let begins = name.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());
         if !begins || name.len() > 255 || !name.bytes().all(is_valid) {
@@ -274,7 +321,16 @@ fn escapes_volume(subpath: &str) -> bool {
     Path::new(subpath).components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir))
 }
 
-fn subpath(volume: &Path, subpath: &str) -> Result<PathBuf, VolumeError> {
+pub(super) fn random_name() -> String {
+    let random: [u128; 2] = rand::random();
+    format!("{:032x}{:032x}", random[0], random[1])
+}
+
+/// Resolves a subpath in the data directory of a volume.
+///
+/// # Errors
+/// Fails if the subpath does not exist or leads out of the volume.
+pub fn subpath(volume: &Path, subpath: &str) -> Result<PathBuf, VolumeError> {
     let invalid = || VolumeError::Subpath(subpath.to_owned());
     if escapes_volume(subpath) {
         return Err(invalid());
@@ -295,7 +351,7 @@ fn read_metadata(name: &str, directory: &Path) -> Result<VolumeMetadata, VolumeE
 }
 
 /// Creates the data directory last, so that a volume that has one is complete.
-fn create_volume_directory(directory: &Path, metadata: &VolumeMetadata) -> io::Result<()> {
+pub(super) fn create_volume_directory(directory: &Path, metadata: &VolumeMetadata) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o701).create(directory)?;
     state_file::replace(&directory.join(METADATA_FILE), &serde_json::to_vec(metadata)?, Durability::Synced)?;
     DirBuilder::new().mode(0o755).create(directory.join(DATA))?;
@@ -396,11 +452,11 @@ const STAGING: &str = "_data.new";
 const READY: &str = "_data.ready";
 const METADATA_FILE: &str = "volume.json";
 /// The label with which Docker marks anonymous volumes.
-const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// Marks a directory that is being deleted. No volume name starts with a dot.
 const REMOVED_PREFIX: &str = ".removed-";
 
-fn now() -> Timestamp {
+pub(super) fn now() -> Timestamp {
     Timestamp(0) + std::time::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
@@ -461,7 +517,7 @@ mod tests {
     fn a_volume_without_a_name_is_anonymous_and_changes_are_reported_once() {
         let root = tempfile::tempdir().unwrap();
         let (volumes, (changes, received)) = (Volumes::open(root.path()).unwrap(), std::sync::mpsc::sync_channel(8));
-        volumes.set_listener(move |name, action| changes.send(format!("{action} {name}")).unwrap());
+        volumes.set_listener(move |name, _, action| changes.send(format!("{action} {name}")).unwrap());
         let create = |name| volumes.create(name, &Labels::new(), DriverOptions::default()).unwrap();
         let unnamed = create("");
         assert!(unnamed.anonymous && unnamed.labels.contains_key(ANONYMOUS_LABEL));

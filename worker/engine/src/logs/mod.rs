@@ -1,14 +1,15 @@
 //! Reads container logs: the last lines, a time range, or new lines as they are written.
 //!
 //! The keeper writes the files; this module only reads them. A reader sees every line once and in order, even across
-//! rotations. Log drivers that send lines to a collector are readers too (`shipper`), so no container waits for a
-//! collector.
+//! rotations. Log drivers that send lines to a collector or a plugin are readers too (`shipper`), so no container waits
+//! for one.
 
 mod files;
 mod join;
 mod line;
 mod message;
 mod plan;
+mod plugin;
 mod reader;
 mod shipper;
 

@@ -16,10 +16,8 @@ pub(crate) fn plan_log(
     if driver.name.is_empty() {
         "json-file".clone_into(&mut driver.name);
     }
-    if !LOG_DRIVERS.contains(&driver.name.as_str()) {
-        // Clients compare the whole message, so it has no hint. `docker info` lists the drivers.
-        let message = format!("logger: no log driver named '{}' is registered", driver.name.escape_debug());
-        return Err(ContainerError::InvalidRequest(message));
+    if !LOG_DRIVERS.contains(&driver.name.as_str()) && !driver.is_plugin() {
+        return Err(unknown_driver(&driver.name));
     }
     let config = LogConfig::parse(&driver).map_err(|problems| ContainerError::InvalidRequest(problems.join("; ")))?;
     let spec = config.map(|config| LogSpec {
@@ -30,6 +28,11 @@ pub(crate) fn plan_log(
     });
     let (path, attributes) = spec.clone().map(|spec| (Some(spec.path), spec.attributes)).unwrap_or_default();
     Ok((LogSettings { driver: driver.name, options: driver.options, path, attributes }, spec))
+}
+
+/// Clients compare the whole message, so it has no hint. `docker info` lists the drivers.
+pub(super) fn unknown_driver(name: &str) -> ContainerError {
+    ContainerError::InvalidRequest(format!("logger: no log driver named '{}' is registered", name.escape_debug()))
 }
 
 fn attributes(config: &LogConfig, record: &ContainerRecord) -> Labels {

@@ -1,4 +1,4 @@
-//! Sends a container's log lines to its collector, and saves a cursor that records the progress.
+//! Sends a container's log lines to its collector or plugin, and saves a cursor that records the progress.
 //!
 //! A line is retried until the collector's socket accepts it. Lines written while the collector or the daemon was down
 //! are therefore sent later, unless rotation has deleted them. Lines in flight when a connection breaks are lost,
@@ -8,51 +8,150 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use shoal_fs::chain;
 use shoal_fs::state_file::{self, Durability, unreadable};
+use shoal_plugin::{Capability, PluginError};
 use shoal_proto::model::{LogAddress, LogConfig, LogDriver, LogFormat, Timestamp};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::message::{Message, Origin};
+use super::plan::unknown_driver;
+use super::plugin::PluginSink;
 use super::reader::LogReader;
 use super::{LogQuery, LogRecord};
 use crate::engine::host_name;
-use crate::limits::{LOG_CURSOR_INTERVAL, LOG_SINK_RETRY, LOG_SINK_TIMEOUT};
-use crate::{Engine, RunState};
+use crate::limits::{LOG_CURSOR_INTERVAL, LOG_SINK_RETRY, LOG_SINK_TIMEOUT, PLUGIN_SHUTDOWN_WAIT};
+use crate::{ContainerError, ContainerSpec, Engine, ExitInfo, RunState};
 
 /// The running shippers, by container ID.
 #[derive(Debug, Default)]
-pub(crate) struct Shippers(Mutex<HashMap<String, AbortHandle>>);
+pub(crate) struct Shippers(Mutex<HashMap<String, Running>>);
+
+#[derive(Debug)]
+struct Running {
+    task: JoinHandle<()>,
+    is_plugin: bool,
+}
 
 impl Engine {
-    /// Ships the container's log until it exits, if it has a collector. Replaces any earlier shipper.
-    pub(crate) fn spawn_shipper(&self, id: &str) -> Option<()> {
+    /// Fails if the spec names a log plugin that this host does not have.
+    pub(crate) async fn check_log_driver(&self, spec: &ContainerSpec) -> Result<(), ContainerError> {
+        let Some(LogDriver { name, .. }) = spec.log_driver.as_ref().filter(|it| it.is_plugin()) else { return Ok(()) };
+        // After a boot, an owner creates its containers again while the plugins start.
+        let found = match spec.owner {
+            Some(_) => self.inner.plugins.wait_for(name, Capability::Log).await,
+            None => self.inner.plugins.get(name, Capability::Log).await,
+        };
+        found.map(drop).map_err(|error| match error {
+            PluginError::NotFound { .. } => unknown_driver(name),
+            error => ContainerError::Failed(format!("error looking up logging plugin {name}: {}", chain(&error))),
+        })
+    }
+
+    /// Ships the log of an adopted container until it exits, if it has a collector or a plugin.
+    pub(crate) fn spawn_shipper(&self, id: &str) {
+        if let Some(shipper) = self.shipper(id) {
+            self.run_shipper(id, shipper);
+        }
+    }
+
+    /// Replaces the shipper of a container that is about to start. If its plugin does not accept the stream, the run
+    /// ends before it begins. Requires the lock.
+    pub(crate) async fn restart_shipper(&self, id: &str) -> Result<(), ContainerError> {
+        let Some(mut shipper) = self.shipper(id) else { return Ok(()) };
+        let earlier = self.shippers().remove(id);
+        if let Some(Running { task, .. }) = earlier {
+            task.abort();
+            let _aborted = task.await;
+        }
+        if let Sink::Plugin(sink) = &mut shipper.sink
+            && let Err(reason) = self.start_stream(sink, &self.inspect(id)?.record.log.driver).await
+        {
+            let error = ContainerError::Failed(format!("failed to initialize logging driver: {reason}"));
+            let (id, exit) = (id.to_owned(), ExitInfo { code: 128, ..ExitInfo::unobserved(&error.to_string()) });
+            self.blocking(move |inner| {
+                inner.release_mounts(&id);
+                inner.save_exit(&id, &exit);
+                inner.index.transition(&id, |state| matches!(state, RunState::Created { .. }), RunState::Exited(exit));
+                inner.delete_process(&id)
+            })
+            .await?;
+            return Err(error);
+        }
+        self.run_shipper(id, shipper);
+        Ok(())
+    }
+
+    async fn start_stream(&self, sink: &mut PluginSink, driver: &str) -> Result<(), String> {
+        let plugins = &self.inner.plugins;
+        // A configuration file from dockerd may name a plugin that was never installed. The log is kept until it is.
+        let is_default = self.inner.defaults.log_driver.as_ref().is_some_and(|default| default.name == driver);
+        if is_default && matches!(plugins.get(driver, Capability::Log).await, Err(PluginError::NotFound { .. })) {
+            return Ok(());
+        }
+        let plugin = plugins.wait_for(driver, Capability::Log).await.map_err(|error| chain(&error))?;
+        sink.start(&plugin).await.map_err(|error| chain(&error))
+    }
+
+    /// Waits, with a timeout, until the plugins have received the logs and unmounted the volumes of the containers that
+    /// have exited. A host shutdown calls this before it stops the plugins.
+    pub async fn finish_plugin_calls(&self) {
+        let shippers: Vec<_> = self.shippers().extract_if(|_, it| it.is_plugin).map(|(_, it)| it.task).collect();
+        let calls = async { tokio::join!(join_all(shippers), self.inner.volumes.finish_plugin_unmounts()) };
+        if timeout(PLUGIN_SHUTDOWN_WAIT, calls).await.is_err() {
+            tracing::warn!("timed out waiting for the log and volume plugins");
+        }
+    }
+
+    fn shipper(&self, id: &str) -> Option<Shipper> {
         let (record, state) = (self.inner.index.get(id)?.record, self.inner.index.watch(id)?);
         let driver = LogDriver { name: record.log.driver.clone(), options: record.log.options.clone() };
-        let (sink, log) = (LogConfig::parse(&driver).ok()??.sink?, record.log.path.clone()?);
-        let host = host_name();
-        let origin = Origin { host, id: id.to_owned(), name: record.name.clone(), image: record.image.clone() };
-        let shipper = Shipper { origin, sink, log, state, connection: None };
-        let mut all = self.inner.shippers.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, shipper| !shipper.is_finished());
-        all.remove(id).inspect(AbortHandle::abort);
-        all.insert(id.to_owned(), tokio::spawn(shipper.run()).abort_handle());
-        Some(())
+        let sink = if driver.is_plugin() {
+            Sink::Plugin(PluginSink::new(self.inner.plugins.clone(), &record))
+        } else {
+            let (sink, host) = (LogConfig::parse(&driver).ok()??.sink?, host_name());
+            let origin = Origin { host, id: id.to_owned(), name: record.name.clone(), image: record.image.clone() };
+            Sink::Collector(Collector { origin, sink, connection: None })
+        };
+        Some(Shipper { container: record.name.clone(), sink, log: record.log.path.clone()?, state })
+    }
+
+    fn run_shipper(&self, id: &str, shipper: Shipper) {
+        let (mut all, is_plugin) = (self.shippers(), matches!(shipper.sink, Sink::Plugin(_)));
+        all.retain(|_, running| !running.task.is_finished());
+        all.insert(id.to_owned(), Running { task: tokio::spawn(shipper.run()), is_plugin });
+    }
+
+    fn shippers(&self) -> MutexGuard<'_, HashMap<String, Running>> {
+        self.inner.shippers.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 struct Shipper {
-    origin: Origin,
-    sink: (LogFormat, LogAddress),
+    /// The container's name.
+    container: String,
+    sink: Sink,
     log: PathBuf,
     state: watch::Receiver<RunState>,
+}
+
+enum Sink {
+    Collector(Collector),
+    Plugin(PluginSink),
+}
+
+struct Collector {
+    origin: Origin,
+    sink: (LogFormat, LogAddress),
     connection: Option<Connection>,
 }
 
@@ -82,7 +181,10 @@ impl Cursor {
 impl Shipper {
     async fn run(mut self) {
         if let Err(error) = self.ship().await {
-            tracing::warn!(container = self.origin.name, %error, "failed to ship the whole log");
+            tracing::warn!(container = self.container, %error, "failed to ship the whole log");
+        }
+        if let Sink::Plugin(sink) = &mut self.sink {
+            sink.finish().await;
         }
     }
 
@@ -105,7 +207,10 @@ impl Shipper {
             read = Cursor(record.time, if record.time == read.0 { read.1 + 1 } else { 1 });
             // After catching up, timestamps are ignored, because the clock may be set back.
             if sent != before || read > before {
-                self.deliver(&record).await?;
+                match &mut self.sink {
+                    Sink::Collector(collector) => collector.deliver(&record, &self.state).await?,
+                    Sink::Plugin(plugin) => plugin.deliver(&record, &self.state).await?,
+                }
                 sent = read;
             }
         }
@@ -119,13 +224,15 @@ impl Shipper {
         let write = move || state_file::replace(&path, &serde_json::to_vec(&cursor)?, Durability::Unsynced);
         let written = async { tokio::task::spawn_blocking(write).await? };
         if let Err(error) = written.await {
-            tracing::debug!(container = self.origin.name, %error, "failed to save the log cursor");
+            tracing::debug!(container = self.container, %error, "failed to save the log cursor");
         }
         cursor
     }
+}
 
+impl Collector {
     /// Retries until the line is sent or the container is removed.
-    async fn deliver(&mut self, record: &LogRecord) -> io::Result<()> {
+    async fn deliver(&mut self, record: &LogRecord, state: &watch::Receiver<RunState>) -> io::Result<()> {
         let packets = Message { origin: &self.origin, record }.packets(&self.sink)?;
         for attempt in 0_u64.. {
             let Err(error) =
@@ -133,7 +240,7 @@ impl Shipper {
             else {
                 break;
             };
-            if matches!(*self.state.borrow(), RunState::Removed { .. }) {
+            if matches!(*state.borrow(), RunState::Removed { .. }) {
                 return Err(error);
             }
             if attempt == 0 {

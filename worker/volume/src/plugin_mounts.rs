@@ -1,0 +1,248 @@
+//! Mounts and unmounts the volumes of plugins. The mount ID that the plugin sees is the container's ID.
+//!
+//! A link is written before `Mount` is sent, and removed after `Unmount` was answered, so every mount is undone, even
+//! after a crash, a reboot or a timeout. Unmounting happens in the background: no container waits for it. A mount that
+//! has stopped responding blocks every access to it, so the daemon touches it only on threads of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{fs, io, thread};
+
+use futures_util::future::join_all;
+use nix::mount::{MntFlags, umount2};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use shoal_fs::chain;
+use shoal_plugin::{Plugin, PluginError};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::mounts::populate_mounted;
+use super::plugin_records::{if_present, write_link};
+use super::plugin_volumes::within;
+use super::{MountSpec, PluginVolume, VolumeError, Volumes};
+use crate::limits::{
+    PLUGIN_ATTACH_TIMEOUT, PLUGIN_DETACH_TIMEOUT, PLUGIN_UNMOUNT_RETRY, STATFS_TIMEOUT, VOLUME_MOUNT_TIMEOUT,
+};
+
+/// A volume's name and a container's ID.
+type MountKey = (String, String);
+
+/// The mounts that have users.
+#[derive(Debug, Default)]
+pub(super) struct PluginMounts(Mutex<BTreeMap<MountKey, Usage>>);
+
+#[derive(Debug, Default)]
+struct Usage {
+    /// The container, and the daemon's own uses of its files, which are named `CONTAINER/ANYTHING`.
+    users: BTreeSet<String>,
+    is_mounted: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Mounted {
+    mountpoint: PathBuf,
+}
+
+/// Releases a user unless its mount succeeds, also if the caller stops waiting.
+struct Attempt<'a>(&'a Volumes, Option<String>);
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        self.1.iter().for_each(|user| self.0.release(user));
+    }
+}
+
+impl Volumes {
+    /// Returns the path that leads to a plugin's volume while it is mounted for a container, and nowhere otherwise.
+    #[must_use]
+    pub fn plugin_link(&self, volume: &str, container: &str) -> PathBuf {
+        self.shared.records.mounts(volume).join(container)
+    }
+
+    /// Returns the [link](Self::plugin_link) with which a path begins, if any.
+    #[must_use]
+    pub fn plugin_link_of<'a>(&self, volume: &str, path: &'a Path) -> Option<&'a Path> {
+        let mounts = self.shared.records.mounts(volume);
+        path.ancestors().find(|ancestor| ancestor.parent() == Some(&mounts))
+    }
+
+    pub(super) async fn mount_in_plugin(&self, volume: PluginVolume, spec: MountSpec) -> Result<(), VolumeError> {
+        let container = spec.container.split('/').next().unwrap_or_default();
+        let (key, driver) = ((volume.name.clone(), container.to_owned()), volume.driver.clone());
+        let link = self.plugin_link(&key.0, &key.1);
+        self.plugin_mounts().entry(key.clone()).or_default().users.insert(spec.container.clone());
+        let mut attempt = Attempt(self, Some(spec.container.clone()));
+        // A task of its own sees the call through, so that an `Unmount` does not overtake it.
+        let volumes = self.clone();
+        let mounting = tokio::spawn(async move { volumes.mount_once(&volume, &key).await });
+        let mounted = async { mounting.await.map_err(|error| VolumeError::file("mount", &link, error.into()))? };
+        if within(PLUGIN_ATTACH_TIMEOUT, &driver, MOUNT, mounted).await? || spec.content.is_some() {
+            self.read_and_populate(link, spec).await?;
+        }
+        attempt.1 = None;
+        Ok(())
+    }
+
+    /// Returns whether it sent `Mount`.
+    async fn mount_once(&self, volume: &PluginVolume, key: &MountKey) -> Result<bool, VolumeError> {
+        let link = self.plugin_link(&key.0, &key.1);
+        let _lock = self.shared.records.lock(link.clone()).await;
+        if self.plugin_mounts().get(key).is_none_or(|usage| usage.is_mounted) {
+            return Ok(false);
+        }
+        let plugin = self.await_plugin(volume).await?;
+        // Plugins refuse or double-count an ID that is still mounted from the container's last run.
+        if link.is_symlink() {
+            unmount(&plugin, key, &link).await?;
+        }
+        set_link(&link, None).await?;
+        let failed = |source| VolumeError::plugin("error while mounting volume", &volume.name, source);
+        match plugin.call::<Mounted>(MOUNT, &json!({ "Name": key.0, "ID": key.1 }), PLUGIN_ATTACH_TIMEOUT).await {
+            Ok(Mounted { mountpoint }) if mountpoint.is_absolute() => {
+                set_link(&link, Some(plugin.host_path(&mountpoint))).await?;
+                self.plugin_mounts().entry(key.clone()).and_modify(|usage| usage.is_mounted = true);
+                Ok(true)
+            }
+            Ok(_) => Err(failed(PluginError::InvalidResponse { name: volume.driver.clone(), method: MOUNT })),
+            Err(error) => {
+                if error.is_absent() || matches!(error, PluginError::Rejected { .. }) {
+                    remove_link(&link)?;
+                }
+                Err(failed(error))
+            }
+        }
+    }
+
+    /// The thread keeps the lock, so a volume that hangs costs one thread however often it is tried.
+    async fn read_and_populate(&self, link: PathBuf, spec: MountSpec) -> Result<(), VolumeError> {
+        let (records, name) = (&self.shared.records, spec.volume.clone());
+        let read = async {
+            let (lock, data) = (records.lock(records.mounts(&name)).await, link.clone());
+            let work = move || {
+                let _lock = lock;
+                populate_mounted(&data, &spec, false)
+            };
+            on_thread(work).await.map_err(|error| VolumeError::file("read", &link, error))?
+        };
+        let outcome = timeout(VOLUME_MOUNT_TIMEOUT, read).await;
+        outcome.unwrap_or_else(|_| Err(VolumeError::Unresponsive(name.clone())))
+    }
+
+    pub(super) fn release_plugin_mounts(&self, user: &str) {
+        let mut unused = Vec::new();
+        self.plugin_mounts().retain(|key, usage| {
+            usage.users.remove(user);
+            unused.extend(usage.users.is_empty().then(|| key.clone()));
+            !usage.users.is_empty()
+        });
+        unused.into_iter().for_each(|key| self.unmount_in_background(key));
+    }
+
+    /// Keeps the mounts that a previous daemon made for a container, if `is_used` accepts their volume and container.
+    pub(super) fn keep_plugin_mounts(&self, is_used: impl Fn(&MountKey) -> bool) {
+        for key in self.links().into_iter().filter(is_used) {
+            self.plugin_mounts().insert(key.clone(), Usage { users: [key.1].into(), is_mounted: true });
+        }
+    }
+
+    /// Unmounts what a previous daemon mounted for containers that have exited since.
+    pub(super) fn release_unused_plugin_mounts(&self) {
+        self.links().into_iter().for_each(|key| self.unmount_in_background(key));
+    }
+
+    /// Makes one attempt to unmount each volume of a plugin that no container uses, and waits for it.
+    pub async fn finish_plugin_unmounts(&self) {
+        join_all(self.links().iter().map(|key| self.unmount_if_unused(key))).await;
+    }
+
+    /// Retries until the plugin has answered, or the volume is used again or removed.
+    fn unmount_in_background(&self, key: MountKey) {
+        let (volumes, Some(runtime)) = (self.clone(), &self.shared.runtime) else { return };
+        runtime.spawn(async move {
+            for attempt in 0_u64.. {
+                let Err(error) = volumes.unmount_if_unused(&key).await else { return };
+                if attempt == 0 {
+                    tracing::warn!(volume = key.0, error = chain(&error), "failed to unmount a volume; retrying");
+                }
+                sleep(PLUGIN_UNMOUNT_RETRY).await;
+            }
+        });
+    }
+
+    /// Returns false if the mount has a user.
+    pub(super) async fn unmount_if_unused(&self, key: &MountKey) -> Result<bool, VolumeError> {
+        let link = self.plugin_link(&key.0, &key.1);
+        let _lock = self.shared.records.lock(link.clone()).await;
+        if self.plugin_mounts().contains_key(key) {
+            return Ok(false);
+        }
+        if let Some(volume) = self.plugin_volume(&key.0)?.filter(|_| link.is_symlink()) {
+            unmount(&self.lookup(&volume.driver).await?, key, &link).await?;
+        }
+        Ok(true)
+    }
+
+    /// Aborts the requests to those of a container's plugin volumes that do not respond. A killed process cannot exit
+    /// until its open files on a FUSE file system are flushed, and the kernel waits for that without a time limit.
+    pub async fn abort_hung_mounts(&self, container: &str) {
+        let keys: Vec<MountKey> = self.plugin_mounts().keys().filter(|key| key.1 == container).cloned().collect();
+        let abort = |key: MountKey| async move {
+            let Ok(mountpoint) = fs::read_link(self.plugin_link(&key.0, &key.1)) else { return };
+            let probed = mountpoint.clone();
+            if timeout(STATFS_TIMEOUT, on_thread(move || rustix::fs::statfs(probed).is_ok())).await.is_err() {
+                tracing::warn!(volume = key.0, container, "a volume does not respond; forcing it to unmount");
+                // The requests are aborted even if the unmount then fails because the mount is busy.
+                let _busy = timeout(STATFS_TIMEOUT, on_thread(move || umount2(&mountpoint, MntFlags::MNT_FORCE))).await;
+            }
+        };
+        join_all(keys.into_iter().map(abort)).await;
+    }
+
+    fn links(&self) -> Vec<MountKey> {
+        let records = &self.shared.records;
+        let links = |volume: PluginVolume| {
+            records.containers(&volume.name).into_iter().map(move |container| (volume.name.clone(), container))
+        };
+        records.all().into_iter().flatten().flat_map(links).collect()
+    }
+
+    fn plugin_mounts(&self) -> MutexGuard<'_, BTreeMap<MountKey, Usage>> {
+        self.shared.plugin_mounts.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// An error from the plugin is final. It usually means that the plugin has restarted and does not know the ID.
+async fn unmount(plugin: &Plugin, (volume, container): &MountKey, link: &Path) -> Result<(), VolumeError> {
+    let request = json!({ "Name": volume, "ID": container });
+    match plugin.call::<IgnoredAny>("VolumeDriver.Unmount", &request, PLUGIN_DETACH_TIMEOUT).await {
+        Ok(_) => {}
+        Err(error @ PluginError::Rejected { .. }) => {
+            tracing::warn!(volume, container, %error, "a plugin refused to unmount")
+        }
+        Err(error) => return Err(VolumeError::plugin("unmount", volume, error)),
+    }
+    remove_link(link)
+}
+
+async fn set_link(link: &Path, target: Option<PathBuf>) -> Result<(), VolumeError> {
+    let path = link.to_owned();
+    let written = async { tokio::task::spawn_blocking(move || write_link(&path, target.as_deref())).await? };
+    written.await.map_err(|error: io::Error| VolumeError::file("write", link, error))
+}
+
+fn remove_link(link: &Path) -> Result<(), VolumeError> {
+    if_present(fs::remove_file(link)).map_err(|error| VolumeError::file("remove", link, error))
+}
+
+/// Runs work that may never return on a thread outside of any pool.
+async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    let (reply, outcome) = oneshot::channel();
+    thread::Builder::new().name("volume".to_owned()).spawn(move || drop(reply.send(work())))?;
+    outcome.await.map_err(|_| io::ErrorKind::Interrupted.into())
+}
+
+const MOUNT: &str = "VolumeDriver.Mount";

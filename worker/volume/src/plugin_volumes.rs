@@ -1,0 +1,352 @@
+//! Creates, finds, lists and removes the volumes of plugins, with Docker's `VolumeDriver` protocol.
+//!
+//! A name belongs to one driver. The plugin decides whether a volume exists, and may have volumes that this host has no
+//! record of. Each operation has one time limit, and waits only for other operations on the same volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+use shoal_fs::chain;
+use shoal_plugin::{Capability, Plugin, PluginError, short_name};
+use shoal_proto::model::Labels;
+use tokio::time::timeout;
+
+use super::store::{ANONYMOUS_LABEL, now, random_name};
+use super::{PluginVolume, VolumeError, Volumes};
+use crate::limits::{
+    PLUGIN_ATTACH_TIMEOUT, PLUGIN_DETACH_TIMEOUT, PLUGIN_INSPECT_TIMEOUT, PLUGIN_SURVEY_TIMEOUT, PLUGIN_VOLUME_NAME_MAX,
+};
+
+/// A volume with what its plugin says about it now.
+#[derive(Debug, Clone, Default)]
+pub struct PluginVolumeView {
+    pub volume: PluginVolume,
+    /// The path on the host. Many plugins have one only while the volume is mounted.
+    pub mountpoint: Option<PathBuf>,
+    /// RFC 3339, if the plugin knows it.
+    pub created_at: Option<String>,
+    pub status: BTreeMap<String, Value>,
+    /// The volume is the same on every host that runs the plugin.
+    pub is_global: bool,
+}
+
+/// A volume in the responses to `Get` and `List`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Reported {
+    name: String,
+    mountpoint: Option<String>,
+    created_at: Option<String>,
+    status: Option<BTreeMap<String, Value>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Response {
+    volume: Option<Reported>,
+    volumes: Option<Vec<Reported>>,
+}
+
+impl Volumes {
+    /// Returns the record of a plugin's volume, without calling the plugin.
+    ///
+    /// # Errors
+    /// Fails if the record is unreadable.
+    pub fn plugin_volume(&self, name: &str) -> Result<Option<PluginVolume>, VolumeError> {
+        self.shared.records.get(name)
+    }
+
+    /// Returns the plugin that has a volume, or `None` if the volume is local or unknown. For a name that this host does
+    /// not know, it asks all plugins.
+    pub async fn find_plugin(&self, name: &str) -> Result<Option<String>, VolumeError> {
+        if let Some(known) = self.plugin_volume(name)? {
+            return Ok(Some(known.driver));
+        }
+        if name.is_empty() || self.is_local(name) {
+            return Ok(None);
+        }
+        let ask = |driver: String| async move {
+            let asked = async { get(&self.lookup(&driver).await?, name).await };
+            match within(PLUGIN_SURVEY_TIMEOUT, &driver, GET, asked).await {
+                Ok(found) => found.map(|_| driver),
+                Err(error) => {
+                    tracing::warn!(volume = name, error = chain(&error), "assuming that a plugin lacks the volume");
+                    None
+                }
+            }
+        };
+        let drivers = self.shared.plugins.candidates(Capability::Volume);
+        Ok(join_all(drivers.into_iter().map(ask)).await.into_iter().flatten().next())
+    }
+
+    /// Creates a volume in a plugin, unless the plugin has it, and records it. An empty name is replaced by a random one.
+    ///
+    /// # Errors
+    /// Fails if the name belongs to another driver, the volume has other options, or the plugin fails.
+    pub async fn create_in_plugin(
+        &self,
+        name: &str,
+        driver: &str,
+        labels: &Labels,
+        options: &Labels,
+    ) -> Result<PluginVolumeView, VolumeError> {
+        let (labels, options) = (labels.clone(), options.clone());
+        let mut wanted =
+            PluginVolume { name: name.to_owned(), driver: driver.to_owned(), labels, options, created_at: now() };
+        if name.is_empty() {
+            wanted.name = random_name();
+            wanted.labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
+        } else if !is_valid_name(name) {
+            return Err(VolumeError::PluginVolumeName(name.to_owned()));
+        }
+        within(PLUGIN_ATTACH_TIMEOUT, driver, CREATE, self.create_now(wanted)).await
+    }
+
+    async fn create_now(&self, mut wanted: PluginVolume) -> Result<PluginVolumeView, VolumeError> {
+        let name = &wanted.name.clone();
+        let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
+        let known = self.plugin_volume(name)?;
+        let plugin = match &known {
+            Some(known) if short_name(&known.driver) == short_name(&wanted.driver) => self.await_plugin(known).await?,
+            _ => self.lookup(&wanted.driver).await?,
+        };
+        plugin.name().clone_into(&mut wanted.driver);
+        self.check_not_local(name)?;
+        if let Some(known) = &known {
+            check_same(known, &wanted)?;
+        }
+        let volume = known.clone().unwrap_or(wanted);
+        let mut found = get(&plugin, name).await?;
+        if found.is_none() {
+            let request = json!({ "Name": name, "Opts": volume.options });
+            let created = plugin.call::<IgnoredAny>(CREATE, &request, PLUGIN_ATTACH_TIMEOUT).await;
+            created.map_err(|source| VolumeError::plugin("create", name, source))?;
+            found = get(&plugin, name).await.unwrap_or_default();
+        }
+        if known.is_none() {
+            self.record(volume.clone()).await?;
+            self.notify(name, "create");
+        }
+        Ok(view(&plugin, volume, found.unwrap_or_default(), is_global(&plugin).await))
+    }
+
+    /// Asks the plugin about a volume. Returns `None` if no plugin has it.
+    pub async fn inspect_in_plugin(&self, name: &str) -> Result<Option<PluginVolumeView>, VolumeError> {
+        let Some(driver) = self.find_plugin(name).await? else { return Ok(None) };
+        let inspect = async {
+            let plugin = self.lookup(&driver).await?;
+            let Some(found) = get(&plugin, name).await? else { return Ok(None) };
+            let volume = self.plugin_volume(name)?.unwrap_or_else(|| unrecorded(name, &driver));
+            Ok(Some(view(&plugin, volume, found, is_global(&plugin).await)))
+        };
+        within(PLUGIN_INSPECT_TIMEOUT, &driver, GET, inspect).await
+    }
+
+    /// Lists the volumes of all plugins. A plugin that fails contributes its recorded volumes and a warning. The record
+    /// of a volume that its plugin no longer has is deleted, unless the volume is `used`.
+    pub async fn list_in_plugins(&self, used: &BTreeSet<String>) -> (Vec<PluginVolumeView>, Vec<String>) {
+        let mut drivers: BTreeMap<String, Vec<PluginVolume>> = BTreeMap::new();
+        for driver in self.shared.plugins.candidates(Capability::Volume) {
+            drivers.entry(short_name(&driver).to_owned()).or_default();
+        }
+        for volume in self.shared.records.all().into_iter().flatten() {
+            drivers.entry(short_name(&volume.driver).to_owned()).or_default().push(volume);
+        }
+        let list = |(driver, recorded): (String, Vec<PluginVolume>)| async move {
+            let listed = within(PLUGIN_SURVEY_TIMEOUT, &driver, LIST, self.list_one(&driver, &recorded, used)).await;
+            match listed {
+                Ok(views) => (views, None),
+                // It is not running, or is another kind of plugin.
+                Err(VolumeError::Driver { source, .. })
+                    if recorded.is_empty() && !matches!(*source, PluginError::TimedOut { .. }) =>
+                {
+                    (Vec::new(), None)
+                }
+                Err(error) => {
+                    let warning = format!("the volumes of plugin {driver} may be incomplete: {}", chain(&error));
+                    (recorded.into_iter().map(recorded_view).collect(), Some(warning))
+                }
+            }
+        };
+        let (views, warnings): (Vec<_>, Vec<_>) = join_all(drivers.into_iter().map(list)).await.into_iter().unzip();
+        (views.into_iter().flatten().collect(), warnings.into_iter().flatten().collect())
+    }
+
+    async fn list_one(
+        &self,
+        driver: &str,
+        recorded: &[PluginVolume],
+        used: &BTreeSet<String>,
+    ) -> Result<Vec<PluginVolumeView>, VolumeError> {
+        let plugin = self.lookup(driver).await?;
+        let listed = plugin.call::<Response>(LIST, &json!({}), PLUGIN_SURVEY_TIMEOUT).await;
+        let listed = listed.map_err(|source| VolumeError::plugin("list", driver, source))?.volumes.unwrap_or_default();
+        let mut missing: BTreeMap<&str, &PluginVolume> = recorded.iter().map(|it| (it.name.as_str(), it)).collect();
+        let (mut views, is_global) = (Vec::new(), is_global(&plugin).await);
+        for found in listed.into_iter().filter(|found| is_valid_name(&found.name)) {
+            let volume = missing.remove(found.name.as_str()).cloned();
+            let volume = volume.unwrap_or_else(|| unrecorded(&found.name, plugin.name()));
+            views.push(view(&plugin, volume, Reported { status: None, ..found }, is_global));
+        }
+        for (name, volume) in missing {
+            let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
+            let is_unused = !used.contains(name) && self.shared.records.containers(name).is_empty();
+            if is_unused && get(&plugin, name).await?.is_none() {
+                self.shared.records.delete(name)?;
+            } else {
+                views.push(PluginVolumeView { is_global, ..recorded_view(volume.clone()) });
+            }
+        }
+        Ok(views)
+    }
+
+    /// Removes a volume from its plugin. The caller must check that no container has it. With `force`, this host forgets
+    /// the volume if its plugin is not running.
+    pub async fn remove_from_plugin(&self, name: &str, driver: &str, force: bool) -> Result<(), VolumeError> {
+        let remove = async {
+            let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
+            if self.plugin_volume(name)?.is_none() {
+                self.record(unrecorded(name, driver)).await?;
+            }
+            match self.remove_now(name, driver).await {
+                Err(VolumeError::Driver { source, .. } | VolumeError::Plugin { source, .. })
+                    if force && source.is_absent() => {}
+                removed => removed?,
+            }
+            // The listener reads the driver from the record.
+            self.notify(name, "destroy");
+            self.shared.records.delete(name)
+        };
+        within(PLUGIN_DETACH_TIMEOUT, driver, REMOVE, remove).await
+    }
+
+    async fn remove_now(&self, name: &str, driver: &str) -> Result<(), VolumeError> {
+        for container in self.shared.records.containers(name) {
+            if !self.unmount_if_unused(&(name.to_owned(), container)).await? {
+                return Err(VolumeError::InUse(name.to_owned()));
+            }
+        }
+        let plugin = self.lookup(driver).await?;
+        let Err(error) = plugin.call::<IgnoredAny>(REMOVE, &json!({ "Name": name }), PLUGIN_DETACH_TIMEOUT).await
+        else {
+            return Ok(());
+        };
+        let is_gone = matches!(error, PluginError::Rejected { .. }) && get(&plugin, name).await?.is_none();
+        if is_gone { Ok(()) } else { Err(VolumeError::plugin("remove", name, error)) }
+    }
+
+    /// Removes a volume from its plugin, if it has one, and logs a failure. Blocks only briefly: a slow removal continues
+    /// in the background, so that a container's removal does not depend on a plugin.
+    pub fn discard_plugin_volume(&self, name: &str) {
+        let (Ok(Some(volume)), Some(runtime)) = (self.plugin_volume(name), &self.shared.runtime) else { return };
+        let (volumes, (done, finished)) = (self.clone(), mpsc::sync_channel::<()>(0));
+        runtime.spawn(async move {
+            if let Err(error) = volumes.remove_from_plugin(&volume.name, &volume.driver, false).await {
+                tracing::warn!(volume = volume.name, error = chain(&error), "keeping an anonymous volume");
+            }
+            drop(done);
+        });
+        let _finished_or_slow = finished.recv_timeout(PLUGIN_SURVEY_TIMEOUT);
+    }
+
+    async fn record(&self, volume: PluginVolume) -> Result<(), VolumeError> {
+        let (volumes, directory) = (self.clone(), self.shared.records.directory(&volume.name));
+        let saved = tokio::task::spawn_blocking(move || {
+            let _names = volumes.lock_names();
+            volumes.check_not_local(&volume.name)?;
+            volumes.shared.records.save(&volume)
+        });
+        saved.await.map_err(|error| VolumeError::file("create volume", directory, io::Error::from(error)))?
+    }
+
+    fn is_local(&self, name: &str) -> bool {
+        !matches!(self.inspect(name), Err(VolumeError::NotFound(_)))
+    }
+
+    fn check_not_local(&self, name: &str) -> Result<(), VolumeError> {
+        let taken = || VolumeError::OtherDriver { name: name.to_owned(), driver: "local".to_owned() };
+        if self.is_local(name) { Err(taken()) } else { Ok(()) }
+    }
+
+    pub(super) async fn lookup(&self, driver: &str) -> Result<Plugin, VolumeError> {
+        self.shared.plugins.get(driver, Capability::Volume).await.map_err(|error| VolumeError::driver(driver, error))
+    }
+
+    /// Finds the plugin of a known volume. It may still be starting.
+    pub(super) async fn await_plugin(&self, volume: &PluginVolume) -> Result<Plugin, VolumeError> {
+        let found = self.shared.plugins.wait_for(&volume.driver, Capability::Volume).await;
+        found.map_err(|error| VolumeError::driver(&volume.driver, error))
+    }
+}
+
+/// Gives an operation one time limit for all of its calls and locks. `method` is its main call.
+pub(super) async fn within<T>(
+    limit: Duration,
+    driver: &str,
+    method: &'static str,
+    operation: impl Future<Output = Result<T, VolumeError>>,
+) -> Result<T, VolumeError> {
+    let late = |_| VolumeError::TimedOut(Box::new(PluginError::TimedOut { name: driver.to_owned(), method, limit }));
+    timeout(limit, operation).await.map_err(late)?
+}
+
+/// The protocol has no status for a missing volume, so any error that the plugin returns means that.
+async fn get(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
+    match plugin.call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT).await {
+        Ok(response) => Ok(response.volume),
+        Err(PluginError::Rejected { .. }) => Ok(None),
+        Err(error) => Err(VolumeError::plugin("get", name, error)),
+    }
+}
+
+/// The call is optional, and the default scope is local.
+async fn is_global(plugin: &Plugin) -> bool {
+    let response = plugin.call::<Value>("VolumeDriver.Capabilities", &json!({}), PLUGIN_SURVEY_TIMEOUT).await;
+    response.is_ok_and(|it| it["Capabilities"]["Scope"].as_str().is_some_and(|it| it.eq_ignore_ascii_case("global")))
+}
+
+fn is_valid_name(name: &str) -> bool {
+    (1..=PLUGIN_VOLUME_NAME_MAX).contains(&name.len()) && !name.contains(char::is_control)
+}
+
+/// A volume that was found in its plugin has no recorded options, so any are accepted.
+fn check_same(known: &PluginVolume, wanted: &PluginVolume) -> Result<(), VolumeError> {
+    if short_name(&known.driver) != short_name(&wanted.driver) {
+        return Err(VolumeError::OtherDriver { name: known.name.clone(), driver: known.driver.clone() });
+    }
+    if !known.options.is_empty() && !wanted.options.is_empty() && known.options != wanted.options {
+        return Err(VolumeError::OtherPluginOptions(known.name.clone()));
+    }
+    Ok(())
+}
+
+fn unrecorded(name: &str, driver: &str) -> PluginVolume {
+    PluginVolume { name: name.to_owned(), driver: driver.to_owned(), ..PluginVolume::default() }
+}
+
+fn recorded_view(volume: PluginVolume) -> PluginVolumeView {
+    PluginVolumeView { volume, ..PluginVolumeView::default() }
+}
+
+fn view(plugin: &Plugin, volume: PluginVolume, found: Reported, is_global: bool) -> PluginVolumeView {
+    PluginVolumeView {
+        volume,
+        mountpoint: found.mountpoint.filter(|path| !path.is_empty()).map(|path| plugin.host_path(path.as_ref())),
+        // Go writes an unset time as the year 1.
+        created_at: found.created_at.filter(|time| !time.is_empty() && !time.starts_with("0001-")),
+        status: found.status.unwrap_or_default(),
+        is_global,
+    }
+}
+
+const CREATE: &str = "VolumeDriver.Create";
+const GET: &str = "VolumeDriver.Get";
+const LIST: &str = "VolumeDriver.List";
+const REMOVE: &str = "VolumeDriver.Remove";
