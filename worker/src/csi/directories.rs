@@ -3,6 +3,9 @@
 //! Mount points are in `<exec-root>/csi/ID`. A record is a symbolic link, `<data-root>/csi-records/ID`, to
 //! `PLUGIN=HANDLE`. It is synced before the first plugin call and removed after the last, so even after a reboot a
 //! volume is unpublished and unstaged before it is released.
+//!
+//! A managed plugin does not see the exec root. It gets Docker's paths in its own file system, and `published` in the exec
+//! root is a symbolic link to where the host sees that mount.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -11,6 +14,7 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, symlink};
 use std::path::{Path, PathBuf};
 
 use shoal_fs::sync_directory;
+use shoal_plugin::Registration;
 use shoal_proto::model::{VolumeAssignment, VolumeId};
 
 use super::plugins::{CsiError, CsiPlugins, MountPaths};
@@ -54,36 +58,61 @@ impl VolumeDirectory {
 
     /// Stages and publishes the volume, and returns the published path.
     pub(super) async fn mount(&self, plugins: &CsiPlugins, volume: &VolumeAssignment) -> Result<PathBuf, CsiError> {
-        let (at, record) = (self.mount_paths(), self.record.clone());
-        DirBuilder::new().recursive(true).mode(0o700).create(&at.staged)?;
+        let (own, record) = (self.mount_paths(), self.record.clone());
+        let (at, on_host) = self.plugin_paths(plugins.managed(&volume.0.spec.driver)?.as_ref());
+        for directory in
+            [self.path.as_path(), on_host.staged.as_path(), on_host.published.parent().unwrap_or(&self.path)]
+        {
+            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        }
         let owner = format!("{}={}", volume.0.spec.driver, volume.0.info.handle);
         tokio::task::spawn_blocking(move || write_record(&record, &owner)).await.map_err(io::Error::from)??;
         plugins.mount(volume, &at).await?;
         // This blocks for as long as the server of a network file system does not answer.
-        let target = at.published.clone();
+        let target = on_host.published.clone();
         let is_visible =
             tokio::task::spawn_blocking(move || is_published(&target)).await.map_err(io::Error::from)??;
-        if is_visible { Ok(at.published) } else { Err(CsiError::Invisible(at.published)) }
+        if !is_visible {
+            return Err(CsiError::Invisible(on_host.published));
+        }
+        if on_host.published != own.published {
+            ignore_kind(ErrorKind::AlreadyExists, symlink(&on_host.published, &own.published))?;
+        }
+        Ok(own.published)
     }
 
     /// Unpublishes and unstages the volume, then removes its mount points and its record.
     pub(super) async fn unmount(&self, plugins: &CsiPlugins) -> Result<(), CsiError> {
         // Releases before format version 3 kept the record next to the mount points.
-        let (at, old_record) = (self.mount_paths(), self.path.join("owner"));
+        let (own, old_record) = (self.mount_paths(), self.path.join("owner"));
         let owner = fs::read_link(&self.record).or_else(|_| fs::read_link(&old_record)).unwrap_or_default();
         if let Some((driver, handle)) = owner.to_string_lossy().split_once('=') {
+            let (at, on_host) = self.plugin_paths(plugins.managed(driver)?.as_ref());
             plugins.unmount(driver, handle, &at).await?;
+            [&on_host.published, &on_host.staged].into_iter().try_for_each(|path| remove_entry(path))?;
         }
-        // Never remove recursively: anything left in these directories would be the volume's data.
-        for path in [&at.published, &at.staged, &old_record, &self.path, &self.record] {
-            ignore_kind(ErrorKind::NotFound, if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) })?;
-        }
-        Ok(())
+        let rest = [&own.published, &own.staged, &old_record, &self.path, &self.record];
+        Ok(rest.into_iter().try_for_each(|path| remove_entry(path))?)
+    }
+
+    /// Returns the mount points as the plugin sees them, and as the host does.
+    fn plugin_paths(&self, managed: Option<&Registration>) -> (MountPaths, MountPaths) {
+        let Some(managed) = managed else { return (self.mount_paths(), self.mount_paths()) };
+        let id = self.path.file_name().unwrap_or_default();
+        let [staged, published] = ["/data/staged", "/data/published"].map(|parent| Path::new(parent).join(id));
+        let on_host = MountPaths { staged: managed.host_path(&staged), published: managed.host_path(&published) };
+        (MountPaths { staged, published }, on_host)
     }
 
     fn mount_paths(&self) -> MountPaths {
         MountPaths { staged: self.path.join("staged"), published: self.path.join("published") }
     }
+}
+
+/// Never removes recursively: anything left in a mount point would be the volume's data.
+fn remove_entry(path: &Path) -> io::Result<()> {
+    let is_directory = fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
+    ignore_kind(ErrorKind::NotFound, if is_directory { fs::remove_dir(path) } else { fs::remove_file(path) })
 }
 
 /// Uses a symbolic link because it is created atomically.
@@ -124,6 +153,25 @@ mod tests {
         assert!(!is_published(root.path()).unwrap());
         assert!(!is_published(&root.path().join("missing")).unwrap());
         assert!(is_published(Path::new("/proc")).unwrap());
+    }
+
+    #[test]
+    fn a_managed_plugin_gets_paths_in_its_own_file_system() {
+        let id = VolumeId::from_random(1);
+        let managed = Registration {
+            id: "1".to_owned(),
+            name: "san:latest".to_owned(),
+            enabled: true,
+            capabilities: Vec::new(),
+            socket: PathBuf::new(),
+            rootfs: "/rootfs".into(),
+            propagated_mount: Some(("/data/published".into(), "/propagated".into())),
+        };
+        let volume = VolumeDirectories::new(Path::new("/data"), Path::new("/exec")).of(id);
+        let (at, on_host) = volume.plugin_paths(Some(&managed));
+        let parents = ["/data/staged", "/data/published", "/rootfs/data/staged", "/propagated"];
+        let expected = parents.map(|parent| Path::new(parent).join(id.to_string()));
+        assert_eq!([at.staged, at.published, on_host.staged, on_host.published], expected);
     }
 
     #[test]

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use futures_util::future::join_all;
 use shoal_engine::Engine;
+use shoal_plugin::Reference;
 use shoal_proto::model::{
-    AssignmentDiff, BindOptions, CsiNode, MountKind, PublicationState, ReleasedVolumes, Revision, Task, Version,
+    AssignmentDiff, BindOptions, MountKind, PublicationState, ReleasedVolumes, Revision, Task, Version,
     VolumeAssignment, VolumeId,
 };
 use shoal_worker_core::{Failure, FailureKind};
@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::directories::VolumeDirectories;
+use super::node_plugins::{self, NodePlugins};
 use super::plugins::{CsiError, CsiPlugins};
 use crate::WorkerConfig;
 use crate::executor::chain;
@@ -35,7 +36,7 @@ pub(crate) struct ClusterVolumes {
     /// Each volume's mount, or the error from the last attempt.
     mounted: watch::Sender<BTreeMap<VolumeId, Result<Arc<MountedVolume>, String>>>,
     released: watch::Sender<ReleasedVolumes>,
-    node_info: watch::Sender<BTreeMap<String, CsiNode>>,
+    node_info: watch::Sender<NodePlugins>,
     /// Whether any volume is mounted, or may be.
     is_any_present: watch::Sender<bool>,
     shutdown: watch::Sender<Shutdown>,
@@ -57,6 +58,7 @@ enum Shutdown {
 pub(crate) struct MountedVolume {
     pub(crate) path: PathBuf,
     since: Version,
+    _plugin: Reference,
 }
 
 impl ClusterVolumes {
@@ -106,8 +108,8 @@ impl ClusterVolumes {
         self.released.subscribe()
     }
 
-    /// Watches the `NodeGetInfo` results of the plugins that have responded.
-    pub(crate) fn node_info(&self) -> watch::Receiver<BTreeMap<String, CsiNode>> {
+    /// Watches what the node reports about its plugins.
+    pub(crate) fn node_info(&self) -> watch::Receiver<NodePlugins> {
         self.node_info.subscribe()
     }
 
@@ -192,7 +194,7 @@ impl Mounter {
                 }
             }
         };
-        tokio::join!(serving, join_all(plugins.names().map(|name| poll_node_info(&volumes, &plugins, name))));
+        tokio::join!(serving, node_plugins::follow(&volumes.node_info, &plugins));
     }
 
     /// Moves the shutdown from one stage to the next. Returns whether it was in the first.
@@ -252,8 +254,9 @@ impl Mounter {
         self.calls.spawn(async move {
             match wanted {
                 Some(volume) => {
+                    let plugin = plugins.registry().acquire(&volume.0.spec.driver);
                     let mounted = directory.mount(&plugins, &volume).await;
-                    (id, mounted.map(|path| Some(MountedVolume { path, since: volume.1.since })))
+                    (id, mounted.map(|path| Some(MountedVolume { path, since: volume.1.since, _plugin: plugin })))
                 }
                 None => (id, directory.unmount(&plugins).await.map(|()| None)),
             }
@@ -278,17 +281,5 @@ impl Mounter {
         };
         self.present.insert(id, state);
         self.volumes.mounted.send_modify(|all| drop(all.insert(id, outcome)));
-    }
-}
-
-/// Polls a plugin for its node info until it responds, because it may start after the daemon.
-async fn poll_node_info(volumes: &ClusterVolumes, plugins: &CsiPlugins, name: &str) {
-    for attempt in 0_u64.. {
-        match plugins.node_info(name).await {
-            Ok(node) => return volumes.node_info.send_modify(|all| drop(all.insert(name.to_owned(), node))),
-            Err(error) if attempt == 0 => tracing::warn!(name, error = chain(&error), "waiting for a CSI plugin"),
-            Err(_) => {}
-        }
-        sleep(CSI_RETRY).await;
     }
 }

@@ -1,12 +1,13 @@
 //! gRPC client for CSI plugins. Each call opens a new connection because a plugin may restart at any time. All calls
 //! are idempotent. As CSI requires, a call that returned `UNIMPLEMENTED` is not repeated until the plugin has restarted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use shoal_plugin::{Capability, Drivers, PluginError, Plugins, Registration};
 use shoal_proto::grpc::csi::controller_client::ControllerClient;
 use shoal_proto::grpc::csi::node_client::NodeClient;
 use shoal_proto::grpc::csi::volume_capability::{AccessMode, Mode, MountVolume};
@@ -21,22 +22,31 @@ use tonic::{Code, Response, Status};
 use crate::executor::chain;
 use crate::limits::{CSI_CALL_TIMEOUT, CSI_RESPONSE_BYTES_MAX};
 
-/// This node's CSI plugins, by name. Cheap to clone.
+/// This node's CSI plugins: those that `--csi-plugin` names, and the managed ones. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct CsiPlugins(Arc<BTreeMap<String, Plugin>>);
+pub struct CsiPlugins {
+    sockets: Arc<BTreeMap<String, PathBuf>>,
+    registry: Plugins,
+    unimplemented: Arc<Mutex<UnimplementedCalls>>,
+}
+
+/// The calls that returned `UNIMPLEMENTED`, by socket, with its modification time. A restarted plugin has a new one.
+type UnimplementedCalls = BTreeMap<(PathBuf, &'static str), Option<SystemTime>>;
 
 #[derive(Debug)]
-struct Plugin {
+struct Plugin<'a> {
     socket: PathBuf,
-    /// The calls that returned `UNIMPLEMENTED`, with the socket's modification time. A restarted plugin has a new one.
-    unimplemented: Mutex<BTreeMap<&'static str, Option<SystemTime>>>,
+    managed: Option<Registration>,
+    unimplemented: &'a Mutex<UnimplementedCalls>,
 }
 
 /// Error from a CSI plugin call.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CsiError {
-    #[error("this node has no CSI plugin {0}: start shoald with --csi-plugin {0}=SOCKET")]
+    #[error("this node has no CSI plugin {0}: install it, or start shoald with --csi-plugin {0}=SOCKET")]
     Unknown(String),
+    #[error(transparent)]
+    Managed(#[from] PluginError),
     #[error("failed to reach the plugin at {}", .0.display())]
     Unreachable(PathBuf, #[source] tonic::transport::Error),
     #[error("the plugin returned {0:?}: {1}")]
@@ -45,7 +55,8 @@ pub(super) enum CsiError {
     Unimplemented(&'static str),
     #[error(
         "the plugin reported success, but shoald sees no mount at {}: if the plugin runs in a container, mount the exec \
-         root into it at the same path with bind-propagation=rshared",
+         root into it at the same path with bind-propagation=rshared; a managed plugin needs /data/published in its \
+         propagatedMount",
         .0.display()
     )]
     Invisible(PathBuf),
@@ -68,9 +79,8 @@ pub(super) struct MountPaths {
 
 impl CsiPlugins {
     /// Creates the plugin set. The plugins do not have to be running yet.
-    pub fn new(sockets: impl IntoIterator<Item = (String, PathBuf)>) -> Self {
-        let plugin = |(name, socket)| (name, Plugin { socket, unimplemented: Mutex::default() });
-        Self(Arc::new(sockets.into_iter().map(plugin).collect()))
+    pub fn new(sockets: impl IntoIterator<Item = (String, PathBuf)>, registry: Plugins) -> Self {
+        Self { sockets: Arc::new(sockets.into_iter().collect()), registry, unimplemented: Arc::default() }
     }
 
     /// Calls the controller service of the volume's plugin.
@@ -82,7 +92,7 @@ impl CsiPlugins {
     }
 
     async fn try_control(&self, volume: &CsiVolume, operation: VolumeOperation) -> Result<VolumeOutcome, CsiError> {
-        let plugin = self.plugin(&volume.spec.driver)?;
+        let plugin = self.plugin(&volume.spec.driver, Capability::CsiController)?;
         let mut client =
             ControllerClient::new(plugin.connect().await?).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
         let capabilities =
@@ -132,13 +142,24 @@ impl CsiPlugins {
         })
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
-        self.0.keys()
+    pub(super) fn registry(&self) -> &Plugins {
+        &self.registry
+    }
+
+    /// Returns the names of the plugins that may have a node service.
+    pub(super) fn node_names(&self, drivers: &Drivers) -> BTreeSet<String> {
+        let managed = drivers.iter().filter(|(capability, _)| *capability == Capability::CsiNode);
+        managed.map(|(_, name)| name).chain(self.sockets.keys()).cloned().collect()
+    }
+
+    /// Returns the plugin's registration if it is a managed one, which has a file system of its own.
+    pub(super) fn managed(&self, driver: &str) -> Result<Option<Registration>, CsiError> {
+        Ok(self.plugin(driver, Capability::CsiNode)?.managed)
     }
 
     /// Returns the plugin's `NodeGetInfo` result.
     pub(super) async fn node_info(&self, driver: &str) -> Result<CsiNode, CsiError> {
-        let plugin = self.plugin(driver)?;
+        let plugin = self.plugin(driver, Capability::CsiNode)?;
         let (mut client, _) = plugin.node_client().await?;
         let info = match plugin.call("NodeGetInfo", client.node_get_info(Nothing {})).await {
             // CSI requires the call only of plugins that attach volumes to nodes.
@@ -157,7 +178,7 @@ impl CsiPlugins {
         (volume, publication): &VolumeAssignment,
         at: &MountPaths,
     ) -> Result<(), CsiError> {
-        let plugin = self.plugin(&volume.spec.driver)?;
+        let plugin = self.plugin(&volume.spec.driver, Capability::CsiNode)?;
         let (mut client, stages) = plugin.node_client().await?;
         let staging = csi::NodeStageVolumeRequest {
             volume_id: volume.info.handle.clone(),
@@ -184,7 +205,7 @@ impl CsiPlugins {
     }
 
     pub(super) async fn unmount(&self, driver: &str, handle: &str, at: &MountPaths) -> Result<(), CsiError> {
-        let plugin = self.plugin(driver)?;
+        let plugin = self.plugin(driver, Capability::CsiNode)?;
         let (mut client, stages) = plugin.node_client().await?;
         let volume_at = |path| csi::VolumeAtPath { volume_id: handle.to_owned(), path: path_string(path) };
         // Ignore NotFound. If anything is left of the volume, removing its directory will fail.
@@ -201,12 +222,17 @@ impl CsiPlugins {
         Ok(())
     }
 
-    fn plugin(&self, driver: &str) -> Result<&Plugin, CsiError> {
-        self.0.get(driver).ok_or_else(|| CsiError::Unknown(driver.to_owned()))
+    fn plugin(&self, driver: &str, service: Capability) -> Result<Plugin<'_>, CsiError> {
+        let unimplemented = &*self.unimplemented;
+        if let Some(socket) = self.sockets.get(driver).cloned() {
+            return Ok(Plugin { socket, managed: None, unimplemented });
+        }
+        let managed = self.registry.managed(driver, service)?.ok_or_else(|| CsiError::Unknown(driver.to_owned()))?;
+        Ok(Plugin { socket: managed.socket.clone(), managed: Some(managed), unimplemented })
     }
 }
 
-impl Plugin {
+impl Plugin<'_> {
     /// Sends a request, unless this instance of the plugin has answered the same call with `UNIMPLEMENTED`.
     async fn call<T>(
         &self,
@@ -214,19 +240,20 @@ impl Plugin {
         request: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CsiError> {
         let instance = fs::metadata(&self.socket).and_then(|socket| socket.modified()).ok();
-        if self.unimplemented().get(name) == Some(&instance) {
+        let call = (self.socket.clone(), name);
+        if self.unimplemented().get(&call) == Some(&instance) {
             return Err(CsiError::Unimplemented(name));
         }
         match request.await {
             Err(status) if status.code() == Code::Unimplemented => {
-                self.unimplemented().insert(name, instance);
+                self.unimplemented().insert(call, instance);
                 Err(CsiError::Unimplemented(name))
             }
             outcome => Ok(outcome?.into_inner()),
         }
     }
 
-    fn unimplemented(&self) -> MutexGuard<'_, BTreeMap<&'static str, Option<SystemTime>>> {
+    fn unimplemented(&self) -> MutexGuard<'_, UnimplementedCalls> {
         self.unimplemented.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -309,8 +336,8 @@ mod tests {
     #[tokio::test]
     async fn an_unimplemented_call_is_repeated_only_after_the_plugin_restarts() {
         let socket = tempfile::NamedTempFile::new().unwrap();
-        let plugins = CsiPlugins::new([("san".to_owned(), socket.path().to_owned())]);
-        let (plugin, sent) = (plugins.plugin("san").unwrap(), &Cell::new(0));
+        let plugins = CsiPlugins::new([("san".to_owned(), socket.path().to_owned())], Plugins::default());
+        let (plugin, sent) = (plugins.plugin("san", Capability::CsiNode).unwrap(), &Cell::new(0));
         let request = |code| async move {
             sent.set(sent.get() + 1);
             Err::<Response<()>, _>(Status::new(code, ""))
