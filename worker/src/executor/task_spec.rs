@@ -87,6 +87,17 @@ pub fn process_problems(spec: &model::ContainerSpec) -> Vec<ContainerError> {
     shoal_engine::process_problems(&spec)
 }
 
+/// Returns a spec with the bind sources, devices and drivers that a task needs from its host. Templates have not been
+/// expanded, so mounts whose paths have one are left out.
+pub(crate) fn host_requirements(task: &model::TaskSpec) -> Result<ContainerSpec, LabelError> {
+    let mut spec = ContainerSpec { log_driver: task.log_driver.clone(), ..common_fields(task.container.clone()) };
+    spec.mounts.retain(|mount| match &mount.kind {
+        model::MountKind::Bind { source, .. } => !source.contains("{{") && !mount.target.contains("{{"),
+        _ => !mount.target.contains("{{"),
+    });
+    grant_host_access(&mut spec).map(|()| spec)
+}
+
 /// Converts the fields that both specs have.
 pub(crate) fn common_fields(spec: model::ContainerSpec) -> ContainerSpec {
     ContainerSpec {
