@@ -6,6 +6,7 @@
 mod cluster;
 mod control_characters;
 mod image_watch;
+mod moves;
 mod name;
 mod network;
 mod node;
@@ -21,6 +22,7 @@ mod volume;
 pub(crate) use cluster::check_cluster;
 pub use control_characters::check_node_description;
 pub use image_watch::{WATCH_IMAGE, watch_interval};
+pub(crate) use moves::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move};
 pub(crate) use network::{admit_network, check_network_removal, is_encrypted, is_encrypted_by_yaml_boolean};
 pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
 pub(crate) use secret_config::{

@@ -3,6 +3,7 @@
 mod conflict_diff;
 mod delete_retry;
 mod lookup;
+mod moves;
 mod objects;
 mod read;
 mod secrets;

@@ -34,6 +34,8 @@ pub(crate) struct Dirty {
     pub(crate) schedule: bool,
     /// Run the rebalancer.
     pub(crate) rebalance: bool,
+    /// A move may be able to advance. Every round reconciles the moves, so this only causes a round.
+    pub(crate) moves: bool,
     /// Check for missed heartbeats.
     pub(crate) liveness: bool,
 }
@@ -47,6 +49,7 @@ impl Dirty {
             && !self.allocate
             && !self.schedule
             && !self.rebalance
+            && !self.moves
             && !self.liveness
     }
 
@@ -70,6 +73,10 @@ impl Dirty {
             Change::Volume(volume) => {
                 self.volumes.extend(volume.id(|volume| volume.id));
                 self.schedule = true;
+            }
+            Change::Move(object) => {
+                self.services.extend(object.id(|it| it.subject.slot()).flatten().map(|(service, _)| service));
+                (self.moves, self.schedule) = (true, true);
             }
             // No reconciler depends on secrets or configs.
             Change::SecretOrConfig(_) => {}

@@ -19,6 +19,7 @@ pub mod leader_cache;
 pub mod liveness;
 pub mod membership;
 pub(crate) mod migration;
+pub(crate) mod moves;
 pub mod network_faults;
 pub mod node_status;
 mod plan;

@@ -6,14 +6,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{NodeId, Service, ServiceId, ServiceMode, Timestamp, Volume, VolumeId};
+use shoal_proto::model::{Move, NodeId, Service, ServiceId, ServiceMode, Timestamp, Volume, VolumeId};
 
 use crate::dirty::Dirty;
 use crate::limits::PLAN_STEPS;
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::{
-    Plan, allocator, constraint_enforcer, cron, global, job, reaper, replicated, restart, scheduler, update, volumes,
+    Plan, allocator, constraint_enforcer, cron, global, job, moves, reaper, replicated, restart, scheduler, update,
+    volumes,
 };
 use crate::store::{SlotKey, Tables};
 
@@ -84,6 +85,8 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
         // The services that remain dirty may have changed too.
         dirty.allocate = !allocate(target, changed)? || !dirty.services.is_empty();
     }
+    dirty.moves = false;
+    reconcile_moves(target)?;
     // Release before scheduling and unpublish after it, so that a volume stays on its node for a replacement task
     // there.
     let changed_volumes = std::mem::take(&mut dirty.volumes);
@@ -123,6 +126,17 @@ pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSe
             return Ok(());
         }
     }
+}
+
+/// Reconciles the moves one by one, so that each sees the capacity that the others have taken.
+fn reconcile_moves<F: ReconcileTarget>(target: &mut F) -> Result<(), F::Stop> {
+    let open: Vec<Arc<Move>> = target.tables().moves().filter(|object| moves::is_open(object)).cloned().collect();
+    for object in &open {
+        let plan = moves::decide(target.tables(), &target.cache().moves, object, target.now());
+        target.perform(plan)?;
+    }
+    let plan = if open.is_empty() { Plan::default() } else { moves::decide_history(target.tables()) };
+    target.perform(plan)
 }
 
 fn reconcile_volumes<F: ReconcileTarget>(

@@ -11,7 +11,7 @@ use protobuf::Message as _;
 use raft::eraftpb::HardState;
 use shoal_proto::codec::CodecError;
 use shoal_proto::model::{
-    Availability, ManagerStatus, Node, NodeDescription, NodeId, NodeState, NodeStatus, Role, Timestamp,
+    Availability, ManagerStatus, Move, MovePhase, Node, NodeDescription, NodeId, NodeState, NodeStatus, Role, Timestamp,
 };
 
 use crate::leader::new_node;
@@ -133,6 +133,16 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
     become_sole_manager(pending_state, 2, own, &restore_node.manager)
 }
 
+/// Abandons the moves in progress. The lost part of the log may have committed or ended them, so neither copy is known
+/// to be dispensable.
+fn abandon_moves(pending_state: &mut PendingState) {
+    let in_progress = pending_state.tables().moves().filter(|object| !object.phase.is_outcome());
+    for object in in_progress.map(|object| Move::clone(object)).collect::<Vec<_>>() {
+        let error = "the swarm was recovered during the move; both nodes keep what they have".to_owned();
+        pending_state.put_move(Move { phase: MovePhase::Abandoned, error, ..object });
+    }
+}
+
 /// Demotes the other managers, makes this one the only member, and encodes the snapshot.
 fn become_sole_manager(
     mut pending_state: PendingState,
@@ -153,6 +163,7 @@ fn become_sole_manager(
     own.spec.role = Role::Manager;
     own.manager = Some(ManagerStatus { raft_id: recovery_node.raft_id, address: recovery_node.address.clone() });
     pending_state.put_node(own);
+    abandon_moves(&mut pending_state);
     pending_state.prepare();
     let mut tables = pending_state.tables().clone();
     tables.advance(index);

@@ -3,10 +3,12 @@
 //! It owns the objects, their indexes, and how a command changes them. Applying the same log produces the same state on
 //! every manager. The leader's [`PendingState`] runs ahead of it. Other modules decide what should be stored.
 
+mod change;
 mod command;
 mod cow_map;
 mod history;
 mod index;
+mod moves;
 mod networks;
 mod node_usage;
 mod nodes;

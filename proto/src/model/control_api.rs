@@ -9,10 +9,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Availability, Cluster, ClusterSpec, CronStatus, CsiVolume, Forecast, HostVerification, Network, NetworkId,
-    NetworkSpec, Node, NodeId, NodeSpec, Reachability, Rotation, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
-    SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Survival, Task, TaskEndpoint,
-    TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeSpec, WhatIf,
+    Availability, Cluster, ClusterSpec, CronStatus, CsiVolume, Forecast, HostVerification, MoveRequest, MoveView,
+    Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, Reachability, Rotation, SecretOrConfig, SecretOrConfigId,
+    SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Survival, Task,
+    TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeSpec,
+    WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -106,6 +107,16 @@ pub enum ControlRequest {
     ListVolumeOperations,
     /// Reports the result of a CSI controller operation. Reply: `Done`.
     ReportVolume { volume: VolumeId, outcome: Box<VolumeOutcome> },
+    /// Starts moving a container, or a task with its volumes, to the node `target`. Reply: `Move`.
+    CreateMove { subject: MoveRequest, target: Reference },
+    /// Drains a node and starts a move for each task whose local volumes are on it. Reply: `Moves`.
+    DrainWithVolumes { reference: Reference },
+    /// Aborts a move. After the commit this needs `force`, and returns to the source's copy. Reply: `Move`.
+    CancelMove { reference: Reference, force: bool },
+    /// Lists the current and the most recent moves, oldest first. Reply: `Moves`.
+    ListMoves,
+    /// Also accepts a container's name or `SERVICE.SLOT`, which select its newest move. Reply: `Move`.
+    GetMove { reference: Reference },
 }
 
 /// Selects the spec that an update applies.
@@ -185,6 +196,8 @@ pub enum ControlReply {
     Volume(Box<Volume>),
     #[serde(rename = "VolumeOrders")]
     VolumeOperations(Vec<(CsiVolume, VolumeOperation)>),
+    Moves(Vec<MoveView>),
+    Move(Box<MoveView>),
 }
 
 /// A node, with the status that only the leader knows.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, Network, Node, SecretOrConfig, SecretOrConfigKind, Service, Task, Volume,
+    ControlError, ControlErrorKind, Move, MoveSubject, Network, Node, SecretOrConfig, SecretOrConfigKind, Service,
+    Task, Volume,
 };
 
 use crate::admission::truncate_middle;
@@ -88,6 +89,20 @@ pub(crate) fn find_task_in_slot<'a>(tables: &'a Tables, reference: &str) -> Resu
     };
     let tasks = tables.service_tasks(service.id).filter(is_in_slot);
     tasks.max_by_key(|task| (is_live(task), task.meta.created_at, task.id)).map_or(found, Ok)
+}
+
+/// Also matches the name of a container, a service or a slot, and then selects its newest move.
+pub(super) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Move>, ControlError> {
+    let is_named = |object: &&Arc<Move>| match &object.subject {
+        MoveSubject::Container { name, .. } => name == reference,
+        MoveSubject::Task { service_name, slot, .. } => {
+            service_name == reference || format!("{service_name}.{slot}") == reference
+        }
+    };
+    match tables.moves().filter(is_named).max_by_key(|object| object.meta.created_at) {
+        Some(object) => Ok(object),
+        None => by_prefix("move", reference, tables.moves().map(|it| (it.id.to_string(), it))),
+    }
 }
 
 fn by_prefix<'a, T>(

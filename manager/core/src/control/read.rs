@@ -8,11 +8,15 @@ use shoal_proto::model::{
     Service, ServiceId, ServiceMode, ServiceStatus, ServiceView, Task, TaskFilter, TaskState, TaskStatus, Timestamp,
 };
 
-use super::{find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot, secrets};
+use super::lookup::find_move;
+use super::{
+    find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot, moves, secrets,
+};
 use crate::admission::check_service;
 use crate::cron::schedule_status;
 use crate::explain;
 use crate::reconcile::membership::MembersView;
+use crate::reconcile::moves::ReportedMoves;
 use crate::reconcile::predicates::{is_current, is_lost};
 use crate::reconcile::volumes;
 use crate::store::{Slot, Tables};
@@ -35,6 +39,8 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::GetNetwork { .. }
         | Request::ListVolumes
         | Request::ListVolumeOperations
+        | Request::ListMoves
+        | Request::GetMove { .. }
         | Request::ListSecretsOrConfigs { .. }
         | Request::GetSecretOrConfig { .. } => true,
         Request::UpdateCluster { .. }
@@ -53,6 +59,9 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::UpdateVolume { .. }
         | Request::RemoveVolume { .. }
         | Request::ReportVolume { .. }
+        | Request::CreateMove { .. }
+        | Request::DrainWithVolumes { .. }
+        | Request::CancelMove { .. }
         | Request::CreateSecretOrConfig { .. }
         | Request::UpdateSecretOrConfig { .. }
         | Request::RemoveSecretOrConfig { .. } => false,
@@ -63,6 +72,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
 pub(crate) struct Reader<'a> {
     pub(crate) tables: &'a Tables,
     pub(crate) members: &'a MembersView,
+    pub(crate) moves: &'a ReportedMoves,
     pub(crate) now: Timestamp,
 }
 
@@ -119,6 +129,10 @@ impl Reader<'_> {
             ControlRequest::ListVolumes => ControlReply::Volumes(tables.volumes().map(|it| (**it).clone()).collect()),
             ControlRequest::ListVolumeOperations => {
                 ControlReply::VolumeOperations(volumes::controller_operations(tables))
+            }
+            ControlRequest::ListMoves => ControlReply::Moves(moves::list(tables, self.moves)),
+            ControlRequest::GetMove { reference } => {
+                ControlReply::Move(Box::new(moves::view(tables, self.moves, find_move(tables, reference)?)))
             }
             write => {
                 debug_assert!(is_read(write), "Reader received a write request");

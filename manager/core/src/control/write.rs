@@ -9,7 +9,7 @@ use shoal_proto::model::{
 };
 
 use super::objects::{check_version, unused_id};
-use super::{conflict_diff, find_network, find_node, find_service, secrets, volumes};
+use super::{conflict_diff, find_network, find_node, find_service, moves, secrets, volumes};
 use crate::ObjectKey;
 use crate::admission::{
     admit_network, check_at_most_one_tasks, check_cluster, check_network_removal, check_node_removal,
@@ -92,6 +92,9 @@ fn apply(
             volumes::report(pending_state, volume, *outcome);
             Ok(ControlReply::Done)
         }
+        ControlRequest::CreateMove { subject, target } => moves::create(pending_state, random, subject, &target),
+        ControlRequest::DrainWithVolumes { reference } => moves::drain(pending_state, random, &reference),
+        ControlRequest::CancelMove { reference, force } => moves::cancel(pending_state, &reference, force),
         read => {
             debug_assert!(!super::is_read(&read), "write received a read request");
             Ok(ControlReply::Done)

@@ -36,17 +36,12 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             task.attachments = attachments;
             task.status = status(TaskState::Pending, "pending task scheduling", now);
         }),
-        Step::Assign { task, node, message } => {
-            let generic = generic_share(pending, task, node);
-            for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), task, node) {
-                pending.change_volume(volume, |volume| drop(volume.users.insert(task, volume_user)));
-            }
-            pending.change_task(task, |task| {
-                task.node = Some(node);
-                task.generic = generic;
-                task.status = status(TaskState::Assigned, message, now);
-            });
+        Step::Assign { task, node, message } => assign(pending, task, node, message),
+        Step::SetMove { object, with } => {
+            pending.put_move(*object);
+            with.into_iter().for_each(|step| execute(pending, random, step));
         }
+        Step::DeleteMove { id } => pending.remove(ObjectKey::Move(id)),
         Step::Release { volume, task } => pending.change_volume(volume, |volume| drop(volume.users.remove(&task))),
         Step::Attach { volume, node, publication } => {
             pending.change_volume(volume, |volume| drop(volume.publications.insert(node, *publication)));
@@ -81,6 +76,18 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             node.status.departure = None;
         }),
     }
+}
+
+fn assign(pending: &mut PendingState, task: TaskId, node: NodeId, message: &str) {
+    let (generic, now) = (generic_share(pending, task, node), pending.now());
+    for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), task, node) {
+        pending.change_volume(volume, |volume| drop(volume.users.insert(task, volume_user)));
+    }
+    pending.change_task(task, |task| {
+        task.node = Some(node);
+        task.generic = generic;
+        task.status = status(TaskState::Assigned, message, now);
+    });
 }
 
 /// Returns the task's share of the node's generic resources. The scheduler has already checked that there is enough.

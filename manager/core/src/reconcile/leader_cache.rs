@@ -1,16 +1,18 @@
-//! Leader-local data that is not in the store. It is derived from observed changes and dropped with leadership. Losing
-//! it only makes scheduling less precise.
+//! Leader-local data that is not in the store and is dropped with leadership. Losing the failures only makes scheduling
+//! less precise, and the nodes report on their moves again.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use shoal_proto::model::{NodeId, ServiceId, Task, TaskState, Timestamp, Version};
 
+use super::moves::ReportedMoves;
 use crate::limits::{FAILURE_WINDOW, FAILURES_REMEMBERED};
 
-/// The recent task failures that this leader has observed.
+/// The recent task failures that this leader has observed, and the reports on moves that it has received.
 #[derive(Debug, Default)]
 pub struct LeaderCache {
     failures: BTreeMap<ServiceId, VecDeque<Failure>>,
+    pub(crate) moves: ReportedMoves,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -106,6 +106,7 @@ pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) ->
         && is_live(task)
         && task.node.and_then(|node| tables.node(node)).is_some_and(is_drained)
         && may_overlap(service, &task.spec)
+        && tables.move_holding(task).is_none()
 }
 
 /// Returns whether the task's node is unreachable and a replacement may run alongside it.
@@ -142,6 +143,9 @@ pub(super) fn drain_status(tables: &Tables, node: &Node) -> Option<String> {
 
 /// Explains why a migrating task has no replacement. Returns `None` if it has or will have one.
 fn migration_blocker(tables: &Tables, task: &Task) -> Option<String> {
+    if let Some(failed) = tables.move_holding(task).filter(|object| object.phase.is_outcome()) {
+        return Some(format!("moving its volumes failed: {}", failed.error));
+    }
     let tasks = tables.slot_tasks((task.service, Slot::of(task)));
     let next = tasks.last().filter(|next| next.id != task.id && is_live(task))?;
     if is_live(next) && next.status.state < TaskState::Assigned && !next.status.error.is_empty() {

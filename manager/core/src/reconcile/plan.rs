@@ -3,8 +3,8 @@
 use std::fmt;
 
 use shoal_proto::model::{
-    AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, NetworkAttachment, NodeId, NodeState, Publication,
-    ServiceId, TaskId, TaskState, Timestamp, UpdateStatus, Version, VolumeId,
+    AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, Move, MoveId, NetworkAttachment, NodeId, NodeState,
+    Publication, ServiceId, TaskId, TaskState, Timestamp, UpdateStatus, Version, VolumeId,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -108,6 +108,14 @@ pub enum Step {
     Release { volume: VolumeId, task: TaskId },
     /// Updates the publication state of a cluster volume on a node.
     Attach { volume: VolumeId, node: NodeId, publication: Box<Publication> },
+    /// Replaces a move.
+    SetMove {
+        object: Box<Move>,
+        /// Steps that must be in the same log entry.
+        with: Vec<Step>,
+    },
+    /// Deletes a finished move from the store.
+    DeleteMove { id: MoveId },
 }
 
 impl Plan {
@@ -213,6 +221,11 @@ impl fmt::Display for Step {
             Step::Attach { volume, node, publication } => {
                 write!(out, "attach {volume} on {node}: {:?}", publication.state)
             }
+            Step::SetMove { object, with } => {
+                write!(out, "move {} {:?}", object.subject, object.phase)?;
+                with.iter().try_for_each(|step| write!(out, "; {step}"))
+            }
+            Step::DeleteMove { id } => write!(out, "delete move {id}"),
             Step::CompleteCaRotation { root } => write!(out, "complete-ca-rotation {root}"),
             Step::SetNodeState { node, state, message } => write!(out, "set-node-state {node} {state:?}: {message}"),
         }

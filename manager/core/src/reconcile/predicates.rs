@@ -69,9 +69,10 @@ pub(super) fn must_evacuate(tables: &Tables, node: NodeId) -> bool {
         || tables.node(node).is_some_and(|node| node.spec.availability == Availability::Drain)
 }
 
-/// Returns whether the task is on a node that tasks must leave.
+/// Returns whether the task is on a node that tasks must leave. A drain does not displace a task that a move holds.
 pub(super) fn is_on_evacuated_node(tables: &Tables, task: &Task) -> bool {
-    is_lost(tables, task) || task.node.is_some_and(|node| must_evacuate(tables, node))
+    is_lost(tables, task)
+        || task.node.is_some_and(|node| must_evacuate(tables, node) && tables.move_holding(task).is_none())
 }
 
 /// Returns whether nothing needs to wait for the task to stop: it is terminal, was never assigned, or its node has gone

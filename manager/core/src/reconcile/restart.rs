@@ -216,7 +216,9 @@ impl SlotView<'_> {
             let was_replaced_by_update = !exited_on_its_own(before) && !is_current(tables, service, before);
             let differs = !same_spec(&before.spec, &task.spec) || was_replaced_by_update;
             let updated = differs && is_current(tables, service, task);
-            let at_once = updated || before.desired == TaskState::Remove || self.restarts_immediately(before);
+            let was_moved = tables.move_holding(task).is_some() && !exited_on_its_own(before);
+            let at_once =
+                updated || was_moved || before.desired == TaskState::Remove || self.restarts_immediately(before);
             if at_once { Duration::ZERO } else { before.spec.restart.delay.unwrap_or_else(|| backoff::delay(task)) }
         });
         task.meta.created_at + delay

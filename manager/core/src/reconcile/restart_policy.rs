@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{RestartCondition, Service, Task, TaskState};
 
+use super::moves::MOVED;
 use super::predicates::{exited_on_its_own, same_spec};
 
 /// Returns whether the slot's newest task exited on its own and the restart policy forbids a replacement.
@@ -30,7 +31,8 @@ pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task)
     if policy.max_attempts == 0 {
         return true;
     }
-    let mut same = tasks.iter().filter(|task| task.desired != TaskState::Remove && same_spec(&task.spec, &ended.spec));
+    let counted = tasks.iter().filter(|task| task.desired != TaskState::Remove && task.status.message != MOVED);
+    let mut same = counted.filter(|task| same_spec(&task.spec, &ended.spec));
     // The first task is the initial start, not a restart.
     same.next();
     let in_window = |task: &&&Arc<Task>| {

@@ -9,6 +9,7 @@ mod conflicts;
 mod filter;
 mod filter_reasons;
 mod filter_results;
+mod move_target;
 mod node_set;
 mod rebalance;
 mod requirements;
@@ -30,9 +31,12 @@ use volume_affinity::VolumeAffinity;
 
 pub(crate) use conflicts::{capacity_conflict, exclusive_conflict};
 pub(crate) use filter_results::evaluate_filters;
+pub(crate) use move_target::{MoveTargets, rejection};
 pub use rebalance::{REBALANCE, is_rebalance_enabled, rebalance};
 pub(crate) use spread::label_value;
-pub(crate) use volume_affinity::{WAIT_FOR_VOLUMES, has_left_data, is_host_local, waits_for_data};
+pub(crate) use volume_affinity::{
+    WAIT_FOR_VOLUMES, data_node, has_left_data, is_host_local, local_volumes, may_leave_data, waits_for_data,
+};
 pub(crate) use volumes::{chosen_volumes, volume_name};
 
 /// Schedules pending tasks until the plan is full. At most one task with cluster volumes is placed per pass, because
@@ -104,7 +108,11 @@ fn place_by_volume_affinity<'a>(
     else {
         return false;
     };
-    match node_set.place_at(affinity.node.id, task) {
+    if let Some(reason) = affinity.wait_for_move(tables, task) {
+        set_error(task, reason, plan);
+        return true;
+    }
+    match node_set.place_unless(affinity.node.id, task, |reason| !affinity.overrides(reason)) {
         Ok(()) => plan.push(Step::Assign { task: task.id, node: affinity.node.id, message: AT_VOLUMES }),
         Err(reasons) if affinity.is_required => set_error(task, affinity.explain(&reasons), plan),
         Err(_) => return false,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    Cluster, GenericResources, Labels, Meta, Network, NetworkAttachment, Node, NodeId, PortConfig, SecretOrConfig,
-    Service, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, Volume,
+    Cluster, GenericResources, Labels, Meta, Move, Network, NetworkAttachment, Node, NodeId, PortConfig,
+    SecretOrConfig, Service, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, Volume,
 };
 
 use super::{Slot, Tables};
@@ -61,6 +61,10 @@ pub enum Write {
         record: Box<TaskRecord>,
     },
     TaskPatch(Box<TaskPatch>),
+    Move {
+        expected: Option<Version>,
+        object: Arc<Move>,
+    },
 }
 
 /// A task as stored in the log, without its spec if that is shared.
@@ -235,6 +239,7 @@ impl Write {
             Write::Node { object, .. } => ObjectKey::Node(object.id),
             Write::SecretOrConfig { object, .. } => ObjectKey::SecretOrConfig(object.id),
             Write::Volume { object, .. } => ObjectKey::Volume(object.id),
+            Write::Move { object, .. } => ObjectKey::Move(object.id),
             Write::Service { object, .. } => ObjectKey::Service(object.id),
             Write::Task { record, .. } => ObjectKey::Task(record.id),
             Write::TaskPatch(patch) => ObjectKey::Task(patch.id),
@@ -249,6 +254,7 @@ impl Write {
             | Write::Node { expected, .. }
             | Write::SecretOrConfig { expected, .. }
             | Write::Volume { expected, .. }
+            | Write::Move { expected, .. }
             | Write::Service { expected, .. }
             | Write::Task { expected, .. } => *expected,
             Write::TaskPatch(patch) => patch.expected,
@@ -280,6 +286,7 @@ impl Tables {
                     drop(it.id(|object| object.id).map(|id| self.set_secret_or_config(id, it.after.clone())))
                 }
                 Change::Volume(it) => drop(it.id(|v| v.id).map(|id| self.set_volume(id, it.after.clone()))),
+                Change::Move(it) => drop(it.id(|m| m.id).map(|id| self.set_move(id, it.after.clone()))),
                 Change::Service(it) => drop(it.id(|s| s.id).map(|id| self.set_service(id, it.after.clone()))),
                 Change::Task(it) => drop(it.id(|t| t.id).map(|id| self.set_task(id, it.after.clone()))),
             }
@@ -309,6 +316,10 @@ impl Tables {
                 let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
                 Change::Volume(Difference { before: self.set_volume(id, after.clone()), after })
             }
+            Write::Move { object, .. } => {
+                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
+                Change::Move(Difference { before: self.set_move(id, after.clone()), after })
+            }
             Write::Service { object, .. } => {
                 let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
                 Change::Service(Difference { before: self.set_service(id, after.clone()), after })
@@ -336,6 +347,7 @@ impl Tables {
                 Change::SecretOrConfig(Difference { before: self.set_secret_or_config(id, None), after: None })
             }
             ObjectKey::Volume(id) => Change::Volume(Difference { before: self.set_volume(id, None), after: None }),
+            ObjectKey::Move(id) => Change::Move(Difference { before: self.set_move(id, None), after: None }),
             ObjectKey::Service(id) => Change::Service(Difference { before: self.set_service(id, None), after: None }),
             ObjectKey::Task(id) => Change::Task(Difference { before: self.set_task(id, None), after: None }),
         }

@@ -9,11 +9,12 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Cluster, Meta, Network, NetworkId, Node, NodeId, SecretOrConfig, Service, ServiceId, Task, TaskId, Timestamp,
+    Cluster, Meta, Move, Network, NetworkId, Node, NodeId, SecretOrConfig, Service, ServiceId, Task, TaskId, Timestamp,
     Version, Volume, VolumeId,
 };
 
 use super::Tables;
+use super::change::rank;
 use super::command::{Command, Stamp, TaskPatch, TaskRecord, Write};
 use super::services::most_ports;
 use crate::ObjectKey;
@@ -43,6 +44,7 @@ enum Stored {
     Network(Option<Arc<Network>>),
     SecretOrConfig(Option<Arc<SecretOrConfig>>),
     Volume(Option<Arc<Volume>>),
+    Move(Option<Arc<Move>>),
     Service(Option<Arc<Service>>),
     Task(Option<Arc<Task>>),
 }
@@ -171,6 +173,15 @@ impl PendingState {
         self.new_changes.push(Change::Volume(Difference { before, after }));
     }
 
+    /// Writes a move.
+    pub fn put_move(&mut self, object: Move) {
+        let id = object.id;
+        let after = Some(self.stamp().apply(Arc::new(object), |object| &mut object.meta));
+        let before = self.tables.set_move(id, after.clone());
+        self.record_original(ObjectKey::Move(id), Stored::Move(before.clone()));
+        self.new_changes.push(Change::Move(Difference { before, after }));
+    }
+
     /// Writes a service.
     pub fn put_service(&mut self, mut service: Service) {
         let id = service.id;
@@ -214,6 +225,7 @@ impl PendingState {
             Change::Network(it) => Stored::Network(it.before.clone()),
             Change::SecretOrConfig(it) => Stored::SecretOrConfig(it.before.clone()),
             Change::Volume(it) => Stored::Volume(it.before.clone()),
+            Change::Move(it) => Stored::Move(it.before.clone()),
             Change::Service(it) => Stored::Service(it.before.clone()),
             Change::Task(it) => Stored::Task(it.before.clone()),
         };
@@ -255,6 +267,7 @@ impl PendingState {
                     drop(self.tables.set_secret_or_config(id, before))
                 }
                 (ObjectKey::Volume(id), Stored::Volume(before)) => drop(self.tables.set_volume(id, before)),
+                (ObjectKey::Move(id), Stored::Move(before)) => drop(self.tables.set_move(id, before)),
                 (ObjectKey::Service(id), Stored::Service(before)) => drop(self.tables.set_service(id, before)),
                 (ObjectKey::Task(id), Stored::Task(before)) => drop(self.tables.set_task(id, before)),
                 (_, Stored::Cluster(before)) => drop(self.tables.set_cluster(before)),
@@ -282,7 +295,7 @@ impl PendingState {
         self.weight += match key {
             ObjectKey::Service(_) | ObjectKey::Network(_) | ObjectKey::Volume(_) | ObjectKey::Cluster => SERVICE_WEIGHT,
             ObjectKey::SecretOrConfig(_) => SECRET_OR_CONFIG_WEIGHT,
-            ObjectKey::Node(_) => NODE_WEIGHT,
+            ObjectKey::Node(_) | ObjectKey::Move(_) => NODE_WEIGHT,
             ObjectKey::Task(_) => 1,
         };
     }
@@ -305,6 +318,9 @@ impl PendingState {
             }
             (ObjectKey::Volume(id), Stored::Volume(before)) => {
                 Change::Volume(Difference { before, after: tables.volume(id).cloned() })
+            }
+            (ObjectKey::Move(id), Stored::Move(before)) => {
+                Change::Move(Difference { before, after: tables.move_by_id(id).cloned() })
             }
             (ObjectKey::Service(id), Stored::Service(before)) => {
                 Change::Service(Difference { before, after: tables.service(id).cloned() })
@@ -338,6 +354,9 @@ impl PendingState {
             Change::Volume(Difference { before, after: Some(object) }) => {
                 Write::Volume { expected: version(before.as_ref(), |it| it.meta.version), object: object.clone() }
             }
+            Change::Move(Difference { before, after: Some(object) }) => {
+                Write::Move { expected: version(before.as_ref(), |it| it.meta.version), object: object.clone() }
+            }
             Change::Service(Difference { before, after: Some(object) }) => {
                 Write::Service { expected: version(before.as_ref(), |it| it.meta.version), object: object.clone() }
             }
@@ -360,74 +379,6 @@ fn is_same<T: PartialEq>(old: &Arc<T>, new: &mut T, old_meta: Meta, meta: impl F
     let is_same = **old == *new;
     *meta(new) = own;
     is_same
-}
-
-/// Orders changes: removals first, to free names, and then objects before those that depend on them.
-fn rank(change: &Change) -> u8 {
-    match change {
-        Change::Task(it) if it.after.is_none() => 0,
-        Change::Service(it) if it.after.is_none() => 1,
-        Change::Node(it) if it.after.is_none() => 2,
-        Change::Network(it) if it.after.is_none() => 3,
-        Change::SecretOrConfig(it) if it.after.is_none() => 4,
-        Change::Volume(it) if it.after.is_none() => 4,
-        Change::Cluster(_) => 5,
-        Change::Network(_) => 6,
-        Change::Node(_) => 7,
-        Change::SecretOrConfig(_) | Change::Volume(_) => 8,
-        Change::Service(_) => 9,
-        Change::Task(_) => 10,
-    }
-}
-
-impl<T> Difference<T> {
-    fn has_object(&self) -> bool {
-        self.before.is_some() || self.after.is_some()
-    }
-}
-
-impl Change {
-    /// Returns the key of the changed object.
-    #[must_use]
-    pub fn key(&self) -> ObjectKey {
-        fn id<T, I>(it: &Difference<T>, id: impl Fn(&T) -> I, key: impl Fn(I) -> ObjectKey) -> ObjectKey {
-            // A `Difference` always has an object, so the fallback is never used.
-            it.id(id).map_or(ObjectKey::Cluster, key)
-        }
-        match self {
-            Change::Cluster(_) => ObjectKey::Cluster,
-            Change::Node(it) => id(it, |node| node.id, ObjectKey::Node),
-            Change::Network(it) => id(it, |network| network.id, ObjectKey::Network),
-            Change::SecretOrConfig(it) => id(it, |secret_or_config| secret_or_config.id, ObjectKey::SecretOrConfig),
-            Change::Volume(it) => id(it, |volume| volume.id, ObjectKey::Volume),
-            Change::Service(it) => id(it, |service| service.id, ObjectKey::Service),
-            Change::Task(it) => id(it, |task| task.id, ObjectKey::Task),
-        }
-    }
-
-    fn version_before(&self) -> Option<Version> {
-        match self {
-            Change::Cluster(it) => it.before.as_ref().map(|object| object.meta.version),
-            Change::Node(it) => it.before.as_ref().map(|object| object.meta.version),
-            Change::Network(it) => it.before.as_ref().map(|object| object.meta.version),
-            Change::SecretOrConfig(it) => it.before.as_ref().map(|object| object.meta.version),
-            Change::Volume(it) => it.before.as_ref().map(|object| object.meta.version),
-            Change::Service(it) => it.before.as_ref().map(|object| object.meta.version),
-            Change::Task(it) => it.before.as_ref().map(|object| object.meta.version),
-        }
-    }
-
-    fn has_object(&self) -> bool {
-        match self {
-            Change::Cluster(it) => it.has_object(),
-            Change::Node(it) => it.has_object(),
-            Change::Network(it) => it.has_object(),
-            Change::SecretOrConfig(it) => it.has_object(),
-            Change::Volume(it) => it.has_object(),
-            Change::Service(it) => it.has_object(),
-            Change::Task(it) => it.has_object(),
-        }
-    }
 }
 
 /// Helpers that modify an object in place. Each does nothing if the object does not exist.

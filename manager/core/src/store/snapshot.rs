@@ -7,7 +7,7 @@ use serde::ser::{SerializeSeq as _, SerializeStruct as _};
 use serde::{Deserialize, Serialize, Serializer};
 use shoal_proto::codec::{self, CodecError};
 use shoal_proto::model::{
-    Cluster, ClusterId, Network, Node, SecretOrConfig, Service, ServiceId, Task, TaskSpec, Version, Volume,
+    Cluster, ClusterId, Move, Network, Node, SecretOrConfig, Service, ServiceId, Task, TaskSpec, Version, Volume,
 };
 
 use super::Tables;
@@ -42,6 +42,8 @@ struct Written {
     secrets_and_configs: Vec<Arc<SecretOrConfig>>,
     #[serde(default)]
     volumes: Vec<Arc<Volume>>,
+    #[serde(default)]
+    moves: Vec<Arc<Move>>,
     services: Vec<Arc<Service>>,
     specs: Vec<(ServiceId, Version, Arc<TaskSpec>)>,
     tasks: Vec<Block>,
@@ -100,7 +102,9 @@ impl Serialize for StoreSnapshot {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let tables = &self.tables;
         let specs = || tables.task_index.specs.iter().map(|((service, version), (spec, _))| (service, version, spec));
-        let mut snapshot = serializer.serialize_struct("Image", 12)?;
+        // A store without moves keeps the encoding of earlier format versions.
+        let has_moves = tables.moves().next().is_some();
+        let mut snapshot = serializer.serialize_struct("Image", 12 + usize::from(has_moves))?;
         snapshot.serialize_field("index", &tables.index)?;
         snapshot.serialize_field("voters", &self.voters)?;
         snapshot.serialize_field("learners", &self.learners)?;
@@ -109,6 +113,9 @@ impl Serialize for StoreSnapshot {
         snapshot.serialize_field("nodes", &LazySeq(|| tables.nodes()))?;
         snapshot.serialize_field("payloads", &LazySeq(|| tables.secrets_and_configs()))?;
         snapshot.serialize_field("volumes", &LazySeq(|| tables.volumes()))?;
+        if has_moves {
+            snapshot.serialize_field("moves", &LazySeq(|| tables.moves()))?;
+        }
         snapshot.serialize_field("services", &LazySeq(|| tables.services()))?;
         snapshot.serialize_field("specs", &LazySeq(specs))?;
         snapshot.serialize_field("tasks", &LazySeq(|| blocks(tables)))?;
@@ -147,6 +154,7 @@ impl TryFrom<Written> for StoreSnapshot {
         written.networks.into_iter().for_each(|it| drop(tables.set_network(it.id, Some(it))));
         written.secrets_and_configs.into_iter().for_each(|it| drop(tables.set_secret_or_config(it.id, Some(it))));
         written.volumes.into_iter().for_each(|it| drop(tables.set_volume(it.id, Some(it))));
+        written.moves.into_iter().for_each(|it| drop(tables.set_move(it.id, Some(it))));
         written.nodes.into_iter().for_each(|it| drop(tables.set_node(it.id, Some(it))));
         written.services.into_iter().for_each(|it| drop(tables.set_service(it.id, Some(it))));
         let specs: BTreeMap<_, _> =

@@ -9,6 +9,7 @@ use shoal_proto::model::{
 
 use super::cow_map::CowMap;
 use super::index::{Addresses, TaskIndex};
+use super::moves::Moves;
 use super::networks::Networks;
 use super::nodes::Nodes;
 use super::secrets::SecretsAndConfigs;
@@ -26,6 +27,7 @@ pub struct Tables {
     networks: Networks,
     pub(super) secrets_and_configs: SecretsAndConfigs,
     pub(super) volumes: Volumes,
+    pub(super) moves: Moves,
     services: Services,
     tasks: CowMap<TaskId, Arc<Task>>,
     pub(super) task_index: TaskIndex,
@@ -350,6 +352,7 @@ impl Tables {
             ObjectKey::Network(id) => self.network(id).map(|object| object.meta.version),
             ObjectKey::SecretOrConfig(id) => self.secret_or_config(id).map(|object| object.meta.version),
             ObjectKey::Volume(id) => self.volume(id).map(|object| object.meta.version),
+            ObjectKey::Move(id) => self.move_by_id(id).map(|object| object.meta.version),
             ObjectKey::Service(id) => self.service(id).map(|object| object.meta.version),
             ObjectKey::Task(id) => self.task(id).map(|object| object.meta.version),
         }

@@ -151,6 +151,8 @@ impl CommittedState {
             Change::Network(difference) => apply_difference(&mut self.networks, difference, |network| network.id),
             // These are checked on the workers: see `secrets`.
             Change::SecretOrConfig(_) | Change::Volume(_) => {}
+            // `move_test` checks these.
+            Change::Move(_) => {}
             Change::Node(difference) => return self.node(difference, request_log),
             Change::Service(difference) => {
                 request_log.service(difference.before.as_deref(), difference.after.as_deref())?;
@@ -171,7 +173,11 @@ impl CommittedState {
             Change::Node(difference) => difference.after.as_ref().map(|node| node.meta),
             Change::Service(difference) => difference.after.as_ref().map(|service| service.meta),
             Change::Task(difference) => difference.after.as_ref().map(|task| task.meta),
-            Change::Cluster(_) | Change::Network(_) | Change::SecretOrConfig(_) | Change::Volume(_) => None,
+            Change::Cluster(_)
+            | Change::Network(_)
+            | Change::SecretOrConfig(_)
+            | Change::Volume(_)
+            | Change::Move(_) => None,
         };
         let Some(now) = meta.map(|meta| meta.updated_at) else { return Ok(()) };
         let before = std::mem::replace(&mut self.written, now);

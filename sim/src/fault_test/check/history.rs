@@ -70,6 +70,7 @@ impl History {
             .secrets_and_configs()
             .for_each(|it| replica.put(ObjectKey::SecretOrConfig(it.id), Some(digest(it.as_ref()))));
         tables.volumes().for_each(|it| replica.put(ObjectKey::Volume(it.id), Some(digest(it.as_ref()))));
+        tables.moves().for_each(|it| replica.put(ObjectKey::Move(it.id), Some(digest(it.as_ref()))));
         tables.services().for_each(|it| replica.put(ObjectKey::Service(it.id), Some(digest(it.as_ref()))));
         tables.tasks().for_each(|it| replica.put(ObjectKey::Task(it.id), Some(digest(it.as_ref()))));
         let outcome = self.compare(host, &mut replica);
@@ -125,6 +126,7 @@ impl History {
             Change::Network(difference) => difference.after.as_deref().map(digest),
             Change::SecretOrConfig(difference) => difference.after.as_deref().map(digest),
             Change::Volume(difference) => difference.after.as_deref().map(digest),
+            Change::Move(difference) => difference.after.as_deref().map(digest),
             Change::Service(difference) => difference.after.as_deref().map(digest),
             Change::Task(difference) => difference.after.as_deref().map(digest),
         };

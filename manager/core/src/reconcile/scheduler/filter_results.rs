@@ -43,6 +43,9 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
         results.push(NodeFilterResult { node: node.id, hostname: display_name(node), rejection: first });
     }
     results.sort_by(|left, right| (&left.hostname, left.node).cmp(&(&right.hostname, right.node)));
+    if let Some(reason) = affinity.as_ref().and_then(|affinity| affinity.wait_for_move(tables, task)) {
+        return FilterResults { nodes: results, rejection: Some(reason), remedy: "see shoal move ls".to_owned() };
+    }
     let reason = affinity.map_or_else(|| summary.reason(), |affinity| affinity.explain(&summary.reason()));
     let remedy = if fits { String::new() } else { summary.remedy() };
     FilterResults { nodes: results, rejection: (!fits).then_some(reason), remedy }

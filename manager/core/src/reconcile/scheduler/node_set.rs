@@ -13,7 +13,7 @@ use shoal_proto::model::{NodeId, ServiceId, Task, Timestamp};
 
 use super::candidate::{Candidate, Weight};
 use super::filter::{first_rejection, rejections};
-use super::filter_reasons::RejectionSummary;
+use super::filter_reasons::{FilterReason, RejectionSummary};
 use super::rebalance::destination;
 use super::requirements::Requirements;
 use super::spread::{SpreadTree, fill, has_spread_label};
@@ -125,11 +125,21 @@ impl<'a> NodeSet<'a> {
     /// # Errors
     /// Returns the reason if the task does not fit there.
     pub(super) fn place_at(&mut self, id: NodeId, task: &'a Task) -> Result<(), String> {
+        self.place_unless(id, task, |_| true)
+    }
+
+    /// Like `place_at`, but considers only the rejections for which `counts` is true.
+    pub(super) fn place_unless(
+        &mut self,
+        id: NodeId,
+        task: &'a Task,
+        counts: impl Fn(&FilterReason<'_>) -> bool + Copy,
+    ) -> Result<(), String> {
         let mut summary = RejectionSummary::default();
         let Ok(index) = self.ids.binary_search(&id) else { return Err(summary.to_string()) };
         let node = &mut self.nodes[index];
-        if first_rejection(task, node).is_some() {
-            summary.add(node.node, rejections(task, node));
+        if rejections(task, node).any(|reason| counts(&reason)) {
+            summary.add(node.node, rejections(task, node).filter(move |reason| counts(reason)));
             return Err(summary.to_string());
         }
         node.add_task(task);

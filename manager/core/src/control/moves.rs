@@ -1,0 +1,176 @@
+//! Creates, cancels and shows moves.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Availability, ControlError, ControlErrorKind, ControlReply, Meta, Move, MoveId, MovePhase, MoveRequest, MoveView,
+    Service, ServiceMode, TaskState,
+};
+
+use super::lookup::find_move;
+use super::objects::unused_id;
+use super::{find_node, find_service, find_task_in_slot};
+use crate::admission::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move};
+use crate::random::Random;
+use crate::reconcile::moves::ReportedMoves;
+use crate::reconcile::predicates::{exited_on_its_own, is_live, node_name};
+use crate::store::{PendingState, Slot, Tables};
+
+pub(super) fn create(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    request: MoveRequest,
+    target: &str,
+) -> Result<ControlReply, ControlError> {
+    let tables = pending_state.tables();
+    let target = find_node(tables, target)?;
+    let admitted = match request {
+        MoveRequest::Container { node, id, name } => {
+            admit_container_move(tables, (id, name), find_node(tables, &node.to_string())?, target)?
+        }
+        MoveRequest::Task { reference } => {
+            let (service, slot) = find_slot(tables, &reference)?;
+            admit_task_move(tables, service, slot, target)?
+        }
+    };
+    let object = insert(pending_state, random, admitted);
+    Ok(ControlReply::Move(Box::new(view(pending_state.tables(), &ReportedMoves::default(), &object))))
+}
+
+/// Drains a node and starts its moves. The reply also lists the moves that were already leaving it.
+pub(super) fn drain(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    reference: &str,
+) -> Result<ControlReply, ControlError> {
+    let node = find_node(pending_state.tables(), reference)?;
+    let (source, admitted) = (node.id, admit_drain_moves(pending_state.tables(), node)?);
+    pending_state.change_node(source, |node| node.spec.availability = Availability::Drain);
+    for admitted in admitted {
+        insert(pending_state, random, admitted);
+    }
+    let mut views = list(pending_state.tables(), &ReportedMoves::default());
+    views.retain(|view| view.object.source == source && !view.object.phase.is_outcome());
+    Ok(ControlReply::Moves(views))
+}
+
+pub(super) fn cancel(
+    pending_state: &mut PendingState,
+    reference: &str,
+    force: bool,
+) -> Result<ControlReply, ControlError> {
+    let tables = pending_state.tables();
+    let mut object = Move::clone(find_move(tables, reference)?);
+    let (id, source, target) = (object.id, node_name(tables, object.source), node_name(tables, object.target));
+    let refuse = |reason: String| {
+        Err(ControlError::new(ControlErrorKind::FailedPrecondition, format!("cannot cancel move {id}: {reason}")))
+    };
+    match object.phase {
+        MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => {
+            (object.phase, object.error) = (MovePhase::Aborted, "cancelled".to_owned());
+        }
+        MovePhase::Committed if tables.node(object.source).is_none() => {
+            return refuse(format!("its source has left the swarm, so {target} has the only copy"));
+        }
+        MovePhase::Committed if force => {
+            (object.phase, object.home) = (MovePhase::Abandoned, object.source);
+            object.error = format!("cancelled after the commit; {source} is the home again, and {target} keeps a copy");
+        }
+        MovePhase::Committed => {
+            return refuse(format!(
+                "it is committed; --force returns to the copy on {source}, without anything written on {target}"
+            ));
+        }
+        MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned => return refuse("it has ended".to_owned()),
+    }
+    let view = view(tables, &ReportedMoves::default(), &object);
+    pending_state.put_move(object);
+    Ok(ControlReply::Move(Box::new(view)))
+}
+
+/// Returns all moves, oldest first.
+pub(super) fn list(tables: &Tables, reports: &ReportedMoves) -> Vec<MoveView> {
+    let mut views: Vec<MoveView> = tables.moves().map(|object| view(tables, reports, object)).collect();
+    views.sort_by_key(|view| view.object.meta.created_at);
+    views
+}
+
+pub(super) fn view(tables: &Tables, reports: &ReportedMoves, object: &Move) -> MoveView {
+    let reported = |node| reports.get(object.id, node).filter(|_| object.awaits(node))?.error.clone();
+    let obstacle = match object.phase {
+        MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => None,
+        MovePhase::Committed => reported(object.target).or_else(|| start_obstacle(tables, object)),
+        _ => reported(object.source).or_else(|| reported(object.target)),
+    };
+    MoveView {
+        object: object.clone(),
+        source_name: node_name(tables, object.source),
+        target_name: node_name(tables, object.target),
+        progress: reports.get(object.id, object.target).map(|report| report.progress).unwrap_or_default(),
+        obstacle: obstacle.unwrap_or_default(),
+    }
+}
+
+/// Explains why no task of a committed move is running on the target, if that is more than a matter of time.
+fn start_obstacle(tables: &Tables, object: &Move) -> Option<String> {
+    let (service, slot) = object.subject.slot()?;
+    let tasks = tables.slot_tasks((service, Slot::Number(slot)));
+    let mut attempts = tasks.iter().rev().take_while(|task| task.node != Some(object.source));
+    let failed = attempts.find(|task| exited_on_its_own(task) && task.meta.updated_at >= object.meta.updated_at);
+    if let Some(task) = failed {
+        let reason = if task.status.error.is_empty() { "it exited" } else { &task.status.error };
+        return Some(format!("task {} failed: {reason}", task.id));
+    }
+    match tasks.iter().rfind(|task| is_live(task)) {
+        None => Some("the slot has no task: scale the service up again".to_owned()),
+        Some(task) if task.status.state == TaskState::Pending => Some(task.status.error.clone()),
+        Some(_) => None,
+    }
+}
+
+/// Resolves a service with one slot, or a task, to its slot.
+fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service>, u64), ControlError> {
+    let service = match find_service(tables, reference) {
+        Ok(service) => service,
+        Err(unknown) => {
+            let task = find_task_in_slot(tables, reference);
+            let task = task.map_err(|error| if reference.contains('.') { error } else { unknown })?;
+            return Ok((find_service(tables, &task.service.to_string())?, task.slot));
+        }
+    };
+    let mut slots = tables.service_tasks(service.id).filter(|task| is_live(task)).map(|task| task.slot);
+    let first = slots.next().unwrap_or(1);
+    if matches!(service.spec.mode, ServiceMode::Replicated { .. }) && slots.any(|slot| slot != first) {
+        let name = &service.spec.name;
+        let text = format!("service {name} has several replicas: name one, such as {name}.{first}");
+        return Err(ControlError::new(ControlErrorKind::Invalid, text));
+    }
+    Ok((service, first))
+}
+
+/// Stores a new move, which takes the slot over from any earlier one.
+fn insert(pending_state: &mut PendingState, random: &mut Random, admitted: AdmittedMove) -> Move {
+    let AdmittedMove { subject, source, target } = admitted;
+    let id = unused_id(random, |id: &MoveId| pending_state.tables().move_by_id(*id).is_none());
+    let earlier = pending_state.tables().moves().find(|it| it.holds_slot && it.subject.slot() == subject.slot());
+    if let Some(earlier) = earlier.map(|it| Move::clone(it)) {
+        pending_state.put_move(Move { holds_slot: false, ..earlier });
+    }
+    let now = pending_state.now();
+    let object = Move {
+        id,
+        meta: Meta { version: pending_state.version(), created_at: now, updated_at: now },
+        holds_slot: subject.slot().is_some(),
+        subject,
+        source,
+        target,
+        home: source,
+        phase: MovePhase::Checking,
+        error: String::new(),
+        source_done: false,
+        target_done: false,
+        stopped: Vec::new(),
+    };
+    pending_state.put_move(object.clone());
+    object
+}

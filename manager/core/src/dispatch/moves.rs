@@ -1,0 +1,30 @@
+//! Builds the moves in a worker's assignments.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use shoal_proto::model::{Move, MoveAssignment, MoveId, MovePhase, NodeId};
+
+use super::assignments::assignment;
+use crate::store::{Slot, Tables};
+
+/// Returns the moves that wait for the node.
+pub(super) fn node_moves(tables: &Tables, node: NodeId) -> BTreeMap<MoveId, Arc<MoveAssignment>> {
+    let awaiting = tables.moves().filter(|object| object.awaits(node));
+    awaiting.map(|object| (object.id, Arc::new(move_assignment(tables, object, node)))).collect()
+}
+
+fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignment {
+    let Move { id, source, target, phase, .. } = *object;
+    let slot = object.subject.slot().filter(|_| node == target && phase == MovePhase::Copying);
+    let task = slot.and_then(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot))).pop());
+    MoveAssignment {
+        id,
+        subject: object.subject.clone(),
+        source,
+        target,
+        phase,
+        source_address: tables.node(source).and_then(|it| it.description.peer_address.clone()).unwrap_or_default(),
+        task: task.map(|task| Box::new(assignment(tables, task))),
+    }
+}

@@ -1,0 +1,135 @@
+//! Simulates the steps of moves. They check nothing that the cores must guarantee, so a wrong decision loses data.
+
+use shoal_proto::model::{MoveAssignment, MoveId, MoveReports, MoveSubject};
+use shoal_worker_core::{Action, Input, MoveInput, MoveRecord, MoveStage, MoveStep};
+
+use super::World;
+use crate::host::moves::{StoredMove, Transfer};
+use crate::network::HostId;
+use crate::scenario::Scenario;
+use crate::stream::Up;
+
+const DISCONNECTED: &str = "the connection to the source was lost";
+
+impl<S: Scenario> World<S> {
+    pub(super) fn feed_move_records(&mut self, host: HostId) {
+        let records = self.hosts[host.0].kernel.data.records.values().map(|stored| stored.record.clone()).collect();
+        self.feed_agent(host, Input::Move(MoveInput::Found(records)));
+    }
+
+    pub(super) fn report_moves(&mut self, host: HostId, reports: MoveReports) {
+        if let Some(id) = self.session_of(host) {
+            self.send_up(id, Up::Moves(reports));
+        }
+    }
+
+    /// Returns whether the action is a target's wait for a final pass that its source has yet to send.
+    pub(super) fn move_step_waits(&self, host: HostId, action: &Action) -> bool {
+        let Action::Move { id, step: MoveStep::ReceiveFinal } = action else { return false };
+        self.source_end(host, *id).is_some_and(|transfer| transfer.final_version.is_none())
+    }
+
+    pub(super) fn apply_move_step(&mut self, host: HostId, id: MoveId, step: &MoveStep) -> Option<Input> {
+        let outcome = match step {
+            MoveStep::Offer(assignment) => self.offer(host, assignment),
+            MoveStep::Receive(assignment) => self.receive(host, assignment),
+            MoveStep::ReceiveFinal => self.receive_final(host, id),
+            MoveStep::Fence | MoveStep::SendFinal | MoveStep::Cancel => self.change_transfer(host, id, step),
+            _ => {
+                self.change_record(host, id, step);
+                Ok(())
+            }
+        };
+        result(id, step, outcome.map_err(str::to_owned))
+    }
+
+    /// Returns the source's end of a target's transfer, if the two are connected.
+    fn source_end(&self, target: HostId, id: MoveId) -> Option<&Transfer> {
+        let source = self.hosts[target.0].agent.as_ref()?.transfers.get(&id)?.source?;
+        self.hosts[source.0].agent.as_ref()?.transfers.get(&id).filter(|_| self.network.connects(target, source))
+    }
+
+    fn open_transfer(&mut self, host: HostId, assignment: &MoveAssignment, source: Option<HostId>) {
+        if let Some(agent) = &mut self.hosts[host.0].agent {
+            let transfer = Transfer { subject: assignment.subject.clone(), source, final_version: None };
+            agent.transfers.insert(assignment.id, transfer);
+        }
+    }
+
+    fn offer(&mut self, host: HostId, assignment: &MoveAssignment) -> Result<(), &'static str> {
+        if !self.hosts[host.0].kernel.data.copies.contains_key(&assignment.subject.to_string()) {
+            return Err("no such container or volume");
+        }
+        self.open_transfer(host, assignment, None);
+        Ok(())
+    }
+
+    fn receive(&mut self, host: HostId, assignment: &MoveAssignment) -> Result<(), &'static str> {
+        let source = self.hosts.iter().find(|other| other.node == assignment.source).map(|other| other.id);
+        self.open_transfer(host, assignment, source);
+        self.source_end(host, assignment.id).ok_or(DISCONNECTED)?;
+        let kernel = &mut self.hosts[host.0].kernel;
+        if kernel.data.copies.contains_key(&assignment.subject.to_string()) {
+            return Err("the name is in use");
+        }
+        kernel.images.extend(assignment.task.iter().map(|it| it.task.spec.container.image.clone()));
+        kernel.data.records.insert(assignment.id, stored(assignment.id, &assignment.subject, MoveStage::Staging));
+        Ok(())
+    }
+
+    fn receive_final(&mut self, host: HostId, id: MoveId) -> Result<(), &'static str> {
+        let version = self.source_end(host, id).and_then(|transfer| transfer.final_version).ok_or(DISCONNECTED)?;
+        let stored = self.hosts[host.0].kernel.data.records.get_mut(&id).ok_or("there is no staging")?;
+        (stored.record.stage, stored.staged) = (MoveStage::Verified, version);
+        Ok(())
+    }
+
+    fn change_transfer(&mut self, host: HostId, id: MoveId, step: &MoveStep) -> Result<(), &'static str> {
+        let host = &mut self.hosts[host.0];
+        let transfer = host.agent.as_mut().and_then(|agent| agent.transfers.get_mut(&id)).ok_or("no such transfer")?;
+        let (data, name) = (&mut host.kernel.data, transfer.subject.to_string());
+        match step {
+            MoveStep::Fence => {
+                data.records.insert(id, stored(id, &transfer.subject, MoveStage::Fenced));
+                data.standalone.remove(&name);
+            }
+            MoveStep::SendFinal => transfer.final_version = data.copies.get(&name).copied(),
+            _ => transfer.source = None,
+        }
+        Ok(())
+    }
+
+    /// Performs a step that follows the commit or the outcome.
+    fn change_record(&mut self, host: HostId, id: MoveId, step: &MoveStep) {
+        let host = &mut self.hosts[host.0];
+        if let Some(agent) = &mut host.agent {
+            agent.transfers.remove(&id);
+        }
+        let data = &mut host.kernel.data;
+        let Some(stored) = data.records.get_mut(&id) else { return };
+        let (name, is_standalone) = (stored.record.subject.to_string(), stored.record.subject.slot().is_none());
+        match step {
+            MoveStep::Publish if stored.record.stage != MoveStage::Published => {
+                stored.record.stage = MoveStage::Published;
+                data.copies.insert(name, stored.staged);
+            }
+            MoveStep::Start | MoveStep::Release { restart: true } if is_standalone => {
+                drop(data.standalone.insert(name))
+            }
+            MoveStep::DropOld => drop(data.copies.remove(&name)),
+            _ => {}
+        }
+        if !matches!(step, MoveStep::Publish | MoveStep::Start) {
+            data.records.remove(&id);
+        }
+    }
+}
+
+fn stored(id: MoveId, subject: &MoveSubject, stage: MoveStage) -> StoredMove {
+    StoredMove { record: MoveRecord { id, subject: subject.clone(), stage }, staged: 0 }
+}
+
+/// Returns the input that answers a step, if it gets one.
+pub(super) fn result(id: MoveId, step: &MoveStep, result: Result<(), String>) -> Option<Input> {
+    (*step != MoveStep::Cancel).then_some(Input::Move(MoveInput::Done { id, result }))
+}

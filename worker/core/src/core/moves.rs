@@ -1,0 +1,44 @@
+//! Connects the moves with the tasks whose volumes they transfer.
+
+use shoal_proto::model::ServiceId;
+
+use super::WorkerCore;
+use crate::outputs::Outputs;
+use crate::step::Step;
+use crate::task::TaskMachine;
+use crate::{Action, MoveInput, Operation};
+
+impl WorkerCore {
+    pub(super) fn on_move_input(&mut self, input: MoveInput, out: &mut Outputs) {
+        if matches!(input, MoveInput::Done { .. }) {
+            // The step may have published or released a task's volumes.
+            out.touched.extend(self.tasks.keys());
+        }
+        self.moves.handle(input, out.now, &self.config.limits);
+    }
+
+    pub(super) fn step_moves(&mut self, out: &mut Outputs) {
+        if !self.is_shutting_down {
+            let tasks = &self.tasks;
+            let may_run = |slot| tasks.values().any(|machine| may_run_in(machine, slot));
+            out.actions.extend(self.moves.step(out.now, may_run));
+        }
+        if self.moves.needs_confirmation() {
+            let number = self.lease.request_renewal(out.now, &self.config.limits);
+            out.actions.extend(number.map(|number| Action::RenewLease { number }));
+        }
+        out.actions.extend(self.moves.report());
+    }
+
+    /// Makes a task wait instead of mounting volumes that are fenced or have not arrived.
+    pub(super) fn unless_held_by_move(&self, machine: &TaskMachine, step: Step) -> Step {
+        let mounts = matches!(step, Step::Perform(Operation::CreateContainer | Operation::StartContainer));
+        if mounts && machine.task().is_some_and(|task| self.moves.holds(task)) { Step::Wait } else { step }
+    }
+}
+
+/// Returns whether the machine may have a process in this slot. An adopted container without a task may be in any.
+fn may_run_in(machine: &TaskMachine, slot: (ServiceId, u64)) -> bool {
+    let is_starting = matches!(machine.operation, Some(Operation::CreateContainer | Operation::StartContainer));
+    (machine.is_running() || is_starting) && machine.task().is_none_or(|task| (task.service, task.slot) == slot)
+}

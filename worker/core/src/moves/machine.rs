@@ -1,0 +1,208 @@
+//! The state machine of one move on its source or its target.
+//!
+//! Before the commit, a step is tried once: its failure is reported, and the leader aborts the move. Later steps are
+//! retried until they succeed.
+//!
+//! Invariants: the source lifts its fence only on an outcome, and drops its copy only on `Started`. The target
+//! publishes only a verified copy, and discards one only on `Aborted`.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{MoveAssignment, MovePhase, MoveProgress, MoveReport, NodeId, ServiceId, Timestamp};
+
+use super::step::{MoveRecord, MoveStage, MoveStep};
+use crate::CoreLimits;
+use crate::retry::Retry;
+
+/// One move on this node.
+#[derive(Debug, Clone)]
+pub(super) struct MoveMachine {
+    /// `None` if the leader has not listed the move, or no longer does.
+    pub(super) assignment: Option<Arc<MoveAssignment>>,
+    /// The slot whose volumes move; `None` for a standalone container.
+    pub(super) slot: Option<(ServiceId, u64)>,
+    pub(super) progress: MoveProgress,
+    pub(super) retry: Retry,
+    is_source: bool,
+    phase: MovePhase,
+    state: State,
+    running: Option<MoveStep>,
+    is_cancelled: bool,
+    /// Why this node cannot do its part before the commit.
+    failure: Option<String>,
+    /// Why the last step after the commit failed.
+    obstacle: Option<String>,
+}
+
+/// What this node has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    New,
+    Offered,
+    /// The fence may exist.
+    Fencing,
+    Fenced,
+    Sent,
+    Received,
+    Verified,
+    Published,
+    Started,
+    Finished,
+}
+
+impl MoveMachine {
+    /// Creates the machine of a move of which the node `own` has no record.
+    pub(super) fn new(assignment: &MoveAssignment, own: NodeId) -> Self {
+        Self::with_state(assignment.subject.slot(), assignment.source == own, State::New)
+    }
+
+    /// Creates the machine of a move that an earlier process began. A transfer does not survive its process.
+    pub(super) fn from_record(record: &MoveRecord) -> Self {
+        let state = match record.stage {
+            MoveStage::Fenced => State::Fenced,
+            MoveStage::Staging => State::New,
+            MoveStage::Verified => State::Verified,
+            MoveStage::Published => State::Published,
+        };
+        let failure = matches!(state, State::New | State::Fenced).then(|| RESTARTED.to_owned());
+        Self { failure, ..Self::with_state(record.subject.slot(), state == State::Fenced, state) }
+    }
+
+    fn with_state(slot: Option<(ServiceId, u64)>, is_source: bool, state: State) -> Self {
+        Self {
+            assignment: None,
+            slot,
+            progress: MoveProgress::default(),
+            retry: Retry::default(),
+            is_source,
+            phase: MovePhase::Checking,
+            state,
+            running: None,
+            is_cancelled: false,
+            failure: None,
+            obstacle: None,
+        }
+    }
+
+    pub(super) fn assign(&mut self, assignment: Arc<MoveAssignment>) {
+        self.advance(assignment.phase);
+        self.assignment = Some(assignment);
+        // The phase has passed the one in which this process would have begun.
+        let first = if self.is_source { MovePhase::Checking } else { MovePhase::Copying };
+        if self.state == State::New && self.running.is_none() && self.phase > first {
+            self.failure.get_or_insert_with(|| RESTARTED.to_owned());
+            if !self.is_source && self.phase == MovePhase::Committed {
+                self.obstacle = Some("the verified copy is missing".to_owned());
+            }
+        }
+    }
+
+    /// Records a phase. A deposed leader may send an earlier one.
+    pub(super) fn advance(&mut self, phase: MovePhase) {
+        if !self.phase.is_outcome() && phase > self.phase {
+            self.phase = phase;
+            self.obstacle = None;
+            self.retry.succeeded();
+        }
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.state == State::Finished
+    }
+
+    /// Returns whether the volumes on this node are fenced or have not been published.
+    pub(super) fn holds_slot(&self) -> bool {
+        match self.state {
+            State::New => !self.is_source,
+            State::Fencing | State::Fenced | State::Sent | State::Received | State::Verified => true,
+            State::Offered | State::Published | State::Started | State::Finished => false,
+        }
+    }
+
+    /// Returns the step to perform now, if any. `is_stopped` tells whether the slot has no process on this node.
+    pub(super) fn begin_step(&mut self, is_stopped: bool, now: Timestamp) -> Option<MoveStep> {
+        if let Some(step) = &self.running {
+            let is_transfer = matches!(step, MoveStep::Receive(_) | MoveStep::ReceiveFinal | MoveStep::SendFinal);
+            let cancels = is_transfer && self.phase.is_outcome() && !self.is_cancelled;
+            self.is_cancelled |= cancels;
+            return cancels.then_some(MoveStep::Cancel);
+        }
+        let has_failed = self.failure.is_some() && self.phase < MovePhase::Committed;
+        if has_failed || self.is_finished() || self.retry.wait(now).is_some() {
+            return None;
+        }
+        self.running = if self.is_source { self.source_step(is_stopped) } else { self.target_step() };
+        if self.running == Some(MoveStep::Fence) {
+            self.state = State::Fencing;
+        }
+        self.running.clone()
+    }
+
+    fn source_step(&self, is_stopped: bool) -> Option<MoveStep> {
+        match (self.phase, self.state) {
+            (MovePhase::Checking, State::New) => self.assignment.clone().map(MoveStep::Offer),
+            (MovePhase::Stopping, State::Offered) => Some(MoveStep::Fence),
+            (MovePhase::Stopping, State::Fenced) if is_stopped => Some(MoveStep::SendFinal),
+            (MovePhase::Started, _) => Some(MoveStep::DropOld),
+            (MovePhase::Aborted, _) => Some(MoveStep::Release { restart: true }),
+            (MovePhase::Abandoned, _) => Some(MoveStep::Release { restart: false }),
+            _ => None,
+        }
+    }
+
+    fn target_step(&self) -> Option<MoveStep> {
+        match (self.phase, self.state) {
+            (MovePhase::Copying, State::New) => self.assignment.clone().map(MoveStep::Receive),
+            (MovePhase::Stopping, State::Received) => Some(MoveStep::ReceiveFinal),
+            (MovePhase::Committed | MovePhase::Started | MovePhase::Abandoned, State::Verified) => {
+                Some(MoveStep::Publish)
+            }
+            (MovePhase::Committed, State::Published) if self.slot.is_none() => Some(MoveStep::Start),
+            (phase, _) if phase.is_outcome() => Some(MoveStep::Discard),
+            _ => None,
+        }
+    }
+
+    /// Records the result of the step in progress.
+    pub(super) fn step_done(&mut self, result: Result<(), String>, now: Timestamp, limits: &CoreLimits) {
+        let Some(step) = self.running.take() else { return };
+        let (state, is_retried) = match step {
+            MoveStep::Offer(_) => (State::Offered, false),
+            MoveStep::Fence => (State::Fenced, false),
+            MoveStep::SendFinal => (State::Sent, false),
+            MoveStep::Receive(_) => (State::Received, false),
+            MoveStep::ReceiveFinal => (State::Verified, false),
+            MoveStep::Publish => (State::Published, true),
+            MoveStep::Start => (State::Started, true),
+            MoveStep::Release { .. } | MoveStep::DropOld | MoveStep::Discard => (State::Finished, true),
+            MoveStep::Cancel => return,
+        };
+        match result {
+            Ok(()) => {
+                (self.state, self.obstacle) = (state, None);
+                self.retry.succeeded();
+            }
+            Err(reason) if is_retried => {
+                self.obstacle = Some(reason);
+                self.retry.failed(now, limits);
+            }
+            Err(reason) => self.failure = Some(reason),
+        }
+    }
+
+    pub(super) fn report(&self) -> MoveReport {
+        let completed = match self.state {
+            State::New => None,
+            State::Offered | State::Fencing | State::Fenced => Some(MovePhase::Checking),
+            State::Received => Some(MovePhase::Copying),
+            State::Published if self.slot.is_none() => Some(MovePhase::Stopping),
+            State::Sent | State::Verified => Some(MovePhase::Stopping),
+            State::Published | State::Started => Some(MovePhase::Committed),
+            State::Finished => Some(self.phase),
+        };
+        let error = if self.phase < MovePhase::Committed { &self.failure } else { &self.obstacle };
+        MoveReport { completed, error: error.clone(), progress: self.progress }
+    }
+}
+
+const RESTARTED: &str = "the daemon restarted during the copy";
