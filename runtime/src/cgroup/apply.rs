@@ -1,5 +1,6 @@
 //! Executes cgroup plans. It makes no decisions.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -7,8 +8,8 @@ use std::path::{Path, PathBuf};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use crate::cgroup::devices::program;
-use crate::cgroup::usage::member_pids;
 use crate::cgroup::{CgroupLocation, Step};
+use crate::limits::PIDFDS_MAX;
 use crate::signal::Signal;
 use crate::sys;
 
@@ -46,7 +47,7 @@ pub(crate) fn apply<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(),
 
 /// Like `apply`, but after a failure it writes the previous values back. That is possible for all files that hold a
 /// single value.
-pub(crate) fn apply_or_revert(steps: &[Step]) -> Result<(), CgroupError> {
+pub(crate) fn apply_or_revert<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(), CgroupError> {
     let mut previous = Vec::new();
     for step in steps {
         if let Step::Write { file, .. } = step {
@@ -105,13 +106,25 @@ pub(super) fn write(file: &Path, value: &str) -> io::Result<()> {
     OpenOptions::new().write(true).open(file)?.write_all(value.as_bytes())
 }
 
-/// Moves this process into the cgroup in every hierarchy.
+/// Moves this process, which must have one thread, into the cgroup in every hierarchy.
 pub(crate) fn enter(location: &CgroupLocation) -> Result<(), CgroupError> {
+    // A thread that moves itself skips the kernel's global lock, which waits about 10 ms for an RCU grace period.
+    let file = if location.v2 { "cgroup.procs" } else { "tasks" };
     for (directory, _) in &location.directories {
-        write(&directory.join("cgroup.procs"), "0")
+        write(&directory.join(file), "0")
             .map_err(|source| CgroupError { what: format!("enter {}", directory.display()), source })?;
     }
     Ok(())
+}
+
+/// Moves another process into the cgroup in every hierarchy.
+pub(crate) fn attach(location: &CgroupLocation, pid: u32) -> Result<(), CgroupError> {
+    let step = |directory: &Path| Step::Write {
+        file: directory.join("cgroup.procs"),
+        value: pid.to_string(),
+        optional: false,
+    };
+    location.directories.iter().try_for_each(|(directory, _)| apply([&step(directory)]))
 }
 
 /// Renames a v1 cgroup, including its processes.
@@ -188,13 +201,32 @@ pub(crate) fn kill(location: &CgroupLocation) -> io::Result<()> {
             outcome => outcome,
         };
     }
-    for pid in member_pids(location) {
-        let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { continue };
-        // The PID may have been reused between reading the list and opening the pidfd, so check membership again.
-        let Ok(pidfd) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
-        if member_pids(location).contains(&pid.as_raw_nonzero().get().cast_unsigned()) {
-            let _gone = sys::send_signal(&pidfd, Signal::KILL);
+    signal_all(location, Signal::KILL);
+    Ok(())
+}
+
+/// Sends a signal to every process in the cgroup and its descendants.
+pub(crate) fn signal_all(location: &CgroupLocation, signal: Signal) {
+    for batch in Vec::from_iter(all_pids(location)).chunks(PIDFDS_MAX) {
+        let open = |pid: &u32| Some((*pid, pidfd_open(Pid::from_raw(pid.cast_signed())?, PidfdFlags::empty()).ok()?));
+        let opened: Vec<_> = batch.iter().filter_map(open).collect();
+        // A PID may have been reused between reading the list and opening the pidfd, so check membership again.
+        let members = all_pids(location);
+        for (_, pidfd) in opened.iter().filter(|(pid, _)| members.contains(pid)) {
+            let _gone = sys::send_signal(pidfd, signal);
         }
     }
-    Ok(())
+}
+
+/// Returns the host PIDs of the processes in the cgroup and its descendants.
+pub(crate) fn all_pids(location: &CgroupLocation) -> BTreeSet<u32> {
+    let mut pending: Vec<PathBuf> = location.directories.iter().take(1).map(|(path, _)| path.clone()).collect();
+    let mut pids = BTreeSet::new();
+    while let Some(directory) = pending.pop() {
+        // A cgroup that was removed meanwhile has no processes.
+        let list = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+        pids.extend(list.lines().filter_map(|line| line.parse::<u32>().ok()));
+        pending.extend(child_directories(&directory).unwrap_or_default());
+    }
+    pids
 }

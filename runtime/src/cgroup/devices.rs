@@ -44,9 +44,10 @@ pub(super) fn extra_rules(resources: &Resources) -> Option<Vec<DeviceRule>> {
     Some(rules)
 }
 
-/// Builds the v2 eBPF program. It allows an access that a single rule fully covers and denies all others.
-pub(crate) fn program(rules: &[DeviceRule]) -> Vec<u64> {
-    // r2 = kind (low half of access_type), r3 = access, r4 = major, r5 = minor
+/// Builds the v2 eBPF program from rules that are paired with whether they allow. For each of reading, writing and
+/// mknod, the last rule that covers it decides. Without one, it is denied.
+pub(crate) fn program(rules: &[(DeviceRule, bool)]) -> Vec<u64> {
+    // r2 = kind (low half of access_type), r3 = the access that is not yet allowed, r4 = major, r5 = minor
     let mut code = vec![
         insn(LOAD_WORD, 2, 1, 0, 0),
         insn(AND_IMMEDIATE, 2, 0, 0, 0xffff),
@@ -55,39 +56,30 @@ pub(crate) fn program(rules: &[DeviceRule]) -> Vec<u64> {
         insn(LOAD_WORD, 4, 1, 4, 0),
         insn(LOAD_WORD, 5, 1, 8, 0),
     ];
-    for rule in rules {
-        code.extend(block(rule));
+    for (rule, allow) in rules.iter().rev() {
+        code.extend(block(rule, *allow));
     }
     code.extend([insn(MOVE_IMMEDIATE, 0, 0, 0, 0), insn(EXIT, 0, 0, 0, 0)]);
     code
 }
 
-/// Emits instructions that return 1 if the rule allows the access and fall through otherwise.
-fn block(rule: &DeviceRule) -> Vec<u64> {
-    let kind = rule.kind.map(|kind| if kind == Block { 1 } else { 2 });
+/// Emits instructions that return if the rule decides the access, and fall through otherwise.
+fn block(rule: &DeviceRule, allow: bool) -> Vec<u64> {
     let access = i32::from(rule.access.mknod) | i32::from(rule.access.read) << 1 | i32::from(rule.access.write) << 2;
-    // A failed test jumps past the block. The offset is known only after all tests are collected.
-    let mut tests: Vec<(u8, u8, i32)> = Vec::new();
-    if let Some(kind) = kind {
-        tests.push((JUMP_NOT_EQUAL, 2, kind));
-    }
-    if access != 7 {
-        // Fail if any requested access bit is not allowed.
-        tests.push((JUMP_ANY_BIT, 3, 7 & !access));
-    }
-    for (register, number) in [(4, rule.major), (5, rule.minor)] {
+    let mut body = if allow {
+        vec![insn(AND_IMMEDIATE, 3, 0, 0, 7 & !access), insn(JUMP_ANY_BIT, 3, 0, 2, 7)]
+    } else {
+        vec![insn(JUMP_ANY_BIT, 3, 0, 1, access), insn(JUMP, 0, 0, 2, 0)]
+    };
+    body.extend([insn(MOVE_IMMEDIATE, 0, 0, 0, allow.into()), insn(EXIT, 0, 0, 0, 0)]);
+    let kind = rule.kind.map(|kind| if kind == Block { 1 } else { 2 });
+    for (register, number) in [(5, rule.minor), (4, rule.major), (2, kind)] {
         if let Some(number) = number {
-            tests.push((JUMP_NOT_EQUAL, register, number.cast_signed()));
+            // Skip the rest of the block for another device.
+            body.insert(0, insn(JUMP_NOT_EQUAL, register, 0, body.len() as i16, number.cast_signed()));
         }
     }
-    let count = tests.len();
-    let mut code: Vec<u64> = tests
-        .into_iter()
-        .enumerate()
-        .map(|(n, (code, register, value))| insn(code, register, 0, (count - n + 1) as i16, value))
-        .collect();
-    code.extend([insn(MOVE_IMMEDIATE, 0, 0, 0, 1), insn(EXIT, 0, 0, 0, 0)]);
-    code
+    body
 }
 
 /// One eBPF instruction (struct bpf_insn) as a little-endian word.
@@ -102,6 +94,7 @@ const LOAD_WORD: u8 = 0x61;
 const AND_IMMEDIATE: u8 = 0x54;
 const SHIFT_RIGHT_IMMEDIATE: u8 = 0x74;
 const MOVE_IMMEDIATE: u8 = 0xb7;
+const JUMP: u8 = 0x05;
 const JUMP_NOT_EQUAL: u8 = 0x55;
 const JUMP_ANY_BIT: u8 = 0x45;
 const EXIT: u8 = 0x95;
@@ -126,6 +119,7 @@ mod tests {
                 AND_IMMEDIATE => registers[destination] &= immediate,
                 SHIFT_RIGHT_IMMEDIATE => registers[destination] >>= immediate,
                 MOVE_IMMEDIATE => registers[destination] = immediate,
+                JUMP => at = jump(true),
                 JUMP_NOT_EQUAL => at = jump(registers[destination] != immediate),
                 JUMP_ANY_BIT => at = jump(registers[destination] & immediate != 0),
                 EXIT => return registers[0] == 1,
@@ -134,9 +128,21 @@ mod tests {
         }
     }
 
+    fn allowlist(rules: &[DeviceRule]) -> Vec<u64> {
+        program(&rules.iter().map(|rule| (*rule, true)).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn the_last_rule_for_an_access_decides() {
+        let rules = [("a *:* rwm", true), ("b 7:* rw", false), ("b 7:1 r", true)];
+        let code = program(&rules.map(|(rule, allow)| (rule.parse().unwrap(), allow)));
+        assert!(allowed(&code, 1, 6, 8, 0) && allowed(&code, 1, 1, 7, 0) && allowed(&code, 1, 2, 7, 1));
+        assert!(!allowed(&code, 1, 2, 7, 0) && !allowed(&code, 1, 6, 7, 1));
+    }
+
     #[test]
     fn program_matches_the_rules() {
-        let code = program(DEVICE_RULES);
+        let code = allowlist(DEVICE_RULES);
         const BLOCK: u64 = 1;
         const CHAR: u64 = 2;
         const MKNOD: u64 = 1;
@@ -157,7 +163,7 @@ mod tests {
             |text: &str| extra_rules(&Resources { device_rules: vec![text.parse().unwrap()], ..Default::default() });
         let both = rules("a 7:* r").unwrap();
         assert_eq!(both.iter().map(ToString::to_string).collect::<Vec<_>>(), ["c 7:* r", "b 7:* r"]);
-        let code = program(&both);
+        let code = allowlist(&both);
         assert!(allowed(&code, 1, 2, 7, 3) && !allowed(&code, 1, 4, 7, 3) && !allowed(&code, 1, 2, 8, 3));
         assert_eq!(rules("a *:* rwm"), None);
     }

@@ -31,6 +31,11 @@ pub(crate) struct NoHierarchy;
 impl Hierarchy {
     /// Detects this host's hierarchies.
     pub(crate) fn of_host() -> io::Result<Self> {
+        // The mount table of a host with many containers is slow to read.
+        if let Ok(names) = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers") {
+            let controllers = names.split_whitespace().map(str::to_owned).collect();
+            return Ok(Self::V2 { mount: PathBuf::from("/sys/fs/cgroup"), controllers });
+        }
         // Mount points need not be UTF-8.
         let mountinfo = fs::read("/proc/self/mountinfo")?;
         let controllers = |mount: &Path| fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default();

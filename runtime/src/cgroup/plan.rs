@@ -48,8 +48,8 @@ pub(crate) enum Step {
     Write { file: PathBuf, value: String, optional: bool },
     /// Writes each value to its file. At least one write must succeed.
     WriteAny(Vec<(PathBuf, String)>),
-    /// Attaches the v2 device filter.
-    DeviceProgram(PathBuf, Vec<DeviceRule>),
+    /// Attaches the v2 device filter. Each rule is paired with whether it allows, and a later one takes precedence.
+    DeviceProgram(PathBuf, Vec<(DeviceRule, bool)>),
 }
 
 impl CgroupPlan {
@@ -62,12 +62,22 @@ impl CgroupPlan {
         let parent = checked_parent(parent)?;
         let path = format!("{}/{name}", if parent == "/" { "" } else { parent });
         Ok(match host {
-            Hierarchy::V1(trees) => v1(trees, parent, path, resources),
+            Hierarchy::V1(trees) => v1(trees, &path, resources),
             Hierarchy::V2 { mount, controllers } => {
                 let known = |name: &&str| controllers.contains(*name);
-                v2(mount, &V2_CONTROLLERS.iter().copied().filter(known).collect::<Vec<_>>(), path, resources)
+                v2(mount, &V2_CONTROLLERS.iter().copied().filter(known).collect::<Vec<_>>(), &path, resources)
             }
         })
+    }
+
+    /// Plans the directories of the cgroup `path`, with all of the host's controllers and no limits or device rules.
+    pub(crate) fn unrestricted(host: &Hierarchy, path: &str) -> Self {
+        match host {
+            Hierarchy::V1(trees) => v1_directories(trees, path),
+            Hierarchy::V2 { mount, controllers } => {
+                v2_directories(mount, &controllers.iter().map(String::as_str).collect::<Vec<_>>(), path)
+            }
+        }
     }
 
     /// Plans the writes that give the existing cgroup `path` the limits that `resources` sets.
@@ -110,36 +120,37 @@ impl CgroupLocation {
     }
 }
 
-fn v1(trees: &[Controllers], parent: &str, path: String, resources: &Resources) -> CgroupPlan {
-    let below = |tree: &Controllers, path: &str| tree.mount.join(path.trim_start_matches('/'));
+fn v1(trees: &[Controllers], path: &str, resources: &Resources) -> CgroupPlan {
+    let mut plan = v1_directories(trees, path);
+    plan.limits = v1_limits(trees, path, resources, false);
+    if let Some(directory) = plan.location.directory("devices") {
+        plan.own.extend(v1_devices(directory));
+        let mut writes = Writes::new(directory);
+        extra_rules(resources)
+            .unwrap_or(vec![DeviceRule::ALL])
+            .iter()
+            .for_each(|rule| writes.set("devices.allow", Some(rule)));
+        plan.limits.extend(writes.steps);
+    }
+    plan
+}
+
+fn v1_directories(trees: &[Controllers], path: &str) -> CgroupPlan {
     let create_steps = |tree: &Controllers, path: &str| {
-        let directory = below(tree, path);
+        let directory = tree.mount.join(path.trim_start_matches('/'));
         let cpuset = tree.names.iter().any(|name| name == "cpuset");
         let inherit = cpuset.then(|| Step::InheritCpuset(directory.clone()));
         [Some(Step::MakeDirectory(directory)), inherit].into_iter().flatten()
     };
     let mut ancestors = Vec::new();
     for tree in trees {
-        for ancestor in prefixes(parent) {
+        for ancestor in prefixes(parent_of(path)) {
             ancestors.extend(create_steps(tree, &ancestor));
         }
     }
-    let mut own: Vec<Step> = trees.iter().flat_map(|tree| create_steps(tree, &path)).collect();
-    for tree in trees.iter().filter(|tree| tree.names.iter().any(|name| name == "devices")) {
-        own.extend(v1_devices(&below(tree, &path)));
-    }
-    let mut limits = v1_limits(trees, &path, resources, false);
-    for tree in trees.iter().filter(|tree| tree.names.iter().any(|name| name == "devices")) {
-        let directory = below(tree, &path);
-        let mut writes = Writes::new(&directory);
-        extra_rules(resources)
-            .unwrap_or(vec![DeviceRule::ALL])
-            .iter()
-            .for_each(|rule| writes.set("devices.allow", Some(rule)));
-        limits.extend(writes.steps);
-    }
-    let location = CgroupLocation::new(&Hierarchy::V1(trees.to_vec()), &path);
-    CgroupPlan { ancestors, own, limits, location }
+    let own = trees.iter().flat_map(|tree| create_steps(tree, path)).collect();
+    let location = CgroupLocation::new(&Hierarchy::V1(trees.to_vec()), path);
+    CgroupPlan { ancestors, own, limits: Vec::new(), location }
 }
 
 fn v1_limits(trees: &[Controllers], path: &str, resources: &Resources, update: bool) -> Vec<Step> {
@@ -171,9 +182,22 @@ fn v1_devices(directory: &Path) -> impl Iterator<Item = Step> {
     std::iter::once(deny).chain(allow)
 }
 
-fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -> CgroupPlan {
+fn v2(mount: &Path, controllers: &[&str], path: &str, resources: &Resources) -> CgroupPlan {
+    let mut plan = v2_directories(mount, controllers, path);
+    let directory = mount.join(path.trim_start_matches('/'));
+    let mut limits = Writes::new(&directory);
+    limits.v2_limits(controllers, resources);
+    plan.limits = limits.steps;
+    if let Some(extra) = extra_rules(resources) {
+        let rules = DEVICE_RULES.iter().chain(&extra).map(|rule| (*rule, true));
+        plan.own.push(Step::DeviceProgram(directory, rules.collect()));
+    }
+    plan
+}
+
+fn v2_directories(mount: &Path, controllers: &[&str], path: &str) -> CgroupPlan {
     let below = |path: &str| mount.join(path.trim_start_matches('/'));
-    let directory = below(&path);
+    let directory = below(path);
     let enable_controllers = |at: &Path| {
         let file = at.join("cgroup.subtree_control");
         controllers.iter().map(move |name| Step::Write {
@@ -183,22 +207,16 @@ fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -
         })
     };
     let mut ancestors: Vec<Step> = enable_controllers(mount).collect();
-    for ancestor in prefixes(parent_of(&path)) {
+    for ancestor in prefixes(parent_of(path)) {
         let ancestor = below(&ancestor);
         ancestors.push(Step::MakeDirectory(ancestor.clone()));
         ancestors.extend(enable_controllers(&ancestor));
     }
-    let mut limits = Writes::new(&directory);
-    limits.v2_limits(controllers, resources);
-    let limits = limits.steps;
-    let rules = extra_rules(resources).map(|extra| [DEVICE_RULES, &extra].concat());
-    let mut own = vec![Step::MakeDirectory(directory.clone())];
-    own.extend(rules.map(|rules| Step::DeviceProgram(directory.clone(), rules)));
     CgroupPlan {
         ancestors,
-        own,
-        limits,
-        location: CgroupLocation { path, directories: vec![(directory, Vec::new())], v2: true },
+        own: vec![Step::MakeDirectory(directory.clone())],
+        limits: Vec::new(),
+        location: CgroupLocation { path: path.to_owned(), directories: vec![(directory, Vec::new())], v2: true },
     }
 }
 

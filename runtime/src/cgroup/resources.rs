@@ -153,7 +153,7 @@ fn pids(resources: &Resources) -> Option<String> {
 
 /// Converts v1 shares (2 to 262144, default 1024) to a v2 weight (1 to 10000, default 100). It uses the linear mapping
 /// that runc and systemd long used, so proportions are kept when a host moves to v2.
-fn weight(shares: u64) -> u64 {
+pub(super) fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
 }
 
@@ -222,6 +222,6 @@ pub(super) fn invalid(field: &str, value: &str, remedy: &str) -> Failure {
 }
 
 /// The kernel's own default period.
-const CPU_PERIOD_US: u64 = 100_000;
+pub(super) const CPU_PERIOD_US: u64 = 100_000;
 /// Docker's minimum memory limit. A process cannot run in less.
 const MEMORY_MIN: u64 = 6 << 20;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::cgroup::CgroupLocation;
+use crate::cgroup::resources::CPU_PERIOD_US;
+use crate::cgroup::{CgroupLocation, CurrentLimits};
 use crate::state::Stats;
 
 /// Returns the number of OOM kills in the cgroup, or 0 if the kernel does not report it.
@@ -23,6 +24,19 @@ pub(crate) fn member_pids(location: &CgroupLocation) -> Vec<u32> {
 /// Returns the cgroup's current resource usage.
 pub(crate) fn stats(location: &CgroupLocation) -> Stats {
     if location.v2 { v2(location) } else { v1(location) }
+}
+
+/// Returns the values that an update of an OCI container's limits depends on.
+pub(crate) fn current_limits(location: &CgroupLocation) -> CurrentLimits {
+    let file = |name: &str| location.directory("cpu").map(|directory| read(&directory.join(name))).unwrap_or_default();
+    let both = if location.v2 { file("cpu.max") } else { file("cpu.cfs_quota_us") + &file("cpu.cfs_period_us") };
+    let (mut words, stats) = (both.split_whitespace(), stats(location));
+    CurrentLimits {
+        memory: stats.memory_limit,
+        memory_usage: stats.memory_usage.unwrap_or(0),
+        cpu_quota: words.next().and_then(|quota| quota.parse().ok()).unwrap_or(-1),
+        cpu_period: words.next().and_then(|period| period.parse().ok()).unwrap_or(CPU_PERIOD_US),
+    }
 }
 
 fn v1(location: &CgroupLocation) -> Stats {
