@@ -1,8 +1,8 @@
 //! Shoal's OCI runtime. `spec` defines a container, `plan` and then `init_process` create it, and the container
 //! supervisor (`keeper`, accessed through `client`) manages it while it runs.
 //!
-//! `shoald` links this library for its types and client; the `shoal-runtime` binary contains the keeper. The crate has
-//! no async code and no network access. All unsafe code is in `sys`.
+//! `shoald` links this library for its types and client; the `shoal-runtime` binary contains the keeper and runc's
+//! command line (`oci`). The crate has no async code and no network access. All unsafe code is in `sys`.
 
 mod apparmor;
 pub mod capability;
@@ -16,6 +16,7 @@ mod init_process;
 pub mod json_keys;
 pub mod keeper;
 pub mod limits;
+pub mod oci;
 mod plan;
 pub mod quota;
 pub mod seccomp;

@@ -71,3 +71,18 @@ pub const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const HOOK_TIMEOUT: Duration = Duration::from_secs(45);
 /// Bytes of a failed hook's output that go into the error message.
 pub const HOOK_OUTPUT_BYTES_MAX: u64 = 1024;
+/// Maximum pidfds that are open at once to signal a cgroup's processes. It is well below the usual descriptor limit.
+pub const PIDFDS_MAX: usize = 256;
+/// Maximum size of an OCI `config.json` or process file. Like a message, it fits the largest environment and arguments.
+pub const CONFIG_BYTES_MAX: u64 = 16 << 20;
+/// How long systemd may take to start a scope. This is also the timeout of a D-Bus call.
+pub const SCOPE_TIMEOUT: Duration = Duration::from_secs(25);
+/// Maximum reads from a terminal after its process has exited, in case another process keeps writing. The kernel buffers
+/// 68 KiB and returns 4 KiB at a time.
+pub const TERMINAL_DRAIN_READS_MAX: usize = 256;
+/// Maximum symlinks that are followed to create a mount point. This is the kernel's limit for a path.
+pub const SYMLINKS_MAX: usize = 40;
+/// Maximum directory depth that `tmpcopyup` copies. Each level holds three descriptors, of the usual 1024.
+pub const COPY_UP_DEPTH_MAX: usize = 128;
+/// Maximum ranges in a UID or GID mapping. This is the kernel's limit.
+pub const ID_RANGES_MAX: usize = 340;

@@ -1,4 +1,5 @@
 //! The program `shoal-runtime`: `keep` runs the keeper, and `take-over` makes a running keeper execute this program.
+//! All other commands are those of an OCI runtime.
 
 use std::process::ExitCode;
 
@@ -7,7 +8,7 @@ use shoal_runtime::keeper::{KeepError, KeepOptions, TakeoverOptions, error_chain
 
 fn main() -> ExitCode {
     abort_on_panic();
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     match arguments.next().as_deref() {
         Some("keep") => match KeepOptions::parse(arguments) {
             Ok(options) => exit_code(keep(&options)),
@@ -19,15 +20,11 @@ fn main() -> ExitCode {
             })),
             Err(error) => usage(&error.to_string()),
         },
-        Some("--version") => {
-            println!("shoal-runtime {}", env!("CARGO_PKG_VERSION"));
-            ExitCode::SUCCESS
-        }
-        other => usage(&format!("unknown subcommand {:?}; use keep, take-over or --version", other.unwrap_or(""))),
+        _ => shoal_runtime::oci::main(),
     }
 }
 
-/// This program forks. Unwinding in a child would run the destructors of state that it copied from the keeper.
+/// This program forks. Unwinding in a child would run the destructors of state that it copied from its parent.
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {

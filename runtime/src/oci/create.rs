@@ -1,0 +1,182 @@
+//! `create` and `run`. The record is written before anything else exists, so `delete` can clean up after a command that
+//! was killed at any point. A command that fails cleans up by itself.
+
+use std::fs;
+use std::os::fd::OwnedFd;
+
+use oci_spec::runtime::{LinuxNamespaceType, Spec};
+
+use crate::cgroup::CgroupPlan;
+use crate::init_process::{Launched, launch, own_capabilities};
+use crate::oci::arguments::{Create, Global, Run};
+use crate::oci::cgroups::NewCgroup;
+use crate::oci::container::Container;
+use crate::oci::error::{Context, Error, Result};
+use crate::oci::foreground::Foreground;
+use crate::oci::record::{ProcessIdentity, Record};
+use crate::oci::store::StateDirectory;
+use crate::oci::{bundle, log};
+use crate::plan::StartPlan;
+use crate::plan::oci::{Options, start_plan};
+use crate::sys::SingleThread;
+
+/// What happens once the container exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    WaitForStart,
+    Detach,
+    Foreground,
+}
+
+pub(super) fn create(single: &SingleThread, global: &Global, options: &Create) -> Result<()> {
+    Request::load(global, options, Mode::WaitForStart)?.perform(single).map(drop)
+}
+
+/// Returns the container's exit code, or 0 if it is detached.
+pub(super) fn run(single: &SingleThread, global: &Global, options: &Run) -> Result<u8> {
+    let mode = if options.detach { Mode::Detach } else { Mode::Foreground };
+    if mode == Mode::Foreground && !options.no_subreaper {
+        rustix::process::set_child_subreaper(Some(rustix::process::getpid())).context("become a subreaper")?;
+    }
+    let (container, process, foreground) = Request::load(global, &options.create, mode)?.perform(single)?;
+    container.run_poststart_hooks(global);
+    let Some(foreground) = foreground else { return Ok(0) };
+    let code = foreground.wait(&process);
+    if !options.keep {
+        clean_up(global, &container);
+    }
+    code
+}
+
+/// Deletes the container. A failure is only logged, so that it does not replace the command's outcome.
+fn clean_up(global: &Global, container: &Container) {
+    match container.directory.lock().and_then(|()| container.destroy(global)) {
+        // Another command may have deleted it.
+        Ok(()) | Err(Error::NotFound) => {}
+        Err(error) => global.warn(format_args!("failed to delete the container: {error}")),
+    }
+}
+
+/// A validated request to create a container.
+struct Request<'a> {
+    global: &'a Global,
+    options: &'a Create,
+    mode: Mode,
+    config: Vec<u8>,
+    record: Record,
+    cgroup: NewCgroup,
+    plan: StartPlan,
+}
+
+impl<'a> Request<'a> {
+    fn load(global: &'a Global, options: &'a Create, mode: Mode) -> Result<Self> {
+        let activated = activated_sockets();
+        let preserved_descriptors = options.handoff.inherited_descriptors(activated)?;
+        let bundle = fs::canonicalize(&options.bundle).context(format_args!("bundle {}", options.bundle.display()))?;
+        let (path, mut warnings) = (bundle.join("config.json"), Vec::new());
+        let config = bundle::read(&path)?;
+        let mut spec: Spec = bundle::parse(&path, &config, &mut warnings)?;
+        match spec.process_mut() {
+            Some(process) if activated > 0 => {
+                let variables = [format!("LISTEN_FDS={activated}"), "LISTEN_PID=1".to_owned()];
+                process.env_mut().get_or_insert_default().extend(variables);
+            }
+            None if mode != Mode::WaitForStart => return Err(Error::refused(NO_PROCESS)),
+            _ => {}
+        }
+        let (id, no_pivot, no_new_keyring) = (&options.target.id, options.no_pivot, options.no_new_keyring);
+        let cgroup = NewCgroup::plan(global, id, &spec)?;
+        let location = cgroup.location().clone();
+        let existing = CgroupPlan { ancestors: Vec::new(), own: Vec::new(), limits: Vec::new(), location };
+        let capabilities = own_capabilities();
+        let planning =
+            Options { id: id.as_str(), bundle: &bundle, no_pivot, no_new_keyring, preserved_descriptors, capabilities };
+        let plan = start_plan(&spec, &planning, existing, &mut warnings)?;
+        options.handoff.check_terminal(plan.process.terminal, mode != Mode::Foreground)?;
+        warnings.iter().for_each(|warning| global.warn_in_log(warning));
+        let mut namespaces = spec.linux().iter().flat_map(|linux| linux.namespaces().iter().flatten());
+        let late_hooks = spec.hooks().iter().flat_map(|hooks| [hooks.poststart(), hooks.poststop()]);
+        let record = Record {
+            oci_version: spec.version().clone(),
+            bundle,
+            rootfs: plan.rootfs.mountpoint.clone(),
+            created: log::now(),
+            annotations: spec.annotations().clone().into_iter().flatten().collect(),
+            cgroup: cgroup.location().clone(),
+            scope: cgroup.scope.clone(),
+            own_pid_namespace: namespaces.any(|namespace| {
+                namespace.typ() == LinuxNamespaceType::Pid && namespace.path().as_ref().is_none_or(|path| path == "")
+            }),
+            has_late_hooks: late_hooks.flatten().any(|hooks| !hooks.is_empty()),
+            init: None,
+        };
+        Ok(Self { global, options, mode, config, record, cgroup, plan })
+    }
+
+    /// Creates the container and, unless it must wait, starts it. The container is returned unlocked.
+    fn perform(self, single: &SingleThread) -> Result<(Container, Launched, Option<Foreground>)> {
+        let Self { global, options, mode, config, record, cgroup, plan } = self;
+        let directory = StateDirectory::create(&global.root, &options.target.id)?;
+        let recorded = cgroup.check_unused().and_then(|()| {
+            fs::write(directory.config(), config).context("copy config.json to the state directory")?;
+            directory.write_record(&record)
+        });
+        recorded.inspect_err(|_| drop(directory.remove()))?;
+        let mut container = Container::new(options.target.id.clone(), directory, record)?;
+        let spawn = || -> Result<Launched> {
+            let gate = (mode == Mode::WaitForStart).then(|| container.directory.listen_for_start()).transpose()?;
+            Ok(launch(single, plan, cgroup.create()?, gate)?)
+        };
+        let mut process = spawn().inspect_err(|_| clean_up(global, &container))?;
+        let prepared = prepare(&mut container, &cgroup, &mut process, options);
+        match prepared.and_then(|master| release(&container, &mut process, master, mode)) {
+            Ok(foreground) => {
+                global.debug(format_args!("created process {} in the cgroup {}", process.pid, cgroup.location().path));
+                Ok((container, process, foreground))
+            }
+            Err(error) => {
+                process.abort();
+                options.handoff.withdraw();
+                clean_up(global, &container);
+                Err(error)
+            }
+        }
+    }
+}
+
+/// Waits until the init process has set up the container, and records it. Returns the terminal's master if this process
+/// must relay it.
+fn prepare(
+    container: &mut Container,
+    cgroup: &NewCgroup,
+    process: &mut Launched,
+    options: &Create,
+) -> Result<Option<OwnedFd>> {
+    cgroup.start_scope(process.pid)?;
+    let master = process.prepare()?;
+    container.record.init = Some(ProcessIdentity::of(process.pid).context("examine the init process")?);
+    container.init = Some(process.pidfd.try_clone().context("duplicate a pidfd")?);
+    container.directory.write_record(&container.record)?;
+    options.handoff.deliver(process, master)
+}
+
+/// Lets the init process continue without this one.
+fn release(
+    container: &Container,
+    process: &mut Launched,
+    master: Option<OwnedFd>,
+    mode: Mode,
+) -> Result<Option<Foreground>> {
+    let foreground = (mode == Mode::Foreground).then(|| Foreground::new(master)).transpose()?;
+    if mode == Mode::WaitForStart { process.detach() } else { process.start() }?;
+    container.directory.unlock();
+    Ok(foreground)
+}
+
+/// Returns how many sockets systemd has passed to this process; see sd_listen_fds(3).
+fn activated_sockets() -> u16 {
+    let is_ours = std::env::var("LISTEN_PID").is_ok_and(|pid| pid == std::process::id().to_string());
+    std::env::var("LISTEN_FDS").ok().filter(|_| is_ours).and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+pub(super) const NO_PROCESS: &str = "config.json has no process to start";

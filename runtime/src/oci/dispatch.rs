@@ -1,0 +1,93 @@
+//! Parses the command line, runs the command and converts its outcome to runc's exit codes.
+
+use std::io;
+use std::process::ExitCode;
+
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
+
+use crate::oci::arguments::{Arguments, Command, Global};
+use crate::oci::container::Container;
+use crate::oci::error::{Context, Error, Result};
+use crate::oci::listing::print;
+use crate::oci::{SPEC_VERSION, bundle, create, events, exec, features, lifecycle, listing, seal, update};
+use crate::sys::{self, SingleThread};
+
+/// Runs the OCI command in this process's arguments.
+pub fn main() -> ExitCode {
+    // Sealing comes first so that the arguments are parsed only once. If one of these words is not the command, it only
+    // costs time.
+    let may_enter_container = std::env::args_os().any(|word| word == "create" || word == "run" || word == "exec");
+    let sealed = if may_enter_container { seal::run_read_only() } else { Ok(()) };
+    let arguments = match Arguments::try_parse() {
+        Ok(arguments) => arguments,
+        Err(error) => return usage(&error),
+    };
+    let (global, command) = match arguments {
+        Arguments { version: true, .. } => {
+            let printed = print(format_args!("shoal-runtime {}\nspec: {SPEC_VERSION}", env!("CARGO_PKG_VERSION")));
+            return ExitCode::from(u8::from(printed.is_err()));
+        }
+        Arguments { global, command: Some(command), .. } => (global, command),
+        Arguments { command: None, .. } => {
+            return usage(&Arguments::command().error(ErrorKind::MissingSubcommand, "a command is required"));
+        }
+    };
+    let (prefix, failure_code) = match command {
+        Command::Create(_) => ("create failed: ", 1),
+        Command::Run(_) => ("run failed: ", 1),
+        Command::Exec(_) => ("exec failed: ", 255),
+        _ => ("", 1),
+    };
+    ExitCode::from(execute(&global, command, sealed).unwrap_or_else(|error| {
+        global.error(format_args!("{prefix}{error}"));
+        failure_code
+    }))
+}
+
+fn usage(error: &clap::Error) -> ExitCode {
+    let _closed = error.print();
+    ExitCode::from(match error.kind() {
+        ErrorKind::DisplayHelp => 0,
+        ErrorKind::InvalidSubcommand | ErrorKind::MissingSubcommand => 2,
+        _ => 1,
+    })
+}
+
+/// Returns the exit code, which for a process in the foreground is that of the process.
+fn execute(global: &Global, command: Command, sealed: io::Result<()>) -> Result<u8> {
+    // With an inherited SIG_IGN for SIGCHLD, the kernel would discard the exit status of every child.
+    sys::default_signals();
+    let open = |id| Container::open(&global.root, id);
+    match command {
+        Command::Create(options) => create::create(&ready_to_fork(sealed)?, global, &options),
+        Command::Run(options) => return create::run(&ready_to_fork(sealed)?, global, &options),
+        Command::Exec(options) => return exec::exec(&ready_to_fork(sealed)?, global, &options),
+        Command::Start(target) => lifecycle::start(global, target.id),
+        Command::Kill(options) => lifecycle::kill(&open(options.target.id)?, &options.signal, options.all),
+        Command::Delete { force, target } => lifecycle::delete(global, target.id, force),
+        Command::Pause(target) => lifecycle::pause(global, target.id),
+        Command::Resume(target) => lifecycle::resume(global, target.id),
+        Command::State(target) => listing::state(&open(target.id)?),
+        Command::List { format, quiet } => listing::list(global, format, quiet),
+        Command::Ps { format, words } => listing::processes(global, format, &words),
+        Command::Update(options) => update::update(global, &options),
+        Command::Events { interval, stats, target } => events::events(&open(target.id)?, interval, stats),
+        Command::Spec { rootless: true, .. } => Err(Error::refused(NEEDS_ROOT)),
+        Command::Spec { bundle, .. } => bundle::write_default(&bundle),
+        Command::Features => print(format_args!("{:#}", features::features())),
+    }?;
+    Ok(0)
+}
+
+fn ready_to_fork(sealed: io::Result<()>) -> Result<SingleThread> {
+    if !rustix::process::geteuid().is_root() {
+        return Err(Error::refused(NEEDS_ROOT));
+    }
+    sealed.context("execute this program from a read-only mount")?;
+    // Executing a descriptor may have named the process after its number.
+    let _unnamed = rustix::thread::set_name(c"shoal-runtime");
+    SingleThread::prove().context("count the threads")
+}
+
+const NEEDS_ROOT: &str = "rootless containers are not supported: run as root, with a user namespace in config.json";

@@ -1,0 +1,137 @@
+//! `exec`: runs another process in a container.
+
+use std::fs;
+use std::path::Path;
+
+use oci_spec::runtime::{Process, Spec};
+use serde_json::{Value, json};
+
+use crate::cgroup::CgroupLocation;
+use crate::init_process::{launch_exec, own_capabilities};
+use crate::oci::arguments::{Exec, Global};
+use crate::oci::bundle;
+use crate::oci::cgroups::stays_below;
+use crate::oci::container::{Container, Status};
+use crate::oci::error::{Context, Error, Result};
+use crate::oci::foreground::Foreground;
+use crate::plan::oci::{ExecTarget, Options, exec_plan};
+use crate::spec::ContainerId;
+use crate::sys::SingleThread;
+
+/// Returns the exit code of the process, or 0 if it is detached.
+pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Result<u8> {
+    let preserved_descriptors = options.handoff.inherited_descriptors(0)?;
+    let (id, command) = split_id(&options.words)?;
+    let mut container = Container::open(&global.root, id)?;
+    let (pid, status) = (container.pid(), container.status());
+    let init = container.init.take().ok_or(Error::refused(format!("cannot exec in a {status} container")))?;
+    if status == Status::Paused && !options.ignore_paused {
+        return Err(Error::refused("cannot exec in a paused container (use --ignore-paused to override)"));
+    }
+    let (spec, mut warnings) = (container.config()?, Vec::new());
+    let mut process: Process = match (&options.process, command) {
+        (Some(path), []) => bundle::parse(path, &bundle::read(path)?, &mut warnings)?,
+        (Some(_), _) => return Err(Error::refused("pass either --process or a command, not both")),
+        (None, []) => return Err(Error::refused("exec args cannot be empty: pass a command or --process")),
+        (None, _) => from_command_line(&spec, options, command)?,
+    };
+    process.set_terminal(Some(options.tty || process.terminal() == Some(true)));
+    process.set_no_new_privileges(options.no_new_privs.or(process.no_new_privileges()));
+    options.handoff.check_terminal(process.terminal() == Some(true), options.detach)?;
+    let planning = Options {
+        id: container.id.as_str(),
+        bundle: &container.record.bundle,
+        no_pivot: false,
+        no_new_keyring: false,
+        preserved_descriptors,
+        capabilities: own_capabilities(),
+    };
+    let cgroup = target_cgroup(&container.record.cgroup, pid, &options.cgroup)?;
+    let plan = exec_plan(&spec, &process, &planning, ExecTarget { pid, cgroup }, &mut warnings)?;
+    warnings.iter().for_each(|warning| global.warn_in_log(warning));
+    let mut process = launch_exec(single, plan, init)?;
+    let mut start = || {
+        let master = process.prepare()?;
+        let master = options.handoff.deliver(&process, master)?;
+        let foreground = (!options.detach).then(|| Foreground::new(master)).transpose()?;
+        process.start()?;
+        Ok(foreground)
+    };
+    match start() {
+        Ok(foreground) => foreground.map_or(Ok(0), |foreground| foreground.wait(&process)),
+        Err(error) => {
+            process.abort();
+            options.handoff.withdraw();
+            Err(error)
+        }
+    }
+}
+
+/// Splits the operands of `exec` or `ps` into the container's ID and the words after it.
+pub(super) fn split_id(words: &[String]) -> Result<(ContainerId, &[String])> {
+    let (id, rest) = words.split_first().ok_or(Error::refused("a container ID is required"))?;
+    let id = ContainerId::new(id).map_err(|error| Error::refused(error.to_string()))?;
+    Ok((id, if rest.first().is_some_and(|word| word == "--") { &rest[1..] } else { rest }))
+}
+
+/// Returns the container's process with the changes from the command line.
+fn from_command_line(spec: &Spec, options: &Exec, command: &[String]) -> Result<Process> {
+    let mut process = match spec.process() {
+        Some(process) => serde_json::to_value(process).context("encode the container's process")?,
+        None => json!({"cwd": "/", "user": {}}),
+    };
+    let append = |list: &mut Value, added: Value| match (list.as_array_mut(), added) {
+        (Some(list), Value::Array(added)) => list.extend(added),
+        (_, added) => *list = added,
+    };
+    (process["args"], process["terminal"]) = (json!(command), json!(false));
+    let name = |pair: &str| pair.split('=').next().map(str::to_owned);
+    if let Some(env) = process["env"].as_array_mut() {
+        env.retain(|old| !options.env.iter().any(|new| name(new) == old.as_str().and_then(name)));
+    }
+    append(&mut process["env"], json!(options.env));
+    append(&mut process["user"]["additionalGids"], json!(options.additional_gids));
+    for set in ["bounding", "effective", "permitted"].into_iter().filter(|_| !options.cap.is_empty()) {
+        append(&mut process["capabilities"][set], json!(options.cap));
+    }
+    if let Some((uid, gid)) = options.user {
+        process["user"]["uid"] = json!(uid);
+        gid.into_iter().for_each(|gid| process["user"]["gid"] = json!(gid));
+    }
+    let texts =
+        [("cwd", &options.cwd), ("apparmorProfile", &options.apparmor), ("selinuxLabel", &options.process_label)];
+    for (key, value) in texts.into_iter().filter(|(_, value)| value.is_some()) {
+        process[key] = json!(value);
+    }
+    serde_json::from_value(process).map_err(|error| Error::refused(format!("invalid --cap: {error}")))
+}
+
+/// Returns the cgroup of the new process. Each of `choices` is `[CONTROLLERS:]PATH`, relative to the container's.
+fn target_cgroup(container: &CgroupLocation, init: u32, choices: &[String]) -> Result<CgroupLocation> {
+    let mut target = container.clone();
+    for choice in choices {
+        let invalid = |remedy: &str| Error::refused(format!("invalid --cgroup argument {choice:?}: {remedy}"));
+        let (controllers, path) = choice.split_once(':').unwrap_or(("", choice));
+        if !stays_below(path) {
+            return Err(invalid("use a path below the container's cgroup"));
+        }
+        for controller in controllers.split(',') {
+            let is_named = |names: &[String]| controller.is_empty() || names.iter().any(|name| name == controller);
+            let pairs = target.directories.iter_mut().zip(&container.directories);
+            let mut named = pairs.filter(|(_, (_, names))| is_named(names)).peekable();
+            named.peek().ok_or_else(|| invalid("name only cgroup v1 controllers that this host has"))?;
+            named.for_each(|((directory, _), (base, _))| *directory = base.join(path.trim_start_matches('/')));
+        }
+    }
+    if let [(directory, _)] = &mut target.directories[..]
+        && container.v2
+        && choices.is_empty()
+        && fs::read(directory.join("cgroup.subtree_control")).is_ok_and(|enabled| !enabled.trim_ascii().is_empty())
+    {
+        // A v2 cgroup that has controllers enabled for its children cannot hold processes, so join the init process.
+        let own = fs::read_to_string(format!("/proc/{init}/cgroup")).context("read the init process's cgroup")?;
+        let own = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
+        directory.extend(Path::new(own).strip_prefix(&container.path));
+    }
+    Ok(target)
+}

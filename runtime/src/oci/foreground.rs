@@ -1,0 +1,72 @@
+//! Waits for a process in the foreground: forwards signals to it, relays its terminal and reaps orphans. Its exit is
+//! seen on its pidfd, so a SIGCHLD that arrives early cannot be lost.
+
+use std::io;
+use std::os::fd::OwnedFd;
+
+use nix::sys::signal::SigSet;
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use rustix::event::{PollFd, PollFlags, poll};
+
+use crate::init_process::Launched;
+use crate::oci::error::{Context, Result};
+use crate::oci::terminal::Relay;
+use crate::signal::Signal;
+use crate::sys::{self, WaitStatus};
+
+#[derive(Debug)]
+pub(super) struct Foreground {
+    signals: SignalFd,
+    terminal: Option<Relay>,
+}
+
+impl Foreground {
+    /// Blocks all signals for the rest of this program. Call it before the process starts, so that it misses none.
+    pub(super) fn new(master: Option<OwnedFd>) -> Result<Self> {
+        sys::block_signals().context("block signals")?;
+        let signals = SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK);
+        let terminal = master.map(Relay::new).transpose().context("set up the terminal")?;
+        Ok(Self { signals: signals.context("create a signalfd")?, terminal })
+    }
+
+    /// Returns the exit code of the process, or 128 plus the signal that killed it.
+    pub(super) fn wait(mut self, process: &Launched) -> Result<u8> {
+        let status = self.relay_until_exit(process).context("wait for the process")?;
+        if let Some(terminal) = &mut self.terminal {
+            terminal.drain();
+        }
+        Ok(match status {
+            WaitStatus::Exited(code) => code as u8,
+            WaitStatus::Killed(signal) => 128 + signal as u8,
+        })
+    }
+
+    fn relay_until_exit(&mut self, process: &Launched) -> io::Result<WaitStatus> {
+        loop {
+            let mut watched =
+                vec![PollFd::new(&process.pidfd, PollFlags::IN), PollFd::new(&self.signals, PollFlags::IN)];
+            watched.extend(self.terminal.iter().flat_map(Relay::watched));
+            rustix::io::retry_on_intr(|| poll(&mut watched, None))?;
+            while let Some(received) = self.signals.read_signal()? {
+                self.forward(process, received.ssi_signo.cast_signed());
+            }
+            while let Some((pid, status)) = sys::reap_any() {
+                if pid == process.pid {
+                    return Ok(status);
+                }
+            }
+            if let Some(terminal) = &mut self.terminal {
+                terminal.transfer();
+            }
+        }
+    }
+
+    fn forward(&self, process: &Launched, number: i32) {
+        match (number, &self.terminal) {
+            (libc::SIGCHLD | libc::SIGPIPE, _) => {}
+            (libc::SIGWINCH, Some(terminal)) => terminal.resize(),
+            // The process may just have exited.
+            _ => drop(Signal::from_number(number).map(|signal| sys::send_signal(&process.pidfd, signal))),
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Hands a new process over to the caller: its terminal, its pidfd and its PID file. Also checks the descriptors that
+//! the caller passes to it.
+
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use shoal_fs::{Durability, write_atomic};
+
+use crate::init_process::Launched;
+use crate::oci::arguments::Handoff;
+use crate::oci::error::{Context, Error, Result};
+use crate::wire::send_all;
+
+impl Handoff {
+    /// Returns how many descriptors the process inherits after the standard streams: `activated` sockets from systemd,
+    /// then those of `--preserve-fds`. Must be called before this program opens any, since those would fill the gaps.
+    pub(super) fn inherited_descriptors(&self, activated: u16) -> Result<u32> {
+        let count = u32::from(activated) + u32::from(self.preserve_fds);
+        match (3..3 + count).find(|number| !Path::new(&format!("/proc/self/fd/{number}")).is_symlink()) {
+            Some(number) => Err(Error::refused(format!("descriptor {number} is not open; lower --preserve-fds"))),
+            None => Ok(count),
+        }
+    }
+
+    /// Fails if nobody would hold the master of the process's terminal.
+    pub(super) fn check_terminal(&self, terminal: bool, detach: bool) -> Result<()> {
+        if terminal && detach && self.console_socket.is_none() {
+            let message = "cannot allocate tty without a console socket when the runtime detaches: \
+                           pass --console-socket, or set process.terminal to false";
+            return Err(Error::refused(message));
+        }
+        Ok(())
+    }
+
+    /// Returns `master` unless it was sent to the console socket.
+    pub(super) fn deliver(&self, process: &Launched, mut master: Option<OwnedFd>) -> Result<Option<OwnedFd>> {
+        if let Some(socket) = &self.console_socket
+            && let Some(master) = master.take()
+        {
+            send(socket, "/dev/ptmx", &master)?;
+        }
+        if let Some(socket) = &self.pidfd_socket {
+            send(socket, "pidfd", &process.pidfd)?;
+        }
+        if let Some(path) = &self.pid_file {
+            let temporary = path.with_file_name(format!(".{}", path.file_name().unwrap_or_default().display()));
+            write_atomic(&temporary, path, process.pid.to_string().as_bytes(), 0o644, Durability::Unsynced)
+                .context(format_args!("write the PID file {}", path.display()))?;
+        }
+        Ok(master)
+    }
+
+    /// Removes the PID file of a process that failed to start.
+    pub(super) fn withdraw(&self) {
+        let _missing = self.pid_file.as_ref().map(std::fs::remove_file);
+    }
+}
+
+fn send(socket: &Path, name: &str, descriptor: &OwnedFd) -> Result<()> {
+    UnixStream::connect(socket)
+        .and_then(|stream| send_all(stream, name.as_bytes(), &[descriptor.as_fd()]))
+        .context(format_args!("send {name} to the socket {}", socket.display()))
+}

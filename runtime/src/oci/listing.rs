@@ -1,0 +1,103 @@
+//! The commands that describe containers, in runc's formats: `state`, `list` and `ps`.
+
+use std::fmt::Display;
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::cgroup;
+use crate::oci::arguments::{Format, Global};
+use crate::oci::container::Container;
+use crate::oci::error::{Context, Error, Result};
+use crate::oci::exec::split_id;
+use crate::oci::log::printable;
+use crate::spec::ContainerId;
+
+/// Prints a line. Unlike `println!`, it does not panic if the reader has gone.
+pub(super) fn print(line: impl Display) -> Result<()> {
+    io::stdout().write_all(format!("{line}\n").as_bytes()).context("write to standard output")
+}
+
+pub(super) fn state(container: &Container) -> Result<()> {
+    print(format_args!("{:#}", describe(container)))
+}
+
+fn describe(container: &Container) -> Value {
+    let record = &container.record;
+    let mut state = json!({
+        "ociVersion": record.oci_version,
+        "id": container.id,
+        "pid": container.pid(),
+        "status": container.status().to_string(),
+        "bundle": record.bundle.to_string_lossy(),
+        "rootfs": record.rootfs.to_string_lossy(),
+        "created": record.created,
+        // No other user can create a container.
+        "owner": "root",
+    });
+    if !record.annotations.is_empty() {
+        state["annotations"] = json!(record.annotations);
+    }
+    state
+}
+
+pub(super) fn list(global: &Global, format: Format, quiet: bool) -> Result<()> {
+    let mut ids: Vec<ContainerId> = match fs::read_dir(&global.root) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        entries => {
+            let entries = entries.context(format_args!("read {}", global.root.display()))?.flatten();
+            let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+            directories.filter_map(|entry| ContainerId::new(entry.file_name().to_str()?).ok()).collect()
+        }
+    };
+    ids.sort();
+    let mut states = Vec::new();
+    for id in ids {
+        match Container::open(&global.root, id) {
+            Ok(container) => states.push(describe(&container)),
+            Err(Error::NotFound) => {}
+            Err(error) => global.warn(error),
+        }
+    }
+    let cell = |value: &Value| value.as_str().map_or_else(|| value.to_string(), printable);
+    match format {
+        _ if quiet => states.iter().try_for_each(|state| print(cell(&state["id"]))),
+        Format::Json => print(if states.is_empty() { Value::Null } else { states.into() }),
+        Format::Table => {
+            let keys = ["id", "pid", "status", "bundle", "created", "owner"];
+            let rows = states.iter().map(|state| keys.map(|key| cell(&state[key])));
+            print_table(&[keys.map(str::to_uppercase)].into_iter().chain(rows).collect::<Vec<_>>())
+        }
+    }
+}
+
+fn print_table<const N: usize>(rows: &[[String; N]]) -> Result<()> {
+    let widths: [usize; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count() + 3).fold(12, usize::max));
+    rows.iter().try_for_each(|row| {
+        print(row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect::<String>().trim_end())
+    })
+}
+
+/// Prints the host PIDs of the container's processes, or their lines in the output of ps(1).
+pub(super) fn processes(global: &Global, format: Format, words: &[String]) -> Result<()> {
+    let (id, options) = split_id(words)?;
+    let pids = cgroup::all_pids(&Container::open(&global.root, id)?.record.cgroup);
+    if format == Format::Json {
+        return print(json!(pids));
+    }
+    let output =
+        Command::new("ps").args(options).args(options.is_empty().then_some("-ef")).output().context("run ps")?;
+    if !output.status.success() {
+        return Err(Error::refused(format!("ps failed: {}", String::from_utf8_lossy(&output.stderr).trim())));
+    }
+    let text = String::from_utf8_lossy(&output.stdout);
+    let header = text.lines().next().unwrap_or_default();
+    let column = header.split_whitespace().position(|title| title == "PID");
+    let column = column.ok_or(Error::refused("couldn't find PID field in ps output: select a PID column"))?;
+    let pid = |line: &str| line.split_whitespace().nth(column)?.parse::<u32>().ok();
+    let own = text.lines().filter(|line| pid(line).is_some_and(|pid| pids.contains(&pid)));
+    [header].into_iter().chain(own).try_for_each(|line| print(printable(line)))
+}

@@ -1,0 +1,29 @@
+//! Protects this program's file from containers (CVE-2019-5736). A process that enters a container is a fork of this
+//! program until it executes its command, so the container can reach the file through `/proc/PID/exe`.
+
+use std::ffi::{CString, OsString};
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+
+use rustix::fs::{CWD, StatVfsMountFlags, statvfs};
+use rustix::mount::{OpenTreeFlags, open_tree};
+
+use crate::sys;
+
+/// Executes this program again from a detached read-only mount of its file, which is cheaper than copying it. Returns
+/// `Ok` once the program runs from a read-only mount.
+pub(super) fn run_read_only() -> io::Result<()> {
+    if statvfs(PROGRAM)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        return Ok(());
+    }
+    let mount = open_tree(CWD, PROGRAM, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
+    sys::make_read_only(&mount)?;
+    let c_string = |text: OsString| CString::new(text.into_vec());
+    let arguments: Vec<CString> = std::env::args_os().map(c_string).collect::<Result<_, _>>()?;
+    let variable = |(name, value): (OsString, OsString)| c_string([name, "=".into(), value].into_iter().collect());
+    let environment: Vec<CString> = std::env::vars_os().map(variable).collect::<Result<_, _>>()?;
+    let Err(errno) = nix::unistd::fexecve(&mount, &arguments, &environment);
+    Err(errno.into())
+}
+
+const PROGRAM: &str = "/proc/self/exe";

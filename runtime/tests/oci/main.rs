@@ -1,0 +1,15 @@
+//! Tests of the OCI command line, on bundles with a static busybox. They need root.
+
+#![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
+
+mod bundle;
+mod cgroups;
+mod commands;
+mod console;
+mod exec;
+mod hooks;
+mod lifecycle;
+mod mounts;
+mod namespaces;
+mod process;
+mod setup;
