@@ -71,6 +71,11 @@ install_phase() {
     local before
     before=$(pids)
 
+    step the OCI command line with systemd cgroups
+    sh oci.sh /test/image.tar systemd
+    # The check for leftover files would find the empty state directory.
+    rmdir /run/shoal-runtime
+
     step restart the daemon
     systemctl daemon-reload
     systemctl stop shoald.service

@@ -32,7 +32,7 @@ mkdir -p "$root/test"
 tar -C "$root" -xf $base
 # The client alone, without dockerd.
 cp "$(command -v docker)" "$root/usr/local/bin"
-cp $here/{guest.sh,stack.yml} "$root/test"
+cp $here/{guest.sh,stack.yml} tests/scripts/v2-host/oci.sh "$root/test"
 cp target/debian/shoal_*.deb "$root/test/shoal.deb"
 cp target/debian/shoal_*.tar.gz "$root/test/shoal.tar.gz"
 tests/scripts/v2-host/archive.sh "$root/test/image.tar"

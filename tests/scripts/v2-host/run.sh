@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Boots a host whose cgroups are v2 alone, a small virtual machine with Debian's kernel and without KVM, and tries the
-# product there: limits, out of memory, devices, names, a published port, adoption. Needs `cargo build` before; as root.
+# product there: limits, out of memory, devices, names, a published port, adoption, the OCI command line.
+# Needs `cargo build` before; as root.
 # Usage: tests/scripts/v2-host/run.sh [FOLDER OF THE BINARIES]
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -33,7 +34,7 @@ PATH=$PATH:/usr/sbin:/sbin depmod -b "$root" "$version"
 cp /bin/busybox "$root/bin/"
 cp "$bin"/{shoald,shoal,shoal-runtime} "$root/shoal/"
 strip "$root"/shoal/*
-cp "$(command -v docker)" "$here/engine.sh" "$root/shoal/"
+cp "$(command -v docker)" "$here"/{engine,oci}.sh "$root/shoal/"
 { ldd "$root"/shoal/* 2>/dev/null || true; } | grep -o '/[^ ]*' | grep '^/lib' | sort -u | while read -r library; do
     mkdir -p "$root$(dirname "$library")"
     cp -L "$library" "$root$library"

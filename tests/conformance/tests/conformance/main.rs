@@ -5,6 +5,7 @@
 
 mod daemons;
 mod manual;
+mod runtime;
 mod scenario;
 mod verdict;
 
