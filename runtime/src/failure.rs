@@ -62,6 +62,10 @@ pub enum Failure {
 }
 
 impl Failure {
+    pub(crate) fn invalid(field: impl Into<String>, value: impl std::fmt::Display, remedy: impl Into<String>) -> Self {
+        Self::Invalid { field: field.into(), value: value.to_string(), remedy: remedy.into() }
+    }
+
     /// Whether the keeper could not parse the request, which is how an older keeper answers a newer kind of request.
     pub(crate) fn is_unknown_request(&self) -> bool {
         matches!(self, Self::Invalid { field, .. } if field == "request")

@@ -1,9 +1,13 @@
-//! The requests that format version 4 added, and the checks that keep an older keeper from ignoring newer options.
+//! The requests that format versions 4 and 5 added, and the checks that keep an older keeper from ignoring newer options.
 
+use std::os::fd::OwnedFd;
+
+use crate::client::connection::unexpected;
 use crate::client::{Keeper, KeeperError};
 use crate::failure::Failure;
 use crate::spec::{
     BindFlags, Blkio, ContainerId, ContainerSpec, MountKind, Namespace, NetworkNamespace, Realtime, Resources,
+    UserNamespace,
 };
 use crate::wire::Request;
 
@@ -30,9 +34,28 @@ impl Keeper {
         self.call_version_4("update", &Request::Update { id: id.clone(), resources: Box::new(resources.clone()) })
     }
 
+    /// Creates a network namespace for containers in `user`, whose root then has all privileges over it. The first call
+    /// creates `user` and mounts it at its path, where it stays until the caller unmounts it.
+    ///
+    /// # Errors
+    /// Fails if the mappings are invalid or differ from those of the namespace at that path.
+    pub fn create_network_namespace(&self, user: &UserNamespace) -> Result<OwnedFd, KeeperError> {
+        match self.call(&Request::CreateNetworkNamespace { user: user.clone() }) {
+            Ok(mut reply) => reply.descriptors.pop().ok_or_else(|| unexpected(&reply.response)),
+            Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => {
+                Err(too_old("option", "userns-remap"))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Fails if the keeper, left by a failed takeover, does not know all of the spec's options.
     pub(super) fn check_options(&self, spec: &ContainerSpec) -> Result<(), KeeperError> {
-        if needs_version_4(spec) && self.format_version()? < 4 {
+        let needs_version_5 = spec.namespaces.user.is_some() || spec.namespaces.network == NetworkNamespace::New;
+        let needed = if needs_version_5 { Some(5) } else { needs_version_4(spec).then_some(4) };
+        if let Some(needed) = needed
+            && self.format_version()? < needed
+        {
             return Err(too_old("container", spec.id.as_str()));
         }
         Ok(())

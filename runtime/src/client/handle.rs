@@ -298,7 +298,7 @@ impl Keeper {
         }
     }
 
-    fn call(&self, request: &Request) -> Result<Reply, KeeperError> {
+    pub(super) fn call(&self, request: &Request) -> Result<Reply, KeeperError> {
         self.shared.connection()?.call(request)
     }
 

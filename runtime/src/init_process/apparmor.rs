@@ -27,7 +27,10 @@ pub(super) fn prepare(process: &ProcessPlan, has_helpers: bool) -> Result<Option
     // the parent-death signal.
     let immediate = has_helpers || process.ends_with_keeper;
     let path = format!("/proc/thread-self/attr/apparmor/{}", if immediate { "current" } else { "exec" });
-    let attribute = File::options().write(true).open(&path).at(Stage::AppArmor, || path.clone())?;
+    let attribute = File::options()
+        .write(true)
+        .open(&path)
+        .at(Stage::AppArmor, || format!("{profile:?} needs a host with AppArmor enabled: {path}"))?;
     if immediate {
         return Ok(Some(PendingChange { attribute, profile: profile.clone() }));
     }

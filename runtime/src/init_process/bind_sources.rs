@@ -1,69 +1,95 @@
-//! Opens the sources of a container's mounts (host paths, its cgroup directories, image layers and another container's
-//! `/dev/shm`) as detached mounts, which disappear when their descriptors close.
+//! Opens the sources of a container's mounts (host paths, image layers and another container's `/dev/shm`) as detached
+//! mounts, while the process still has the host's privileges.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
 
-use rustix::fs::{CWD, OFlags};
-use rustix::mount::{OpenTreeFlags, open_tree};
+use rustix::fs::OFlags;
+use rustix::process::fchdir;
 
 use crate::failure::{Stage, StartFailure};
-use crate::init_process::failure::AtStage;
-use crate::init_process::mounts::{clone_mount, read_only_unless};
-use crate::init_process::overlay::{open_directory, open_layers};
+use crate::init_process::detached::{attach, clone_mount, clone_path, is_directory, new_mount, open_directory};
+use crate::init_process::failure::{AtStage, stage_failure};
+use crate::init_process::overlay::open_layers;
 use crate::init_process::root::Root;
-use crate::plan::{PlannedKind, StartPlan};
-use crate::spec::{BindFlags, BindMount, Propagation};
-use crate::sys::{self, MountAttributes, Propagate, SingleThread};
+use crate::init_process::user_namespace::{self, Remap};
+use crate::plan::{PlannedBind, PlannedKind, StartPlan};
+use crate::sys::{self, Propagate, SingleThread};
 
-/// Detached mounts that are ready to be attached.
+/// Detached mounts that are ready to be attached, by the position of their mount in the plan.
 #[derive(Debug, Default)]
-pub(super) struct BindSources {
-    /// By target.
-    pub(super) binds: HashMap<PathBuf, OwnedFd>,
-    /// One per cgroup directory: the hierarchy's name and the mount.
-    pub(super) cgroups: Vec<(String, OwnedFd)>,
-}
+pub(super) struct BindSources(BTreeMap<usize, OwnedFd>);
+
+/// The positions of the sources that `BindSources::stage` has attached.
+pub(super) struct Staged(Vec<usize>);
 
 impl BindSources {
-    /// Opens everything that the plan names, except overlays. `joins` has a pidfd for each namespace to join.
+    /// Opens the sources on the host. `ipc_owner` is the container whose IPC namespace is joined, and `user` the user
+    /// namespace.
     pub(super) fn open(
         single: &SingleThread,
         plan: &StartPlan,
-        joins: &[(i32, OwnedFd)],
+        ipc_owner: Option<&OwnedFd>,
+        user: Option<&OwnedFd>,
     ) -> Result<Self, StartFailure> {
         let mut sources = Self::default();
-        let ipc_owner = joins.iter().find(|(flag, _)| *flag == libc::CLONE_NEWIPC);
-        for mount in &plan.mounts {
+        for (index, mount) in plan.mounts.iter().enumerate() {
             let source = match (&mount.kind, ipc_owner) {
-                (PlannedKind::Bind(bind), _) => open_bind(bind)?,
-                (PlannedKind::JoinedShm, Some((_, pidfd))) => {
+                (PlannedKind::Bind(bind), _) if !bind.in_root => open_bind(single, bind, user)?,
+                (PlannedKind::JoinedShm, Some(pidfd)) => {
                     open_shm(single, pidfd).at(Stage::Mount, || "the other container's /dev/shm".to_owned())?
-                }
-                (PlannedKind::Cgroups { writable }, _) => {
-                    sources.cgroups = open_cgroups(plan, *writable)?;
-                    continue;
                 }
                 _ => continue,
             };
-            sources.binds.insert(mount.target.clone(), source);
+            sources.0.insert(index, source);
         }
         Ok(sources)
     }
 
     /// Adds the overlay mounts. Must run in the container's mount namespace, before its root is mounted.
-    pub(super) fn open_overlays(&mut self, plan: &StartPlan) -> Result<(), StartFailure> {
-        for mount in &plan.mounts {
+    pub(super) fn open_overlays(&mut self, plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<(), StartFailure> {
+        for (index, mount) in plan.mounts.iter().enumerate() {
             let PlannedKind::Overlay(overlay) = &mount.kind else { continue };
             let subpath = overlay.subpath.as_deref().unwrap_or(Path::new("/"));
             let detail = || format!("path {subpath:?} of the image for {}", mount.target.display());
-            let source = open_layers(overlay, &plan.rootfs.mountpoint).at(Stage::Mount, detail)?;
-            self.binds.insert(mount.target.clone(), source);
+            self.0.insert(index, open_layers(overlay, &plan.rootfs.mountpoint, remap).at(Stage::Mount, detail)?);
         }
         Ok(())
+    }
+
+    pub(super) fn take(&mut self, index: usize) -> Option<OwnedFd> {
+        self.0.remove(&index)
+    }
+
+    /// Attaches the sources and the root in a tmpfs that becomes the working directory, before the process enters a user
+    /// namespace. There, it could not search the host's directories. Copying the mount namespace keeps the working
+    /// directory, and locks the mounts' flags and submounts against the container's root.
+    pub(super) fn stage(self, root: Root) -> io::Result<Staged> {
+        let root_copy = clone_mount(&root, true)?;
+        let staging = Root::new(new_mount("tmpfs", &[("mode", "755")], 0)?);
+        attach(&staging, &root)?;
+        attach(root_copy, staging.directory(Path::new(STAGED_ROOT))?)?;
+        for (index, source) in &self.0 {
+            let name = index.to_string();
+            let name = Path::new(&name);
+            attach(source, if is_directory(source)? { staging.directory(name)? } else { staging.file(name)? })?;
+        }
+        fchdir(&staging)?;
+        Ok(Staged(self.0.into_keys().collect()))
+    }
+}
+
+impl Staged {
+    /// Returns the sources and the root in the new mount namespace. The root is on its mountpoint again.
+    pub(super) fn reopen(self) -> io::Result<(BindSources, Root)> {
+        let sources = self.0.into_iter().map(|index| Ok((index, clone_path(index.to_string(), true)?)));
+        let sources = BindSources(sources.collect::<io::Result<_>>()?);
+        let root = clone_path(STAGED_ROOT, true)?;
+        attach(&root, open_directory(".")?)?;
+        Ok((sources, Root::new(root)))
     }
 }
 
@@ -71,66 +97,38 @@ impl BindSources {
 fn open_shm(single: &SingleThread, pidfd: &OwnedFd) -> io::Result<OwnedFd> {
     let own = File::open("/proc/self/ns/mnt")?;
     sys::join_namespaces(single, pidfd, libc::CLONE_NEWNS)?;
-    let root = Root::new(open_directory(Path::new("/"))?);
+    let root = Root::new(open_directory("/")?);
     let mount = clone_mount(root.open_no_symlinks(Path::new("/dev/shm"), OFlags::PATH | OFlags::DIRECTORY)?, false)?;
     sys::join_namespaces(single, &own, libc::CLONE_NEWNS)?;
-    sys::set_attributes(&mount, MountAttributes { propagation: Some(Propagate::Private), ..Default::default() })?;
+    sys::set_attributes(&mount, Propagate::Private.change(false))?;
     Ok(mount)
 }
 
-fn open_bind(bind: &BindMount) -> Result<OwnedFd, StartFailure> {
-    let detail = || format!("bind source {}", bind.source.display());
-    let mount = clone_source(bind).at(Stage::Mount, detail)?;
-    let (propagation, recursive) = match bind.propagation {
-        Propagation::Private => (Propagate::Private, false),
-        Propagation::Rprivate => (Propagate::Private, true),
-        Propagation::Slave => (Propagate::Slave, false),
-        Propagation::Rslave => (Propagate::Slave, true),
-        Propagation::Shared => (Propagate::Shared, false),
-        Propagation::Rshared => (Propagate::Shared, true),
-    };
-    let change = MountAttributes { propagation: Some(propagation), recursive, ..MountAttributes::default() };
-    sys::set_attributes(&mount, change).at(Stage::Mount, detail)?;
-    let BindFlags { nosuid, nodev, noexec } = bind.flags;
-    let flags = [(nosuid, sys::ATTR_NOSUID), (nodev, sys::ATTR_NODEV), (noexec, sys::ATTR_NOEXEC)];
-    let set =
-        flags.iter().fold(read_only_unless(!bind.read_only), |set, (on, flag)| if *on { set | flag } else { set });
-    if set != 0 {
-        // Set these while the mount is detached, so the container can never use it without them.
-        let change = MountAttributes { set, recursive: !bind.writable_below, ..MountAttributes::default() };
-        sys::set_attributes(&mount, change).at(Stage::Mount, detail)?;
-    }
+fn open_bind(single: &SingleThread, bind: &PlannedBind, user: Option<&OwnedFd>) -> Result<OwnedFd, StartFailure> {
+    let mount = configure(bind, clone_source(bind))?;
+    let Some(id_map) = &bind.id_map else { return Ok(mount) };
+    let detail = || format!("mapping the IDs of {}, which its file system must support", bind.source.display());
+    let own = id_map.mappings.as_ref().map(|mappings| user_namespace::create(single, mappings));
+    let own = own.transpose().at(Stage::Mount, detail)?;
+    let namespace = own.as_ref().or(user).ok_or_else(|| stage_failure(Stage::Protocol, "a mount has no mappings"))?;
+    sys::map_ids(&mount, namespace.as_fd(), id_map.recursive).at(Stage::Mount, detail)?;
     Ok(mount)
 }
 
-fn clone_source(bind: &BindMount) -> io::Result<OwnedFd> {
-    let Some(base) = &bind.beneath else { return Ok(clone_tree(&bind.source, bind.recursive)?) };
+/// Opens a source that is in the container.
+pub(super) fn open_in_root(root: &Root, bind: &PlannedBind) -> Result<OwnedFd, StartFailure> {
+    configure(bind, root.open(&bind.source, OFlags::PATH).and_then(|source| clone_mount(source, bind.recursive)))
+}
+
+fn configure(bind: &PlannedBind, mount: io::Result<OwnedFd>) -> Result<OwnedFd, StartFailure> {
+    let apply = |mount| bind.changes.iter().try_for_each(|change| sys::set_attributes(&mount, *change)).map(|()| mount);
+    mount.and_then(apply).at(Stage::Mount, || format!("bind source {}", bind.source.display()))
+}
+
+fn clone_source(bind: &PlannedBind) -> io::Result<OwnedFd> {
+    let Some(base) = &bind.beneath else { return clone_path(&bind.source, bind.recursive) };
     let subpath = Path::new("/").join(bind.source.strip_prefix(base).map_err(io::Error::other)?);
     clone_mount(Root::new(open_directory(base)?).open_no_symlinks(&subpath, OFlags::PATH)?, bind.recursive)
 }
 
-fn open_cgroups(plan: &StartPlan, writable: bool) -> Result<Vec<(String, OwnedFd)>, StartFailure> {
-    let location = &plan.cgroup.location;
-    location
-        .directories
-        .iter()
-        .map(|(directory, names)| {
-            let detail = || format!("cgroup {}", directory.display());
-            let mount = clone_tree(directory, false).at(Stage::Mount, detail)?;
-            let change = MountAttributes {
-                set: read_only_unless(writable) | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC,
-                // Under systemd the source is shared, and mounts on top of the copy would appear on the host.
-                propagation: Some(Propagate::Private),
-                ..MountAttributes::default()
-            };
-            sys::set_attributes(&mount, change).at(Stage::Mount, detail)?;
-            let name = names.join(",");
-            Ok((name.strip_prefix("name=").unwrap_or(&name).to_owned(), mount))
-        })
-        .collect()
-}
-
-fn clone_tree(path: &Path, recursive: bool) -> rustix::io::Result<OwnedFd> {
-    let below = if recursive { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
-    open_tree(CWD, path, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | below)
-}
+const STAGED_ROOT: &str = "root";

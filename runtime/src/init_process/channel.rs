@@ -1,10 +1,11 @@
-//! The socket between the keeper and a child. The keeper sends a task and the child sends reports. Both ends are the
-//! same build, except that a created container can outlast a takeover, so `ToChild::Go` and the reports after it must
-//! stay compatible.
+//! The socket between a child and its parent, which sends a task and receives reports. Both ends are the same build,
+//! except that a created container can outlast an upgrade, so `ToChild::Go` and the reports after it must stay
+//! compatible.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroup::CgroupLocation;
@@ -24,7 +25,7 @@ pub(crate) struct ChildTask {
 /// Creates a container, starts an exec process in one, or runs its hooks on the host.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Work {
-    /// After the streams come a pidfd for each of the plan's joins and, if it has hooks, the socket to their runner.
+    /// After the streams come a pidfd for each container that the plan joins and, if it has hooks, the socket to their runner.
     Start { plan: Box<StartPlan>, entry: CgroupEntry },
     /// The last descriptor is the container's pidfd.
     Join(Box<ExecPlan>),
@@ -37,7 +38,7 @@ pub(crate) enum Work {
 pub(crate) struct HookRun {
     pub(crate) plan: HookPlan,
     pub(crate) stages: Vec<HookStage>,
-    /// The host PID of the container's init process.
+    /// The host PID of the container's init process. While the container is being created, that process sends it.
     pub(crate) pid: u32,
 }
 
@@ -58,6 +59,8 @@ pub(crate) enum ToChild {
     Task(Box<ChildTask>),
     /// Execute the command.
     Go,
+    /// Outlive the parent, and wait for `Go` at the gate.
+    Detach,
 }
 
 /// Messages from a child to the keeper. After `Executing`, EOF on the socket means that exec succeeded.
@@ -65,13 +68,17 @@ pub(crate) enum ToChild {
 pub(crate) enum FromChild {
     /// The pre-forked child is waiting in its own cgroup.
     Parked,
+    /// The child is exiting. This process, whose pidfd is attached, is the parent's child too and takes its place.
+    Forked {
+        pid: u32,
+    },
     /// Setup is complete. The terminal master is attached if there is one.
     Built,
     Executing,
     Failed(StartFailure),
 }
 
-/// The child's blocking end of the socket.
+/// A blocking end of the socket.
 #[derive(Debug)]
 pub(crate) struct Channel {
     socket: OwnedFd,
@@ -83,8 +90,13 @@ impl Channel {
         Self { socket, decoder: Decoder::default() }
     }
 
-    /// Waits for the keeper's next message and its descriptors. Fails if the keeper has exited.
+    /// Waits for the parent's next message and its descriptors. Fails if the parent has exited.
     pub(crate) fn wait(&mut self) -> io::Result<(ToChild, Vec<OwnedFd>)> {
+        self.receive()
+    }
+
+    /// Waits for the next message. Fails with `UnexpectedEof` once the other end is closed.
+    pub(crate) fn receive<T: DeserializeOwned>(&mut self) -> io::Result<(T, Vec<OwnedFd>)> {
         let mut buffer = vec![0; READ_BYTES];
         loop {
             if let Some(frame) = self.decoder.next().map_err(io::Error::other)? {
@@ -98,8 +110,8 @@ impl Channel {
         }
     }
 
-    /// Sends a report to the keeper. Fails if the keeper has exited.
-    pub(crate) fn report(&self, message: &FromChild, descriptor: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    /// Sends a message. Fails if the other end is closed.
+    pub(crate) fn report(&self, message: &impl Serialize, descriptor: Option<BorrowedFd<'_>>) -> io::Result<()> {
         let descriptors = descriptor.as_slice();
         let frame =
             Frame { kind: Kind::Response, sequence: 0, body: serde_json::to_vec(message)?, descriptors: Vec::new() };

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::net::UnixListener;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rustix::fs::Mode;
@@ -13,11 +14,9 @@ use super::command::Never;
 use super::prepared::PreparedProcess;
 use crate::cgroup::{self, CgroupLocation, Step};
 use crate::failure::{Stage, StartFailure};
-use crate::init_process::apparmor::PendingChange;
 use crate::init_process::channel::{Channel, ChildTask, FromChild, ToChild, Work};
 use crate::init_process::failure::{AtStage, cgroup_failure, stage_failure};
-use crate::init_process::stdio::Streams;
-use crate::init_process::{apparmor, command, credentials, hooks, init, join, start};
+use crate::init_process::{command, credentials, hooks, init, join, scheduling, start, stdio};
 use crate::spec::HookStage;
 use crate::sys::{self, SingleThread};
 
@@ -28,101 +27,170 @@ pub(crate) struct PreforkCgroup {
     pub(crate) location: CgroupLocation,
 }
 
-/// Runs a child. It never returns: the process either exits or execs the command.
+/// Runs a child of the keeper. It never returns: the process either exits or execs the command.
 pub(crate) fn child_main(single: &SingleThread, control: OwnedFd, prefork_cgroup: Option<&PreforkCgroup>) -> ! {
+    run_child(control, 0, Vec::new(), |channel| {
+        if let Some(prefork_cgroup) = prefork_cgroup {
+            cgroup::apply(&prefork_cgroup.steps)
+                .and_then(|()| cgroup::enter(&prefork_cgroup.location))
+                .map_err(|error| cgroup_failure(&error))?;
+            report(channel, &FromChild::Parked)?;
+        }
+        let (message, descriptors) = channel.wait().at(Stage::Protocol, || "waiting for a task".to_owned())?;
+        let ToChild::Task(task) = message else {
+            return Err(stage_failure(Stage::Protocol, "the keeper sent no task"));
+        };
+        let ChildTask { work, stdio } = *task;
+        let mut descriptors = descriptors.into_iter();
+        if !matches!(work, Work::Hooks(_)) {
+            stdio::install(stdio, &mut descriptors)?;
+        }
+        perform(single, channel, work, descriptors, None)
+    })
+}
+
+/// Resets the state inherited from the parent, runs `body`, and reports its failure. All descriptors are closed except
+/// the standard streams, the `preserved` ones after them, the control socket and those in `keep`.
+pub(super) fn run_child(
+    control: OwnedFd,
+    preserved: u32,
+    mut keep: Vec<u32>,
+    body: impl FnOnce(&mut Channel) -> Result<Never, StartFailure>,
+) -> ! {
     let outcome = catch_unwind(AssertUnwindSafe(|| -> io::Result<()> {
-        let mut channel = detach_from_keeper(&control)?;
-        let Err(failure) = run(single, &mut channel, prefork_cgroup);
+        // This process holds a copy of its parent's memory, so no container process may inspect it before exec.
+        set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+        sys::reset_signals()?;
+        umask(Mode::empty());
+        // Close the parent's descriptors by number. Their owning values are never dropped in the child.
+        keep.push(control.as_raw_fd().cast_unsigned());
+        keep.sort_unstable();
+        let mut first = FIRST_DESCRIPTOR.saturating_add(preserved);
+        for number in keep {
+            sys::close_descriptors_between(first, number)?;
+            first = first.max(number + 1);
+        }
+        sys::close_descriptors_from(first)?;
+        let mut channel = Channel::new(control);
+        let Err(failure) = body(&mut channel);
         channel.report(&FromChild::Failed(failure), None)
     }));
-    // If the report failed, the keeper has exited. Exit without running the destructors of state copied from the
-    // keeper.
+    // If the report failed, the parent has exited. Exit without running the destructors of state copied from it.
     sys::exit_now(if matches!(outcome, Ok(Ok(()))) { 1 } else { EXIT_UNREPORTED })
 }
 
-/// Resets the state inherited from the keeper and closes all of its descriptors except the control socket.
-fn detach_from_keeper(control: &OwnedFd) -> io::Result<Channel> {
-    // This process holds a copy of the keeper's memory, so no container process may inspect it before exec.
-    set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    sys::reset_signals()?;
-    umask(Mode::empty());
-    // Close the keeper's descriptors by number. Their owning values are never dropped in the child.
-    let control = rustix::io::fcntl_dupfd_cloexec(control, FIRST_DESCRIPTOR.cast_signed())?;
-    let number = control.as_raw_fd().cast_unsigned();
-    sys::close_descriptors_between(FIRST_DESCRIPTOR, number)?;
-    sys::close_descriptors_from(number + 1)?;
-    Ok(Channel::new(control))
-}
-
-fn run(
+/// Does `work`, with the descriptors that it describes. The start of a created container may come through `gate`.
+pub(super) fn perform(
     single: &SingleThread,
     channel: &mut Channel,
-    prefork_cgroup: Option<&PreforkCgroup>,
+    work: Work,
+    mut descriptors: impl Iterator<Item = OwnedFd>,
+    gate: Option<UnixListener>,
 ) -> Result<Never, StartFailure> {
-    if let Some(prefork_cgroup) = prefork_cgroup {
-        cgroup::apply(&prefork_cgroup.steps)
-            .and_then(|()| cgroup::enter(&prefork_cgroup.location))
-            .map_err(|error| cgroup_failure(&error))?;
-        report(channel, &FromChild::Parked)?;
-    }
-    let (message, descriptors) = channel.wait().at(Stage::Protocol, || "waiting for a task".to_owned())?;
-    let ToChild::Task(task) = message else { return Err(stage_failure(Stage::Protocol, "the keeper sent no task")) };
-    let ChildTask { work, stdio } = *task;
-    let mut descriptors = descriptors.into_iter();
-    let streams = Streams::take(stdio, &mut descriptors)?;
-    // Start a new session to detach from the keeper's terminal and process group.
-    setsid().at(Stage::Terminal, || "creating a session".to_owned())?;
-    match sys::new_session_keyring() {
-        Err(error) if error.raw_os_error() != Some(libc::ENOSYS) => {
-            return Err(error).at(Stage::Namespace, || "creating a session keyring".to_owned());
-        }
-        _ => {}
-    }
-    let (profile_change, prepared) = match work {
+    // Outside a user namespace, only the host's root can give the pipes to the root inside.
+    let chown_pipes = |root: Option<(u32, u32)>| root.map_or(Ok(()), |(uid, gid)| stdio::chown_pipes(uid, Some(gid)));
+    let mut prepared = match work {
         Work::Start { plan, entry } => {
-            let change = apparmor::prepare(&plan.process, plan.init || plan.hooks.is_some())?;
-            (change, start::start(single, *plan, entry, descriptors)?)
+            chown_pipes(plan.namespaces.root_ids())?;
+            start::start(single, channel, *plan, entry, descriptors)?
         }
         Work::Join(plan) => {
             let pidfd =
                 descriptors.next().ok_or_else(|| stage_failure(Stage::Protocol, "the task has no pidfd attached"))?;
-            (apparmor::prepare(&plan.process, false)?, join::join(single, *plan, &pidfd)?)
+            chown_pipes(plan.root_ids)?;
+            join::join(single, *plan, &pidfd)?
         }
         Work::Hooks(work) => {
             hooks::run_on_host(&work, descriptors.next());
             sys::exit_now(0)
         }
     };
-    let master = prepared.terminal.as_ref().map(|terminal| terminal.master().as_fd());
+    // Start a new session to detach from the parent's terminal and process group.
+    setsid().at(Stage::Terminal, || "creating a session".to_owned())?;
+    let terminal = prepared.terminal.take();
+    match &terminal {
+        Some(terminal) => stdio::install_terminal(terminal.peer(), prepared.identity.uid)?,
+        None if prepared.identity.uid != 0 => stdio::chown_pipes(prepared.identity.uid, None)?,
+        None => {}
+    }
+    scheduling::apply(&prepared.process)?;
+    if gate.is_some() {
+        command::check(&prepared.process)?;
+        // As PID 1, the process would ignore these signals while it waits.
+        sys::exit_on_termination_signals();
+    }
+    let first_private = FIRST_DESCRIPTOR.saturating_add(prepared.process.options.preserved_descriptors);
+    sys::close_on_exec_from(first_private).at(Stage::Execute, || "closing descriptors".to_owned())?;
+    // A seccomp listener expects its descriptor while the container is being created.
+    let is_confined = prepared.listener.is_some();
+    if is_confined {
+        confine(&mut prepared)?;
+    }
+    let master = terminal.as_ref().map(|terminal| terminal.master().as_fd());
     channel.report(&FromChild::Built, master).at(Stage::Protocol, || "reporting".to_owned())?;
-    let (ToChild::Go, _) = channel.wait().at(Stage::Protocol, || "waiting for the start".to_owned())? else {
-        return Err(stage_failure(Stage::Protocol, "the keeper sent no start request"));
-    };
-    drop_privileges_and_exec(single, channel, prepared, &streams, profile_change)
+    drop(terminal);
+    wait_for_start(channel, gate).at(Stage::Protocol, || "waiting for the start".to_owned())?;
+    execute(single, channel, prepared, is_confined)
 }
 
-/// Drops privileges and execs the command. The order matters because each step gives up privileges.
-fn drop_privileges_and_exec(
+/// Returns when the parent, or whoever connects to the gate after the parent has detached, sends `Go`.
+fn wait_for_start(channel: &mut Channel, gate: Option<UnixListener>) -> io::Result<()> {
+    match (channel.wait()?.0, gate) {
+        (ToChild::Go, _) => Ok(()),
+        (ToChild::Detach, Some(gate)) => loop {
+            *channel = Channel::new(gate.accept()?.0.into());
+            if let Ok((ToChild::Go, _)) = channel.wait() {
+                return Ok(());
+            }
+        },
+        _ => Err(io::Error::other("the parent sent no start request")),
+    }
+}
+
+fn execute(
     single: &SingleThread,
     channel: &Channel,
-    prepared: PreparedProcess,
-    streams: &Streams,
-    profile_change: Option<PendingChange>,
+    mut prepared: PreparedProcess,
+    is_confined: bool,
 ) -> Result<Never, StartFailure> {
-    let PreparedProcess { mut process, identity, terminal, init, hooks } = prepared;
-    streams.install(terminal, &identity)?;
-    umask(Mode::from_raw_mode(UMASK));
-    if init {
+    // The seccomp filter may forbid the report, so it comes first, unless it has to confirm a later step: that the hooks
+    // have finished, or that the keeper outlived the setting of the parent-death signal.
+    let stages = [HookStage::StartContainer];
+    let has_hooks = prepared.hooks.as_ref().is_some_and(|plan| plan.of(&stages).next().is_some());
+    let reports_last = has_hooks || prepared.process.ends_with_keeper;
+    if !reports_last {
+        report(channel, &FromChild::Executing)?;
+    }
+    if !is_confined {
+        confine(&mut prepared)?;
+    }
+    if let Some(plan) = prepared.hooks.as_ref().filter(|_| has_hooks) {
+        hooks::run(plan, &stages, std::process::id())?;
+    }
+    if reports_last {
+        report(channel, &FromChild::Executing)?;
+    }
+    if prepared.init {
+        init::supervise(single, prepared.process.terminal)?;
+    }
+    command::execute(&prepared.process, &prepared.identity)
+}
+
+/// Drops privileges. The order matters because each step gives up some.
+fn confine(prepared: &mut PreparedProcess) -> Result<(), StartFailure> {
+    let PreparedProcess { process, identity, init, profile_change, listener, .. } = prepared;
+    umask(Mode::from_raw_mode(process.options.umask.unwrap_or(UMASK)));
+    if *init {
         init::set_process_title(&process.args);
     }
-    if init && identity.uid != 0 {
+    if *init && identity.uid != 0 {
         // Exec would clear these sets for a non-root user, but the init never execs.
         let sets = &mut process.capabilities;
         (sets.effective, sets.permitted) = (sets.ambient, sets.ambient);
     }
-    credentials::set_rlimits(&process)?;
-    credentials::drop_privileges(&process, &identity)?;
-    if let Some(change) = profile_change {
+    credentials::set_rlimits(process)?;
+    credentials::drop_privileges(process, identity, listener.take())?;
+    if let Some(change) = profile_change.take() {
         change.apply()?;
     }
     if process.ends_with_keeper {
@@ -130,15 +198,7 @@ fn drop_privileges_and_exec(
         set_parent_process_death_signal(Some(Signal::KILL))
             .at(Stage::Execute, || "setting the parent-death signal".to_owned())?;
     }
-    if let Some(plan) = &hooks {
-        hooks::run(plan, &[HookStage::StartContainer], std::process::id())?;
-    }
-    report(channel, &FromChild::Executing)?;
-    sys::close_on_exec_from(FIRST_DESCRIPTOR).at(Stage::Execute, || "closing descriptors".to_owned())?;
-    if init {
-        init::supervise(single, process.terminal)?;
-    }
-    command::execute(&process, &identity)
+    Ok(())
 }
 
 fn report(channel: &Channel, message: &FromChild) -> Result<(), StartFailure> {

@@ -2,6 +2,7 @@
 
 use std::ffi::{CStr, CString};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 
 use crate::defaults;
 use crate::failure::{Stage, StartFailure};
@@ -17,23 +18,37 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
     if !environment.iter().any(|pair| pair.starts_with("HOME=")) {
         environment.push(format!("HOME={}", identity.home));
     }
-    let name = process.args.first().map(String::as_str).unwrap_or_default();
     let arguments = c_strings(&process.args)?;
     let strings = c_strings(&environment)?;
     let (arguments, strings): (Vec<&CStr>, Vec<&CStr>) =
         (arguments.iter().map(CString::as_c_str).collect(), strings.iter().map(CString::as_c_str).collect());
-    let try_path = |path: &str| -> io::Error {
-        match CString::new(path) {
-            Ok(path) => sys::execute(&path, &arguments, &strings),
-            Err(_) => io::Error::from_raw_os_error(libc::EINVAL),
-        }
-    };
+    search(process, |path| Err(sys::execute(&CString::new(path)?, &arguments, &strings)))
+}
+
+/// Fails as `execute` would if the command is missing or is not executable by anyone.
+pub(super) fn check(process: &ProcessPlan) -> Result<(), StartFailure> {
+    if process.args.is_empty() {
+        return Ok(());
+    }
+    search(process, |path| {
+        let metadata = std::fs::metadata(path)?;
+        let is_executable = metadata.is_file() && metadata.mode() & 0o111 != 0;
+        if is_executable { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EACCES)) }
+    })
+}
+
+/// Returns the first success of `try_path` on the paths that the command may have.
+fn search<T>(process: &ProcessPlan, try_path: impl Fn(&str) -> io::Result<T>) -> Result<T, StartFailure> {
+    let name = process.args.first().ok_or_else(|| stage_failure(Stage::Execute, "the container has no process"))?;
     if name.contains('/') {
-        return Err(explicit_failure(name, &try_path(name)));
+        return try_path(name).map_err(|error| explicit_failure(name, &error));
     }
     let (mut forbidden, mut incomplete) = (None, None);
-    for candidate in candidates(name, &environment) {
-        let error = try_path(&candidate);
+    for candidate in candidates(name, &process.env) {
+        let error = match try_path(&candidate) {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
         match error.raw_os_error() {
             // As with execvp(3), a later directory may have a file of this name that can be executed.
             Some(libc::ENOENT | libc::ENOTDIR) => incomplete = incomplete.or_else(|| explain_missing(&candidate)),

@@ -1,15 +1,15 @@
-//! A process's pseudo-terminal. The master goes to the keeper, and the peer becomes stdin, stdout and stderr.
+//! A process's pseudo-terminal. The master goes to the parent, and the peer becomes stdin, stdout and stderr.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{Mode, OFlags, fstat, major, openat};
-use rustix::mount::{OpenTreeFlags, open_tree};
+use rustix::fs::{OFlags, fstat, major};
 use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::failure::{Stage, StartFailure};
+use crate::init_process::detached::{attach, clone_mount, has_magic};
+use crate::init_process::devices::mount_point;
 use crate::init_process::failure::{AtStage, stage_failure};
-use crate::init_process::mounts::{Devices, attach, has_magic};
 use crate::init_process::root::Root;
 use crate::plan::ProcessPlan;
 use crate::sys;
@@ -44,26 +44,20 @@ impl Terminal {
         Ok(Self { master, peer })
     }
 
-    /// Returns the end that the keeper holds.
+    /// Returns the end that the parent holds.
     pub(super) fn master(&self) -> &OwnedFd {
         &self.master
     }
 
     /// Returns the end that the process uses.
-    pub(super) fn into_peer(self) -> OwnedFd {
-        self.peer
+    pub(super) fn peer(&self) -> &OwnedFd {
+        &self.peer
     }
 
     /// Bind-mounts the terminal at `/dev/console`.
-    pub(super) fn bind_console(&self, devices: &Devices) -> Result<(), StartFailure> {
-        let detail = || "/dev/console".to_owned();
-        let flags = OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::WRONLY | OFlags::CLOEXEC;
-        openat(&devices.0, "console", flags, Mode::from_raw_mode(0o600)).at(Stage::Terminal, detail)?;
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let target = openat(&devices.0, "console", flags, Mode::empty()).at(Stage::Terminal, detail)?;
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
-        let mount = open_tree(self.peer.as_fd(), "", flags).at(Stage::Terminal, detail)?;
-        attach(&mount, &target).at(Stage::Terminal, detail)
+    pub(super) fn bind_console(&self, dev: &OwnedFd) -> Result<(), StartFailure> {
+        let bind = || attach(clone_mount(&self.peer, false)?, mount_point(dev, "console".as_ref())?);
+        bind().at(Stage::Terminal, || "/dev/console".to_owned())
     }
 }
 

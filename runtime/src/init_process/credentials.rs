@@ -14,14 +14,37 @@ use crate::capability::CapabilitySet;
 use crate::defaults;
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::failure::AtStage;
+use crate::init_process::seccomp::{Listener, install_filter};
 use crate::init_process::user::ResolvedUser;
 use crate::plan::ProcessPlan;
 use crate::spec::{Rlimit, RlimitKind};
-use crate::sys::{self, Instruction};
+use crate::sys;
 
-/// Sets `oom_score_adj`. Must run while `/proc` is still the host's.
-pub(super) fn set_oom_score_adj(process: &ProcessPlan) -> Result<(), StartFailure> {
-    let score = process.oom_score_adj;
+/// Returns the capabilities that this process can pass on.
+pub(crate) fn own_capabilities() -> CapabilitySet {
+    rustix::thread::capabilities(None)
+        .map_or(CapabilitySet::EMPTY, |sets| CapabilitySet::from_bits(sets.permitted.bits()))
+}
+
+/// Does what needs the host's `/proc` or its root user, before any namespace is entered. The rlimits are only raised,
+/// because low ones would hinder the setup.
+pub(super) fn use_host_privileges(process: &ProcessPlan) -> Result<(), StartFailure> {
+    // The keyring counts against the quota of its creator, which is small except for the host's root.
+    match (!process.options.keeps_keyring).then(sys::new_session_keyring) {
+        Some(Err(error)) if error.raw_os_error() != Some(libc::ENOSYS) => {
+            return Err(error).at(Stage::Namespace, || "creating a session keyring".to_owned());
+        }
+        _ => {}
+    }
+    for limit in &process.rlimits {
+        if getrlimit(resource(limit.kind)).maximum.is_some_and(|now| now < limit.hard) {
+            set_rlimit(limit, limit.hard)?;
+        }
+    }
+    process.oom_score_adj.map_or(Ok(()), set_oom_score_adj)
+}
+
+fn set_oom_score_adj(score: i32) -> Result<(), StartFailure> {
     match std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             Err(error).at(Stage::Rlimit, || format!("oom_score_adj {score}: lowering it needs CAP_SYS_RESOURCE"))
@@ -30,34 +53,41 @@ pub(super) fn set_oom_score_adj(process: &ProcessPlan) -> Result<(), StartFailur
     }
 }
 
-/// Applies the plan's rlimits, and the default open-file limit unless the plan has its own.
+/// Applies the plan's rlimits.
 pub(super) fn set_rlimits(process: &ProcessPlan) -> Result<(), StartFailure> {
-    // Raising the hard limit needs a capability that root lacks on some hosts.
-    let hard = defaults::OPEN_FILES_HARD.min(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX));
-    let open_files = Rlimit { kind: RlimitKind::Nofile, soft: defaults::OPEN_FILES_SOFT.min(hard), hard };
-    let needs_default = process.rlimits.iter().all(|limit| limit.kind != RlimitKind::Nofile);
-    for limit in process.rlimits.iter().chain(needs_default.then_some(&open_files)) {
-        let finite = |value: u64| (value != u64::MAX).then_some(value);
-        let wanted = rustix::process::Rlimit { current: finite(limit.soft), maximum: finite(limit.hard) };
-        match setrlimit(resource(limit.kind), wanted) {
-            Err(rustix::io::Errno::PERM) => {
-                let now = getrlimit(resource(limit.kind)).maximum;
-                let now = now.map_or_else(|| "unlimited".to_owned(), |now| now.to_string());
-                return Err(rustix::io::Errno::PERM).at(Stage::Rlimit, || {
-                    format!(
-                        "{}={}:{}: raising the hard limit above {now} needs CAP_SYS_RESOURCE, which root lacks on this host",
-                        limit.kind, limit.soft, limit.hard
-                    )
-                });
-            }
-            outcome => outcome.at(Stage::Rlimit, || format!("{}={}:{}", limit.kind, limit.soft, limit.hard))?,
-        }
+    if process.options.default_open_files && process.rlimits.iter().all(|limit| limit.kind != RlimitKind::Nofile) {
+        // Raising the hard limit needs a capability that root lacks on some hosts.
+        let hard = defaults::OPEN_FILES_HARD.min(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX));
+        let soft = defaults::OPEN_FILES_SOFT.min(hard);
+        set_rlimit(&Rlimit { kind: RlimitKind::Nofile, soft, hard }, soft)?;
     }
-    Ok(())
+    process.rlimits.iter().try_for_each(|limit| set_rlimit(limit, limit.soft))
+}
+
+/// Applies `limit`, but with this soft limit.
+fn set_rlimit(limit: &Rlimit, soft: u64) -> Result<(), StartFailure> {
+    let finite = |value: u64| (value != u64::MAX).then_some(value);
+    let outcome =
+        setrlimit(resource(limit.kind), rustix::process::Rlimit { current: finite(soft), maximum: finite(limit.hard) });
+    outcome.at(Stage::Rlimit, || {
+        let name = format!("{}={}:{}", limit.kind, limit.soft, limit.hard);
+        match getrlimit(resource(limit.kind)).maximum {
+            Some(now) if outcome == Err(rustix::io::Errno::PERM) => {
+                format!(
+                    "{name}: raising the hard limit above {now} needs CAP_SYS_RESOURCE, which root lacks on this host"
+                )
+            }
+            _ => name,
+        }
+    })
 }
 
 /// Switches to the user, sets the plan's capabilities and installs the seccomp filter.
-pub(super) fn drop_privileges(process: &ProcessPlan, identity: &ResolvedUser) -> Result<(), StartFailure> {
+pub(super) fn drop_privileges(
+    process: &ProcessPlan,
+    identity: &ResolvedUser,
+    listener: Option<Listener>,
+) -> Result<(), StartFailure> {
     let sets = &process.capabilities;
     for number in 0..u64::BITS {
         let capability = CapabilitySet::from_number(number);
@@ -74,31 +104,31 @@ pub(super) fn drop_privileges(process: &ProcessPlan, identity: &ResolvedUser) ->
     let (uid, gid) = (Uid::from_raw(identity.uid), Gid::from_raw(identity.gid));
     // Keep capabilities across the user change. They are set below.
     set_keep_capabilities(true).at(Stage::Capability, detail)?;
-    set_thread_groups(&groups).at(Stage::User, detail)?;
+    match set_thread_groups(&groups) {
+        // A user namespace that an unprivileged user created denies setgroups.
+        Err(rustix::io::Errno::PERM) if groups.is_empty() => {}
+        outcome => outcome.at(Stage::User, detail)?,
+    }
     set_thread_res_gid(gid, gid, gid).at(Stage::User, detail)?;
     set_thread_res_uid(uid, uid, uid).at(Stage::User, detail)?;
     if process.no_new_privileges {
         set_no_new_privs(true).at(Stage::Capability, || "no_new_privileges".to_owned())?;
-    } else if process.seccomp.is_some() {
+        set_capability_sets(process)?;
+        return install_filter(process, listener);
+    }
+    if process.seccomp.is_some() {
         // Without no_new_privs, installing a filter needs CAP_SYS_ADMIN. Install it before capabilities are dropped;
         // the profile must allow the few system calls that follow.
-        raise_admin()?;
+        raise_effective().at(Stage::Capability, || "raising CAP_SYS_ADMIN for the seccomp filter".to_owned())?;
+        install_filter(process, listener)?;
     }
-    if !process.no_new_privileges {
-        install_filter(process)?;
-    }
-    set_capability_sets(process)?;
-    if process.no_new_privileges {
-        install_filter(process)?;
-    }
-    Ok(())
+    set_capability_sets(process)
 }
 
-/// Makes CAP_SYS_ADMIN effective again after the user change cleared it.
-fn raise_admin() -> Result<(), StartFailure> {
-    let mut now = rustix::thread::capabilities(None).at(Stage::Capability, || "reading".to_owned())?;
-    now.effective |= now.permitted;
-    set_capabilities(None, now).at(Stage::Capability, || "raising CAP_SYS_ADMIN for the seccomp filter".to_owned())
+/// Makes the permitted capabilities effective again after a change of user has cleared them.
+pub(super) fn raise_effective() -> rustix::io::Result<()> {
+    let now = rustix::thread::capabilities(None)?;
+    set_capabilities(None, CapabilitySets { effective: now.permitted, ..now })
 }
 
 fn set_capability_sets(process: &ProcessPlan) -> Result<(), StartFailure> {
@@ -126,12 +156,6 @@ fn set_capability_sets(process: &ProcessPlan) -> Result<(), StartFailure> {
         }
     }
     Ok(())
-}
-
-fn install_filter(process: &ProcessPlan) -> Result<(), StartFailure> {
-    let Some(words) = &process.seccomp else { return Ok(()) };
-    let program: Vec<Instruction> = words.iter().map(|word| Instruction::from_word(*word)).collect();
-    sys::install_filter(&program).at(Stage::Seccomp, || format!("{} instructions", program.len()))
 }
 
 fn resource(kind: RlimitKind) -> Resource {

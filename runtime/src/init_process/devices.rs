@@ -1,54 +1,98 @@
-//! Creates a container's device nodes: the standard ones with their symlinks in a new `/dev`, and those of the plan.
+//! Creates a container's device nodes: the standard ones with their symlinks, and those of the plan. Where the kernel
+//! allows no new nodes, as in a user namespace, the host's are bind-mounted.
 
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, Gid, Mode, Uid, chownat, makedev, mkdirat, mknodat, symlinkat};
+use rustix::fs::{
+    AtFlags, FileType, Gid, Mode, OFlags, Stat, Uid, chownat, fstat, makedev, mknodat, openat, statat, symlinkat,
+};
 use rustix::io::Errno;
 
 use crate::failure::{Stage, StartFailure};
+use crate::init_process::detached::{attach, clone_path};
 use crate::init_process::failure::AtStage;
 use crate::init_process::root::Root;
 use crate::init_process::user::ResolvedUser;
-use crate::spec::{DeviceKind, DeviceNode};
+use crate::plan::{PlannedDevice, StartPlan};
+use crate::sys::{self, Propagate};
 
-/// Fills an empty `/dev`. Standard nodes that `planned` replaces are left out.
-pub(super) fn populate(dev: &OwnedFd, planned: &[DeviceNode]) -> Result<(), StartFailure> {
-    let is_replaced = |name: &str| planned.iter().any(|node| node.path.strip_prefix("/dev") == Ok(Path::new(name)));
-    for (name, major, minor) in NODES.iter().filter(|(name, ..)| !is_replaced(name)) {
-        mknodat(dev, *name, FileType::CharacterDevice, Mode::from_raw_mode(0o666), makedev(*major, *minor))
-            .at(Stage::Device, || format!("/dev/{name}"))?;
+/// Adds the standard files to `/dev`, except where the plan has its own, and returns that directory.
+pub(super) fn populate(root: &Root, plan: &StartPlan) -> Result<OwnedFd, StartFailure> {
+    let dev = root.real_directory(Path::new("/dev")).at(Stage::Device, || "/dev".to_owned())?;
+    for &(name, major, minor) in NODES {
+        let path = Path::new("/dev").join(name);
+        if plan.devices.iter().all(|node| node.path != path) && plan.mounts.iter().all(|mount| mount.target != path) {
+            let mode = libc::S_IFCHR | 0o666;
+            let node = PlannedDevice { path, mode, major, minor, uid: None, gid: None, exclusive: false };
+            create_node(&dev, name.as_ref(), &node, plan).at(Stage::Device, || format!("/dev/{name}"))?;
+        }
     }
     // Not every kernel has the file. This runs before pivot_root, so the path resolves on the host.
     let core = Path::new("/proc/kcore").exists().then_some(&("core", "/proc/kcore"));
     for (name, target) in LINKS.iter().chain(core) {
-        symlinkat(*target, dev, *name).at(Stage::Device, || format!("/dev/{name}"))?;
+        match symlinkat(*target, &dev, *name) {
+            Err(Errno::EXIST) => {}
+            outcome => outcome.at(Stage::Device, || format!("/dev/{name}"))?,
+        }
     }
-    for name in DIRECTORIES {
-        mkdirat(dev, *name, Mode::from_raw_mode(0o755)).at(Stage::Device, || format!("/dev/{name}"))?;
-    }
-    Ok(())
+    Ok(dev)
 }
 
-/// Creates the planned nodes. An existing file, such as a node outside `/dev` from an earlier run, is left as it is.
-pub(super) fn create(root: &Root, nodes: &[DeviceNode], identity: &ResolvedUser) -> Result<(), StartFailure> {
-    let create = |node: &DeviceNode| -> io::Result<()> {
-        let (parent, name) = node.path.parent().zip(node.path.file_name()).ok_or(Errno::INVAL)?;
-        let parent = root.directory(parent)?;
-        let kind = match node.kind {
-            DeviceKind::Character => FileType::CharacterDevice,
-            DeviceKind::Block => FileType::BlockDevice,
-        };
-        match mknodat(&parent, name, kind, Mode::from_raw_mode(node.mode & 0o777), makedev(node.major, node.minor)) {
-            Err(Errno::EXIST) => return Ok(()),
-            outcome => outcome?,
+/// Creates the planned nodes.
+pub(super) fn create(root: &Root, plan: &StartPlan, identity: &ResolvedUser) -> Result<(), StartFailure> {
+    let create = |node: &PlannedDevice| -> io::Result<()> {
+        let (parent, name) = root.parent(&node.path)?;
+        if create_node(&parent, name, node, plan)? {
+            let (uid, gid) = (node.uid.unwrap_or(identity.uid), node.gid.unwrap_or(identity.gid));
+            let (uid, gid) = (Uid::from_raw_unchecked(uid), Gid::from_raw_unchecked(gid));
+            chownat(&parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
         }
-        let (uid, gid) = (node.uid.unwrap_or(identity.uid), node.gid.unwrap_or(identity.gid));
-        let (uid, gid) = (Uid::from_raw_unchecked(uid), Gid::from_raw_unchecked(gid));
-        Ok(chownat(&parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
+        Ok(())
     };
-    nodes.iter().try_for_each(|node| create(node).at(Stage::Device, || node.path.display().to_string()))
+    plan.devices.iter().try_for_each(|node| create(node).at(Stage::Device, || node.path.display().to_string()))
+}
+
+/// Returns whether the node is new. It may exist from an earlier run, or be the host's.
+fn create_node(parent: &OwnedFd, name: &OsStr, node: &PlannedDevice, plan: &StartPlan) -> io::Result<bool> {
+    let kind = FileType::from_raw_mode(node.mode);
+    if plan.namespaces.user.is_none() || kind == FileType::Fifo {
+        match mknodat(parent, name, kind, Mode::from_raw_mode(node.mode), makedev(node.major, node.minor)) {
+            Ok(()) => return Ok(true),
+            Err(Errno::EXIST)
+                if !node.exclusive || is_node(&statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?, node) =>
+            {
+                return Ok(false);
+            }
+            Err(Errno::PERM) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let by_number =
+        format!("/dev/{}/{}:{}", if kind.is_block_device() { "block" } else { "char" }, node.major, node.minor);
+    let mut candidates =
+        [node.path.clone(), PathBuf::from(by_number)].into_iter().flat_map(|path| clone_path(path, false));
+    let source = candidates.find(|source| fstat(source).is_ok_and(|stat| is_node(&stat, node)));
+    let source = source.ok_or_else(|| io::Error::other("it cannot be created here, and the host has no such node"))?;
+    sys::set_attributes(&source, Propagate::Private.change(false))?;
+    attach(source, mount_point(parent, name)?).map(|()| false)
+}
+
+/// Opens the file `name` without following a symlink, after creating it if it is missing.
+pub(super) fn mount_point(parent: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
+    match mknodat(parent, name, FileType::RegularFile, Mode::from_raw_mode(0o600), 0) {
+        Ok(()) | Err(Errno::EXIST) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(openat(parent, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
+}
+
+fn is_node(stat: &Stat, node: &PlannedDevice) -> bool {
+    let kind = FileType::from_raw_mode(node.mode);
+    FileType::from_raw_mode(stat.st_mode) == kind
+        && (kind == FileType::Fifo || stat.st_rdev == makedev(node.major, node.minor))
 }
 
 const NODES: &[(&str, u32, u32)] =
@@ -61,5 +105,3 @@ const LINKS: &[(&str, &str)] = &[
     ("stderr", "/proc/self/fd/2"),
     ("ptmx", "pts/ptmx"),
 ];
-
-const DIRECTORIES: &[&str] = &["pts", "mqueue"];

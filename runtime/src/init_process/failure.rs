@@ -1,4 +1,4 @@
-//! Converts setup errors to the `StartFailure` that the keeper reports.
+//! Converts setup errors to the `StartFailure` that the child reports.
 
 use std::io;
 

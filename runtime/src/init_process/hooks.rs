@@ -1,8 +1,9 @@
 //! Runs OCI hooks.
 //!
-//! The container's init process runs those that belong in its namespaces. The others run in a *hook runner*, a separate
-//! child of the keeper that stays on the host. While the container is being created, the two are connected by a socket:
-//! the init process sends one byte when its mounts exist, and the runner answers with the outcome.
+//! The container's init process runs those that belong in its namespaces. The others run in a *hook runner*, which stays
+//! on the host: a separate child of the keeper, or the OCI command itself. While the container is being created, the two
+//! are connected by a socket: the init process sends its PID when its mounts exist, and the runner answers with the
+//! outcome.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -18,18 +19,26 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open, umask};
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::channel::HookRun;
 use crate::init_process::failure::{AtStage, stage_failure};
+use crate::init_process::namespaces::host_pid;
 use crate::limits::{GRACE_MAX, HOOK_OUTPUT_BYTES_MAX, HOOK_TIMEOUT};
 use crate::plan::HookPlan;
 use crate::spec::{Hook, HookStage};
+use crate::sys;
 
-/// Runs the hooks that precede pivot_root, in the init process. `runner` is its socket to the hook runner.
-pub(super) fn create(plan: &HookPlan, runner: OwnedFd) -> Result<(), StartFailure> {
+/// Writes the bundle's `config.json`, unless it has its own.
+pub(super) fn write_config(plan: &HookPlan) -> Result<(), StartFailure> {
+    let Some(config) = &plan.config else { return Ok(()) };
     let path = plan.config_path();
     // The configuration includes the environment, which may hold credentials.
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
-    file.and_then(|mut file| file.write_all(plan.config.as_bytes())).at(Stage::Hook, || path.display().to_string())?;
+    file.and_then(|mut file| file.write_all(config.as_bytes())).at(Stage::Hook, || path.display().to_string())
+}
+
+/// Runs the hooks that precede pivot_root, in the init process. `runner` is its socket to the hook runner.
+pub(super) fn create(plan: &HookPlan, runner: OwnedFd) -> Result<(), StartFailure> {
+    let pid = host_pid()?;
     let wait = |mut runner: File| -> io::Result<Result<(), StartFailure>> {
-        runner.write_all(&[0])?;
+        runner.write_all(&pid.to_ne_bytes())?;
         Ok(serde_json::from_str(&io::read_to_string(runner)?)?)
     };
     wait(runner.into()).at(Stage::Hook, || "waiting for the hooks on the host".to_owned())??;
@@ -39,16 +48,19 @@ pub(super) fn create(plan: &HookPlan, runner: OwnedFd) -> Result<(), StartFailur
 /// Does the work of a hook runner. With a socket to the init process, it waits for that first and reports to it.
 pub(super) fn run_on_host(work: &HookRun, init: Option<OwnedFd>) {
     let Some(mut init) = init.map(File::from) else {
-        // The failure of one of these hooks must not keep the others from running.
-        for failure in work.plan.of(&work.stages).filter_map(|hook| run_hook(&work.plan, hook, work.pid).err()) {
-            eprintln!("{failure}");
-        }
-        return;
+        let failures = work.stages.iter().flat_map(|stage| run_hooks(&work.plan, *stage, work.pid));
+        return failures.for_each(|failure| eprintln!("{failure}"));
     };
-    // If the socket fails, the init process has exited, and the keeper reports why.
-    if init.read_exact(&mut [0]).is_ok() {
-        let _gone = serde_json::to_writer(init, &run(&work.plan, &work.stages, work.pid));
+    // If the socket fails, the init process has exited, and its parent reports why.
+    let mut pid = [0; 4];
+    if init.read_exact(&mut pid).is_ok() {
+        let _gone = serde_json::to_writer(init, &run(&work.plan, &work.stages, u32::from_ne_bytes(pid)));
     }
+}
+
+/// Runs all hooks of a stage whose failures do not stop the container, and returns those failures.
+pub(crate) fn run_hooks(plan: &HookPlan, stage: HookStage, pid: u32) -> Vec<StartFailure> {
+    plan.of(&[stage]).filter_map(|hook| run_hook(plan, hook, pid).err()).collect()
 }
 
 /// Runs the hooks of `stages` in this process's namespaces, and stops at the first failure.
@@ -80,7 +92,8 @@ fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)>
     }
     command.env_clear().envs(hook.env.iter().filter_map(|pair| pair.split_once('=')));
     command.stdin(input).stdout(output.try_clone()?).stderr(output.try_clone()?);
-    // This process has no umask while it sets up a container.
+    sys::unblock_signals_of(&mut command);
+    // The init process has no umask while it sets up a container.
     let own_umask = umask(Mode::from_raw_mode(0o022));
     let spawned = command.spawn();
     umask(own_umask);

@@ -1,37 +1,45 @@
 //! Joins an exec process to a running container.
 
 use std::os::fd::OwnedFd;
-use std::path::Path;
-
-use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use crate::cgroup;
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::console::Terminal;
+use crate::init_process::detached::open_directory;
 use crate::init_process::failure::{AtStage, cgroup_failure};
+use crate::init_process::namespaces::become_root;
 use crate::init_process::prepared::PreparedProcess;
 use crate::init_process::root::Root;
+use crate::init_process::scheduling::set_affinity;
+use crate::init_process::seccomp::Listener;
 use crate::init_process::start::enter_directory;
-use crate::init_process::{credentials, user};
+use crate::init_process::{apparmor, credentials, rootfs, user};
 use crate::plan::ExecPlan;
 use crate::sys::{self, SingleThread};
 
 /// Joins the container whose init process `pidfd` refers to. The process was already created in its PID namespace.
 pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Result<PreparedProcess, StartFailure> {
-    credentials::set_oom_score_adj(&plan.process)?;
-    cgroup::enter(&plan.cgroup).map_err(|error| cgroup_failure(&error))?;
-    // One setns call joins all namespaces, and a pidfd is safe against PID reuse.
-    let namespaces =
-        libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWCGROUP;
-    sys::join_namespaces(single, pidfd, namespaces).at(Stage::Namespace, || "the container's namespaces".to_owned())?;
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let root = Root::new(openat(CWD, "/", flags, Mode::empty()).at(Stage::Rootfs, || "/".to_owned())?);
     let process = plan.process;
+    let profile_change = apparmor::prepare(&process, false)?;
+    credentials::use_host_privileges(&process)?;
+    let mut listener = Listener::connect(&process)?;
+    listener.as_mut().map(Listener::set_pid).transpose()?;
+    set_affinity(&plan.initial_cpus)?;
+    cgroup::enter(&plan.cgroup).map_err(|error| cgroup_failure(&error))?;
+    set_affinity(&plan.final_cpus)?;
+    let detail = || "the container's root".to_owned();
+    let chroot = plan.root_of.map(|pid| open_directory(format!("/proc/{pid}/root")));
+    let chroot = chroot.transpose().at(Stage::Rootfs, detail)?;
+    // One call joins all namespaces. It fails if the process has exited, so the PID above has not been reused.
+    sys::join_namespaces(single, pidfd, plan.namespaces)
+        .at(Stage::Namespace, || "the container's namespaces".to_owned())?;
+    chroot.map(rootfs::enter).transpose().at(Stage::Rootfs, detail)?;
+    if plan.namespaces & libc::CLONE_NEWUSER != 0 {
+        become_root()?;
+    }
+    let root = Root::new(open_directory("/").at(Stage::Rootfs, detail)?);
     let identity = user::resolve(&root, &process)?;
-    let terminal = if process.terminal { Some(Terminal::open(&root, &process)?) } else { None };
-    let cwd = root
-        .open(Path::new(&process.cwd), OFlags::PATH | OFlags::DIRECTORY)
-        .at(Stage::WorkingDirectory, || process.cwd.clone())?;
-    enter_directory(cwd, &process)?;
-    Ok(PreparedProcess { process, identity, terminal, init: false, hooks: None })
+    let terminal = process.terminal.then(|| Terminal::open(&root, &process)).transpose()?;
+    enter_directory(&root, &process)?;
+    Ok(PreparedProcess { process, identity, terminal, init: false, hooks: None, profile_change, listener })
 }

@@ -1,15 +1,13 @@
 //! Masked and read-only paths (the OCI `maskedPaths` and `readonlyPaths`).
 
-use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, fstat, major, minor, openat};
 
-use super::mounts::is_proc;
 use crate::failure::{Stage, StartFailure};
+use crate::init_process::detached::{attach, clone_mount, new_mount};
 use crate::init_process::failure::{AtStage, stage_failure};
-use crate::init_process::mounts::{attach, clone_mount, new_mount};
 use crate::init_process::root::Root;
 use crate::sys;
 
@@ -38,8 +36,7 @@ pub(super) fn mask(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
         let mount = if is_directory {
             match &empty {
                 Some(first) => clone_mount(first, false).at(Stage::Mask, detail)?,
-                None => new_mount("tmpfs", &[("nr_inodes", Some("1")), ("size", Some("0"))], EMPTY)
-                    .at(Stage::Mask, detail)?,
+                None => new_mount("tmpfs", &[("nr_inodes", "1"), ("size", "0")], EMPTY).at(Stage::Mask, detail)?,
             }
         } else {
             if null.is_none() {
@@ -74,11 +71,6 @@ fn host_null() -> Result<OwnedFd, StartFailure> {
         return Err(stage_failure(Stage::Mask, "the host's /dev/null is not the null device"));
     }
     Ok(null)
-}
-
-/// Fails when a descriptor is not on a procfs.
-pub(super) fn expect_proc(descriptor: impl AsFd) -> io::Result<()> {
-    if is_proc(descriptor)? { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EXDEV)) }
 }
 
 const EMPTY: u64 = sys::ATTR_RDONLY | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;

@@ -1,129 +1,149 @@
 //! Mounts under the container's root. Each mount is attached to a descriptor of its target.
 
+use std::ffi::CString;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{FileType, Mode, OFlags, fstat, fstatfs, mkdirat, openat, symlinkat};
-use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, fsconfig_create, fsconfig_set_flag,
-    fsconfig_set_string, fsmount, fsopen, move_mount, open_tree,
-};
+use rustix::fs::{OFlags, fstat, symlinkat};
+use rustix::io::Errno;
+use rustix::mount::MountFlags;
 
 use crate::failure::{Stage, StartFailure};
-use crate::init_process::bind_sources::BindSources;
-use crate::init_process::devices;
+use crate::init_process::bind_sources::{BindSources, open_in_root};
+use crate::init_process::copy_up::copy_up;
+use crate::init_process::detached::{attach, clone_path, is_directory, is_proc};
 use crate::init_process::failure::{AtStage, stage_failure};
 use crate::init_process::root::Root;
-use crate::plan::{PlannedKind, PlannedMount, StartPlan};
+use crate::plan::{PlannedFilesystem, PlannedKind, PlannedMount, StartPlan};
 use crate::sys::{self, MountAttributes};
 
-/// The container's `/dev`, which no other process can write to yet.
-#[derive(Debug)]
-pub(super) struct Devices(pub(super) OwnedFd);
+/// The mounts that have `last_changes`.
+pub(super) struct Unfinished<'a>(Vec<(&'a PlannedMount, OwnedFd)>);
 
-/// Performs all mounts in order. Returns the new `/dev`, if one was created.
-pub(super) fn mount_all(root: &Root, plan: &StartPlan, sources: BindSources) -> Result<Option<Devices>, StartFailure> {
-    let mut binds = sources.binds;
-    let mut cgroups = Some(sources.cgroups);
-    let mut devices = None;
-    for planned in &plan.mounts {
-        match &planned.kind {
-            PlannedKind::Bind(_) | PlannedKind::JoinedShm | PlannedKind::Overlay(_) => {
-                let source = binds
-                    .remove(&planned.target)
-                    .ok_or_else(|| stage_failure(Stage::Protocol, "a planned bind mount has no source"))?;
-                bind(root, planned, &source)?;
+impl Unfinished<'_> {
+    pub(super) fn finish(self) -> Result<(), StartFailure> {
+        self.0.iter().try_for_each(|(planned, mount)| apply(planned, mount, &planned.last_changes))
+    }
+}
+
+/// Performs all mounts in order.
+pub(super) fn mount_all<'a>(
+    root: &Root,
+    plan: &'a StartPlan,
+    mut sources: BindSources,
+) -> Result<Unfinished<'a>, StartFailure> {
+    let mut unfinished = Vec::new();
+    for (index, planned) in plan.mounts.iter().enumerate() {
+        let mount = match (&planned.kind, sources.take(index)) {
+            (_, Some(source)) => Some(bind(root, &planned.target, source)?),
+            (PlannedKind::Bind(source), None) => Some(bind(root, &planned.target, open_in_root(root, source)?)?),
+            (PlannedKind::Filesystem(filesystem), None) => {
+                mount_filesystem(root, planned, filesystem, plan.namespaces.user.is_some())?
             }
-            PlannedKind::Cgroups { .. } => mount_cgroups(root, planned, plan, cgroups.take().unwrap_or_default())?,
-            PlannedKind::Devices => {
-                let mount = mount_virtual_filesystem(root, planned)?;
-                devices::populate(&mount, &plan.devices)?;
-                devices = Some(Devices(mount));
+            (PlannedKind::Symlink(content), None) => {
+                let (parent, name) = root.parent(&planned.target).at(Stage::Mount, || content.clone())?;
+                symlinkat(content, parent, name).at(Stage::Mount, || planned.target.display().to_string())?;
+                None
             }
-            _ => drop(mount_virtual_filesystem(root, planned)?),
+            _ => return Err(stage_failure(Stage::Protocol, "a planned bind mount has no source")),
+        };
+        let Some(mount) = mount else { continue };
+        apply(planned, &mount, &planned.changes)?;
+        if !planned.last_changes.is_empty() {
+            unfinished.push((planned, mount));
         }
     }
-    Ok(devices)
+    Ok(Unfinished(unfinished))
 }
 
-/// Attaches a detached mount to a directory or file.
-pub(super) fn attach(mount: impl AsFd, target: impl AsFd) -> io::Result<()> {
-    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
-    Ok(move_mount(mount, "", target, "", flags)?)
+fn apply(planned: &PlannedMount, mount: &OwnedFd, changes: &[MountAttributes]) -> Result<(), StartFailure> {
+    let detail = || format!("the options of {}", planned.target.display());
+    changes.iter().try_for_each(|change| sys::set_attributes(mount, *change).at(Stage::Mount, detail))
 }
 
-/// Creates a detached bind mount of a file or directory in this mount namespace.
-pub(super) fn clone_mount(target: impl AsFd, recursive: bool) -> io::Result<OwnedFd> {
-    let below = if recursive { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
-    Ok(open_tree(target, "", flags | below)?)
-}
-
-/// Creates a detached mount of a new filesystem.
-pub(super) fn new_mount(kind: &str, options: &[(&str, Option<&str>)], attributes: u64) -> io::Result<OwnedFd> {
-    let fs = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
-    // Without a source, `mount` and `df` show "none".
-    fsconfig_set_string(&fs, "source", kind)?;
-    for (name, value) in options {
-        match value {
-            Some(value) => fsconfig_set_string(&fs, *name, *value)?,
-            None => fsconfig_set_flag(&fs, *name)?,
+/// Mounts with mount(2), which takes the options of every file system. Returns the mount if later steps need it.
+fn mount_filesystem(
+    root: &Root,
+    planned: &PlannedMount,
+    filesystem: &PlannedFilesystem,
+    in_user_namespace: bool,
+) -> Result<Option<OwnedFd>, StartFailure> {
+    let (path, kind) = (&planned.target, filesystem.kind.as_str());
+    let detail = || format!("{kind} on {} with options {:?}", path.display(), filesystem.data);
+    let (target, data) = open_target(root, path, filesystem).at(Stage::Mount, detail)?;
+    check_target(path, &target)?;
+    let flags = MountFlags::from_bits_retain(filesystem.flags as u32);
+    // The host's /proc is trusted, and leads to the target without a second lookup.
+    match rustix::mount::mount(&filesystem.source, shoal_fs::descriptor_path(&target), kind, flags, data.as_c_str()) {
+        // Only the user namespace that owns the network namespace may mount a sysfs.
+        Err(Errno::PERM) if kind == "sysfs" && in_user_namespace => {
+            bind_host_sysfs(&target, filesystem.flags).at(Stage::Mount, detail)?;
         }
+        outcome => outcome.at(Stage::Mount, detail)?,
     }
-    fsconfig_create(&fs)?;
-    let attributes = MountAttrFlags::from_bits_retain(attributes as u32);
-    Ok(fsmount(&fs, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
+    if planned.changes.is_empty() && planned.last_changes.is_empty() && !filesystem.copy_up {
+        return Ok(None);
+    }
+    let mount = root.open(path, OFlags::PATH).at(Stage::Mount, detail)?;
+    if filesystem.copy_up {
+        copy_up(&target, &mount).at(Stage::Mount, || format!("copying {} into its tmpfs", path.display()))?;
+    }
+    Ok(Some(mount))
 }
 
-fn mount_virtual_filesystem(root: &Root, planned: &PlannedMount) -> Result<OwnedFd, StartFailure> {
-    let detail = || format!("{:?} on {}", planned.kind, planned.target.display());
-    let hardened = sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;
-    let mount = match &planned.kind {
-        PlannedKind::Proc => new_mount("proc", &[], hardened),
-        PlannedKind::Sysfs { writable } => new_mount("sysfs", &[], hardened | read_only_unless(*writable)),
-        PlannedKind::Devices => new_mount(
-            "tmpfs",
-            &[("mode", Some("755")), ("size", Some("65536k"))],
-            sys::ATTR_NOSUID | sys::ATTR_STRICTATIME,
-        ),
-        PlannedKind::Terminals => {
-            let options =
-                [("newinstance", None), ("ptmxmode", Some("0666")), ("mode", Some("0620")), ("gid", Some("5"))];
-            new_mount("devpts", &options, sys::ATTR_NOSUID | sys::ATTR_NOEXEC)
-        }
-        PlannedKind::MessageQueues => new_mount("mqueue", &[], hardened),
-        PlannedKind::Tmpfs(tmpfs) => {
-            let options: Vec<_> = tmpfs.options.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
-            new_mount("tmpfs", &options, tmpfs.attributes)
-        }
-        PlannedKind::Cgroups { .. } | PlannedKind::Bind(_) | PlannedKind::JoinedShm | PlannedKind::Overlay(_) => {
-            Err(io::ErrorKind::Unsupported.into())
-        }
+/// Returns the mount point and the mount data. A tmpfs without a mode gets that of the directory that it covers.
+fn open_target(root: &Root, path: &Path, filesystem: &PlannedFilesystem) -> io::Result<(OwnedFd, CString)> {
+    let (kind, mut data) = (filesystem.kind.as_str(), filesystem.data.clone());
+    let is_remount = filesystem.flags & libc::MS_REMOUNT != 0;
+    if kind == "tmpfs"
+        && !is_remount
+        && !data.split(',').any(|option| option.starts_with("mode="))
+        && let Ok(covered) = root.open(path, OFlags::PATH | OFlags::DIRECTORY)
+    {
+        data = format!("mode={:o},{data}", fstat(covered)?.st_mode & 0o7777);
     }
-    .at(Stage::Mount, detail)?;
-    let target = match &planned.kind {
-        // Do not follow symlinks for kernel filesystems, or an image could redirect where they are mounted.
-        PlannedKind::Tmpfs(_) => root.directory(&planned.target),
-        _ => root.real_directory(&planned.target),
-    }
-    .at(Stage::Mount, detail)?;
-    check_target(&planned.target, &target)?;
-    attach(&mount, &target).at(Stage::Mount, detail)?;
-    Ok(mount)
+    let target = if is_remount {
+        root.open(path, OFlags::PATH)?
+    } else if ["proc", "sysfs", "devpts", "mqueue"].contains(&kind) || path == Path::new("/dev") {
+        // An image must not redirect where these are mounted.
+        root.real_directory(path)?
+    } else {
+        root.directory(path)?
+    };
+    Ok((target, CString::new(data)?))
 }
 
-fn bind(root: &Root, planned: &PlannedMount, source: &OwnedFd) -> Result<(), StartFailure> {
-    let detail = || format!("bind on {}", planned.target.display());
-    let is_directory = FileType::from_raw_mode(fstat(source).at(Stage::Mount, detail)?.st_mode).is_dir();
-    let target = if is_directory { root.directory(&planned.target) } else { root.file(&planned.target) };
+fn bind_host_sysfs(target: &OwnedFd, flags: u64) -> io::Result<()> {
+    let mount = clone_path("/sys", true)?;
+    let read_only = if flags & libc::MS_RDONLY == 0 { 0 } else { sys::ATTR_RDONLY };
+    let set = read_only | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;
+    sys::set_attributes(&mount, MountAttributes { set, ..sys::Propagate::Private.change(true) })?;
+    attach(&mount, target)
+}
+
+/// Attaches `source` and returns it.
+fn bind(root: &Root, path: &Path, source: OwnedFd) -> Result<OwnedFd, StartFailure> {
+    let detail = || format!("bind on {}", path.display());
+    let is_directory = is_directory(&source).at(Stage::Mount, detail)?;
+    let target = if path == Path::new("/proc") {
+        if !is_proc(&source).at(Stage::Mount, detail)? {
+            return Err(stage_failure(Stage::Mount, "only a procfs can be mounted on /proc"));
+        }
+        root.real_directory(path)
+    } else if is_directory {
+        root.directory(path)
+    } else {
+        root.file(path)
+    };
     let mut target = target.at(Stage::Mount, detail)?;
     if !is_directory && is_proc(&target).at(Stage::Mount, detail)? {
         // If the target is a symlink into /proc, as `/etc/mtab` is, the mount covers the link itself.
-        target = root.open(&planned.target, OFlags::PATH | OFlags::NOFOLLOW).at(Stage::Mount, detail)?;
+        target = root.open(path, OFlags::PATH | OFlags::NOFOLLOW).at(Stage::Mount, detail)?;
     }
-    check_target(&planned.target, &target)?;
-    attach(source, &target).at(Stage::Mount, detail)
+    check_target(path, &target)?;
+    attach(&source, &target).at(Stage::Mount, detail)?;
+    Ok(source)
 }
 
 /// Rejects a target that a symlink redirects into /proc. The plan checks only the literal path.
@@ -137,54 +157,3 @@ fn check_target(path: &Path, target: &OwnedFd) -> Result<(), StartFailure> {
     }
     Ok(())
 }
-
-/// Mounts the container's cgroups: on v1 a tmpfs with one directory per hierarchy, on v2 the single directory.
-fn mount_cgroups(
-    root: &Root,
-    planned: &PlannedMount,
-    plan: &StartPlan,
-    sources: Vec<(String, OwnedFd)>,
-) -> Result<(), StartFailure> {
-    let detail = || format!("cgroups on {}", planned.target.display());
-    let target = match root.open_no_symlinks(&planned.target, OFlags::PATH | OFlags::DIRECTORY) {
-        // Skip this if sysfs has no such directory, because it cannot be created there.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        outcome => outcome.at(Stage::Mount, detail)?,
-    };
-    if plan.cgroup.location.v2 {
-        return sources.iter().try_for_each(|(_, source)| attach(source, &target).at(Stage::Mount, detail));
-    }
-    let attributes = sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;
-    let tmpfs = new_mount("tmpfs", &[("mode", Some("755"))], attributes).at(Stage::Mount, detail)?;
-    attach(&tmpfs, &target).at(Stage::Mount, detail)?;
-    for (name, source) in &sources {
-        mkdirat(&tmpfs, name, Mode::from_raw_mode(0o755)).at(Stage::Mount, detail)?;
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let mount_point = openat(&tmpfs, name, flags, Mode::empty()).at(Stage::Mount, detail)?;
-        attach(source, &mount_point).at(Stage::Mount, detail)?;
-        for single in name.split(',').filter(|single| single != name) {
-            symlinkat(name, &tmpfs, single).at(Stage::Mount, detail)?;
-        }
-    }
-    let writable = planned.kind == PlannedKind::Cgroups { writable: true };
-    let change = MountAttributes { set: read_only_unless(writable), ..MountAttributes::default() };
-    sys::set_attributes(&tmpfs, change).at(Stage::Mount, detail)
-}
-
-/// Returns the mount attribute for a mount that is `writable` or not.
-pub(super) fn read_only_unless(writable: bool) -> u64 {
-    if writable { 0 } else { sys::ATTR_RDONLY }
-}
-
-/// Returns whether a descriptor is on a filesystem with this magic number.
-pub(super) fn has_magic(descriptor: impl AsFd, magic: i64) -> io::Result<bool> {
-    #[expect(clippy::useless_conversion, reason = "the field's type differs between architectures")]
-    Ok(i64::from(fstatfs(descriptor)?.f_type) == magic)
-}
-
-/// Whether a descriptor is on a procfs.
-pub(super) fn is_proc(descriptor: impl AsFd) -> io::Result<bool> {
-    has_magic(descriptor, PROC_SUPER_MAGIC)
-}
-
-const PROC_SUPER_MAGIC: i64 = 0x9fa0;

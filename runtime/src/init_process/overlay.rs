@@ -4,17 +4,18 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags, mkdirat, open};
+use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, UnmountFlags, fsconfig_create, fsconfig_set_flag,
     fsconfig_set_string, fsmount, fsopen, unmount,
 };
 
-use crate::init_process::mounts::{attach, clone_mount, new_mount};
-use crate::init_process::root::{DIRECTORY_MODE, Root};
+use crate::init_process::detached::{attach, clone_mount, clone_path, new_mount, open_directory};
+use crate::init_process::root::Root;
+use crate::init_process::user_namespace::Remap;
 use crate::spec::OverlayMount;
-use crate::sys;
+use crate::sys::{self, Propagate};
 
 /// The directories and options of an overlay file system.
 pub(super) struct Overlay<'a> {
@@ -35,6 +36,19 @@ impl Overlay<'_> {
         };
         attach(&mount, open_directory(mountpoint)?)?;
         Ok(mount)
+    }
+
+    /// Returns a detached mount whose files have the IDs of `remap`. It is assembled on the directory `scratch`.
+    pub(super) fn open_remapped(&self, scratch: &Path, remap: Remap<'_>) -> io::Result<OwnedFd> {
+        Scratch::with(scratch, Some(remap), |scratch| {
+            // Overlayfs needs these two on one mount.
+            let shared = self.upper.ancestors().find(|parent| self.work.starts_with(parent)).ok_or(Errno::INVAL)?;
+            let mapped = scratch.layer("writable", shared)?;
+            let below = |path: &Path| path.strip_prefix(shared).map(|rest| mapped.join(rest)).map_err(io::Error::other);
+            let (lower, upper, work) = (scratch.layers(self.lower)?, below(self.upper)?, below(self.work)?);
+            let overlay = Overlay { lower: &lower, upper: &upper, work: &work, options: self.options };
+            clone_mount(overlay.mount(&scratch.directory("merged")?)?, false)
+        })
     }
 
     fn detached(&self) -> rustix::io::Result<OwnedFd> {
@@ -96,25 +110,57 @@ impl Overlay<'_> {
 
 /// Returns a detached mount of the layers, or of the subpath in them. It is assembled on `scratch`, a directory that is
 /// free again afterwards. Must run in the container's mount namespace.
-pub(super) fn open_layers(mount: &OverlayMount, scratch: &Path) -> io::Result<OwnedFd> {
-    // Even a read-only mount gets an upper directory, because overlayfs would otherwise need two layers.
-    let tmpfs = new_mount("tmpfs", &[], 0)?;
-    attach(&tmpfs, open_directory(scratch)?)?;
-    let names = ["upper", "work", "merged"];
-    names.iter().try_for_each(|name| mkdirat(&tmpfs, *name, DIRECTORY_MODE))?;
-    let [upper, work, merged] = names.map(|name| scratch.join(name));
-    let overlay = Overlay { lower: &mount.lower, upper: &upper, work: &work, options: &[] };
-    let root = Root::new(overlay.mount(&merged)?);
-    let detached = clone_mount(root.open(mount.subpath.as_deref().unwrap_or(Path::new("/")), OFlags::PATH)?, false)?;
-    unmount(scratch, UnmountFlags::DETACH)?;
+pub(super) fn open_layers(mount: &OverlayMount, scratch: &Path, remap: Option<Remap<'_>>) -> io::Result<OwnedFd> {
+    let detached = Scratch::with(scratch, remap, |scratch| {
+        // Even a read-only mount gets an upper directory, because overlayfs would otherwise need two layers.
+        let (lower, upper, work) =
+            (scratch.layers(&mount.lower)?, scratch.directory("upper")?, scratch.directory("work")?);
+        let overlay = Overlay { lower: &lower, upper: &upper, work: &work, options: &[] };
+        let root = Root::new(overlay.mount(&scratch.directory("merged")?)?);
+        clone_mount(root.open(mount.subpath.as_deref().unwrap_or(Path::new("/")), OFlags::PATH)?, false)
+    })?;
     if !mount.writable {
         sys::make_read_only(&detached)?;
     }
     Ok(detached)
 }
 
-pub(super) fn open_directory(path: &Path) -> rustix::io::Result<OwnedFd> {
-    open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+/// A temporary tmpfs in which an overlay is assembled.
+struct Scratch<'a> {
+    path: &'a Path,
+    tmpfs: Root,
+    remap: Option<Remap<'a>>,
+}
+
+impl<'a> Scratch<'a> {
+    fn with<T>(path: &'a Path, remap: Option<Remap<'a>>, work: impl FnOnce(&Self) -> io::Result<T>) -> io::Result<T> {
+        let scratch = Self { path, tmpfs: Root::new(new_mount("tmpfs", &[], 0)?), remap };
+        attach(&scratch.tmpfs, open_directory(path)?)?;
+        let outcome = match remap {
+            Some(remap) => remap.as_root(|| work(&scratch))?,
+            None => work(&scratch)?,
+        };
+        unmount(path, UnmountFlags::DETACH)?;
+        Ok(outcome)
+    }
+
+    fn directory(&self, name: &str) -> io::Result<PathBuf> {
+        self.tmpfs.directory(Path::new(name)).map(|_| self.path.join(name))
+    }
+
+    /// Returns the path at which `directory` has the container's IDs.
+    fn layer(&self, name: &str, directory: &Path) -> io::Result<PathBuf> {
+        let Some(remap) = self.remap else { return Ok(directory.to_owned()) };
+        let mount = clone_path(directory, false)?;
+        sys::set_attributes(&mount, Propagate::Private.change(false))?;
+        sys::map_ids(&mount, remap.namespace, false)?;
+        attach(mount, self.tmpfs.directory(Path::new(name))?)?;
+        Ok(self.path.join(name))
+    }
+
+    fn layers(&self, lower: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
+        lower.iter().enumerate().map(|(index, layer)| self.layer(&index.to_string(), layer)).collect()
+    }
 }
 
 fn descriptor_name(descriptor: &OwnedFd) -> String {

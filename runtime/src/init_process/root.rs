@@ -4,24 +4,36 @@
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::{Component, Path, PathBuf};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat, openat, openat2};
+use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat, openat, openat2, readlinkat};
 use rustix::io::Errno;
+
+use crate::limits::SYMLINKS_MAX;
 
 /// The root of a container.
 #[derive(Debug)]
-pub(super) struct Root(OwnedFd);
+pub(super) struct Root {
+    directory: OwnedFd,
+    /// How many dangling symlinks are followed to create one path.
+    links: usize,
+}
 
 impl AsFd for Root {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.directory.as_fd()
     }
 }
 
 impl Root {
     pub(super) fn new(directory: OwnedFd) -> Self {
-        Self(directory)
+        Self { directory, links: 0 }
+    }
+
+    /// Chooses whether creating a path through a dangling symlink creates the link's target, inside the root, or fails.
+    pub(super) fn creating_link_targets(self, creates: bool) -> Self {
+        Self { links: if creates { SYMLINKS_MAX } else { 0 }, ..self }
     }
 
     /// Opens a path, resolving symlinks inside the root.
@@ -38,7 +50,7 @@ impl Root {
         let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS | more;
         let mut attempts = 0;
         loop {
-            match openat2(&self.0, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
+            match openat2(&self.directory, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
                 // A concurrent rename interfered with resolution, so retry a bounded number of times.
                 Err(Errno::AGAIN) if attempts < ATTEMPTS_MAX => attempts += 1,
                 outcome => return Ok(outcome?),
@@ -48,9 +60,7 @@ impl Root {
 
     /// Opens a directory, creating any missing components.
     pub(super) fn directory(&self, path: &Path) -> io::Result<OwnedFd> {
-        self.open_or_create(path, OFlags::PATH | OFlags::DIRECTORY, |parent, name| {
-            Ok(mkdirat(parent, name, DIRECTORY_MODE)?)
-        })
+        self.open_or_create(path, true, &mut { self.links })
     }
 
     /// Opens a directory whose path must not contain symlinks, creating any missing components.
@@ -66,55 +76,42 @@ impl Root {
 
     /// Opens a path. If it does not exist, creates an empty file and its parent directories.
     pub(super) fn file(&self, path: &Path) -> io::Result<OwnedFd> {
-        self.open_or_create(path, OFlags::PATH, |parent, name| {
-            let flags = OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::WRONLY | OFlags::CLOEXEC;
-            openat(parent, name, flags, Mode::from_raw_mode(0o644))?;
-            Ok(())
-        })
+        self.open_or_create(path, false, &mut { self.links })
     }
 
-    fn open_or_create(
-        &self,
-        path: &Path,
-        flags: OFlags,
-        create_last: impl Fn(BorrowedFd<'_>, &OsStr) -> io::Result<()>,
-    ) -> io::Result<OwnedFd> {
-        match self.open(path, flags) {
+    /// Opens or creates the directory that contains `path`, and returns it with the last component.
+    pub(super) fn parent<'a>(&self, path: &'a Path) -> io::Result<(OwnedFd, &'a OsStr)> {
+        let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::INVAL)?;
+        Ok((self.directory(parent)?, name))
+    }
+
+    fn open_or_create(&self, path: &Path, is_directory: bool, links: &mut usize) -> io::Result<OwnedFd> {
+        let path = Path::new("/").join(path);
+        let flags = if is_directory { OFlags::PATH | OFlags::DIRECTORY } else { OFlags::PATH };
+        match self.open(&path, flags) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             outcome => return outcome,
         }
-        let mut reached = PathBuf::from("/");
-        let mut parent = self.open(&reached, OFlags::PATH | OFlags::DIRECTORY)?;
-        let parts: Vec<&OsStr> = path.components().filter_map(normal).collect();
-        for (n, part) in parts.iter().enumerate() {
-            reached.push(part);
-            let last = n + 1 == parts.len();
-            let wanted = if last { flags } else { OFlags::PATH | OFlags::DIRECTORY };
-            parent = match self.open(&reached, wanted) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    // Create relative to the parent's descriptor, so the entry lands where the previous component
-                    // resolved.
-                    match if last {
-                        create_last(parent.as_fd(), part)
-                    } else {
-                        Ok(mkdirat(&parent, *part, DIRECTORY_MODE)?)
-                    } {
-                        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                        outcome => outcome?,
-                    }
-                    self.open(&reached, wanted)?
+        let above = path.parent().ok_or(Errno::NOENT)?;
+        let parent = self.open_or_create(above, true, links)?;
+        // Create relative to the parent's descriptor, so the entry lands where the previous component resolved.
+        let name = path.file_name().unwrap_or(OsStr::new("."));
+        let created = if is_directory {
+            mkdirat(&parent, name, DIRECTORY_MODE)
+        } else {
+            let flags = OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::WRONLY | OFlags::CLOEXEC;
+            openat(&parent, name, flags, Mode::from_raw_mode(0o644)).map(drop)
+        };
+        match created {
+            Err(Errno::EXIST) => {
+                if let Some(content) = readlinkat(&parent, name, Vec::new()).ok().filter(|_| *links > 0) {
+                    *links -= 1;
+                    self.open_or_create(&above.join(OsStr::from_bytes(content.as_bytes())), is_directory, links)?;
                 }
-                outcome => outcome?,
-            };
+            }
+            outcome => outcome?,
         }
-        Ok(parent)
-    }
-}
-
-fn normal<'a>(component: Component<'a>) -> Option<&'a OsStr> {
-    match component {
-        Component::Normal(name) => Some(name),
-        _ => None,
+        self.open(&path, flags)
     }
 }
 
@@ -122,7 +119,7 @@ fn normal<'a>(component: Component<'a>) -> Option<&'a OsStr> {
 const ATTEMPTS_MAX: u32 = 128;
 
 /// Mode of implicitly created directories.
-pub(super) const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
+const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 
 #[cfg(test)]
 mod tests {
@@ -152,5 +149,11 @@ mod tests {
         root.real_directory(Path::new("/a/b/c")).unwrap();
         assert!(inside.path().join("a/b/c").is_dir());
         assert!(root.open(Path::new("/proc/self/fd/0"), OFlags::PATH).is_err());
+        let root = root.creating_link_targets(true);
+        root.file(Path::new("/up/made")).unwrap();
+        assert!(inside.path().join("etc/made").is_file());
+        root.directory(Path::new("/out/made")).unwrap();
+        assert!(inside.path().join(outside.path().strip_prefix("/").unwrap()).join("made").is_dir());
+        assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
     }
 }

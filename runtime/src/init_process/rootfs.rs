@@ -1,47 +1,100 @@
-//! Mounts the root filesystem, an overlay of layers or a single directory, in the container's mount namespace.
+//! Mounts the root filesystem, an overlay of layers or a single directory, and makes it the process's root.
 
 use std::io;
-use std::path::PathBuf;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 
-use rustix::fs::CWD;
-use rustix::mount::{OpenTreeFlags, open_tree};
+use rustix::mount::{UnmountFlags, unmount};
+use rustix::process::{chdir, chroot, fchdir, pivot_root};
 
 use crate::failure::{Stage, StartFailure};
+use crate::init_process::detached::{attach, clone_mount, clone_path, open_directory};
 use crate::init_process::failure::AtStage;
-use crate::init_process::mounts::attach;
-use crate::init_process::overlay::{Overlay, open_directory};
+use crate::init_process::overlay::Overlay;
 use crate::init_process::root::Root;
-use crate::spec::{Layers, RootFs};
-use crate::sys::{self, MountAttributes, Propagate};
+use crate::init_process::user_namespace::Remap;
+use crate::plan::StartPlan;
+use crate::spec::Layers;
+use crate::sys::{self, MountAttributes, Propagate, SingleThread};
 
 /// Mounts the root on its mountpoint.
-pub(super) fn mount(rootfs: &RootFs) -> Result<Root, StartFailure> {
-    let mountpoint = &rootfs.mountpoint;
+pub(super) fn mount(plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<Root, StartFailure> {
+    let (rootfs, mountpoint) = (&plan.rootfs, &plan.rootfs.mountpoint);
     let detail = || format!("{} on {}", describe(&rootfs.layers), mountpoint.display());
     let target = open_directory(mountpoint).at(Stage::Rootfs, || format!("mountpoint {}", mountpoint.display()))?;
     let mount = match &rootfs.layers {
-        Layers::Directory(path) => {
-            let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
-            let mount = open_tree(CWD, path, flags).at(Stage::Rootfs, || path.display().to_string())?;
-            let private =
-                MountAttributes { propagation: Some(Propagate::Private), recursive: true, ..Default::default() };
-            sys::set_attributes(&mount, private).at(Stage::Rootfs, detail)?;
-            attach(&mount, &target).at(Stage::Rootfs, detail)?;
-            mount
-        }
+        Layers::Directory(path) => clone_directory(path, plan, remap).at(Stage::Rootfs, detail)?,
         Layers::Overlay { lower, upper, work } => {
             check_directories(lower.iter().chain([upper, work]))?;
-            let options = if rootfs.volatile { VOLATILE } else { &[] };
-            Overlay { lower, upper, work, options }.mount(mountpoint).at(Stage::Rootfs, detail)?
+            let overlay = Overlay { lower, upper, work, options: if rootfs.volatile { VOLATILE } else { &[] } };
+            let Some(remap) = remap else { return overlay.mount(mountpoint).at(Stage::Rootfs, detail).map(Root::new) };
+            let detail = || format!("{} with mapped IDs, which needs Linux 5.19", detail());
+            overlay.open_remapped(mountpoint, remap).at(Stage::Rootfs, detail)?
         }
     };
+    attach(&mount, &target).at(Stage::Rootfs, detail)?;
     Ok(Root::new(mount))
 }
 
-/// Makes the root mount read-only. Mounts below it keep their own flags.
-pub(super) fn make_read_only(root: &Root) -> Result<(), StartFailure> {
-    let change = MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() };
-    sys::set_attributes(root, change).at(Stage::Rootfs, || "making it read-only".to_owned())
+/// The copy is a slave, like all mounts of this namespace, unless the plan makes it private.
+fn clone_directory(path: &Path, plan: &StartPlan, remap: Option<Remap<'_>>) -> io::Result<OwnedFd> {
+    let mount = clone_path(path, true)?;
+    if plan.root.propagation.propagation == Some(Propagate::Private) {
+        sys::set_attributes(&mount, plan.root.propagation)?;
+    }
+    remap.map(|remap| sys::map_ids(&mount, remap.namespace, false)).transpose()?;
+    Ok(mount)
+}
+
+/// Makes `root` the process's root, and returns it. `namespace` is the mount namespace, unless that is new.
+pub(super) fn change_root(
+    single: &SingleThread,
+    plan: &StartPlan,
+    mut root: Root,
+    namespace: Option<&OwnedFd>,
+) -> Result<Root, StartFailure> {
+    if plan.rootfs.read_only {
+        // Mounts below it keep their own flags.
+        let change = MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() };
+        sys::set_attributes(&root, change).at(Stage::Rootfs, || "making it read-only".to_owned())?;
+    }
+    if let Some(namespace) = namespace {
+        // The namespace is not the container's to change. A detached tree is invisible there, and ends with its users.
+        root = Root::new(clone_mount(&root, true).at(Stage::Rootfs, || "detaching the root".to_owned())?);
+        sys::join_namespaces(single, namespace, libc::CLONE_NEWNS)
+            .at(Stage::Namespace, || "joining the mnt namespace".to_owned())?;
+        return enter(&root).at(Stage::Rootfs, || "chroot".to_owned()).map(|()| root);
+    }
+    if plan.root.no_pivot {
+        move_over_host_root(&root).at(Stage::Rootfs, || "moving the root".to_owned())?;
+    } else {
+        fchdir(&root).at(Stage::Rootfs, || "entering the root".to_owned())?;
+        // With identical arguments, the old root ends up mounted over the new one and can be unmounted from there.
+        pivot_root(".", ".").at(Stage::Rootfs, || "pivot_root".to_owned())?;
+        unmount(".", UnmountFlags::DETACH).at(Stage::Rootfs, || "detaching the host's root".to_owned())?;
+    }
+    // pivot_root refuses a shared root, and read-only paths cannot be bound from an unbindable one.
+    if matches!(plan.root.propagation.propagation, Some(Propagate::Shared | Propagate::Unbindable)) {
+        sys::set_attributes(&root, plan.root.propagation).at(Stage::Rootfs, || "setting its propagation".to_owned())?;
+    }
+    Ok(root)
+}
+
+fn move_over_host_root(root: &Root) -> io::Result<()> {
+    for path in ["/proc", "/sys"] {
+        // While these are in the namespace, a nested user namespace may mount unmasked ones. If the container has a
+        // user namespace itself, they are locked.
+        let _locked = unmount(path, UnmountFlags::DETACH);
+    }
+    attach(root, open_directory("/")?)?;
+    Ok(enter(root)?)
+}
+
+/// Changes the root with chroot(2).
+pub(super) fn enter(root: impl AsFd) -> rustix::io::Result<()> {
+    fchdir(root)?;
+    chroot(".")?;
+    chdir("/")
 }
 
 /// Checks the directories first, because overlayfs errors do not name the offending one.

@@ -1,64 +1,76 @@
 //! Sets up a container's init process, from the host's namespaces to its own root.
 
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::OFlags;
-use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
-use rustix::process::{fchdir, getcwd, pivot_root};
+use rustix::process::{fchdir, getcwd};
 
 use crate::cgroup;
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::bind_sources::BindSources;
-use crate::init_process::channel::CgroupEntry;
+use crate::init_process::channel::{CgroupEntry, Channel};
 use crate::init_process::console::Terminal;
+use crate::init_process::detached::{new_mount, open_directory};
 use crate::init_process::failure::{AtStage, cgroup_failure, stage_failure};
-use crate::init_process::mounts::Devices;
+use crate::init_process::namespaces::{Namespaces, become_root};
 use crate::init_process::prepared::PreparedProcess;
 use crate::init_process::root::Root;
-use crate::init_process::{credentials, devices, hooks, masked_paths, mounts, rootfs, user};
+use crate::init_process::seccomp::Listener;
+use crate::init_process::user_namespace::Remap;
+use crate::init_process::{apparmor, credentials, devices, hooks, masked_paths, mounts, rootfs, user};
 use crate::plan::{ProcessPlan, StartPlan};
 use crate::sys::{self, SingleThread};
 
 /// Creates the container's environment for this process. `descriptors` are those that `Work::Start` describes.
 pub(super) fn start(
     single: &SingleThread,
+    channel: &Channel,
     plan: StartPlan,
     entry: CgroupEntry,
     mut descriptors: impl Iterator<Item = OwnedFd>,
 ) -> Result<PreparedProcess, StartFailure> {
-    let joins: Vec<(i32, OwnedFd)> = plan.joins.iter().map(|(flag, _)| *flag).zip(&mut descriptors).collect();
+    enter_cgroup(&plan, entry)?;
+    credentials::use_host_privileges(&plan.process)?;
+    let mut listener = Listener::connect(&plan.process)?;
+    plan.hooks.as_ref().map(hooks::write_config).transpose()?;
+    let namespaces = Namespaces::open(single, &plan.namespaces, &mut descriptors)?;
     let hook_runner = descriptors.next();
-    if joins.len() != plan.joins.len() || hook_runner.is_some() != plan.hooks.is_some() {
+    if hook_runner.is_some() != plan.hooks.is_some() {
         return Err(stage_failure(Stage::Protocol, "the task is missing a descriptor"));
     }
-    enter_cgroup(&plan, entry)?;
-    credentials::set_oom_score_adj(&plan.process)?;
-    // Open the sources in the host's mount namespace so that their submounts stay in the host's peer groups.
-    let mut sources = BindSources::open(single, &plan, &joins)?;
-    enter_namespaces(single, &plan, joins)?;
-    sources.open_overlays(&plan)?;
-    let root = rootfs::mount(&plan.rootfs)?;
-    let dev = mounts::mount_all(&root, &plan, sources)?;
+    let (sources, root) = enter_namespaces(single, channel, &plan, &namespaces)?;
+    let root = root.creating_link_targets(plan.root.creates_link_targets);
+    let has_helpers = plan.init || plan.hooks.as_ref().is_some_and(|hooks| hooks.runs_in_container());
+    let profile_change = apparmor::prepare(&plan.process, has_helpers)?;
+    listener.as_mut().map(Listener::set_pid).transpose()?;
+    if namespaces.user.is_some() {
+        become_root()?;
+    }
+    let unfinished = mounts::mount_all(&root, &plan, sources)?;
     set_host_and_domain_name(&plan)?;
-    sysctls(&root, &plan)?;
+    sysctls(&plan)?;
     let identity = user::resolve(&root, &plan.process)?;
-    let terminal = terminal(&root, &plan.process, dev.as_ref())?;
-    devices::create(&root, &plan.devices, &identity)?;
+    let dev = plan.default_devices.then(|| devices::populate(&root, &plan)).transpose()?;
+    let terminal = plan.process.terminal.then(|| Terminal::open(&root, &plan.process)).transpose()?;
+    terminal.as_ref().zip(dev).map(|(terminal, dev)| terminal.bind_console(&dev)).transpose()?;
+    devices::create(&root, &plan, &identity)?;
     if let Some((hooks, runner)) = plan.hooks.as_ref().zip(hook_runner) {
         // Hooks expect the root as their working directory, and need it writable.
         fchdir(&root).at(Stage::Rootfs, || "entering the root".to_owned())?;
         hooks::create(hooks, runner)?;
     }
-    let cwd = root.directory(Path::new(&plan.process.cwd)).at(Stage::WorkingDirectory, || plan.process.cwd.clone())?;
+    let cwd = Path::new(&plan.process.cwd);
+    root.directory(cwd).at(Stage::WorkingDirectory, || plan.process.cwd.clone())?;
+    unfinished.finish()?;
     masked_paths::read_only(&root, &plan.readonly)?;
     masked_paths::mask(&root, &plan.masked)?;
-    if plan.rootfs.read_only {
-        rootfs::make_read_only(&root)?;
-    }
-    change_root(&root)?;
-    enter_directory(&cwd, &plan.process)?;
-    Ok(PreparedProcess { process: plan.process, identity, terminal, init: plan.init, hooks: plan.hooks })
+    let root = rootfs::change_root(single, &plan, root, namespaces.joined(libc::CLONE_NEWNS))?;
+    enter_directory(&root, &plan.process)?;
+    drop(namespaces);
+    let StartPlan { process, init, hooks, .. } = plan;
+    Ok(PreparedProcess { process, identity, terminal, init, hooks, profile_change, listener })
 }
 
 fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure> {
@@ -73,23 +85,29 @@ fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure
     .map_err(|error| cgroup_failure(&error))
 }
 
-/// Enters the remaining namespaces; new PID, IPC and UTS namespaces were created by clone. The cgroup namespace is
-/// created here because its root is its creator's current cgroup.
-fn enter_namespaces(single: &SingleThread, plan: &StartPlan, joins: Vec<(i32, OwnedFd)>) -> Result<(), StartFailure> {
-    for (flag, pidfd) in joins {
-        sys::join_namespaces(single, pidfd, flag).at(Stage::Namespace, || "those of another container".to_owned())?;
+/// Enters all namespaces, and returns the sources of the mounts and the mounted root.
+fn enter_namespaces(
+    single: &SingleThread,
+    channel: &Channel,
+    plan: &StartPlan,
+    namespaces: &Namespaces<'_>,
+) -> Result<(BindSources, Root), StartFailure> {
+    let user = namespaces.user.as_ref();
+    // Open the sources in the host's mount namespace so that their submounts stay in the host's peer groups.
+    let mut sources = BindSources::open(single, plan, namespaces.joined(libc::CLONE_NEWIPC), user)?;
+    namespaces.join()?;
+    let remap = user.zip(plan.namespaces.root_ids()).filter(|_| plan.root.id_mapped);
+    let remap = remap.map(|(namespace, root)| Remap { namespace: namespace.as_fd(), root });
+    sources.open_overlays(plan, remap)?;
+    let root = rootfs::mount(plan, remap)?;
+    if user.is_none() {
+        namespaces.create(channel)?;
+        return Ok((sources, root));
     }
-    if let Some(path) = &plan.network {
-        let file = std::fs::File::open(path).at(Stage::Namespace, || format!("network {}", path.display()))?;
-        sys::join_namespaces(single, &file, libc::CLONE_NEWNET)
-            .at(Stage::Namespace, || format!("network {}", path.display()))?;
-    }
-    let cgroup = if plan.new_cgroup { libc::CLONE_NEWCGROUP } else { 0 };
-    sys::unshare_namespaces(single, libc::CLONE_NEWNS | cgroup)
-        .at(Stage::Namespace, || "mount and cgroup".to_owned())?;
-    // Do this before the first mount so that no mount propagates to the host.
-    mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)
-        .at(Stage::Namespace, || "setting slave mount propagation".to_owned())
+    let detail = || "moving the mounts into the user namespace".to_owned();
+    let staged = sources.stage(root).at(Stage::Mount, detail)?;
+    namespaces.create(channel)?;
+    staged.reopen().at(Stage::Mount, detail)
 }
 
 fn set_host_and_domain_name(plan: &StartPlan) -> Result<(), StartFailure> {
@@ -102,40 +120,34 @@ fn set_host_and_domain_name(plan: &StartPlan) -> Result<(), StartFailure> {
     Ok(())
 }
 
-fn sysctls(root: &Root, plan: &StartPlan) -> Result<(), StartFailure> {
+/// Writes through a private procfs, because the container's may be missing, read-only or mounted over.
+fn sysctls(plan: &StartPlan) -> Result<(), StartFailure> {
+    if plan.sysctls.is_empty() {
+        return Ok(());
+    }
+    // A user namespace cannot mount the procfs of a PID namespace that it does not own.
+    let proc = new_mount("proc", &[], sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC)
+        .or_else(|_| open_directory("/proc").map_err(io::Error::from));
+    let proc = Root::new(proc.at(Stage::Sysctl, || "/proc".to_owned())?);
     for (name, value) in &plan.sysctls {
-        let path = format!("/proc/sys/{name}");
-        let file = root.open_no_symlinks(Path::new(&path), OFlags::WRONLY).at(Stage::Sysctl, || name.clone())?;
-        masked_paths::expect_proc(&file).at(Stage::Sysctl, || name.clone())?;
-        rustix::io::write(&file, value.as_bytes()).at(Stage::Sysctl, || format!("{name} = {value}"))?;
+        let detail = || format!("{name} = {value}");
+        if name == "kernel/domainname" {
+            // Only the host's root may write to this file.
+            sys::set_domain_name(value).at(Stage::Sysctl, detail)?;
+            continue;
+        }
+        let file = proc.open_no_symlinks(&Path::new("/sys").join(name), OFlags::WRONLY);
+        rustix::io::write(file.at(Stage::Sysctl, || name.clone())?, value.as_bytes()).at(Stage::Sysctl, detail)?;
     }
     Ok(())
 }
 
-fn terminal(root: &Root, process: &ProcessPlan, devices: Option<&Devices>) -> Result<Option<Terminal>, StartFailure> {
-    if !process.terminal {
-        return Ok(None);
-    }
-    let terminal = Terminal::open(root, process)?;
-    if let Some(devices) = devices {
-        terminal.bind_console(devices)?;
-    }
-    Ok(Some(terminal))
-}
-
-/// Pivots to the container's root and detaches the host's.
-fn change_root(root: &Root) -> Result<(), StartFailure> {
-    fchdir(root).at(Stage::Rootfs, || "entering the root".to_owned())?;
-    // With identical arguments, the old root ends up mounted over the new one and can be unmounted from there.
-    pivot_root(".", ".").at(Stage::Rootfs, || "pivot_root".to_owned())?;
-    unmount(".", UnmountFlags::DETACH).at(Stage::Rootfs, || "detaching the host's root".to_owned())?;
-    rustix::process::chdir("/").at(Stage::Rootfs, || "entering the new root".to_owned())
-}
-
 /// Enters the working directory and verifies that it is inside the root. With a leaked host descriptor, getcwd would
 /// return an unreachable path.
-pub(super) fn enter_directory(cwd: impl AsFd, process: &ProcessPlan) -> Result<(), StartFailure> {
+pub(super) fn enter_directory(root: &Root, process: &ProcessPlan) -> Result<(), StartFailure> {
     let detail = || process.cwd.clone();
+    let cwd =
+        root.open(Path::new(&process.cwd), OFlags::PATH | OFlags::DIRECTORY).at(Stage::WorkingDirectory, detail)?;
     fchdir(cwd).at(Stage::WorkingDirectory, detail)?;
     let seen = getcwd(Vec::new()).at(Stage::WorkingDirectory, detail)?;
     if !seen.as_bytes().starts_with(b"/") {

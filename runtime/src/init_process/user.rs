@@ -11,7 +11,7 @@ use crate::failure::{Stage, StartFailure};
 use crate::init_process::failure::{AtStage, stage_failure};
 use crate::init_process::root::Root;
 use crate::limits::{ACCOUNT_FILE_BYTES_MAX, GROUPS_MAX};
-use crate::plan::ProcessPlan;
+use crate::plan::{PlannedUser, ProcessPlan};
 
 /// A resolved user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,10 +25,20 @@ pub(super) struct ResolvedUser {
 
 /// Resolves the plan's user and groups.
 pub(super) fn resolve(root: &Root, process: &ProcessPlan) -> Result<ResolvedUser, StartFailure> {
-    let passwd = read(root, "/etc/passwd")?;
-    let group = read(root, "/etc/group")?;
-    resolve_in(&process.user, &process.additional_groups, &passwd, &group)
-        .map_err(|why| stage_failure(Stage::User, why))
+    match &process.user {
+        PlannedUser::Names { user, groups } => {
+            resolve_in(user, groups, &read(root, "/etc/passwd")?, &read(root, "/etc/group")?)
+                .map_err(|why| stage_failure(Stage::User, why))
+        }
+        PlannedUser::Ids { uid, gid, groups } => {
+            // Only the home directory comes from the file, and the process can do without it.
+            let has_home = process.env.iter().any(|pair| pair.starts_with("HOME="));
+            let passwd = if has_home { String::new() } else { read(root, "/etc/passwd").unwrap_or_default() };
+            let home = accounts(&passwd).find(|entry| entry.uid == *uid).map(|entry| entry.home);
+            let home = home.filter(|home| !home.is_empty()).unwrap_or("/").to_owned();
+            Ok(ResolvedUser { uid: *uid, gid: *gid, groups: groups.clone(), home })
+        }
+    }
 }
 
 /// Returns the UID and GID of `USER[:GROUP]`, given the content of a container's passwd and group files.

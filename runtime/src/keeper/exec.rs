@@ -92,8 +92,8 @@ impl Keeper {
         let cgroup = self.exec_cgroup(&container.record, &container_spec);
         let capabilities = spec.capabilities.unwrap_or(container_spec.process.capabilities);
         let filter = self.seccomp_cache.compile(&container_spec, capabilities.bounding, &self.host.facts)?;
-        let process = StartPlan::new(&container_spec, &self.host.facts, filter)?.process.for_exec(spec)?;
-        let plan = ExecPlan { cgroup, process };
+        let start = StartPlan::new(&container_spec, &self.host.facts, filter)?;
+        let plan = ExecPlan::new(cgroup, start.process.for_exec(spec)?, &start.namespaces);
         let pipes = Pipes::create(spec).map_err(system_failure("create a pipe"))?;
         let options = SpawnOptions { pid_namespace: Some(pidfd.as_fd()), ..SpawnOptions::default() };
         let child = spawn(&self.single, &options).map_err(|error| {
@@ -171,7 +171,7 @@ impl Keeper {
                     }
                 }
                 FromChild::Failed(failure) => self.fail_exec(key, Failure::Start(failure)),
-                FromChild::Parked => {}
+                FromChild::Parked | FromChild::Forked { .. } => {}
             }
         }
         if !open {

@@ -163,6 +163,8 @@ impl Keeper {
     /// Handles the exit of an init process.
     pub(super) fn exit_ready(&mut self, serial: Serial) {
         self.with_container(serial, |keeper, container| {
+            // The child may have reported a successor before it exited.
+            keeper.read_child_messages(serial, container);
             let Some(process) = &container.process else { return };
             match sys::try_reap(&process.descriptor) {
                 Ok(None) => {}

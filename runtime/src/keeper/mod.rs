@@ -37,6 +37,7 @@ mod start;
 mod takeover;
 mod timers;
 mod unreadable;
+mod user_namespace;
 
 pub use cleanup::cleanup;
 pub use daemon::keep;

@@ -42,7 +42,7 @@ pub(super) struct PreforkedChild {
     pub(super) location: CgroupLocation,
 }
 
-/// The namespaces that a pre-forked child is created with. It can serve only a container that needs all of them.
+/// The namespaces that a pre-forked child is created with. It can serve only a container that needs exactly these.
 const PREFORK_NAMESPACES: i32 = libc::CLONE_NEWPID | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS;
 
 impl PreforkPool {
@@ -100,7 +100,7 @@ impl Keeper {
         let own = &plan.cgroup.location.path;
         let has_same_parent =
             |preforked: &PreforkedChild| Path::new(&preforked.location.path).parent() == Path::new(own).parent();
-        if !(plan.new_pid && plan.new_ipc && plan.new_uts) {
+        if plan.namespaces.clone_flags() != PREFORK_NAMESPACES {
             return None;
         }
         let at = self.prefork.children.iter().position(|preforked| preforked.ready && has_same_parent(preforked))?;
@@ -118,7 +118,7 @@ impl Keeper {
             match message {
                 FromChild::Parked => preforked.ready = true,
                 FromChild::Failed(failure) => eprintln!("failed to pre-fork a child: {failure}"),
-                FromChild::Built | FromChild::Executing => {}
+                FromChild::Forked { .. } | FromChild::Built | FromChild::Executing => {}
             }
         }
         if !open {

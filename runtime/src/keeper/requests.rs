@@ -54,6 +54,10 @@ impl Keeper {
             },
             Request::Hold { id, name } => return self.hold(reply, &id, name, descriptors.into_iter().next()),
             Request::Held { id } => return self.send_held(reply, &id),
+            Request::CreateNetworkNamespace { user } => match self.network_namespace_in(&user) {
+                Ok(namespace) => return self.send_response(reply, &Response::Done, vec![namespace]),
+                Err(failure) => Err(failure),
+            },
             Request::Shutdown => return self.shut_down(reply),
             Request::UnreadableRecords => {
                 let records = self.unreadable_records().cloned().collect();

@@ -1,6 +1,5 @@
 //! Spawns the keeper's children and owns the keeper's end of their control sockets.
 
-use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -37,18 +36,8 @@ pub(super) struct SpawnOptions<'a> {
 
 /// Spawns a child that waits for a task.
 pub(super) fn spawn(single: &SingleThread, options: &SpawnOptions<'_>) -> io::Result<Child> {
-    let Some(pidfd) = options.pid_namespace else { return clone_child(single, options) };
-    // Joining a PID namespace affects only the children that are created afterwards.
-    let own = File::open("/proc/self/ns/pid")?;
-    sys::join_namespaces(single, pidfd, libc::CLONE_NEWPID)?;
-    let child = clone_child(single, options);
-    sys::join_namespaces(single, &own, libc::CLONE_NEWPID)?;
-    child
-}
-
-fn clone_child(single: &SingleThread, options: &SpawnOptions<'_>) -> io::Result<Child> {
     let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    match sys::clone_process(single, options.flags as u64, options.cgroup)? {
+    match sys::clone_in(single, options.flags as u64, options.cgroup, options.pid_namespace)? {
         Cloned::Child => child_main(single, theirs, options.prefork_cgroup),
         Cloned::Parent { pid, pidfd } => {
             rustix::io::ioctl_fionbio(&ours, true)?;

@@ -16,7 +16,7 @@ use crate::keeper::record::{Record, start_ticks};
 use crate::keeper::run::Keeper;
 use crate::keeper::spawn::{Child, SpawnOptions, kill_and_reap, spawn};
 use crate::limits::CONTAINERS_MAX;
-use crate::plan::StartPlan;
+use crate::plan::{JoinSource, StartPlan};
 use crate::spec::{ContainerId, ContainerSpec, HookStage, Namespace};
 use crate::state::{Event, Timestamp};
 use crate::wire::Response;
@@ -34,7 +34,7 @@ struct StartTask {
     plan: StartPlan,
     entry: CgroupEntry,
     pipes: Pipes,
-    /// A pidfd for each of the plan's joins.
+    /// A pidfd for each container that the plan joins.
     joined: Vec<OwnedFd>,
 }
 
@@ -63,7 +63,8 @@ impl Keeper {
             // The keeper's own cgroup and its ancestors already exist.
             plan.cgroup.ancestors.clear();
         }
-        let joined = plan.joins.iter().map(|(_, id)| self.pidfd_to_join(id)).collect::<Result<_, _>>()?;
+        let joined =
+            plan.namespaces.joins.iter().filter_map(|(_, source)| self.pidfd_of(source)).collect::<Result<_, _>>()?;
         let log = spec.log.as_ref().map(Log::open).transpose().map_err(system_failure("open the log"))?;
         let prepared = self.create_stdio_pipes(spec).and_then(|pipes| {
             let (child, entry) = self.child_for(&plan)?;
@@ -106,6 +107,10 @@ impl Keeper {
         process.descriptor.try_clone().map_err(system_failure("duplicate a pidfd"))
     }
 
+    fn pidfd_of(&self, source: &JoinSource) -> Option<Result<OwnedFd, Failure>> {
+        if let JoinSource::Container(id) = source { Some(self.pidfd_to_join(id)) } else { None }
+    }
+
     fn create_stdio_pipes(&self, spec: &ContainerSpec) -> Result<Pipes, Failure> {
         if spec.process.terminal {
             return Ok(Pipes::default());
@@ -125,12 +130,7 @@ impl Keeper {
         if let Some((child, location)) = self.take_preforked(plan) {
             return Ok((child, CgroupEntry::Rename(location)));
         }
-        let mut flags = 0;
-        for (new, flag) in
-            [(plan.new_pid, libc::CLONE_NEWPID), (plan.new_ipc, libc::CLONE_NEWIPC), (plan.new_uts, libc::CLONE_NEWUTS)]
-        {
-            flags |= if new { flag } else { 0 };
-        }
+        let flags = plan.namespaces.clone_flags();
         let clone_failure = |error: io::Error| {
             Failure::Start(StartFailure {
                 stage: Stage::Clone,
@@ -138,7 +138,7 @@ impl Keeper {
                 detail: "clone3".to_owned(),
             })
         };
-        let pid_namespace = plan.join_pid.as_ref().map(|id| self.pidfd_to_join(id)).transpose()?;
+        let pid_namespace = plan.namespaces.clone_in().and_then(|source| self.pidfd_of(source)).transpose()?;
         let options =
             SpawnOptions { flags, pid_namespace: pid_namespace.as_ref().map(AsFd::as_fd), ..Default::default() };
         let location = &plan.cgroup.location;
@@ -243,6 +243,11 @@ impl Keeper {
                 FromChild::Built => {
                     if let Err(error) = self.handle_child_built(serial, container, descriptor) {
                         self.fail_start(container, system_failure("record the container's creation")(error));
+                    }
+                }
+                FromChild::Forked { pid } => {
+                    if let Err(error) = self.follow_fork(serial, container, pid, descriptor) {
+                        self.fail_start(container, system_failure("record the container's process")(error));
                     }
                 }
                 FromChild::Executing => container.executing = true,

@@ -1,21 +1,22 @@
 //! Plans a container's OCI hooks, and the JSON documents that they read.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::path::require_absolute;
 use crate::failure::Failure;
-use crate::spec::{ContainerId, ContainerSpec, Hook, HookStage, Hooks};
+use crate::spec::{ContainerSpec, Hook, HookStage, Hooks};
 
 /// The hooks of one container, with all of their input except its PID.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HookPlan {
-    id: ContainerId,
-    hooks: Hooks,
-    /// The content of `config.json`: the parts of the OCI configuration that hooks use.
-    pub(crate) config: String,
+    pub(super) id: String,
+    pub(super) hooks: Hooks,
+    /// The `config.json` to write if the bundle has none: the parts of the OCI configuration that hooks use.
+    pub(crate) config: Option<String>,
 }
 
 impl HookPlan {
@@ -34,7 +35,7 @@ impl HookPlan {
             "process": {"args": process.args, "env": process.env, "cwd": process.cwd, "terminal": process.terminal},
             "annotations": hooks.annotations,
         });
-        Ok(Some(Self { id: spec.id.clone(), hooks: hooks.clone(), config: config.to_string() }))
+        Ok(Some(Self { id: spec.id.to_string(), hooks: hooks.clone(), config: Some(config.to_string()) }))
     }
 
     pub(crate) fn config_path(&self) -> PathBuf {
@@ -46,6 +47,11 @@ impl HookPlan {
         stages.iter().flat_map(|stage| self.hooks.hooks.iter().filter(move |hook| hook.stage == *stage))
     }
 
+    /// Returns whether the init process runs some of the hooks itself.
+    pub(crate) fn runs_in_container(&self) -> bool {
+        self.of(&[HookStage::CreateContainer, HookStage::StartContainer]).next().is_some()
+    }
+
     /// Returns the container's OCI state. `pid` is that of its init process, in the hook's PID namespace.
     pub(crate) fn state(&self, stage: HookStage, pid: u32) -> String {
         let status = match stage {
@@ -54,16 +60,26 @@ impl HookPlan {
             HookStage::Poststart => "running",
             HookStage::Poststop => "stopped",
         };
-        let state = json!({
-            "ociVersion": OCI_VERSION,
-            "id": self.id,
-            "status": status,
-            "pid": if stage == HookStage::Poststop { 0 } else { pid },
-            "bundle": self.hooks.bundle.to_string_lossy(),
-            "annotations": self.hooks.annotations,
-        });
-        state.to_string()
+        let pid = if stage == HookStage::Poststop { 0 } else { pid };
+        oci_state(&self.id, &self.hooks.bundle, &self.hooks.annotations, status, pid).to_string()
     }
 }
 
-const OCI_VERSION: &str = "1.2.0";
+pub(super) fn oci_state(
+    id: &str,
+    bundle: &Path,
+    annotations: &BTreeMap<String, String>,
+    status: &str,
+    pid: u32,
+) -> Value {
+    json!({
+        "ociVersion": OCI_VERSION,
+        "id": id,
+        "status": status,
+        "pid": pid,
+        "bundle": bundle.to_string_lossy(),
+        "annotations": annotations,
+    })
+}
+
+pub(super) const OCI_VERSION: &str = "1.2.0";

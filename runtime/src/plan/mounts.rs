@@ -1,196 +1,155 @@
-//! Plans a container's mounts and their order. The spec's mounts are added to the default ones or replace them.
+//! Plans the mounts of a `ContainerSpec` and their order. They are added to Docker's default ones or replace them.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-
-use super::path::{Target, normalize_target};
+use super::mount_steps::{
+    HARDENED, IdMap, PlannedBind, PlannedDevice, PlannedFilesystem, PlannedKind, PlannedMount, cgroup_mounts,
+    check_proc,
+};
+use super::path::{normalize_target, require_absolute};
+use crate::cgroup::CgroupLocation;
 use crate::failure::Failure;
-use crate::plan::path::{is_below, require_absolute};
-use crate::spec::{BindMount, ContainerSpec, DeviceNode, Mount, MountKind, Namespace, OverlayMount, TmpfsMount};
-use crate::sys;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlannedMount {
-    pub(crate) target: Target,
-    pub(crate) kind: PlannedKind,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum PlannedKind {
-    Proc,
-    Sysfs {
-        writable: bool,
-    },
-    /// A small tmpfs with the device nodes and links that programs expect.
-    Devices,
-    /// A private devpts instance.
-    Terminals,
-    MessageQueues,
-    /// The container's own cgroup directories.
-    Cgroups {
-        writable: bool,
-    },
-    /// The `/dev/shm` of the container whose IPC namespace this one joins.
-    JoinedShm,
-    Tmpfs(PlannedTmpfs),
-    Bind(BindMount),
-    Overlay(OverlayMount),
-}
-
-/// A tmpfs: mount attributes (`sys::ATTR_*`) and the file system's own options.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlannedTmpfs {
-    pub(crate) attributes: u64,
-    pub(crate) options: Vec<(String, Option<String>)>,
-}
+use crate::spec::{
+    BindFlags, BindMount, ContainerSpec, DeviceKind, DeviceNode, Mount, MountKind, Namespace, Propagation, TmpfsMount,
+};
+use crate::sys::{self, MountAttributes, Propagate};
 
 /// Returns all mounts in mount order, with each parent before its submounts.
-pub(super) fn plan_mounts(spec: &ContainerSpec) -> Result<Vec<PlannedMount>, Failure> {
+pub(super) fn plan_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Result<Vec<PlannedMount>, Failure> {
     let mut requested = Vec::new();
     for mount in &spec.mounts {
-        let planned = plan_mount(mount)?;
+        let planned = plan_mount(mount, spec.namespaces.user.is_some())?;
         if requested.iter().any(|known: &PlannedMount| known.target == planned.target) {
-            return Err(invalid("mounts.target", &planned.target, "mount each target only once"));
+            return Err(Failure::invalid("mounts.target", planned.target.display(), "mount each target only once"));
         }
         requested.push(planned);
     }
     requested.sort_by_key(|mount| mount.target.components().count());
     let replaced = |target: &Path| requested.iter().any(|mount| target.starts_with(&mount.target));
     let mut all: Vec<PlannedMount> =
-        default_mounts(spec).into_iter().filter(|mount| !replaced(&mount.target)).collect();
+        default_mounts(spec, cgroup).into_iter().filter(|mount| !replaced(&mount.target)).collect();
     all.extend(requested);
     Ok(all)
 }
 
 /// Returns the mounts that every container gets by default.
-fn default_mounts(spec: &ContainerSpec) -> Vec<PlannedMount> {
-    let mount = |target: &str, kind| PlannedMount { target: PathBuf::from(target), kind };
-    let own_shm = PlannedKind::Tmpfs(PlannedTmpfs {
-        attributes: sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC,
-        options: vec![
-            ("mode".to_owned(), Some("1777".to_owned())),
-            ("size".to_owned(), Some(spec.shm_size.to_string())),
-        ],
-    });
-    let shm = match spec.namespaces.ipc {
-        Namespace::New => (spec.shm_size > 0).then_some(own_shm),
-        Namespace::Host => Some(PlannedKind::Bind(BindMount::new("/dev/shm", false))),
-        Namespace::Container(_) => Some(PlannedKind::JoinedShm),
+fn default_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Vec<PlannedMount> {
+    let mount = |target: &str, kind, flags, data: &str| {
+        PlannedMount::filesystem(target, PlannedFilesystem::new(kind, flags, data))
     };
     let mut mounts = vec![
-        mount("/proc", PlannedKind::Proc),
-        mount("/dev", PlannedKind::Devices),
-        mount("/dev/pts", PlannedKind::Terminals),
-        mount("/sys", PlannedKind::Sysfs { writable: spec.writable_sysfs }),
-        mount("/sys/fs/cgroup", PlannedKind::Cgroups { writable: spec.writable_cgroups }),
-        // An mqueue mount shows the queues of the mounting process's IPC namespace, which may be the host's.
-        mount("/dev/mqueue", PlannedKind::MessageQueues),
+        mount("/proc", "proc", HARDENED, ""),
+        mount("/dev", "tmpfs", libc::MS_NOSUID | libc::MS_STRICTATIME, "mode=755,size=65536k"),
+        mount("/dev/pts", "devpts", libc::MS_NOSUID | libc::MS_NOEXEC, "newinstance,ptmxmode=0666,mode=0620,gid=5"),
+        mount("/sys", "sysfs", HARDENED | if spec.writable_sysfs { 0 } else { libc::MS_RDONLY }, ""),
     ];
-    mounts.extend(shm.map(|kind| mount("/dev/shm", kind)));
+    mounts.extend(cgroup_mounts(Path::new("/sys/fs/cgroup"), cgroup, spec.writable_cgroups));
+    // An mqueue mount shows the queues of the mounting process's IPC namespace, which may be the host's.
+    mounts.push(mount("/dev/mqueue", "mqueue", HARDENED, ""));
+    mounts.extend(match spec.namespaces.ipc {
+        Namespace::New if spec.shm_size == 0 => None,
+        Namespace::New => Some(mount("/dev/shm", "tmpfs", HARDENED, &format!("mode=1777,size={}", spec.shm_size))),
+        Namespace::Host => Some(PlannedMount::new("/dev/shm", plan_bind(&BindMount::new("/dev/shm", false), false))),
+        Namespace::Container(_) => Some(PlannedMount::new("/dev/shm", PlannedKind::JoinedShm)),
+    });
     mounts
 }
 
-/// Returns the device nodes to create, one for each path. A bind mount shows the host's files, so none is created there.
-pub(super) fn plan_devices(spec: &ContainerSpec, mounts: &[PlannedMount]) -> Result<Vec<DeviceNode>, Failure> {
-    let mut nodes = BTreeMap::new();
-    for node in &spec.devices {
-        let path = normalize_target(&node.path)
-            .ok_or_else(|| invalid("devices.path", &node.path, "use an absolute path in the container other than /"))?;
-        if !mounts.iter().any(|mount| matches!(mount.kind, PlannedKind::Bind(_)) && path.starts_with(&mount.target)) {
-            nodes.insert(path.clone(), DeviceNode { path, ..node.clone() });
-        }
-    }
-    Ok(nodes.into_values().collect())
+pub(super) fn plan_device(node: &DeviceNode) -> PlannedDevice {
+    let DeviceNode { path, kind, major, minor, mode, uid, gid } = node.clone();
+    let kind = if kind == DeviceKind::Block { libc::S_IFBLK } else { libc::S_IFCHR };
+    PlannedDevice { path, mode: kind | mode & 0o777, major, minor, uid, gid, exclusive: false }
 }
 
 /// Validates the lower directories of an overlay.
 pub(super) fn check_layers(field: &str, lower: &[PathBuf]) -> Result<(), Failure> {
     if lower.is_empty() {
-        return Err(invalid(field, Path::new("[]"), "specify at least one layer"));
+        return Err(Failure::invalid(field, "[]", "specify at least one layer"));
     }
     lower.iter().try_for_each(|path| require_absolute(field, path).map(drop))
 }
 
-fn plan_mount(mount: &Mount) -> Result<PlannedMount, Failure> {
-    let clean = normalize_target(&mount.target)
-        .ok_or_else(|| invalid("mounts.target", &mount.target, "use an absolute path in the container other than /"))?;
-    check_proc(&clean)?;
-    let kind = match &mount.kind {
+fn plan_mount(mount: &Mount, has_user_namespace: bool) -> Result<PlannedMount, Failure> {
+    let target = normalize_target(&mount.target).ok_or_else(|| {
+        Failure::invalid("mounts.target", mount.target.display(), "use an absolute path in the container other than /")
+    })?;
+    check_proc("mounts.target", &target)?;
+    Ok(match &mount.kind {
         MountKind::Bind(bind) => {
-            PlannedKind::Bind(BindMount { source: require_absolute("mounts.source", &bind.source)?, ..bind.clone() })
+            require_absolute("mounts.source", &bind.source)?;
+            PlannedMount::new(target, plan_bind(bind, has_user_namespace))
         }
-        MountKind::Tmpfs(tmpfs) => PlannedKind::Tmpfs(plan_tmpfs(tmpfs)?),
+        MountKind::Tmpfs(tmpfs) => PlannedMount::filesystem(target, plan_tmpfs(tmpfs)?),
         MountKind::Overlay(overlay) => {
             check_layers("mounts.lower", &overlay.lower)?;
-            PlannedKind::Overlay(overlay.clone())
+            PlannedMount::new(target, PlannedKind::Overlay(overlay.clone()))
         }
-    };
-    Ok(PlannedMount { target: clean, kind })
+    })
 }
 
-/// Rejects mounts on or under /proc, except over a few harmless files. The runtime and the container must be able to
-/// trust its contents.
-fn check_proc(target: &Target) -> Result<(), Failure> {
-    if !is_below(target, "/proc") || PROC_FILES.iter().any(|file| target == Path::new(file)) {
-        return Ok(());
+fn plan_bind(bind: &BindMount, has_user_namespace: bool) -> PlannedKind {
+    let mut changes = vec![match bind.propagation {
+        Propagation::Private => Propagate::Private.change(false),
+        Propagation::Rprivate => Propagate::Private.change(true),
+        Propagation::Slave => Propagate::Slave.change(false),
+        Propagation::Rslave => Propagate::Slave.change(true),
+        Propagation::Shared => Propagate::Shared.change(false),
+        Propagation::Rshared => Propagate::Shared.change(true),
+    }];
+    let BindFlags { nosuid, nodev, noexec } = bind.flags;
+    let flags = [
+        (bind.read_only, sys::ATTR_RDONLY),
+        (nosuid, sys::ATTR_NOSUID),
+        (nodev, sys::ATTR_NODEV),
+        (noexec, sys::ATTR_NOEXEC),
+    ];
+    let set = flags.iter().fold(0, |set, (on, flag)| if *on { set | flag } else { set });
+    if set != 0 {
+        changes.push(MountAttributes { set, recursive: !bind.writable_below, ..MountAttributes::default() });
     }
-    Err(invalid("mounts.target", target, "mounts under /proc are allowed only on certain files, such as /proc/uptime"))
+    PlannedKind::Bind(PlannedBind {
+        source: bind.source.clone(),
+        in_root: false,
+        recursive: bind.recursive,
+        beneath: bind.beneath.clone(),
+        changes,
+        id_map: (bind.id_mapped && has_user_namespace).then_some(IdMap { mappings: None, recursive: false }),
+    })
 }
 
-fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedTmpfs, Failure> {
-    let mut attributes = sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;
-    let mut options = vec![("mode".to_owned(), Some(format!("{:o}", tmpfs.mode.unwrap_or(0o1777) & 0o7777)))];
-    options.extend(tmpfs.size.map(|size| ("size".to_owned(), Some(size.to_string()))));
+fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
+    let mut flags = HARDENED;
+    let mut data = vec![format!("mode={:o}", tmpfs.mode.unwrap_or(0o1777) & 0o7777)];
+    data.extend(tmpfs.size.map(|size| format!("size={size}")));
     for word in tmpfs.options.iter().flat_map(|words| words.split(',')).filter(|word| !word.is_empty()) {
         match word {
-            "ro" => attributes |= sys::ATTR_RDONLY,
-            "rw" => attributes &= !sys::ATTR_RDONLY,
-            "exec" => attributes &= !sys::ATTR_NOEXEC,
-            "noexec" => attributes |= sys::ATTR_NOEXEC,
-            "suid" => attributes &= !sys::ATTR_NOSUID,
-            "nosuid" => attributes |= sys::ATTR_NOSUID,
-            "dev" => attributes &= !sys::ATTR_NODEV,
-            "nodev" => attributes |= sys::ATTR_NODEV,
-            "noatime" => attributes = (attributes & !sys::ATTR_ATIME_MODE) | sys::ATTR_NOATIME,
-            "strictatime" => attributes = (attributes & !sys::ATTR_ATIME_MODE) | sys::ATTR_STRICTATIME,
-            "atime" => attributes &= !sys::ATTR_NOATIME,
-            "nostrictatime" => attributes &= !sys::ATTR_STRICTATIME,
-            "nodiratime" => attributes |= sys::ATTR_NODIRATIME,
-            "diratime" => attributes &= !sys::ATTR_NODIRATIME,
+            "ro" => flags |= libc::MS_RDONLY,
+            "rw" => flags &= !libc::MS_RDONLY,
+            "exec" => flags &= !libc::MS_NOEXEC,
+            "noexec" => flags |= libc::MS_NOEXEC,
+            "suid" => flags &= !libc::MS_NOSUID,
+            "nosuid" => flags |= libc::MS_NOSUID,
+            "dev" => flags &= !libc::MS_NODEV,
+            "nodev" => flags |= libc::MS_NODEV,
+            "noatime" => flags = (flags & !libc::MS_STRICTATIME) | libc::MS_NOATIME,
+            "strictatime" => flags = (flags & !libc::MS_NOATIME) | libc::MS_STRICTATIME,
+            "atime" => flags &= !libc::MS_NOATIME,
+            "nostrictatime" => flags &= !libc::MS_STRICTATIME,
+            "nodiratime" => flags |= libc::MS_NODIRATIME,
+            "diratime" => flags &= !libc::MS_NODIRATIME,
             // These describe a new mount already. As with mount(2), `norelatime` alone leaves the kernel's default.
             "relatime" | "norelatime" | "nomand" | "private" | "rprivate" | "defaults" => {}
-            "noswap" | "sync" | "async" | "dirsync" => options.push((word.to_owned(), None)),
+            "noswap" | "sync" | "async" | "dirsync" => data.push(word.to_owned()),
             _ => match word.split_once('=') {
-                Some((name, value)) if TMPFS_OPTIONS.contains(&name) => {
-                    options.retain(|(known, _)| known != name);
-                    options.push((name.to_owned(), Some(value.to_owned())));
+                Some((name, _)) if TMPFS_OPTIONS.contains(&name) => {
+                    data.retain(|known| known.split('=').next() != Some(name));
+                    data.push(word.to_owned());
                 }
-                _ => return Err(invalid("mounts.options", Path::new(word), "unknown tmpfs option")),
+                _ => return Err(Failure::invalid("mounts.options", word, "unknown tmpfs option")),
             },
         }
     }
-    Ok(PlannedTmpfs { attributes, options })
-}
-
-fn invalid(field: &str, value: &Path, remedy: &str) -> Failure {
-    Failure::Invalid { field: field.to_owned(), value: value.display().to_string(), remedy: remedy.to_owned() }
+    Ok(PlannedFilesystem::new("tmpfs", flags, data.join(",")))
 }
 
 const TMPFS_OPTIONS: &[&str] = &["size", "mode", "uid", "gid", "nr_inodes", "nr_blocks", "mpol", "huge", "inode64"];
-
-/// The files under /proc that may be mounted over, for tools such as lxcfs. The list is runc's.
-const PROC_FILES: &[&str] = &[
-    "/proc/cpuinfo",
-    "/proc/diskstats",
-    "/proc/meminfo",
-    "/proc/stat",
-    "/proc/swaps",
-    "/proc/uptime",
-    "/proc/loadavg",
-    "/proc/slabinfo",
-    "/proc/net/dev",
-    "/proc/sys/kernel/ns_last_pid",
-    "/proc/sys/crypto/fips_enabled",
-];

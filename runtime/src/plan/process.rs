@@ -1,28 +1,30 @@
 //! Plans one process: a container's main process or one started by `exec`.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use crate::capability::Capabilities;
+use crate::cgroup::CgroupLocation;
 use crate::failure::Failure;
 use crate::limits::GROUPS_MAX;
+use crate::plan::namespaces::NamespacePlan;
 use crate::spec::{ExecSpec, ProcessSpec, Rlimit};
-use crate::sys::Instruction;
+use crate::sys::{Instruction, Scheduler};
 
-/// The settings that the child applies to itself once it is inside the container. Users and groups are still names,
-/// because only the container's own passwd and group files can resolve them.
+/// The settings that the child applies to itself once it is inside the container.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ProcessPlan {
     pub(crate) args: Vec<String>,
     pub(crate) env: Vec<String>,
     pub(crate) cwd: String,
-    pub(crate) user: String,
-    pub(crate) additional_groups: Vec<String>,
+    pub(crate) user: PlannedUser,
     pub(crate) capabilities: Capabilities,
     pub(crate) no_new_privileges: bool,
     pub(crate) rlimits: Vec<Rlimit>,
-    pub(crate) oom_score_adj: i32,
+    /// Inherited if unset.
+    pub(crate) oom_score_adj: Option<i32>,
     pub(crate) terminal: bool,
     /// Rows and columns.
     pub(crate) terminal_size: Option<(u16, u16)>,
@@ -32,14 +34,73 @@ pub(crate) struct ProcessPlan {
     pub(crate) apparmor: Option<String>,
     /// Kills the process when the keeper exits, because nothing else would enforce its lease.
     pub(crate) ends_with_keeper: bool,
+    pub(crate) options: ProcessOptions,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PlannedUser {
+    /// `USER[:GROUP]` and additional groups, which only the container's own passwd and group files can resolve.
+    Names { user: String, groups: Vec<String> },
+    /// Exactly these IDs and supplementary groups.
+    Ids { uid: u32, gid: u32, groups: Vec<u32> },
+}
+
+/// Settings that most processes do without.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(crate) struct ProcessOptions {
+    /// Applies the default open-file limit, unless the rlimits have one.
+    pub(crate) default_open_files: bool,
+    /// Defaults to 022.
+    pub(crate) umask: Option<u32>,
+    pub(crate) scheduler: Option<Scheduler>,
+    /// The class and the level.
+    pub(crate) io_priority: Option<(u8, u8)>,
+    pub(crate) personality: Option<u32>,
+    /// `SECCOMP_FILTER_FLAG_*`.
+    pub(crate) seccomp_flags: u64,
+    pub(crate) seccomp_listener: Option<SeccompListener>,
+    /// Inherits the session keyring instead of getting a new one.
+    pub(crate) keeps_keyring: bool,
+    /// The number of descriptors after stderr that the command inherits.
+    pub(crate) preserved_descriptors: u32,
+}
+
+/// The socket that receives the seccomp filter's notification descriptor.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SeccompListener {
+    pub(crate) path: PathBuf,
+    /// The OCI container process state, without the process's PID.
+    pub(crate) message: serde_json::Value,
 }
 
 /// The plan for a process that joins a running container.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ExecPlan {
     /// The container's cgroup directories, one per hierarchy.
-    pub(crate) cgroup: crate::cgroup::CgroupLocation,
+    pub(crate) cgroup: CgroupLocation,
     pub(crate) process: ProcessPlan,
+    /// The `CLONE_NEW*` flags of the namespaces to join, except for the PID namespace.
+    pub(crate) namespaces: i32,
+    /// The host's UID and GID of the user namespace's root.
+    pub(crate) root_ids: Option<(u32, u32)>,
+    /// The PID of the init process, if its root is not that of its mount namespace.
+    pub(crate) root_of: Option<u32>,
+    /// The CPU affinity before and after entering the cgroup. An empty list leaves it unchanged.
+    pub(crate) initial_cpus: Vec<usize>,
+    pub(crate) final_cpus: Vec<usize>,
+}
+
+impl ExecPlan {
+    /// `container` are the namespaces that the container was started with.
+    pub(crate) fn new(cgroup: CgroupLocation, process: ProcessPlan, container: &NamespacePlan) -> Self {
+        let always =
+            libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWCGROUP;
+        // Not every kernel has time namespaces, and a process cannot join its own user namespace.
+        let user = if container.user.is_some() { libc::CLONE_NEWUSER } else { 0 };
+        let namespaces = always | user | container.entered() & libc::CLONE_NEWTIME;
+        let (initial_cpus, final_cpus) = (Vec::new(), Vec::new());
+        Self { cgroup, process, namespaces, root_ids: container.root_ids(), root_of: None, initial_cpus, final_cpus }
+    }
 }
 
 /// Plans the container's main process.
@@ -48,19 +109,19 @@ pub(super) fn plan_process(process: &ProcessSpec, seccomp: Option<Vec<u64>>) -> 
         args: process.args.clone(),
         env: process.env.clone(),
         cwd: process.cwd.clone(),
-        user: process.user.clone(),
-        additional_groups: process.additional_groups.clone(),
+        user: PlannedUser::Names { user: process.user.clone(), groups: process.additional_groups.clone() },
         capabilities: process.capabilities,
         no_new_privileges: process.no_new_privileges,
         rlimits: process.rlimits.clone(),
-        oom_score_adj: process.oom_score_adj.unwrap_or(0),
+        oom_score_adj: Some(process.oom_score_adj.unwrap_or(0)),
         terminal: process.terminal,
         terminal_size: process.terminal_size,
         seccomp,
         apparmor: None,
         ends_with_keeper: false,
+        options: ProcessOptions { default_open_files: true, ..ProcessOptions::default() },
     };
-    check("process", &plan)?;
+    check_process("process", &plan)?;
     Ok(plan)
 }
 
@@ -78,18 +139,36 @@ impl ProcessPlan {
             args: exec.args.clone(),
             env,
             cwd: exec.cwd.clone().unwrap_or(self.cwd),
-            user: exec.user.clone().unwrap_or(self.user),
+            user: match (self.user, exec.user.clone()) {
+                (PlannedUser::Names { groups, .. }, Some(user)) => PlannedUser::Names { user, groups },
+                (_, Some(user)) => PlannedUser::Names { user, groups: Vec::new() },
+                (inherited, None) => inherited,
+            },
             capabilities: exec.capabilities.unwrap_or(self.capabilities),
             terminal: exec.terminal,
             terminal_size: exec.terminal_size,
             ..self
         };
-        check("exec", &plan)?;
+        check_process("exec", &plan)?;
         Ok(plan)
     }
 }
 
-fn check(prefix: &str, plan: &ProcessPlan) -> Result<(), Failure> {
+/// Validates the name of an AppArmor profile.
+pub(super) fn check_profile_name(name: &str) -> Result<String, Failure> {
+    // The kernel truncates a request at one page, which could select another profile.
+    const PROFILE_NAME_BYTES_MAX: usize = 1024;
+    if name.trim().is_empty() || name.len() > PROFILE_NAME_BYTES_MAX || name.contains(char::is_control) {
+        return Err(Failure::invalid(
+            "AppArmor profile",
+            name,
+            "use the name of a loaded profile, as shown by aa-status",
+        ));
+    }
+    Ok(name.to_owned())
+}
+
+pub(super) fn check_process(prefix: &str, plan: &ProcessPlan) -> Result<(), Failure> {
     let reject = |field: &str, value: &str, remedy: &str| {
         Err(Failure::Invalid { field: format!("{prefix}.{field}"), value: value.to_owned(), remedy: remedy.to_owned() })
     };
@@ -107,8 +186,12 @@ fn check(prefix: &str, plan: &ProcessPlan) -> Result<(), Failure> {
     if !plan.cwd.starts_with('/') || plan.cwd.contains('\0') {
         return reject("cwd", &plan.cwd, "use an absolute path in the container");
     }
-    if plan.additional_groups.len() > GROUPS_MAX {
-        return reject("additional_groups", &plan.additional_groups.len().to_string(), "specify at most 65536 groups");
+    let groups = match &plan.user {
+        PlannedUser::Names { groups, .. } => groups.len(),
+        PlannedUser::Ids { groups, .. } => groups.len(),
+    };
+    if groups > GROUPS_MAX {
+        return reject("additional_groups", &groups.to_string(), "specify at most 65536 groups");
     }
     if let Some(limit) = plan.rlimits.iter().find(|limit| limit.soft > limit.hard) {
         return reject(
@@ -117,8 +200,8 @@ fn check(prefix: &str, plan: &ProcessPlan) -> Result<(), Failure> {
             "the soft limit cannot exceed the hard limit",
         );
     }
-    if !(-1000..=1000).contains(&plan.oom_score_adj) {
-        return reject("oom_score_adj", &plan.oom_score_adj.to_string(), "use a value from -1000 to 1000");
+    if let Some(score) = plan.oom_score_adj.filter(|score| !(-1000..=1000).contains(score)) {
+        return reject("oom_score_adj", &score.to_string(), "use a value from -1000 to 1000");
     }
     Ok(())
 }
@@ -128,8 +211,13 @@ impl fmt::Display for ProcessPlan {
         for limit in &self.rlimits {
             writeln!(f, "rlimit {} {}:{}", limit.kind, limit.soft, limit.hard)?;
         }
-        writeln!(f, "oom_score_adj {}", self.oom_score_adj)?;
-        writeln!(f, "user {:?} and groups {:?}", self.user, self.additional_groups)?;
+        if let Some(score) = self.oom_score_adj {
+            writeln!(f, "oom_score_adj {score}")?;
+        }
+        match &self.user {
+            PlannedUser::Names { user, groups } => writeln!(f, "user {user:?} and groups {groups:?}")?,
+            PlannedUser::Ids { uid, gid, groups } => writeln!(f, "user {uid}:{gid} and groups {groups:?}")?,
+        }
         writeln!(f, "capabilities {:#x}", self.capabilities.bounding.bits())?;
         if self.no_new_privileges {
             writeln!(f, "no new privileges")?;
@@ -185,7 +273,7 @@ mod tests {
         let joined = plan.clone().for_exec(&exec).unwrap();
         assert_eq!(
             (joined.env, joined.user, joined.cwd),
-            (vec!["A=1".into(), "B=3".into(), "C=4".into()], "web".into(), "/srv".into())
+            (vec!["A=1".into(), "B=3".into(), "C=4".into()], plan.user.clone(), "/srv".into())
         );
         exec.env = vec!["A".into()];
         assert_eq!(plan.clone().for_exec(&exec).unwrap().env, ["B=2"]);

@@ -1,21 +1,22 @@
 //! Plans the start of one container.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::path::require_absolute;
 use crate::cgroup::{CgroupPlan, Hierarchy};
 use crate::failure::Failure;
-use crate::plan::mounts::{check_layers, plan_devices, plan_mounts};
-use crate::plan::process::{ProcessPlan, plan_process};
+use crate::plan::hooks::HookPlan;
+use crate::plan::mount_steps::{PlannedDevice, PlannedMount, is_in_bind, plan_devices};
+use crate::plan::mounts::{check_layers, plan_device, plan_mounts};
+use crate::plan::namespaces::NamespacePlan;
+use crate::plan::process::{ProcessPlan, check_profile_name, plan_process};
 use crate::plan::sysctl::check_sysctl;
-use crate::plan::{HookPlan, PlannedMount};
 use crate::seccomp::{Arch, KernelVersion};
-use crate::spec::{
-    AppArmorProfile, ContainerId, ContainerSpec, DeviceNode, Layers, Namespace, Namespaces, NetworkNamespace, RootFs,
-};
+use crate::spec::{AppArmorProfile, ContainerSpec, Layers, RootFs};
+use crate::sys::{MountAttributes, Propagate};
 
 /// The properties of the host that plans depend on.
 #[derive(Debug, Clone)]
@@ -35,20 +36,13 @@ pub(crate) struct HostFacts {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StartPlan {
     pub(crate) cgroup: CgroupPlan,
-    /// The `new_*` fields select which namespaces are created for the process.
-    pub(crate) new_pid: bool,
-    pub(crate) new_ipc: bool,
-    pub(crate) new_uts: bool,
-    pub(crate) new_cgroup: bool,
-    /// The running container in whose PID namespace the process is created.
-    pub(crate) join_pid: Option<ContainerId>,
-    /// The other namespaces of running containers to join, as `CLONE_NEW*` flags.
-    pub(crate) joins: Vec<(i32, ContainerId)>,
-    /// The path of the network namespace to join.
-    pub(crate) network: Option<PathBuf>,
+    pub(crate) namespaces: NamespacePlan,
     pub(crate) rootfs: RootFs,
+    pub(crate) root: RootOptions,
     pub(crate) mounts: Vec<PlannedMount>,
-    pub(crate) devices: Vec<DeviceNode>,
+    /// Whether the standard nodes and symlinks are created in `/dev`.
+    pub(crate) default_devices: bool,
+    pub(crate) devices: Vec<PlannedDevice>,
     pub(crate) hooks: Option<HookPlan>,
     pub(crate) masked: Vec<PathBuf>,
     pub(crate) readonly: Vec<PathBuf>,
@@ -61,6 +55,18 @@ pub(crate) struct StartPlan {
     pub(crate) init: bool,
 }
 
+/// How the root file system is mounted and entered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RootOptions {
+    pub(crate) propagation: MountAttributes,
+    /// Moves the root over the host's instead of calling pivot_root, which a host that runs from its initramfs cannot.
+    pub(crate) no_pivot: bool,
+    /// The IDs in the layers are those of the user namespace, not the host's.
+    pub(crate) id_mapped: bool,
+    /// A mount point that is a dangling symlink gets its target created in the root, instead of being an error.
+    pub(crate) creates_link_targets: bool,
+}
+
 impl StartPlan {
     /// Plans a start with a seccomp program from `SeccompCache::compile`.
     ///
@@ -69,16 +75,11 @@ impl StartPlan {
     pub(crate) fn new(spec: &ContainerSpec, host: &HostFacts, filter: Option<Vec<u64>>) -> Result<Self, Failure> {
         let parent = spec.cgroup_parent.as_deref().unwrap_or(&host.cgroup_parent);
         let cgroup = CgroupPlan::new(&host.cgroups, parent, spec.id.as_str(), &spec.resources)?;
-        let namespaces = &spec.namespaces;
-        let is_new = |namespace: &Namespace| *namespace == Namespace::New;
-        let network = match &namespaces.network {
-            NetworkNamespace::Host | NetworkNamespace::Container(_) => None,
-            NetworkNamespace::Path(path) => Some(require_absolute("namespaces.network", path)?),
-        };
-        let has_network = namespaces.network != NetworkNamespace::Host;
+        let namespaces = NamespacePlan::of(&spec.namespaces)?;
         let mut sysctls = Vec::new();
         for (name, value) in &spec.sysctls {
-            sysctls.push((check_sysctl(name, value, has_network, namespaces)?, value.clone()));
+            let own = namespaces.new | namespaces.entered() & libc::CLONE_NEWNET;
+            sysctls.push((check_sysctl(name, value, own)?.0, value.clone()));
         }
         let masked =
             spec.masked_paths.iter().map(|path| require_absolute("masked_paths", path)).collect::<Result<_, _>>()?;
@@ -87,25 +88,27 @@ impl StartPlan {
             .iter()
             .map(|path| require_absolute("readonly_paths", path))
             .collect::<Result<_, _>>()?;
-        let mounts = plan_mounts(spec)?;
+        let mounts = plan_mounts(spec, &cgroup.location)?;
+        let has_uts = namespaces.new & libc::CLONE_NEWUTS != 0;
         Ok(Self {
             cgroup,
-            new_pid: is_new(&namespaces.pid),
-            new_ipc: is_new(&namespaces.ipc),
-            new_uts: is_new(&namespaces.uts),
-            new_cgroup: is_new(&namespaces.cgroup),
-            join_pid: joined(&namespaces.pid),
-            joins: joins(namespaces),
-            network,
             rootfs: check_rootfs(&spec.rootfs)?,
-            devices: plan_devices(spec, &mounts)?,
+            root: RootOptions {
+                propagation: Propagate::Private.change(true),
+                no_pivot: false,
+                id_mapped: namespaces.user.is_some(),
+                creates_link_targets: false,
+            },
+            namespaces,
+            default_devices: !is_in_bind(Path::new("/dev"), &mounts),
+            devices: plan_devices("devices.path", spec.devices.iter().map(plan_device), &mounts)?,
             mounts,
             hooks: HookPlan::new(spec)?,
             masked,
             readonly,
             sysctls,
-            hostname: check_uts_name("hostname", spec.hostname.as_deref(), &namespaces.uts)?,
-            domainname: check_uts_name("domainname", spec.domainname.as_deref(), &namespaces.uts)?,
+            hostname: check_uts_name("hostname", spec.hostname.as_deref(), has_uts)?,
+            domainname: check_uts_name("domainname", spec.domainname.as_deref(), has_uts)?,
             process: ProcessPlan {
                 apparmor: check_apparmor(&spec.apparmor, host.apparmor)?,
                 ends_with_keeper: spec.leased,
@@ -114,27 +117,6 @@ impl StartPlan {
             init: spec.init,
         })
     }
-}
-
-fn joined(namespace: &Namespace) -> Option<ContainerId> {
-    match namespace {
-        Namespace::Container(id) => Some(id.clone()),
-        Namespace::New | Namespace::Host => None,
-    }
-}
-
-fn joins(namespaces: &Namespaces) -> Vec<(i32, ContainerId)> {
-    let network = match &namespaces.network {
-        NetworkNamespace::Container(id) => Some(id.clone()),
-        NetworkNamespace::Host | NetworkNamespace::Path(_) => None,
-    };
-    let all = [
-        (libc::CLONE_NEWNET, network),
-        (libc::CLONE_NEWIPC, joined(&namespaces.ipc)),
-        (libc::CLONE_NEWUTS, joined(&namespaces.uts)),
-        (libc::CLONE_NEWCGROUP, joined(&namespaces.cgroup)),
-    ];
-    all.into_iter().filter_map(|(flag, id)| Some((flag, id?))).collect()
 }
 
 fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
@@ -152,23 +134,20 @@ fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
 
 fn check_apparmor(profile: &AppArmorProfile, enabled: bool) -> Result<Option<String>, Failure> {
     let Some(name) = profile.name(enabled) else { return Ok(None) };
-    let remedy = if !enabled {
-        "AppArmor is not enabled on this host; enable it or remove the option"
-    } else if name.trim().is_empty() || name.len() > PROFILE_NAME_BYTES_MAX || name.contains(char::is_control) {
-        "use the name of a loaded profile, as shown by aa-status"
-    } else {
-        return Ok(Some(name.to_owned()));
-    };
-    Err(Failure::Invalid { field: "AppArmor profile".to_owned(), value: name.to_owned(), remedy: remedy.to_owned() })
+    if !enabled {
+        let remedy = "AppArmor is not enabled on this host; enable it or remove the option";
+        return Err(Failure::invalid("AppArmor profile", name, remedy));
+    }
+    check_profile_name(name).map(Some)
 }
 
-fn check_uts_name(field: &str, name: Option<&str>, uts: &Namespace) -> Result<Option<String>, Failure> {
+pub(super) fn check_uts_name(field: &str, name: Option<&str>, has_uts: bool) -> Result<Option<String>, Failure> {
     let reject = |value: &str, remedy: &str| {
         Err(Failure::Invalid { field: field.to_owned(), value: value.to_owned(), remedy: remedy.to_owned() })
     };
     match name {
         None | Some("") => Ok(None),
-        Some(name) if *uts != Namespace::New => {
+        Some(name) if !has_uts => {
             reject(name, "it cannot be set when the container does not have its own UTS namespace; omit it")
         }
         Some(name) if name.len() > HOST_NAME_BYTES_MAX || name.contains('\0') => reject(name, "use at most 64 bytes"),
@@ -178,29 +157,13 @@ fn check_uts_name(field: &str, name: Option<&str>, uts: &Namespace) -> Result<Op
 
 impl fmt::Display for StartPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.cgroup)?;
-        let flags = [("pid", self.new_pid), ("ipc", self.new_ipc), ("uts", self.new_uts), ("cgroup", self.new_cgroup)];
-        for (name, new) in flags {
-            writeln!(f, "namespace {name} {}", if new { "new" } else { "shared" })?;
-        }
-        match &self.network {
-            Some(path) => writeln!(f, "namespace network {}", path.display())?,
-            None => writeln!(f, "namespace network shared")?,
-        }
-        for (flag, id) in self
-            .join_pid
-            .iter()
-            .map(|id| (&libc::CLONE_NEWPID, id))
-            .chain(self.joins.iter().map(|(flag, id)| (flag, id)))
-        {
-            writeln!(f, "join namespace {flag:#x} of {id}")?;
-        }
+        write!(f, "{}{}", self.cgroup, self.namespaces)?;
         writeln!(f, "root {:?} on {}", self.rootfs.layers, self.rootfs.mountpoint.display())?;
         for mount in &self.mounts {
-            writeln!(f, "mount {}: {:?}", mount.target.display(), mount.kind)?;
+            writeln!(f, "mount {mount}")?;
         }
         for node in &self.devices {
-            writeln!(f, "device {} {:?} {}:{}", node.path.display(), node.kind, node.major, node.minor)?;
+            writeln!(f, "device {} {:o} {}:{}", node.path.display(), node.mode, node.major, node.minor)?;
         }
         for (name, value) in &self.sysctls {
             writeln!(f, "sysctl {name} = {value:?}")?;
@@ -228,8 +191,6 @@ impl fmt::Display for StartPlan {
 
 /// The kernel's limit (__NEW_UTS_LEN).
 const HOST_NAME_BYTES_MAX: usize = 64;
-/// The kernel truncates a request at one page, which could select another profile.
-const PROFILE_NAME_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests;

@@ -2,18 +2,13 @@
 //! allowed.
 
 use crate::failure::Failure;
-use crate::spec::{Namespace, Namespaces};
 
-/// Validates a sysctl and returns its path relative to `/proc/sys`.
+/// Validates a sysctl for a container that has entered `namespaces`. Returns its path relative to `/proc/sys`, and the
+/// namespace that it belongs to.
 ///
 /// # Errors
 /// Fails if the name or value is malformed, or if the sysctl would affect the host.
-pub(super) fn check_sysctl(
-    name: &str,
-    value: &str,
-    own_network: bool,
-    namespaces: &Namespaces,
-) -> Result<String, Failure> {
+pub(super) fn check_sysctl(name: &str, value: &str, namespaces: i32) -> Result<(String, i32), Failure> {
     let reject = |remedy: &str| {
         Err(Failure::Invalid { field: format!("sysctls.{name}"), value: value.to_owned(), remedy: remedy.to_owned() })
     };
@@ -25,27 +20,16 @@ pub(super) fn check_sysctl(
     if value.chars().any(|c| c.is_control() && c != '\t') {
         return reject("the value contains a control character");
     }
-    let own_ipc = namespaces.ipc == Namespace::New;
-    let own_uts = namespaces.uts == Namespace::New;
-    match path.as_str() {
-        "kernel/domainname" if own_uts => Ok(path),
-        "kernel/hostname" => reject("set hostname instead"),
-        _ if path.starts_with("net/") => {
-            if own_network {
-                Ok(path)
-            } else {
-                reject("the container shares the host's network")
-            }
-        }
+    let (namespace, remedy) = match path.as_str() {
+        "kernel/domainname" => (libc::CLONE_NEWUTS, "the container does not have its own UTS namespace"),
+        "kernel/hostname" => return reject("set hostname instead"),
+        _ if path.starts_with("net/") => (libc::CLONE_NEWNET, "the container shares the host's network"),
         _ if IPC_SYSCTLS.contains(&path.as_str()) || path.starts_with("fs/mqueue/") => {
-            if own_ipc {
-                Ok(path)
-            } else {
-                reject("the container does not have its own IPC namespace")
-            }
+            (libc::CLONE_NEWIPC, "the container does not have its own IPC namespace")
         }
-        _ => reject("this sysctl is not namespaced; set it on the host"),
-    }
+        _ => return reject("this sysctl is not namespaced; set it on the host"),
+    };
+    if namespaces & namespace == 0 { reject(remedy) } else { Ok((path, namespace)) }
 }
 
 /// Converts a sysctl name to a path. In `net.ipv4.conf.eth0/1.x`, dots separate components and a slash stands for a
@@ -81,9 +65,8 @@ mod tests {
 
     #[test]
     fn only_namespaced_sysctls_are_allowed() {
-        let own = Namespaces::default();
-        let host_ipc = Namespaces { ipc: Namespace::Host, ..Namespaces::default() };
-        let cases: [(&str, &str, bool, &Namespaces, Option<&str>); 14] = [
+        let (own, host_ipc) = (libc::CLONE_NEWIPC | libc::CLONE_NEWUTS, libc::CLONE_NEWUTS);
+        let cases: [(&str, &str, bool, &i32, Option<&str>); 14] = [
             ("net.core.somaxconn", "1024", true, &own, Some("net/core/somaxconn")),
             ("net.ipv4.conf.eth0/1.forwarding", "1", true, &own, Some("net/ipv4/conf/eth0.1/forwarding")),
             ("net/ipv4/conf/eth0.1/forwarding", "1", true, &own, Some("net/ipv4/conf/eth0.1/forwarding")),
@@ -100,7 +83,8 @@ mod tests {
             ("net/../kernel/core_pattern", "1", true, &own, None),
         ];
         for (name, value, network, namespaces, expected) in cases {
-            let outcome = check_sysctl(name, value, network, namespaces).ok();
+            let namespaces = namespaces | if network { libc::CLONE_NEWNET } else { 0 };
+            let outcome = check_sysctl(name, value, namespaces).ok().map(|(path, _)| path);
             assert_eq!(outcome.as_deref(), expected, "{name} = {value:?}");
         }
     }

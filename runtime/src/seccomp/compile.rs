@@ -3,8 +3,9 @@
 //! The program does a binary search over runs of system call numbers that have the same verdict, so a call costs about
 //! eight comparisons regardless of the profile's length. There is one search for native calls and one for those of
 //! 32-bit programs. For every profile, a call from another architecture kills the process and x32 calls fail with
-//! ENOSYS. Numbers newer than this build's tables also fail with ENOSYS, unless the default action is to allow.
+//! ENOSYS. Numbers newer than this build's tables also fail with ENOSYS, unless the default action allows them.
 
+use crate::capability::CapabilitySet;
 use crate::defaults;
 use crate::limits::SECCOMP_INSTRUCTIONS_MAX;
 use crate::seccomp::abi::Abi;
@@ -14,7 +15,7 @@ use crate::seccomp::program::{
     ARCH, NUMBER, RET_ERRNO, RET_KILL_PROCESS, conditions, conditions_32_bit, jump, jump_if_at_least, jump_if_equal,
     load, return_verdict, verdict,
 };
-use crate::seccomp::{Action, Profile, SeccompProfile};
+use crate::seccomp::{Action, Arch, KernelVersion, Profile, SeccompProfile};
 use crate::sys::Instruction;
 
 /// A condition takes at most six instructions, and a conditional jump can skip at most 255.
@@ -50,13 +51,26 @@ pub(crate) fn compile(
     }
 }
 
+/// Compiles a profile whose rules do not depend on the container. 32-bit programs are killed unless `has_compat` is set.
+///
+/// # Errors
+/// Fails as `compile` does.
+pub(crate) fn compile_oci(profile: &Profile, arch: Arch, has_compat: bool) -> Result<Vec<Instruction>, CompileError> {
+    let (capabilities, kernel) = (CapabilitySet::EMPTY, KernelVersion(0, 0));
+    assemble(profile, &FilterTarget { arch, capabilities, kernel, apparmor_filters_sockets: false }, has_compat)
+}
+
 fn compile_profile(profile: &Profile, target: &FilterTarget) -> Result<Vec<Instruction>, CompileError> {
+    assemble(profile, target, true)
+}
+
+fn assemble(profile: &Profile, target: &FilterTarget, has_compat: bool) -> Result<Vec<Instruction>, CompileError> {
     check_arguments(profile, target)?;
     let leaves = Leaves::new(profile, target);
     let mut program = vec![load(ARCH)];
     program.extend(section(&leaves, &Abi::native(target.arch)));
     // A profile that fits only once still confines native programs, and 32-bit programs are killed.
-    let compat = section(&leaves, &Abi::compat(target.arch));
+    let compat = if has_compat { section(&leaves, &Abi::compat(target.arch)) } else { Vec::new() };
     if program.len() + compat.len() < SECCOMP_INSTRUCTIONS_MAX {
         program.extend(compat);
     }
@@ -97,7 +111,8 @@ struct Run {
 /// Covers all system call numbers with as few runs as possible.
 fn runs(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Run> {
     let (by_number, default) = (leaves.of(abi), leaves.default);
-    let (allow, enosys) = (verdict(Action::Allow, None), RET_ERRNO | libc::ENOSYS.unsigned_abs());
+    let enosys = RET_ERRNO | libc::ENOSYS.unsigned_abs();
+    let allows = [Action::Allow, Action::Log].iter().any(|action| verdict(*action, None) == default);
     let mut runs: Vec<Run> = Vec::new();
     let mut add = |first: u32, code: Vec<Instruction>| {
         if runs.last().is_none_or(|last| last.code != code) {
@@ -110,7 +125,7 @@ fn runs(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Run> {
         for number in range.start..=newest {
             add(number, code(by_number.get(&number).unwrap_or(&Leaf::default()), default, abi));
         }
-        add(newest + 1, vec![return_verdict(if default == allow { allow } else { enosys })]);
+        add(newest + 1, vec![return_verdict(if allows { default } else { enosys })]);
     }
     // Reject all x32 calls, because their numbers would bypass a deny list. No other ABI has numbers this high.
     add(X32_FIRST, vec![return_verdict(enosys)]);
@@ -159,9 +174,8 @@ const X32_FIRST: u32 = 0x4000_0000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capability::CapabilitySet;
     use crate::seccomp::interpreter::{Call, evaluate};
-    use crate::seccomp::{Arch, ArgumentRule, Comparison, KernelVersion};
+    use crate::seccomp::{ArgumentRule, Comparison};
     use proptest::prelude::*;
 
     const ALLOW: u32 = 0x7fff_0000;

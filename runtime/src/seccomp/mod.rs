@@ -15,6 +15,6 @@ mod leaves;
 mod profile;
 mod program;
 
-pub(crate) use compile::compile;
+pub(crate) use compile::{compile, compile_oci};
 pub(crate) use conditions::{FilterTarget, KernelVersion};
 pub use profile::{Action, Arch, ArgumentRule, Comparison, Conditions, Profile, ProfileError, Rule, SeccompProfile};

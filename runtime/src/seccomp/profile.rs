@@ -139,6 +139,9 @@ pub enum Action {
     /// Lets a tracer decide. The call fails with ENOSYS if there is no tracer.
     #[serde(rename = "SCMP_ACT_TRACE")]
     Trace,
+    /// Lets a listener decide. Only an OCI configuration can name one.
+    #[serde(skip)]
+    Notify,
 }
 
 /// An architecture that filters can be compiled for.

@@ -53,6 +53,7 @@ pub(super) fn verdict(action: Action, errno: Option<u32>) -> u32 {
         Action::KillProcess => RET_KILL_PROCESS,
         Action::Trap => 0x0003_0000,
         Action::Log => 0x7ffc_0000,
+        Action::Notify => 0x7fc0_0000,
         Action::Trace => 0x7ff0_0000 | errno,
     }
 }

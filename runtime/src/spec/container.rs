@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::defaults;
 use crate::seccomp::SeccompProfile;
 use crate::signal::Signal;
-use crate::spec::{AppArmorProfile, DeviceNode, Hooks, LogSpec, Mount, ProcessSpec, Resources, RootFs};
+use crate::spec::{AppArmorProfile, DeviceNode, Hooks, LogSpec, Mount, ProcessSpec, Resources, RootFs, UserNamespace};
 
 /// Everything needed to create a container. No field refers to state that only `shoald` has.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -121,7 +121,6 @@ impl ContainerSpec {
 /// The container's namespaces. By default it uses the host's network namespace and new ones for everything else.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Namespaces {
-    /// The runtime never creates a network namespace; the caller that manages networking does.
     #[serde(default)]
     pub network: NetworkNamespace,
     #[serde(default)]
@@ -134,6 +133,10 @@ pub struct Namespaces {
     pub uts: Namespace,
     #[serde(default)]
     pub cgroup: Namespace,
+    /// If set, the container sees its layers and the bind mounts with `id_mapped` through ID-mapped mounts, so that IDs
+    /// on disk are the container's. A network namespace to join must come from `Keeper::create_network_namespace`.
+    #[serde(default)]
+    pub user: Option<UserNamespace>,
 }
 
 /// Whether a namespace is private to the container or shared.
@@ -156,6 +159,8 @@ pub enum NetworkNamespace {
     /// The host's network namespace (`--network host`).
     #[default]
     Host,
+    /// A new one with only the loopback interface.
+    New,
     /// A network namespace that is bind-mounted at this path on the host.
     Path(PathBuf),
     /// That of another container, which must be running.

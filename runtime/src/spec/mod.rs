@@ -12,6 +12,7 @@ mod mount;
 mod process;
 mod resources;
 mod rootfs;
+mod user_namespace;
 
 pub use apparmor::AppArmorProfile;
 pub use container::{ContainerId, ContainerIdError, ContainerSpec, Namespace, Namespaces, NetworkNamespace};
@@ -23,3 +24,4 @@ pub use mount::{BindFlags, BindMount, Mount, MountKind, OverlayMount, Propagatio
 pub use process::{ProcessSpec, Rlimit, RlimitKind};
 pub use resources::{Blkio, BlockDevice, DeviceValue, Realtime, Resources};
 pub use rootfs::{Layers, RootFs};
+pub use user_namespace::{IdMappings, IdRange, UserNamespace};

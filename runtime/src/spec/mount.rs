@@ -55,6 +55,9 @@ pub struct BindMount {
     /// An ancestor of `source` whose content is untrusted, such as a volume. No symlink is followed below it.
     #[serde(default)]
     pub beneath: Option<PathBuf>,
+    /// In a user namespace, shows the IDs on disk as the container's, as for a volume. Otherwise they are the host's.
+    #[serde(default)]
+    pub id_mapped: bool,
 }
 
 /// Restrictions that a bind mount has in addition to those of its source.
@@ -104,6 +107,7 @@ impl BindMount {
             propagation: Propagation::Rprivate,
             flags: BindFlags::default(),
             beneath: None,
+            id_mapped: false,
         }
     }
 }

@@ -27,7 +27,8 @@ pub(crate) fn clone_process(_single: &SingleThread, flags: u64, cgroup: Option<B
         pidfd: (&raw mut pidfd) as u64,
         child_tid: 0,
         parent_tid: 0,
-        exit_signal: libc::SIGCHLD as u64,
+        // A sibling has the exit signal of this process.
+        exit_signal: if flags & libc::CLONE_PARENT as u64 == 0 { libc::SIGCHLD as u64 } else { 0 },
         stack: 0,
         stack_size: 0,
         tls: 0,
@@ -54,6 +55,24 @@ pub(crate) fn clone_process(_single: &SingleThread, flags: u64, cgroup: Option<B
         Ok(pid) => Ok(Cloned::Parent { pid, pidfd: unsafe { OwnedFd::from_raw_fd(pidfd) } }),
         Err(_) => Err(io::Error::from_raw_os_error(libc::EOVERFLOW)),
     }
+}
+
+/// Like `clone_process`, but creates the child in the PID namespace of a namespace file or pidfd, if one is given.
+pub(crate) fn clone_in(
+    single: &SingleThread,
+    flags: u64,
+    cgroup: Option<BorrowedFd<'_>>,
+    pid_namespace: Option<BorrowedFd<'_>>,
+) -> io::Result<Cloned> {
+    let Some(namespace) = pid_namespace else { return clone_process(single, flags, cgroup) };
+    // Joining a PID namespace affects only the children that are created afterwards.
+    let own = std::fs::File::open("/proc/self/ns/pid")?;
+    join_namespaces(single, namespace, libc::CLONE_NEWPID)?;
+    let cloned = clone_process(single, flags, cgroup);
+    if !matches!(cloned, Ok(Cloned::Child)) {
+        join_namespaces(single, &own, libc::CLONE_NEWPID)?;
+    }
+    cloned
 }
 
 /// Moves this process into new namespaces (`CLONE_NEW*`) with unshare(2).
@@ -251,6 +270,23 @@ pub(crate) fn reset_signals() -> io::Result<()> {
         libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut())
     };
     check(outcome).map(drop)
+}
+
+/// Makes a command start with no signal blocked, whichever this process blocks.
+pub(crate) fn unblock_signals_of(command: &mut std::process::Command) {
+    // SAFETY: `reset_signals` makes only async-signal-safe calls.
+    unsafe { std::os::unix::process::CommandExt::pre_exec(command, reset_signals) };
+}
+
+/// Makes SIGTERM, SIGINT, SIGHUP and SIGQUIT end this process, with a shell's exit code, until it execs.
+pub(crate) fn exit_on_termination_signals() {
+    extern "C" fn exit(number: libc::c_int) {
+        exit_now(128 + number)
+    }
+    for number in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGQUIT] {
+        // SAFETY: the handler is async-signal-safe.
+        unsafe { libc::signal(number, exit as *const () as libc::sighandler_t) };
+    }
 }
 
 /// Closes every descriptor numbered `first` or higher.

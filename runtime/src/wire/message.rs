@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::signal::Signal;
-use crate::spec::{ContainerId, ContainerSpec, ExecSpec, Resources};
+use crate::spec::{ContainerId, ContainerSpec, ExecSpec, Resources, UserNamespace};
 use crate::state::{ContainerState, ExecId, Stats, UnreadableRecord};
 
 /// Incremented for every change that an older peer would misinterpret.
@@ -108,6 +108,10 @@ pub(crate) enum Request {
     Update {
         id: ContainerId,
         resources: Box<Resources>,
+    },
+    /// Requests a descriptor of a new network namespace that `user` owns. Unknown before version 5.
+    CreateNetworkNamespace {
+        user: UserNamespace,
     },
 }
 

@@ -21,3 +21,4 @@ mod service;
 mod sharing;
 mod state;
 mod takeover;
+mod user_namespace;

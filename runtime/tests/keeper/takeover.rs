@@ -125,7 +125,7 @@ fn containers_survive(old: &Path, method: Method) {
     exits.join().unwrap();
     upgrade(&fixture, &fixture.path("shoal-runtime-next"), Method::Launch);
     assert_eq!(launch(&fixture, &fixture.path("shoal-runtime-next")), Takeover::NotNeeded);
-    assert_eq!(fs::read_to_string(fixture.path("run/format-version")).unwrap(), "4\n");
+    assert_eq!(fs::read_to_string(fixture.path("run/format-version")).unwrap(), "5\n");
 
     assert_eq!(pids(&fixture), pids_before);
     assert_eq!(fixture.wait(&before.id).termination, Termination::Code(4));
@@ -187,8 +187,8 @@ fn failures_change_nothing(old: &Path) {
     assert_fails(Path::new("/bin/false"), "/bin/false failed");
 
     let version = fixture.path("run/format-version");
-    fs::write(&version, "5\n").unwrap();
-    assert_fails(&new, &format!("{}: the state has format version 5", version.display()));
+    fs::write(&version, "6\n").unwrap();
+    assert_fails(&new, &format!("{}: the state has format version 6", version.display()));
     fs::remove_file(version).unwrap();
 
     let record = fixture.path("run/dialog.state");

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::cgroup::Controllers;
-use crate::spec::{BindMount, DeviceKind, ExecSpec, Mount, MountKind, ProcessSpec, TmpfsMount};
+use crate::plan::{JoinSource, PlannedKind};
+use crate::spec::{
+    BindMount, ContainerId, DeviceKind, DeviceNode, ExecSpec, Mount, MountKind, Namespace, Namespaces,
+    NetworkNamespace, ProcessSpec, TmpfsMount,
+};
 
 fn host() -> HostFacts {
     let tree = Controllers { mount: "/sys/fs/cgroup/pids".into(), names: vec!["pids".into()] };
@@ -56,17 +60,19 @@ namespace pid new
 namespace ipc new
 namespace uts new
 namespace cgroup new
-namespace network /run/netns/x
+namespace mnt new
+namespace net Path("/run/netns/x")
 root Overlay { lower: ["/l2", "/l1"], upper: "/u", work: "/w" } on /m
-mount /proc: Proc
-mount /dev: Devices
-mount /dev/pts: Terminals
-mount /sys: Sysfs { writable: false }
-mount /sys/fs/cgroup: Cgroups { writable: false }
-mount /dev/mqueue: MessageQueues
-mount /data: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate, flags: BindFlags { nosuid: false, nodev: false, noexec: false }, beneath: None })
-mount /data/deep: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate, flags: BindFlags { nosuid: false, nodev: false, noexec: false }, beneath: None })
-mount /dev/shm: Tmpfs(PlannedTmpfs { attributes: 6, options: [("mode", Some("755")), ("size", Some("4096")), ("uid", Some("5"))] })
+mount /proc: proc 0xe ""
+mount /dev: tmpfs 0x1000002 "mode=755,size=65536k"
+mount /dev/pts: devpts 0xa "newinstance,ptmxmode=0666,mode=0620,gid=5"
+mount /sys: sysfs 0xf ""
+mount /sys/fs/cgroup: tmpfs 0xe "mode=755", +0x1 -0x0
+mount /sys/fs/cgroup/pids: bind /sys/fs/cgroup/pids/shoal/c1, +0xf -0x0
+mount /dev/mqueue: mqueue 0xe ""
+mount /data: rbind /src, recursively Private, recursively +0x1 -0x0
+mount /data/deep: rbind /src, recursively Private, recursively +0x1 -0x0
+mount /dev/shm: tmpfs 0x6 "mode=755,size=4096,uid=5"
 sysctl net/core/somaxconn = "9"
 read-only /proc/sys
 mask /proc/kcore
@@ -88,7 +94,8 @@ fn mount_replaces_default_mounts_at_and_under_its_target() {
     spec.mounts = vec![bind("/dev")];
     let plan = StartPlan::new(&spec, &host(), None).unwrap();
     let targets: Vec<_> = plan.mounts.iter().map(|mount| mount.target.to_str().unwrap()).collect();
-    assert_eq!(targets, ["/proc", "/sys", "/sys/fs/cgroup", "/dev"]);
+    assert_eq!(targets, ["/proc", "/sys", "/sys/fs/cgroup", "/sys/fs/cgroup/pids", "/dev"]);
+    assert!(!plan.default_devices);
 }
 
 #[test]
@@ -105,7 +112,7 @@ fn the_last_device_at_a_path_is_created_unless_it_is_in_a_bind_mount() {
     let mut spec = spec();
     spec.mounts = vec![bind("/dev/bus")];
     spec.devices = vec![node("/dev/a", 3), node("/dev/bus/usb", 3), node("/dev//a/", 5)];
-    assert_eq!(StartPlan::new(&spec, &host(), None).unwrap().devices, [node("/dev/a", 5)]);
+    assert_eq!(StartPlan::new(&spec, &host(), None).unwrap().devices, [plan_device(&node("/dev/a", 5))]);
     spec.devices.push(node("dev/b", 3));
     assert_eq!(rejected_field(&spec), "devices.path");
 }
@@ -116,11 +123,14 @@ fn shared_memory_follows_the_ipc_namespace() {
     let plan = |ipc, shm_size| {
         let spec = ContainerSpec { namespaces: Namespaces { ipc, ..Namespaces::default() }, shm_size, ..spec() };
         let plan = StartPlan::new(&spec, &host(), None).unwrap();
-        (plan.joins, plan.mounts.into_iter().find(|mount| mount.target.ends_with("shm")).map(|mount| mount.kind))
+        (
+            plan.namespaces.joins,
+            plan.mounts.into_iter().find(|mount| mount.target.ends_with("shm")).map(|mount| mount.kind),
+        )
     };
     assert_eq!(plan(Namespace::New, 0), (vec![], None));
     let joined = plan(Namespace::Container(other.clone()), 1);
-    assert_eq!(joined, (vec![(libc::CLONE_NEWIPC, other)], Some(crate::plan::PlannedKind::JoinedShm)));
+    assert_eq!(joined, (vec![(libc::CLONE_NEWIPC, JoinSource::Container(other))], Some(PlannedKind::JoinedShm)));
 }
 
 #[test]

@@ -1,0 +1,195 @@
+//! The parent's side of a start for the OCI commands, which can block where the keeper cannot. The child gets its plan
+//! by inheriting the parent's memory, and inherits the standard streams.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+
+use rustix::process::{DumpableBehavior, WaitId, WaitIdOptions, set_dumpable_behavior, waitid};
+
+use crate::failure::{Stage, StartFailure};
+use crate::init_process::channel::{CgroupEntry, Channel, FromChild, HookRun, ToChild, Work};
+use crate::init_process::child::{perform, run_child};
+use crate::init_process::failure::{AtStage, stage_failure};
+use crate::init_process::hooks;
+use crate::plan::{ExecPlan, HookPlan, JoinSource, StartPlan};
+use crate::signal::Signal;
+use crate::spec::HookStage;
+use crate::sys::{self, Cloned, SingleThread};
+
+/// How the child gets into its cgroup.
+#[derive(Debug)]
+pub(crate) enum Placement {
+    /// It applies the plan's cgroup steps and moves itself.
+    Enter,
+    /// It is cloned into this v2 directory.
+    CloneInto(OwnedFd),
+    /// The caller moves it before calling `prepare`.
+    ByCaller,
+}
+
+/// A child that has not executed its command. It exits if this is dropped before `start` or `detach`.
+#[derive(Debug)]
+pub(crate) struct Launched {
+    pub(crate) pid: u32,
+    pub(crate) pidfd: OwnedFd,
+    channel: Channel,
+    is_held: bool,
+    /// The hooks, and the socket on which the child asks for those that run on the host.
+    hooks: Option<(HookPlan, OwnedFd)>,
+}
+
+/// What a child starts with.
+struct Job {
+    work: Work,
+    descriptors: Vec<OwnedFd>,
+    preserved: u32,
+    gate: Option<UnixListener>,
+    is_held: bool,
+}
+
+/// Forks a container's init process. With a `gate`, it can be detached and then started through that socket.
+pub(crate) fn launch(
+    single: &SingleThread,
+    plan: StartPlan,
+    placement: Placement,
+    gate: Option<UnixListener>,
+) -> Result<Launched, StartFailure> {
+    let pid_namespace = match plan.namespaces.clone_in() {
+        Some(JoinSource::Path(path)) => {
+            Some(File::open(path).at(Stage::Namespace, || format!("pid {}", path.display()))?)
+        }
+        _ => None,
+    };
+    let (mut hooks, mut descriptors) = (None, Vec::new());
+    if let Some(plan) = &plan.hooks {
+        let (ours, theirs) = UnixStream::pair().at(Stage::Hook, || "creating a socket".to_owned())?;
+        hooks = Some((plan.clone(), ours.into()));
+        descriptors.push(theirs.into());
+    }
+    let (entry, cgroup) = match &placement {
+        Placement::Enter => (CgroupEntry::Move, None),
+        Placement::CloneInto(directory) => (CgroupEntry::Inside, Some(directory.as_fd())),
+        Placement::ByCaller => (CgroupEntry::Inside, None),
+    };
+    let (flags, preserved) = (plan.namespaces.clone_flags(), plan.process.options.preserved_descriptors);
+    let work = Work::Start { plan: Box::new(plan), entry };
+    let job = Job { work, descriptors, preserved, gate, is_held: matches!(placement, Placement::ByCaller) };
+    let launched = fork(single, job, flags, cgroup, pid_namespace.as_ref().map(AsFd::as_fd));
+    Ok(Launched { hooks, ..launched.at(Stage::Clone, || "clone3".to_owned())? })
+}
+
+/// Forks a process in the container whose init process `container` refers to.
+pub(crate) fn launch_exec(single: &SingleThread, plan: ExecPlan, container: OwnedFd) -> Result<Launched, StartFailure> {
+    let preserved = plan.process.options.preserved_descriptors;
+    let launched = container.try_clone().and_then(|copy| {
+        let job =
+            Job { work: Work::Join(Box::new(plan)), descriptors: vec![copy], preserved, gate: None, is_held: false };
+        fork(single, job, 0, None, Some(container.as_fd()))
+    });
+    launched.at(Stage::Clone, || "clone3 in the container's PID namespace".to_owned())
+}
+
+fn fork(
+    single: &SingleThread,
+    job: Job,
+    flags: i32,
+    cgroup: Option<BorrowedFd<'_>>,
+    pid_namespace: Option<BorrowedFd<'_>>,
+) -> io::Result<Launched> {
+    let (ours, theirs) = UnixStream::pair()?;
+    // The child may be visible in a container before its first instruction.
+    set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    match sys::clone_in(single, flags as u64, cgroup, pid_namespace)? {
+        Cloned::Parent { pid, pidfd } => {
+            Ok(Launched { pid, pidfd, channel: Channel::new(ours.into()), is_held: job.is_held, hooks: None })
+        }
+        Cloned::Child => {
+            drop(ours);
+            sys::default_signals();
+            let own = job.descriptors.iter().map(AsRawFd::as_raw_fd).chain(job.gate.as_ref().map(AsRawFd::as_raw_fd));
+            run_child(theirs.into(), job.preserved, own.map(i32::cast_unsigned).collect(), |channel| {
+                if job.is_held {
+                    channel.wait().at(Stage::Cgroup, || "waiting to be moved".to_owned())?;
+                }
+                perform(single, channel, job.work, job.descriptors.into_iter(), job.gate)
+            })
+        }
+    }
+}
+
+impl Launched {
+    /// Runs the `prestart` and `createRuntime` hooks and waits until only the start is left. Returns the terminal's
+    /// master. With a user namespace, `pid` and `pidfd` then refer to another child.
+    pub(crate) fn prepare(&mut self) -> Result<Option<OwnedFd>, StartFailure> {
+        if self.is_held {
+            send(&self.channel, &ToChild::Go)?;
+        }
+        if let Some((plan, socket)) = self.hooks.take() {
+            let stages = vec![HookStage::Prestart, HookStage::CreateRuntime];
+            hooks::run_on_host(&HookRun { plan, stages, pid: self.pid }, Some(socket));
+        }
+        loop {
+            match receive(&mut self.channel)? {
+                Some((FromChild::Forked { pid }, Some(pidfd))) => {
+                    let _reaped = waitid(WaitId::PidFd(self.pidfd.as_fd()), WaitIdOptions::EXITED);
+                    (self.pid, self.pidfd) = (pid, pidfd);
+                }
+                Some((FromChild::Built, master)) => return Ok(master),
+                _ => return Err(ended_early()),
+            }
+        }
+    }
+
+    /// Returns once the command has been executed.
+    pub(crate) fn start(&mut self) -> Result<(), StartFailure> {
+        start(&mut self.channel)
+    }
+
+    /// Lets the child outlive this process, and wait at its gate.
+    pub(crate) fn detach(&mut self) -> Result<(), StartFailure> {
+        send(&self.channel, &ToChild::Detach)
+    }
+
+    /// Kills and reaps the child.
+    pub(crate) fn abort(self) {
+        // It may have exited already.
+        let _ended = sys::send_signal(&self.pidfd, Signal::KILL);
+        let _reaped = waitid(WaitId::PidFd(self.pidfd.as_fd()), WaitIdOptions::EXITED);
+    }
+}
+
+/// Starts a detached child through a connection to its gate, and returns once the command has been executed.
+pub(crate) fn start_created(gate: UnixStream) -> Result<(), StartFailure> {
+    start(&mut Channel::new(gate.into()))
+}
+
+fn start(channel: &mut Channel) -> Result<(), StartFailure> {
+    send(channel, &ToChild::Go)?;
+    match (receive(channel)?, receive(channel)?) {
+        (Some((FromChild::Executing, _)), None) => Ok(()),
+        _ => Err(ended_early()),
+    }
+}
+
+fn send(channel: &Channel, message: &ToChild) -> Result<(), StartFailure> {
+    channel.report(message, None).map_err(|_| ended_early())
+}
+
+/// Returns `None` once the child has closed the socket, and its failure if it reports one.
+fn receive(channel: &mut Channel) -> Result<Option<(FromChild, Option<OwnedFd>)>, StartFailure> {
+    match channel.receive() {
+        Ok((FromChild::Failed(failure), _)) => Err(failure),
+        Ok((message, descriptors)) => Ok(Some((message, descriptors.into_iter().next()))),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Err(_) => Err(ended_early()),
+    }
+}
+
+fn ended_early() -> StartFailure {
+    stage_failure(
+        Stage::Protocol,
+        "the process exited before executing its command (it was killed or ran out of memory)",
+    )
+}

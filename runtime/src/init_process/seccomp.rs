@@ -1,0 +1,51 @@
+//! Installs the seccomp filter, and passes its notification descriptor to the listener.
+
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+
+use serde_json::Value;
+
+use crate::failure::{Stage, StartFailure};
+use crate::init_process::failure::AtStage;
+use crate::init_process::namespaces::host_pid;
+use crate::plan::ProcessPlan;
+use crate::sys::{self, Instruction};
+use crate::wire::send_all;
+
+/// A connection to the program that answers the filter's notifications.
+pub(super) struct Listener {
+    socket: UnixStream,
+    /// The OCI container process state.
+    message: Value,
+}
+
+impl Listener {
+    /// Returns `None` if the filter sends no notifications. Must run in the host's mount namespace.
+    pub(super) fn connect(process: &ProcessPlan) -> Result<Option<Self>, StartFailure> {
+        let Some(listener) = &process.options.seccomp_listener else { return Ok(None) };
+        let socket = UnixStream::connect(&listener.path)
+            .at(Stage::Seccomp, || format!("listener {}", listener.path.display()))?;
+        Ok(Some(Self { socket, message: listener.message.clone() }))
+    }
+
+    /// Names this process in the message, also as the container's unless that has one. Needs the host's `/proc`.
+    pub(super) fn set_pid(&mut self) -> Result<(), StartFailure> {
+        let pid = host_pid()?;
+        self.message["pid"] = pid.into();
+        if self.message["state"]["pid"] == 0 {
+            self.message["state"]["pid"] = pid.into();
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn install_filter(process: &ProcessPlan, listener: Option<Listener>) -> Result<(), StartFailure> {
+    let Some(words) = &process.seccomp else { return Ok(()) };
+    let program: Vec<Instruction> = words.iter().map(|word| Instruction::from_word(*word)).collect();
+    // Until the listener has the descriptor, a notified call would block forever. An allocation may be one.
+    let listener = listener.map(|listener| (listener.socket, listener.message.to_string()));
+    let notifications = sys::install_filter(&program, process.options.seccomp_flags, listener.is_some())
+        .at(Stage::Seccomp, || format!("{} instructions", program.len()))?;
+    let Some(((socket, message), notifications)) = listener.zip(notifications) else { return Ok(()) };
+    send_all(socket, message.as_bytes(), &[notifications.as_fd()]).at(Stage::Seccomp, || "the listener".to_owned())
+}

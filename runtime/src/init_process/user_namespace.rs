@@ -1,0 +1,111 @@
+//! Creates user namespaces. A short-lived helper process enters each one, because only a process outside it can map its
+//! IDs.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
+use rustix::process::{WaitId, WaitIdOptions, waitid};
+
+use crate::init_process::credentials::raise_effective;
+use crate::init_process::detached::{attach, clone_mount, has_magic};
+use crate::plan::id_map;
+use crate::spec::{IdMappings, UserNamespace};
+use crate::sys::{self, Cloned, SingleThread};
+
+/// The user namespace through which a container sees the IDs of its layers.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Remap<'a> {
+    pub(super) namespace: BorrowedFd<'a>,
+    /// The host's UID and GID of its root.
+    pub(super) root: (u32, u32),
+}
+
+impl Remap<'_> {
+    /// Runs `work` with the host's privileges, but creating files as the namespace's root. The host's root has no ID
+    /// on an ID-mapped mount, and overlayfs keeps the credentials that it was mounted with.
+    pub(super) fn as_root<T>(self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let (uid, gid) = (setfsuid(Uid::from_raw(self.root.0)), setfsgid(Gid::from_raw(self.root.1)));
+        let outcome = raise_effective().map_err(io::Error::from).and_then(|()| work());
+        setfsuid(uid);
+        setfsgid(gid);
+        outcome
+    }
+}
+
+/// Creates a user namespace, which exists as long as the descriptor is open or something is in it.
+pub(super) fn create(single: &SingleThread, mappings: &IdMappings) -> io::Result<OwnedFd> {
+    with_helper(
+        single,
+        || sys::unshare_namespaces(single, libc::CLONE_NEWUSER),
+        |process| {
+            fs::write(process.join("uid_map"), id_map(&mappings.uids))?;
+            fs::write(process.join("gid_map"), id_map(&mappings.gids))?;
+            Ok(File::open(process.join("ns/user"))?.into())
+        },
+    )
+}
+
+/// Creates a network namespace that `user` owns. Creates and mounts `user` first if it does not exist.
+pub(crate) fn create_network_namespace(single: &SingleThread, user: &UserNamespace) -> io::Result<OwnedFd> {
+    if !user.path.exists() {
+        File::create(&user.path)?;
+    }
+    let mut namespace = OwnedFd::from(File::open(&user.path)?);
+    if !has_magic(&namespace, NSFS_MAGIC)? {
+        let mountpoint = std::mem::replace(&mut namespace, create(single, &user.mappings)?);
+        attach(clone_mount(&namespace, false)?, mountpoint)?;
+    }
+    let enter = || {
+        sys::join_namespaces(single, &namespace, libc::CLONE_NEWUSER)?;
+        sys::unshare_namespaces(single, libc::CLONE_NEWNET)
+    };
+    with_helper(single, enter, |process| {
+        for (name, ranges) in [("uid_map", &user.mappings.uids), ("gid_map", &user.mappings.gids)] {
+            if ranges_in(&fs::read_to_string(process.join(name))?) != ranges_in(&id_map(ranges)) {
+                return Err(io::Error::other("the existing user namespace has other mappings"));
+            }
+        }
+        Ok(File::open(process.join("ns/net"))?.into())
+    })
+}
+
+/// The kernel pads the numbers, and sorts long maps.
+fn ranges_in(map: &str) -> std::collections::BTreeSet<Vec<&str>> {
+    map.lines().map(|line| line.split_whitespace().collect()).collect()
+}
+
+/// Forks a process that calls `enter`, and then calls `inspect` with its directory in /proc.
+fn with_helper<T>(
+    single: &SingleThread,
+    enter: impl FnOnce() -> io::Result<()>,
+    inspect: impl FnOnce(&Path) -> io::Result<T>,
+) -> io::Result<T> {
+    let (mut ours, mut theirs) = UnixStream::pair()?;
+    let Cloned::Parent { pidfd, .. } = sys::clone_process(single, 0, None)? else {
+        drop(ours);
+        let errno = enter().err().map_or(0, |error| error.raw_os_error().unwrap_or(libc::EIO));
+        // The read returns when the parent closes its end.
+        let _closed = theirs.write_all(&errno.to_ne_bytes()).and_then(|()| theirs.read_exact(&mut [0]));
+        sys::exit_now(0)
+    };
+    drop(theirs);
+    let mut errno = [0; 4];
+    let outcome = ours.read_exact(&mut errno).and_then(|()| {
+        if errno != [0; 4] {
+            return Err(io::Error::from_raw_os_error(i32::from_ne_bytes(errno)));
+        }
+        // This process may be in another PID namespace than /proc.
+        let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()))?;
+        let pid = info.lines().find_map(|line| line.strip_prefix("Pid:")).ok_or(io::ErrorKind::NotFound)?;
+        inspect(&Path::new("/proc").join(pid.trim()))
+    });
+    drop(ours);
+    waitid(WaitId::PidFd(pidfd.as_fd()), WaitIdOptions::EXITED)?;
+    outcome
+}
+
+const NSFS_MAGIC: i64 = 0x6e73_6673;

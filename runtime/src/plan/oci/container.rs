@@ -1,0 +1,246 @@
+//! Assembles the plans for an OCI container: its start, an exec in it, and its hooks.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use oci_spec::runtime::{Linux, LinuxPersonalityDomain, Process, Spec};
+use serde_json::Value;
+
+use super::mount_options::propagation;
+use super::mounts::{MountContext, plan_device};
+use super::namespaces::plan_namespaces;
+use super::options::{ExecTarget, Options};
+use super::process::{cpu_list, no_process, plan_process};
+use super::seccomp::add_filter;
+use crate::capability::CapabilitySet;
+use crate::cgroup::CgroupPlan;
+use crate::failure::Failure;
+use crate::limits::GRACE_MAX;
+use crate::plan::hooks::{HookPlan, oci_state};
+use crate::plan::mount_steps::{is_in_bind, plan_devices};
+use crate::plan::namespaces::NamespacePlan;
+use crate::plan::path::require_absolute;
+use crate::plan::process::{ExecPlan, PlannedUser, ProcessPlan};
+use crate::plan::start::{RootOptions, StartPlan, check_uts_name};
+use crate::plan::sysctl::check_sysctl;
+use crate::spec::{Hook, HookStage, Hooks, Layers, RootFs};
+use crate::sys::Propagate;
+
+/// Plans the start of a container in `cgroup`.
+///
+/// # Errors
+/// Fails with the first field that is invalid or unsupported.
+pub(crate) fn start_plan(
+    spec: &Spec,
+    options: &Options<'_>,
+    cgroup: CgroupPlan,
+    warnings: &mut Vec<String>,
+) -> Result<StartPlan, Failure> {
+    check_supported(spec)?;
+    let linux = spec.linux().as_ref();
+    let mut namespaces = plan_namespaces(linux)?;
+    let (rootfs, root) = plan_root(spec, options)?;
+    let context = MountContext {
+        bundle: options.bundle,
+        root: &rootfs.mountpoint,
+        root_propagation: root.propagation.propagation.unwrap_or(Propagate::Slave),
+        namespaces: &namespaces,
+        cgroup: &cgroup.location,
+    };
+    let mut mounts = Vec::new();
+    for (index, mount) in spec.mounts().iter().flatten().enumerate() {
+        mounts.extend(context.plan(index, mount)?);
+    }
+    let mut process = match spec.process() {
+        Some(process) => container_process(spec, process, options, &namespaces, warnings)?,
+        None => no_process(),
+    };
+    if let Some(seccomp) = linux.and_then(|linux| linux.seccomp().as_ref()) {
+        add_filter(&mut process, seccomp, state(spec, options, "creating", 0))?;
+    }
+    // The runtime provides these two from the container's own devpts.
+    let is_own =
+        |path: &Path| path == Path::new("/dev/ptmx") || (process.terminal && path == Path::new("/dev/console"));
+    let devices = linux.into_iter().flat_map(|linux| linux.devices().iter().flatten());
+    let devices = devices.filter(|device| !is_own(device.path())).map(plan_device).collect::<Result<Vec<_>, _>>()?;
+    let mut sysctls = Vec::new();
+    for (name, value) in BTreeMap::from_iter(linux.into_iter().flat_map(|linux| linux.sysctl().iter().flatten())) {
+        let (path, namespace) = check_sysctl(name, value, namespaces.entered())?;
+        namespaces.modified |= namespace;
+        sysctls.push((path, value.clone()));
+    }
+    let has_uts = namespaces.entered() & libc::CLONE_NEWUTS != 0;
+    let hostname = check_uts_name("hostname", spec.hostname().as_deref(), has_uts)?;
+    let domainname = check_uts_name("domainname", spec.domainname().as_deref(), has_uts)?;
+    if hostname.is_some() || domainname.is_some() {
+        namespaces.modified |= libc::CLONE_NEWUTS;
+    }
+    Ok(StartPlan {
+        cgroup,
+        namespaces,
+        rootfs,
+        root,
+        devices: plan_devices("linux.devices.path", devices, &mounts)?,
+        default_devices: !is_in_bind(Path::new("/dev"), &mounts),
+        mounts,
+        hooks: hook_plan(spec, options.id, options.bundle)?,
+        masked: paths("linux.maskedPaths", linux.and_then(|linux| linux.masked_paths().as_deref()))?,
+        readonly: paths("linux.readonlyPaths", linux.and_then(|linux| linux.readonly_paths().as_deref()))?,
+        sysctls,
+        hostname,
+        domainname,
+        process,
+        init: false,
+    })
+}
+
+/// Plans a process in the container that `spec` created. It has the container's filter and personality, and also its
+/// capabilities, AppArmor profile and CPU affinity unless it names its own.
+///
+/// # Errors
+/// Fails with the first field that is invalid or unsupported.
+pub(crate) fn exec_plan(
+    spec: &Spec,
+    process: &Process,
+    options: &Options<'_>,
+    target: ExecTarget,
+    warnings: &mut Vec<String>,
+) -> Result<ExecPlan, Failure> {
+    let mut process = process.clone();
+    if let Some(main) = spec.process() {
+        let profile = process.apparmor_profile().clone().filter(|name| !name.is_empty());
+        process.set_apparmor_profile(profile.or_else(|| main.apparmor_profile().clone()));
+        process.set_capabilities(process.capabilities().clone().or_else(|| main.capabilities().clone()));
+        process.set_exec_cpu_affinity(process.exec_cpu_affinity().clone().or_else(|| main.exec_cpu_affinity().clone()));
+        process.set_oom_score_adj(process.oom_score_adj().or(main.oom_score_adj()));
+        process.set_rlimits(process.rlimits().clone().or_else(|| main.rlimits().clone()));
+    }
+    let namespaces = plan_namespaces(spec.linux().as_ref())?;
+    let mut planned = container_process(spec, &process, options, &namespaces, warnings)?;
+    if let Some(seccomp) = spec.linux().as_ref().and_then(|linux| linux.seccomp().as_ref()) {
+        add_filter(&mut planned, seccomp, state(spec, options, "running", target.pid))?;
+    }
+    let affinity = process.exec_cpu_affinity().as_ref();
+    Ok(ExecPlan {
+        root_of: (namespaces.new & libc::CLONE_NEWNS == 0).then_some(target.pid),
+        initial_cpus: cpu_list(affinity.and_then(|it| it.initial().as_deref()))?,
+        final_cpus: cpu_list(affinity.and_then(|it| it.cpu_affinity_final().as_deref()))?,
+        ..ExecPlan::new(target.cgroup, planned, &namespaces)
+    })
+}
+
+/// Returns `None` if the container has no hooks.
+///
+/// # Errors
+/// Fails if a hook has a relative path or a timeout that is not positive.
+pub(crate) fn hook_plan(spec: &Spec, id: &str, bundle: &Path) -> Result<Option<HookPlan>, Failure> {
+    let Some(listed) = spec.hooks() else { return Ok(None) };
+    let stages = [
+        (HookStage::Prestart, listed.prestart()),
+        (HookStage::CreateRuntime, listed.create_runtime()),
+        (HookStage::CreateContainer, listed.create_container()),
+        (HookStage::StartContainer, listed.start_container()),
+        (HookStage::Poststart, listed.poststart()),
+        (HookStage::Poststop, listed.poststop()),
+    ];
+    let mut hooks = Vec::new();
+    for (stage, hook) in stages.iter().flat_map(|(stage, hooks)| hooks.iter().flatten().map(|hook| (*stage, hook))) {
+        let timeout_s = match hook.timeout() {
+            None => GRACE_MAX.as_secs(),
+            Some(seconds @ 1..) => seconds.cast_unsigned(),
+            Some(other) => return Err(Failure::invalid("hooks.timeout", other, "use a positive number of seconds")),
+        };
+        let (args, env) = (hook.args().clone().unwrap_or_default(), hook.env().clone().unwrap_or_default());
+        hooks.push(Hook {
+            stage,
+            path: require_absolute("hooks.path", hook.path())?,
+            args,
+            env,
+            timeout_s: Some(timeout_s),
+        });
+    }
+    let hooks = Hooks { bundle: bundle.to_owned(), annotations: annotations(spec), hooks };
+    Ok((!hooks.hooks.is_empty()).then(|| HookPlan { id: id.to_owned(), hooks, config: None }))
+}
+
+fn check_supported(spec: &Spec) -> Result<(), Failure> {
+    if !spec.version().starts_with("1.") {
+        return Err(Failure::invalid(
+            "ociVersion",
+            spec.version(),
+            "use version 1 of the specification, such as 1.2.0",
+        ));
+    }
+    let has = |test: fn(&Linux) -> bool| spec.linux().as_ref().is_some_and(test);
+    let unsupported = [
+        ("solaris", spec.solaris().is_some()),
+        ("windows", spec.windows().is_some()),
+        ("vm", spec.vm().is_some()),
+        ("zos", spec.zos().is_some()),
+        ("linux.intelRdt", has(|linux| linux.intel_rdt().is_some())),
+        ("linux.memoryPolicy", has(|linux| linux.memory_policy().is_some())),
+        ("linux.netDevices", has(|linux| linux.net_devices().iter().any(|devices| !devices.is_empty()))),
+        ("linux.mountLabel", has(|linux| linux.mount_label().iter().any(|label| !label.is_empty()))),
+        (
+            "linux.personality.flags",
+            has(|it| it.personality().iter().any(|it| it.flags().iter().flatten().count() > 0)),
+        ),
+    ];
+    match unsupported.into_iter().find(|(_, is_set)| *is_set) {
+        Some((field, _)) => Err(Failure::invalid("field", field, "shoal-runtime does not support it; remove it")),
+        None => Ok(()),
+    }
+}
+
+fn plan_root(spec: &Spec, options: &Options<'_>) -> Result<(RootFs, RootOptions), Failure> {
+    let root = spec.root().as_ref().filter(|root| !root.path().as_os_str().is_empty());
+    let root = root.ok_or_else(|| Failure::invalid("root.path", "", "specify the root file system's directory"))?;
+    let path = require_absolute("root.path", &options.bundle.join(root.path()))?;
+    let named = spec.linux().as_ref().and_then(|linux| linux.rootfs_propagation().as_deref());
+    let name = named.filter(|name| !name.is_empty()).unwrap_or("rslave");
+    let propagation = propagation(name)
+        .ok_or_else(|| Failure::invalid("linux.rootfsPropagation", name, "use private, slave, shared or unbindable"))?;
+    let read_only = root.readonly() == Some(true);
+    Ok((
+        RootFs { read_only, ..RootFs::new(Layers::Directory(path.clone()), path) },
+        RootOptions { propagation, no_pivot: options.no_pivot, id_mapped: false, creates_link_targets: true },
+    ))
+}
+
+/// Plans a process with the settings that all processes of the container share, except for the filter.
+fn container_process(
+    spec: &Spec,
+    process: &Process,
+    options: &Options<'_>,
+    namespaces: &NamespacePlan,
+    warnings: &mut Vec<String>,
+) -> Result<ProcessPlan, Failure> {
+    let available = if namespaces.user.is_some() { CapabilitySet::ALL } else { options.capabilities };
+    let mut plan = plan_process(process, available, warnings)?;
+    if let (Some(user), PlannedUser::Ids { uid, gid, groups }) = (&namespaces.user, &plan.user)
+        && namespaces.root_ids().is_some()
+        && let Some(gid) = groups.iter().chain([gid]).find(|gid| user.mappings.to_host(*uid, **gid).is_none())
+    {
+        return Err(Failure::invalid("process.user", format!("{uid}:{gid}"), "use IDs that the user namespace maps"));
+    }
+    let personality = spec.linux().as_ref().and_then(|linux| linux.personality().as_ref());
+    plan.options.personality = personality.map(|personality| match personality.domain() {
+        LinuxPersonalityDomain::PerLinux => 0,
+        LinuxPersonalityDomain::PerLinux32 => 8,
+    });
+    plan.options.keeps_keyring = options.no_new_keyring;
+    plan.options.preserved_descriptors = options.preserved_descriptors;
+    Ok(plan)
+}
+
+fn paths(field: &str, paths: Option<&[String]>) -> Result<Vec<PathBuf>, Failure> {
+    paths.unwrap_or_default().iter().map(|path| require_absolute(field, Path::new(path))).collect()
+}
+
+fn annotations(spec: &Spec) -> BTreeMap<String, String> {
+    spec.annotations().clone().into_iter().flatten().collect()
+}
+
+fn state(spec: &Spec, options: &Options<'_>, status: &str, pid: u32) -> Value {
+    oci_state(options.id, options.bundle, &annotations(spec), status, pid)
+}

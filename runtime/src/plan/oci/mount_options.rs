@@ -1,0 +1,129 @@
+//! Parses the options of an OCI mount. Later options override earlier ones, and unknown ones are file system data.
+
+use libc::{
+    MS_BIND, MS_DIRSYNC, MS_I_VERSION, MS_LAZYTIME, MS_MANDLOCK, MS_NOATIME, MS_NODEV, MS_NODIRATIME, MS_NOEXEC,
+    MS_NOSUID, MS_NOSYMFOLLOW, MS_RDONLY, MS_REC, MS_RELATIME, MS_REMOUNT, MS_SILENT, MS_STRICTATIME, MS_SYNCHRONOUS,
+};
+
+use crate::sys::{self, MountAttributes, Propagate};
+
+#[derive(Debug, Default)]
+pub(super) struct MountOptions<'a> {
+    pub(super) flags: Flags,
+    /// The flags that also apply to submounts.
+    pub(super) recursive: Flags,
+    pub(super) propagation: Vec<MountAttributes>,
+    /// `Some(true)` for `ridmap` and `Some(false)` for `idmap`.
+    pub(super) id_map: Option<bool>,
+    pub(super) copy_up: bool,
+    pub(super) data: Vec<&'a str>,
+}
+
+/// The `MS_*` flags that the options name.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Flags {
+    pub(super) set: u64,
+    clear: u64,
+}
+
+impl<'a> MountOptions<'a> {
+    pub(super) fn parse(words: &'a [String]) -> Self {
+        let mut options = Self::default();
+        for word in words.iter().map(String::as_str) {
+            match word {
+                "idmap" | "ridmap" => options.id_map = Some(word == "ridmap"),
+                "tmpcopyup" => options.copy_up = true,
+                _ if RECURSIVE.contains(&word) => drop(options.recursive.apply(&word[1..])),
+                _ if options.flags.apply(word) => {}
+                _ => match propagation(word) {
+                    Some(change) => options.propagation.push(change),
+                    None => options.data.push(word),
+                },
+            }
+        }
+        options
+    }
+}
+
+impl Flags {
+    /// Returns whether `word` names a flag.
+    fn apply(&mut self, word: &str) -> bool {
+        let Some((_, on, flag)) = FLAGS.iter().find(|(name, ..)| *name == word) else { return false };
+        if *on {
+            // The access time modes exclude each other.
+            let replaced = if flag & ATIME_MODES == 0 { 0 } else { ATIME_MODES };
+            (self.set, self.clear) = (self.set & !replaced | flag, self.clear & !flag);
+        } else {
+            (self.set, self.clear) = (self.set & !flag, self.clear | flag);
+        }
+        true
+    }
+
+    /// Returns the change to an existing mount, whose other flags stay, or `None` if there is nothing to change.
+    pub(super) fn attributes(self, recursive: bool) -> Option<MountAttributes> {
+        let convert = |flags: u64| ATTRIBUTES.iter().filter(|it| flags & it.0 != 0).fold(0, |all, it| all | it.1);
+        let atime = if (self.set | self.clear) & ATIME_MODES == 0 { 0 } else { sys::ATTR_ATIME_MODE };
+        let (set, clear) = (convert(self.set), convert(self.clear) | atime);
+        (set | clear != 0).then_some(MountAttributes { set, clear, propagation: None, recursive })
+    }
+}
+
+/// Parses a propagation type, with or without the `r` prefix.
+pub(super) fn propagation(word: &str) -> Option<MountAttributes> {
+    PROPAGATIONS.iter().find(|(name, _)| *name == word).map(|(_, kind)| kind.change(word.starts_with('r')))
+}
+
+/// Returns the names of all options that the runtime interprets.
+pub(crate) fn mount_options() -> impl Iterator<Item = &'static str> {
+    let named = FLAGS.iter().map(|it| it.0).chain(PROPAGATIONS.iter().map(|it| it.0));
+    named.chain(RECURSIVE.iter().copied()).chain(["idmap", "ridmap", "tmpcopyup"])
+}
+
+const ATIME_MODES: u64 = MS_NOATIME | MS_RELATIME | MS_STRICTATIME;
+
+/// Each option, whether it sets or clears its flag, and the flag.
+#[rustfmt::skip]
+const FLAGS: &[(&str, bool, u64)] = &[
+    ("defaults", true, 0), ("remount", true, MS_REMOUNT), ("dirsync", true, MS_DIRSYNC),
+    ("bind", true, MS_BIND), ("rbind", true, MS_BIND | MS_REC),
+    ("ro", true, MS_RDONLY), ("rw", false, MS_RDONLY),
+    ("nosuid", true, MS_NOSUID), ("suid", false, MS_NOSUID),
+    ("nodev", true, MS_NODEV), ("dev", false, MS_NODEV),
+    ("noexec", true, MS_NOEXEC), ("exec", false, MS_NOEXEC),
+    ("nosymfollow", true, MS_NOSYMFOLLOW), ("symfollow", false, MS_NOSYMFOLLOW),
+    ("noatime", true, MS_NOATIME), ("atime", false, MS_NOATIME),
+    ("nodiratime", true, MS_NODIRATIME), ("diratime", false, MS_NODIRATIME),
+    ("relatime", true, MS_RELATIME), ("norelatime", false, MS_RELATIME),
+    ("strictatime", true, MS_STRICTATIME), ("nostrictatime", false, MS_STRICTATIME),
+    ("lazytime", true, MS_LAZYTIME), ("nolazytime", false, MS_LAZYTIME),
+    ("sync", true, MS_SYNCHRONOUS), ("async", false, MS_SYNCHRONOUS),
+    ("iversion", true, MS_I_VERSION), ("noiversion", false, MS_I_VERSION),
+    ("mand", true, MS_MANDLOCK), ("nomand", false, MS_MANDLOCK),
+    ("silent", true, MS_SILENT), ("loud", false, MS_SILENT),
+];
+
+#[rustfmt::skip]
+const RECURSIVE: &[&str] = &[
+    "rro", "rrw", "rnosuid", "rsuid", "rnodev", "rdev", "rnoexec", "rexec", "rnosymfollow", "rsymfollow", "rnoatime",
+    "ratime", "rnodiratime", "rdiratime", "rrelatime", "rnorelatime", "rstrictatime", "rnostrictatime",
+];
+
+#[rustfmt::skip]
+const PROPAGATIONS: &[(&str, Propagate)] = &[
+    ("private", Propagate::Private), ("rprivate", Propagate::Private),
+    ("slave", Propagate::Slave), ("rslave", Propagate::Slave),
+    ("shared", Propagate::Shared), ("rshared", Propagate::Shared),
+    ("unbindable", Propagate::Unbindable), ("runbindable", Propagate::Unbindable),
+];
+
+/// The flags that belong to a mount and not to its file system.
+const ATTRIBUTES: &[(u64, u64)] = &[
+    (MS_RDONLY, sys::ATTR_RDONLY),
+    (MS_NOSUID, sys::ATTR_NOSUID),
+    (MS_NODEV, sys::ATTR_NODEV),
+    (MS_NOEXEC, sys::ATTR_NOEXEC),
+    (MS_NOSYMFOLLOW, sys::ATTR_NOSYMFOLLOW),
+    (MS_NOATIME, sys::ATTR_NOATIME),
+    (MS_STRICTATIME, sys::ATTR_STRICTATIME),
+    (MS_NODIRATIME, sys::ATTR_NODIRATIME),
+];

@@ -1,0 +1,60 @@
+//! Plans the namespaces, ID mappings and time offsets of an OCI configuration.
+
+use oci_spec::runtime::{Linux, LinuxIdMapping};
+
+use crate::failure::Failure;
+use crate::plan::namespaces::{JoinSource, NamespacePlan, UserPlan, check_root_mappings};
+use crate::plan::path::require_absolute;
+use crate::spec::{IdMappings, IdRange};
+
+pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Failure> {
+    let mut plan = NamespacePlan::default();
+    let Some(linux) = linux else { return Ok(plan) };
+    let mappings = id_mappings(linux.uid_mappings().as_deref(), linux.gid_mappings().as_deref());
+    let mut seen = 0;
+    for namespace in linux.namespaces().iter().flatten() {
+        // The variants have the values of the clone flags.
+        let flag = namespace.typ() as i32;
+        if seen & flag != 0 {
+            return Err(Failure::invalid("linux.namespaces", namespace.typ(), "list each type only once"));
+        }
+        seen |= flag;
+        let path = namespace.path().as_deref().filter(|path| !path.as_os_str().is_empty());
+        match path.map(|path| require_absolute("linux.namespaces.path", path)).transpose()? {
+            path if flag == libc::CLONE_NEWUSER => plan.user = Some(UserPlan { path, mappings: mappings.clone() }),
+            Some(path) => plan.joins.push((flag, JoinSource::Path(path))),
+            None => plan.new |= flag,
+        }
+    }
+    let has_mappings = mappings != IdMappings::default();
+    match &plan.user {
+        None if has_mappings => return Err(missing("linux.uidMappings", "user")),
+        Some(_) if seen & libc::CLONE_NEWNS == 0 => return Err(missing("a user namespace", "mount")),
+        Some(user) if has_mappings || user.path.is_none() => {
+            check_root_mappings("linux.uidMappings and linux.gidMappings", &mappings)?;
+        }
+        _ => {}
+    }
+    for (clock, offset) in linux.time_offsets().iter().flatten() {
+        if plan.new & libc::CLONE_NEWTIME == 0 {
+            return Err(missing("linux.timeOffsets", "new time"));
+        }
+        let (seconds, nanoseconds) = (offset.secs().unwrap_or(0), offset.nanosecs().unwrap_or(0));
+        if !["monotonic", "boottime"].contains(&clock.as_str()) || nanoseconds >= 1_000_000_000 {
+            let remedy = "use the clock monotonic or boottime, and nanosecs below 1000000000";
+            return Err(Failure::invalid("linux.timeOffsets", clock, remedy));
+        }
+        plan.time_offsets += &format!("{clock} {seconds} {nanoseconds}\n");
+    }
+    Ok(plan)
+}
+
+pub(super) fn id_mappings(uids: Option<&[LinuxIdMapping]>, gids: Option<&[LinuxIdMapping]>) -> IdMappings {
+    let range = |it: &LinuxIdMapping| IdRange { container: it.container_id(), host: it.host_id(), size: it.size() };
+    let [uids, gids] = [uids, gids].map(|ranges| ranges.unwrap_or_default().iter().map(range).collect());
+    IdMappings { uids, gids }
+}
+
+fn missing(dependent: &str, namespace: &str) -> Failure {
+    Failure::invalid("linux.namespaces", format!("no {namespace} namespace"), format!("add one for {dependent}"))
+}
