@@ -119,6 +119,9 @@ struct StorageOptions {
     /// Mount a volume or a host path (format: "[SOURCE:]PATH[:OPTIONS]")
     #[arg(short, long, value_name = "list")]
     volume: Vec<String>,
+    /// Driver of the volumes that are created for the container
+    #[arg(long, value_name = "string")]
+    volume_driver: Option<String>,
     /// Mount volumes from the specified container
     #[arg(long, value_name = "list")]
     volumes_from: Vec<String>,
@@ -291,6 +294,7 @@ impl StorageOptions {
         let tmpfs = self.tmpfs.iter().map(|text| text.split_once(':').unwrap_or((text, "")));
         host.tmpfs = tmpfs.map(|(path, options)| (path.to_owned(), options.to_owned())).collect();
         host.storage_opt = to_map(&self.storage_opt);
+        host.volume_driver = self.volume_driver.unwrap_or_default();
         host.volumes_from = listed(self.volumes_from);
         host.readonly_rootfs = self.read_only;
         Ok(())

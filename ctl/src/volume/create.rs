@@ -16,7 +16,7 @@ use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// Volume driver: "local", or the CSI plugin of a cluster volume
+    /// Volume driver: "local", a volume plugin, or the CSI plugin of a cluster volume
     #[arg(short, long, value_name = "string", default_value = "local")]
     driver: String,
     /// Set metadata for a volume

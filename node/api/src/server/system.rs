@@ -9,7 +9,6 @@ use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
 use super::version;
 use crate::backend::SwarmMembership;
-use crate::error::ApiError;
 use crate::types::{AuthConfig, LocalNodeState};
 
 pub(super) async fn ping(State(app): State<App>) -> Response {
