@@ -5,7 +5,7 @@ use std::time::Duration;
 use shoal_cluster_tests::{Client, CommandOutput, Host, Swarm, run};
 
 /// Runs `shoald cleanup` with the flags of the host's daemon.
-fn cleanup(swarm: &Swarm, host: &Host) -> CommandOutput {
+pub(crate) fn cleanup(swarm: &Swarm, host: &Host) -> CommandOutput {
     let namespace = swarm.lan.namespace(host.number);
     let flags = [
         format!("--data-root={}", host.data_root().display()),
