@@ -72,6 +72,8 @@ pub(crate) enum FromChild {
     Forked {
         pid: u32,
     },
+    /// The attached descriptor is the container's detached root, whose submounts exist only while it is open.
+    HoldRoot,
     /// Setup is complete. The terminal master is attached if there is one.
     Built,
     Executing,

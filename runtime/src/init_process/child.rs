@@ -62,21 +62,24 @@ pub(super) fn run_child(
         set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
         sys::reset_signals()?;
         umask(Mode::empty());
-        // Close the parent's descriptors by number. Their owning values are never dropped in the child.
         keep.push(control.as_raw_fd().cast_unsigned());
-        keep.sort_unstable();
-        let mut first = FIRST_DESCRIPTOR.saturating_add(preserved);
-        for number in keep {
-            sys::close_descriptors_between(first, number)?;
-            first = first.max(number + 1);
-        }
-        sys::close_descriptors_from(first)?;
+        close_all_except(FIRST_DESCRIPTOR.saturating_add(preserved), keep)?;
         let mut channel = Channel::new(control);
         let Err(failure) = body(&mut channel);
         channel.report(&FromChild::Failed(failure), None)
     }));
     // If the report failed, the parent has exited. Exit without running the destructors of state copied from it.
     sys::exit_now(if matches!(outcome, Ok(Ok(()))) { 1 } else { EXIT_UNREPORTED })
+}
+
+/// Closes the parent's descriptors from `first` on, by number. Their owning values are never dropped in a child.
+pub(super) fn close_all_except(mut first: u32, mut keep: Vec<u32>) -> io::Result<()> {
+    keep.sort_unstable();
+    for number in keep {
+        sys::close_descriptors_between(first, number)?;
+        first = first.max(number + 1);
+    }
+    sys::close_descriptors_from(first)
 }
 
 /// Does `work`, with the descriptors that it describes. The start of a created container may come through `gate`.

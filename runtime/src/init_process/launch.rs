@@ -6,11 +6,13 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 
-use rustix::process::{DumpableBehavior, WaitId, WaitIdOptions, set_dumpable_behavior, waitid};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use rustix::process::{DumpableBehavior, WaitId, WaitIdOptions, set_dumpable_behavior, setsid, waitid};
 
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::channel::{CgroupEntry, Channel, FromChild, HookRun, ToChild, Work};
-use crate::init_process::child::{perform, run_child};
+use crate::init_process::child::{close_all_except, perform, run_child};
 use crate::init_process::failure::{AtStage, stage_failure};
 use crate::init_process::hooks;
 use crate::plan::{ExecPlan, HookPlan, JoinSource, StartPlan};
@@ -136,6 +138,9 @@ impl Launched {
                     let _reaped = waitid(WaitId::PidFd(self.pidfd.as_fd()), WaitIdOptions::EXITED);
                     (self.pid, self.pidfd) = (pid, pidfd);
                 }
+                Some((FromChild::HoldRoot, Some(root))) => {
+                    hold(root, &self.pidfd).at(Stage::Rootfs, || "starting the process that holds it".to_owned())?;
+                }
                 Some((FromChild::Built, master)) => return Ok(master),
                 _ => return Err(ended_early()),
             }
@@ -158,6 +163,18 @@ impl Launched {
         let _ended = sys::send_signal(&self.pidfd, Signal::KILL);
         let _reaped = waitid(WaitId::PidFd(self.pidfd.as_fd()), WaitIdOptions::EXITED);
     }
+}
+
+/// Forks a process on the host that keeps `root` open until the process `pidfd` has exited.
+fn hold(root: OwnedFd, pidfd: &OwnedFd) -> io::Result<()> {
+    if let Cloned::Child = sys::clone_process(&SingleThread::prove()?, 0, None)? {
+        // It must not keep the caller's streams or locks, or get the signals of its terminal.
+        let _detached = setsid();
+        let _closed = close_all_except(0, [&root, pidfd].map(|it| it.as_raw_fd().cast_unsigned()).to_vec());
+        let _exited = retry_on_intr(|| poll(&mut [PollFd::new(pidfd, PollFlags::IN)], None));
+        sys::exit_now(0)
+    }
+    Ok(())
 }
 
 /// Starts a detached child through a connection to its gate, and returns once the command has been executed.

@@ -8,6 +8,7 @@ use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{chdir, chroot, fchdir, pivot_root};
 
 use crate::failure::{Stage, StartFailure};
+use crate::init_process::channel::{Channel, FromChild};
 use crate::init_process::detached::{attach, clone_mount, clone_path, open_directory};
 use crate::init_process::failure::AtStage;
 use crate::init_process::overlay::Overlay;
@@ -49,6 +50,7 @@ fn clone_directory(path: &Path, plan: &StartPlan, remap: Option<Remap<'_>>) -> i
 /// Makes `root` the process's root, and returns it. `namespace` is the mount namespace, unless that is new.
 pub(super) fn change_root(
     single: &SingleThread,
+    channel: &Channel,
     plan: &StartPlan,
     mut root: Root,
     namespace: Option<&OwnedFd>,
@@ -59,8 +61,9 @@ pub(super) fn change_root(
         sys::set_attributes(&root, change).at(Stage::Rootfs, || "making it read-only".to_owned())?;
     }
     if let Some(namespace) = namespace {
-        // The namespace is not the container's to change. A detached tree is invisible there, and ends with its users.
+        // The namespace is not the container's to change. A detached tree is invisible there, and cannot leak.
         root = Root::new(clone_mount(&root, true).at(Stage::Rootfs, || "detaching the root".to_owned())?);
+        channel.report(&FromChild::HoldRoot, Some(root.as_fd())).at(Stage::Protocol, || "reporting".to_owned())?;
         sys::join_namespaces(single, namespace, libc::CLONE_NEWNS)
             .at(Stage::Namespace, || "joining the mnt namespace".to_owned())?;
         return enter(&root).at(Stage::Rootfs, || "chroot".to_owned()).map(|()| root);

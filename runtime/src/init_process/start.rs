@@ -66,7 +66,7 @@ pub(super) fn start(
     unfinished.finish()?;
     masked_paths::read_only(&root, &plan.readonly)?;
     masked_paths::mask(&root, &plan.masked)?;
-    let root = rootfs::change_root(single, &plan, root, namespaces.joined(libc::CLONE_NEWNS))?;
+    let root = rootfs::change_root(single, channel, &plan, root, namespaces.joined(libc::CLONE_NEWNS))?;
     enter_directory(&root, &plan.process)?;
     drop(namespaces);
     let StartPlan { process, init, hooks, .. } = plan;

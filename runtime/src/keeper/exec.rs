@@ -171,7 +171,7 @@ impl Keeper {
                     }
                 }
                 FromChild::Failed(failure) => self.fail_exec(key, Failure::Start(failure)),
-                FromChild::Parked | FromChild::Forked { .. } => {}
+                FromChild::Parked | FromChild::HoldRoot | FromChild::Forked { .. } => {}
             }
         }
         if !open {

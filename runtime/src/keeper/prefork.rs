@@ -118,7 +118,7 @@ impl Keeper {
             match message {
                 FromChild::Parked => preforked.ready = true,
                 FromChild::Failed(failure) => eprintln!("failed to pre-fork a child: {failure}"),
-                FromChild::Forked { .. } | FromChild::Built | FromChild::Executing => {}
+                FromChild::Forked { .. } | FromChild::HoldRoot | FromChild::Built | FromChild::Executing => {}
             }
         }
         if !open {

@@ -252,7 +252,7 @@ impl Keeper {
                 }
                 FromChild::Executing => container.executing = true,
                 FromChild::Failed(failure) => self.fail_start(container, Failure::Start(failure)),
-                FromChild::Parked => {}
+                FromChild::Parked | FromChild::HoldRoot => {}
             }
         }
         if !open {
