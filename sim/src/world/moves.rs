@@ -114,7 +114,7 @@ impl<S: Scenario> World<S> {
                 data.copies.insert(name, stored.staged);
             }
             MoveStep::Start | MoveStep::Release { restart: true } if is_standalone => {
-                drop(data.standalone.insert(name))
+                data.standalone.insert(name);
             }
             MoveStep::DropOld => drop(data.copies.remove(&name)),
             _ => {}
