@@ -9,7 +9,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroup::CgroupLocation;
-use crate::failure::StartFailure;
+use crate::failure::{Stage, StartFailure};
+use crate::init_process::failure::AtStage;
 use crate::plan::{ExecPlan, HookPlan, StartPlan};
 use crate::spec::HookStage;
 use crate::wire::{Decoder, Frame, Kind, receive, send_all};
@@ -120,6 +121,12 @@ impl Channel {
         let bytes = frame.encode_with(descriptors.len()).map_err(io::Error::other)?;
         send_all(self.socket.as_fd(), &bytes, descriptors)
     }
+}
+
+/// Returns this process's PID as its parent sees it. Must run while `/proc` is still the host's.
+pub(super) fn host_pid() -> Result<u32, StartFailure> {
+    let parse = |link: std::path::PathBuf| link.to_string_lossy().parse().map_err(io::Error::other);
+    std::fs::read_link("/proc/self").and_then(parse).at(Stage::Namespace, || "/proc/self".to_owned())
 }
 
 const READ_BYTES: usize = 32 << 10;

@@ -17,9 +17,8 @@ use rustix::fs::{MemfdFlags, Mode, memfd_create};
 use rustix::process::{Pid, PidfdFlags, pidfd_open, umask};
 
 use crate::failure::{Stage, StartFailure};
-use crate::init_process::channel::HookRun;
+use crate::init_process::channel::{HookRun, host_pid};
 use crate::init_process::failure::{AtStage, stage_failure};
-use crate::init_process::namespaces::host_pid;
 use crate::limits::{GRACE_MAX, HOOK_OUTPUT_BYTES_MAX, HOOK_TIMEOUT};
 use crate::plan::HookPlan;
 use crate::spec::{Hook, HookStage};

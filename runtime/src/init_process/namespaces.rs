@@ -138,12 +138,6 @@ pub(super) fn become_root() -> Result<(), StartFailure> {
         .at(Stage::User, || "the root of the user namespace".to_owned())
 }
 
-/// Returns this process's PID as the host sees it. Must run while `/proc` is still the host's.
-pub(super) fn host_pid() -> Result<u32, StartFailure> {
-    let parse = |link: std::path::PathBuf| link.to_string_lossy().parse().map_err(io::Error::other);
-    fs::read_link("/proc/self").and_then(parse).at(Stage::Namespace, || "/proc/self".to_owned())
-}
-
 fn is_own(flag: i32, namespace: &OwnedFd) -> io::Result<bool> {
     let own = fs::metadata(format!("/proc/self/ns/{}", namespace_name(flag)))?;
     Ok(own.ino() == fstat(namespace)?.st_ino)

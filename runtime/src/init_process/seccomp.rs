@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 use serde_json::Value;
 
 use crate::failure::{Stage, StartFailure};
+use crate::init_process::channel::host_pid;
 use crate::init_process::failure::AtStage;
-use crate::init_process::namespaces::host_pid;
 use crate::plan::ProcessPlan;
 use crate::sys::{self, Instruction};
 use crate::wire::send_all;
