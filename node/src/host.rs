@@ -70,6 +70,7 @@ impl HostFacts {
             certificate: NodeCertificate::default(),
             routes: Vec::new(),
             csi: Default::default(),
+            peer_address: None,
             bridge_capacity: Some(shoal_network::BRIDGE_CAPACITY),
         }
     }

@@ -241,6 +241,7 @@ impl LeaderSession {
             | FromWorker::Pressure(_)
             | FromWorker::Verified(_)
             | FromWorker::Attachments(_)
+            | FromWorker::Images(_)
             | FromWorker::Moves(_)
             | FromWorker::VolumesReleased(_) => {}
         }
