@@ -77,8 +77,8 @@ pub const PIDFDS_MAX: usize = 256;
 pub const CONFIG_BYTES_MAX: u64 = 16 << 20;
 /// How long systemd may take to start a scope. This is also the timeout of a D-Bus call.
 pub const SCOPE_TIMEOUT: Duration = Duration::from_secs(25);
-/// Maximum reads from a terminal after its process has exited, in case another process keeps writing. The kernel buffers
-/// 68 KiB and returns 4 KiB at a time.
+/// Maximum reads from a terminal after its process has exited, in case another process keeps writing. The kernel
+/// buffers 68 KiB and returns 4 KiB at a time.
 pub const TERMINAL_DRAIN_READS_MAX: usize = 256;
 /// Maximum symlinks that are followed to create a mount point. This is the kernel's limit for a path.
 pub const SYMLINKS_MAX: usize = 40;

@@ -1,5 +1,5 @@
-//! Converts a container's resource limits and device rules to an ordered list of cgroup directories and writes. No I/O: the host's
-//! hierarchy is an argument. All limits are set before the process joins the cgroup, and therefore before it runs.
+//! Converts a container's resource limits and device rules to an ordered list of cgroup directories and writes. No I/O:
+//! the host's hierarchy is an argument. All limits are set before the process joins the cgroup, so before it runs.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Describes a container's cgroup as a transient systemd scope: its name, its path, and the unit properties that
 //! correspond to its limits. No I/O.
 //!
-//! systemd rewrites the files that it manages whenever it reloads, so a limit that is not also a property would be lost.
+//! systemd rewrites the files that it manages when it reloads, so a limit that is not also a property would be lost.
 
 use serde::{Deserialize, Serialize};
 

@@ -59,6 +59,7 @@ pub(super) enum Format {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(super) enum Command {
     /// Create a container, without starting its process
     Create(Create),

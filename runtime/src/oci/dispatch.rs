@@ -1,6 +1,5 @@
 //! Parses the command line, runs the command and converts its outcome to runc's exit codes.
 
-use std::io;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -15,10 +14,6 @@ use crate::sys::{self, SingleThread};
 
 /// Runs the OCI command in this process's arguments.
 pub fn main() -> ExitCode {
-    // Sealing comes first so that the arguments are parsed only once. If one of these words is not the command, it only
-    // costs time.
-    let may_enter_container = std::env::args_os().any(|word| word == "create" || word == "run" || word == "exec");
-    let sealed = if may_enter_container { seal::run_read_only() } else { Ok(()) };
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => return usage(&error),
@@ -39,7 +34,7 @@ pub fn main() -> ExitCode {
         Command::Exec(_) => ("exec failed: ", 255),
         _ => ("", 1),
     };
-    ExitCode::from(execute(&global, command, sealed).unwrap_or_else(|error| {
+    ExitCode::from(execute(&global, command).unwrap_or_else(|error| {
         global.error(format_args!("{prefix}{error}"));
         failure_code
     }))
@@ -55,14 +50,14 @@ fn usage(error: &clap::Error) -> ExitCode {
 }
 
 /// Returns the exit code, which for a process in the foreground is that of the process.
-fn execute(global: &Global, command: Command, sealed: io::Result<()>) -> Result<u8> {
+fn execute(global: &Global, command: Command) -> Result<u8> {
     // With an inherited SIG_IGN for SIGCHLD, the kernel would discard the exit status of every child.
     sys::default_signals();
     let open = |id| Container::open(&global.root, id);
     match command {
-        Command::Create(options) => create::create(&ready_to_fork(sealed)?, global, &options),
-        Command::Run(options) => return create::run(&ready_to_fork(sealed)?, global, &options),
-        Command::Exec(options) => return exec::exec(&ready_to_fork(sealed)?, global, &options),
+        Command::Create(options) => create::create(&ready_to_fork()?, global, &options),
+        Command::Run(options) => return create::run(&ready_to_fork()?, global, &options),
+        Command::Exec(options) => return exec::exec(&ready_to_fork()?, global, &options),
         Command::Start(target) => lifecycle::start(global, target.id),
         Command::Kill(options) => lifecycle::kill(&open(options.target.id)?, &options.signal, options.all),
         Command::Delete { force, target } => lifecycle::delete(global, target.id, force),
@@ -80,14 +75,15 @@ fn execute(global: &Global, command: Command, sealed: io::Result<()>) -> Result<
     Ok(0)
 }
 
-fn ready_to_fork(sealed: io::Result<()>) -> Result<SingleThread> {
+fn ready_to_fork() -> Result<SingleThread> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::refused(NEEDS_ROOT));
     }
-    sealed.context("execute this program from a read-only mount")?;
+    let single = SingleThread::prove().context("count the threads")?;
+    seal::run_read_only(&single).context("run this program from a read-only mount")?;
     // Executing a descriptor may have named the process after its number.
     let _unnamed = rustix::thread::set_name(c"shoal-runtime");
-    SingleThread::prove().context("count the threads")
+    Ok(single)
 }
 
 const NEEDS_ROOT: &str = "rootless containers are not supported: run as root, with a user namespace in config.json";

@@ -8,16 +8,19 @@ use std::os::unix::ffi::OsStringExt;
 use rustix::fs::{CWD, StatVfsMountFlags, statvfs};
 use rustix::mount::{OpenTreeFlags, open_tree};
 
-use crate::sys;
+use crate::sys::{self, SingleThread};
 
-/// Executes this program again from a detached read-only mount of its file, which is cheaper than copying it. Returns
-/// `Ok` once the program runs from a read-only mount.
-pub(super) fn run_read_only() -> io::Result<()> {
+/// Makes this program run from a detached read-only mount of its file. It switches to the mount in place, which saves a
+/// tenth of a container's start. If the kernel cannot do that, it executes itself again from the mount.
+pub(super) fn run_read_only(single: &SingleThread) -> io::Result<()> {
     if statvfs(PROGRAM)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Ok(());
     }
     let mount = open_tree(CWD, PROGRAM, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
     sys::make_read_only(&mount)?;
+    if sys::switch_program_file(single, &mount).is_ok() {
+        return Ok(());
+    }
     let c_string = |text: OsString| CString::new(text.into_vec());
     let arguments: Vec<CString> = std::env::args_os().map(c_string).collect::<Result<_, _>>()?;
     let variable = |(name, value): (OsString, OsString)| c_string([name, "=".into(), value].into_iter().collect());

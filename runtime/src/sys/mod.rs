@@ -2,6 +2,7 @@
 //! the crate with unsafe code.
 
 mod bpf;
+mod memory_map;
 mod mount;
 mod network;
 mod probe;
@@ -14,6 +15,7 @@ mod single_thread;
 mod terminal;
 
 pub(crate) use bpf::{attach_device_program, load_device_program};
+pub(crate) use memory_map::{set_command_line, switch_program_file};
 pub use mount::make_read_only;
 pub(crate) use mount::{
     ATTR_ATIME_MODE, ATTR_NOATIME, ATTR_NODEV, ATTR_NODIRATIME, ATTR_NOEXEC, ATTR_NOSUID, ATTR_NOSYMFOLLOW,
@@ -25,8 +27,8 @@ pub(crate) use process::{
     Cloned, SignalError, WaitStatus, block_signals, clone_in, clone_process, close_descriptors_between,
     close_descriptors_from, close_on_exec_from, default_signals, execute, exit_now, exit_on_termination_signals,
     inherit_descriptor, join_namespaces, keep_on_exec, new_session_keyring, pidfd_exit_status, reap_any, reset_signals,
-    send_signal, send_signal_to, set_command_line, set_domain_name, set_host_name, try_reap, unblock_signals_of,
-    unshare_namespaces, wait_for_signal,
+    send_signal, send_signal_to, set_domain_name, set_host_name, try_reap, unblock_signals_of, unshare_namespaces,
+    wait_for_signal,
 };
 pub(crate) use ptrace::{Registers, Tracee};
 pub(crate) use quota::{enforces_project_quotas, limit_project, project_files, project_of, set_project};

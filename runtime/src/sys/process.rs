@@ -198,56 +198,6 @@ pub(crate) fn execute(path: &CStr, arguments: &[&CStr], environment: &[&CStr]) -
     io::Error::last_os_error()
 }
 
-/// Sets the command line that /proc shows for this process, and hides its environment. `line` is a sequence of
-/// NUL-terminated strings.
-///
-/// # Errors
-/// Fails with EINVAL on a kernel without checkpoint/restore support, or as prctl(2) does.
-pub(crate) fn set_command_line(line: &'static [u8]) -> io::Result<()> {
-    #[repr(C)]
-    struct MemoryMap {
-        start_code: u64,
-        end_code: u64,
-        start_data: u64,
-        end_data: u64,
-        start_brk: u64,
-        brk: u64,
-        start_stack: u64,
-        arguments: [u64; 2],
-        environment: [u64; 2],
-        auxiliary: *const u64,
-        auxiliary_size: u32,
-        executable: u32,
-    }
-    let stat = std::fs::read_to_string("/proc/self/stat")?;
-    // The program name in parentheses may contain any character. The field after it is field 3.
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse().ok()).unwrap_or(0);
-    let range = line.as_ptr_range();
-    // SAFETY: brk(0) changes nothing and returns the current program break.
-    let program_break = check(unsafe { libc::syscall(libc::SYS_brk, 0) })?;
-    let (start, end) = (range.start as u64, range.end as u64);
-    let map = MemoryMap {
-        start_code: field(26),
-        end_code: field(27),
-        start_data: field(45),
-        end_data: field(46),
-        start_brk: field(47),
-        brk: program_break.cast_unsigned(),
-        start_stack: field(28),
-        arguments: [start, end],
-        environment: [end, end],
-        auxiliary: std::ptr::null(),
-        auxiliary_size: 0,
-        executable: u32::MAX,
-    };
-    let size: libc::c_ulong = size_of_val(&map) as libc::c_ulong;
-    // SAFETY: the struct outlives the call. All other addresses keep their current values, and the kernel only reads
-    // `line`, which is static.
-    check(unsafe { libc::prctl(libc::PR_SET_MM, libc::PR_SET_MM_MAP, &raw const map, size, 0 as libc::c_ulong) })
-        .map(drop)
-}
-
 /// Resets every signal to its default disposition, so that containers do not inherit the dispositions that the keeper
 /// was started with. SIGPIPE stays ignored.
 pub(crate) fn default_signals() {
@@ -397,7 +347,7 @@ pub(crate) fn set_domain_name(name: &str) -> io::Result<()> {
     check(unsafe { libc::setdomainname(name.as_ptr().cast(), name.len()) }).map(drop)
 }
 
-fn check(outcome: impl Into<i64>) -> io::Result<i64> {
+pub(super) fn check(outcome: impl Into<i64>) -> io::Result<i64> {
     let outcome = outcome.into();
     if outcome < 0 { Err(io::Error::last_os_error()) } else { Ok(outcome) }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -194,7 +195,22 @@ fn a_reused_pid_is_not_signalled() {
 #[test]
 fn a_created_container_holds_the_program_read_only() {
     let bundle = Bundle::idle();
+    let assert_read_only = || {
+        let pid = bundle.state()["pid"].clone();
+        let mappings = fs::read_dir(format!("/proc/{pid}/map_files")).unwrap().map(|entry| entry.unwrap().path());
+        let own = mappings.filter(|link| !fs::read_link(link).unwrap().to_string_lossy().contains(".so"));
+        for link in own.chain([format!("/proc/{pid}/exe").into()]) {
+            assert!(statvfs(&link).unwrap().f_flag.contains(StatVfsMountFlags::RDONLY), "{link:?}");
+        }
+    };
     bundle.runtime("create box").ok();
-    let flags = rustix::fs::statvfs(format!("/proc/{}/exe", bundle.state()["pid"])).unwrap().f_flag;
-    assert!(flags.contains(rustix::fs::StatVfsMountFlags::RDONLY));
+    assert_read_only();
+    bundle.runtime("delete box").ok();
+
+    // If the kernel lacks PR_SET_MM, which is the first prctl, the runtime executes itself again.
+    let mut failing = Command::new("strace");
+    failing.args(["-o", "trace", "-e", "trace=prctl,execveat", "-e", "inject=prctl:error=EINVAL:when=1", PROGRAM]);
+    Running::start(failing.args(["--root", "state", "create", "box"]).current_dir(bundle.path(""))).finish().ok();
+    assert!(bundle.read("trace").contains("execveat"));
+    assert_read_only();
 }
