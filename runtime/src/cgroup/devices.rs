@@ -101,6 +101,8 @@ const EXIT: u8 = 0x95;
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     /// Interprets the few instructions that `program` emits.
@@ -138,6 +140,25 @@ mod tests {
         let code = program(&rules.map(|(rule, allow)| (rule.parse().unwrap(), allow)));
         assert!(allowed(&code, 1, 6, 8, 0) && allowed(&code, 1, 1, 7, 0) && allowed(&code, 1, 2, 7, 1));
         assert!(!allowed(&code, 1, 2, 7, 0) && !allowed(&code, 1, 6, 7, 1));
+    }
+
+    proptest! {
+        #[test]
+        fn an_access_is_allowed_only_if_each_of_its_parts_is(
+            rules in prop::collection::vec(("[abc] [01*]:[01*] (r|w|m|rw|rm|wm|rwm)", any::<bool>()), 0..8),
+            (kind, access, major, minor) in (1..3u64, 1..8u64, 0..2u32, 0..2u32),
+        ) {
+            let rules: Vec<(DeviceRule, bool)> = rules.iter().map(|(rule, allow)| (rule.parse().unwrap(), *allow)).collect();
+            let covers = |rule: &DeviceRule, bit: usize| {
+                rule.kind.is_none_or(|it| (it == Block) == (kind == 1))
+                    && rule.major.is_none_or(|it| it == major)
+                    && rule.minor.is_none_or(|it| it == minor)
+                    && [rule.access.mknod, rule.access.read, rule.access.write][bit]
+            };
+            let allows = |bit| rules.iter().rfind(|(rule, _)| covers(rule, bit)).is_some_and(|(_, allow)| *allow);
+            let expected = (0..3).filter(|bit| access >> bit & 1 == 1).all(allows);
+            prop_assert_eq!(allowed(&program(&rules), kind, access, major.into(), minor.into()), expected);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::io;
 
 use rustix::fs::{Gid, Uid};
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{DumpableBehavior, Resource, getrlimit, set_dumpable_behavior, setrlimit};
 use rustix::thread::{
     CapabilitySet as Bits, CapabilitySets, clear_ambient_capability_set, configure_capability_in_ambient_set,
     remove_capability_from_bounding_set, set_capabilities, set_keep_capabilities, set_no_new_privs, set_thread_groups,
@@ -111,6 +111,8 @@ pub(super) fn drop_privileges(
     }
     set_thread_res_gid(gid, gid, gid).at(Stage::User, detail)?;
     set_thread_res_uid(uid, uid, uid).at(Stage::User, detail)?;
+    // The change of user has reset this to the host's `fs.suid_dumpable`.
+    set_dumpable_behavior(DumpableBehavior::NotDumpable).at(Stage::User, detail)?;
     if process.no_new_privileges {
         set_no_new_privs(true).at(Stage::Capability, || "no_new_privileges".to_owned())?;
         set_capability_sets(process)?;

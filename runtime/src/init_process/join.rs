@@ -13,7 +13,7 @@ use crate::init_process::root::Root;
 use crate::init_process::scheduling::set_affinity;
 use crate::init_process::seccomp::Listener;
 use crate::init_process::start::enter_directory;
-use crate::init_process::{apparmor, credentials, rootfs, user};
+use crate::init_process::{apparmor, credentials, rootfs, stdio, user};
 use crate::plan::ExecPlan;
 use crate::sys::{self, SingleThread};
 
@@ -34,10 +34,14 @@ pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Re
     sys::join_namespaces(single, pidfd, plan.namespaces)
         .at(Stage::Namespace, || "the container's namespaces".to_owned())?;
     chroot.map(rootfs::enter).transpose().at(Stage::Rootfs, detail)?;
-    if plan.namespaces & libc::CLONE_NEWUSER != 0 {
+    let has_user_namespace = plan.namespaces & libc::CLONE_NEWUSER != 0;
+    if has_user_namespace {
         become_root()?;
     }
     let root = Root::new(open_directory("/").at(Stage::Rootfs, detail)?);
+    if !has_user_namespace {
+        stdio::reopen_null(&root)?;
+    }
     let identity = user::resolve(&root, &process)?;
     let terminal = process.terminal.then(|| Terminal::open(&root, &process)).transpose()?;
     enter_directory(&root, &process)?;

@@ -3,12 +3,13 @@
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, FileType, Mode, OFlags, fstat, major, minor, openat};
+use rustix::fs::{CWD, FileType, Mode, OFlags, fstat, openat};
 
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::detached::{attach, clone_mount, new_mount};
 use crate::init_process::failure::{AtStage, stage_failure};
 use crate::init_process::root::Root;
+use crate::init_process::stdio::is_null;
 use crate::sys;
 
 /// Makes paths read-only. Missing paths are skipped.
@@ -43,7 +44,10 @@ pub(super) fn mask(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
                 null = Some(host_null()?);
             }
             let Some(null) = &null else { continue };
-            clone_mount(null, false).at(Stage::Mask, detail)?
+            let mount = clone_mount(null, false).at(Stage::Mask, detail)?;
+            // The device still accepts writes, but the container cannot change the mode or owner of the host's node.
+            sys::make_read_only(&mount).at(Stage::Mask, detail)?;
+            mount
         };
         attach(&mount, &target).at(Stage::Mask, detail)?;
         if is_directory {
@@ -65,9 +69,7 @@ fn open_if_exists(root: &Root, path: &Path) -> Result<Option<OwnedFd>, StartFail
 fn host_null() -> Result<OwnedFd, StartFailure> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let null = openat(CWD, "/dev/null", flags, Mode::empty()).at(Stage::Mask, || "the host's /dev/null".to_owned())?;
-    let stat = fstat(&null).at(Stage::Mask, || "the host's /dev/null".to_owned())?;
-    let device = FileType::from_raw_mode(stat.st_mode).is_char_device();
-    if !device || (major(stat.st_rdev), minor(stat.st_rdev)) != (1, 3) {
+    if !is_null(&null) {
         return Err(stage_failure(Stage::Mask, "the host's /dev/null is not the null device"));
     }
     Ok(null)

@@ -19,7 +19,7 @@ use crate::init_process::prepared::PreparedProcess;
 use crate::init_process::root::Root;
 use crate::init_process::seccomp::Listener;
 use crate::init_process::user_namespace::Remap;
-use crate::init_process::{apparmor, credentials, devices, hooks, masked_paths, mounts, rootfs, user};
+use crate::init_process::{apparmor, credentials, devices, hooks, masked_paths, mounts, rootfs, stdio, user};
 use crate::plan::{ProcessPlan, StartPlan};
 use crate::sys::{self, SingleThread};
 
@@ -68,6 +68,9 @@ pub(super) fn start(
     masked_paths::mask(&root, &plan.masked)?;
     let root = rootfs::change_root(single, channel, &plan, root, namespaces.joined(libc::CLONE_NEWNS))?;
     enter_directory(&root, &plan.process)?;
+    if namespaces.user.is_none() {
+        stdio::reopen_null(&root)?;
+    }
     drop(namespaces);
     let StartPlan { process, init, hooks, .. } = plan;
     Ok(PreparedProcess { process, identity, terminal, init, hooks, profile_change, listener })

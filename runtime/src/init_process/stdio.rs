@@ -1,13 +1,17 @@
 //! stdin, stdout and stderr of the command.
 
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
 
 use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout};
-use rustix::fs::{CWD, FileType, Gid, Mode, OFlags, Uid, fchown, fstat, openat};
+use rustix::fs::{CWD, FileType, Gid, Mode, OFlags, Uid, fchown, fstat, makedev, mknodat, openat};
 use rustix::io::Errno;
 
 use crate::failure::{Stage, StartFailure};
+use crate::init_process::detached::new_mount;
 use crate::init_process::failure::{AtStage, stage_failure};
+use crate::init_process::root::Root;
 
 /// Installs the streams from the keeper as descriptors 0 to 2. Missing ones use the host's `/dev/null`.
 pub(super) fn install(present: [bool; 3], descriptors: &mut impl Iterator<Item = OwnedFd>) -> Result<(), StartFailure> {
@@ -21,6 +25,37 @@ pub(super) fn install(present: [bool; 3], descriptors: &mut impl Iterator<Item =
     replace(&stdin?, &stdout?, &stderr?)
 }
 
+/// Replaces the streams that are the host's `/dev/null`, whose mode and owner the container's root could change through
+/// them. In a user namespace it cannot, so this is not needed there.
+pub(super) fn reopen_null(root: &Root) -> Result<(), StartFailure> {
+    let reopen = || -> io::Result<()> {
+        let found = [is_null(io::stdin()), is_null(io::stdout()), is_null(io::stderr())];
+        if !found.contains(&true) {
+            return Ok(());
+        }
+        let own = root.open_no_symlinks(Path::new("/dev/null"), OFlags::RDWR | OFlags::NONBLOCK | OFlags::NOCTTY);
+        let null = own.ok().filter(|own| is_null(own)).map_or_else(new_null, Ok)?;
+        rustix::fs::fcntl_setfl(&null, OFlags::empty())?;
+        for (found, install) in found.into_iter().zip([dup2_stdin, dup2_stdout, dup2_stderr]) {
+            found.then(|| install(&null)).transpose()?;
+        }
+        Ok(())
+    };
+    reopen().at(Stage::Terminal, || "reopening /dev/null".to_owned())
+}
+
+/// Opens a null device that has no path, for a container whose own is missing or has been replaced.
+fn new_null() -> io::Result<OwnedFd> {
+    let mount = new_mount("tmpfs", &[], 0)?;
+    mknodat(&mount, "null", FileType::CharacterDevice, Mode::from_raw_mode(0o666), makedev(1, 3))?;
+    Ok(openat(&mount, "null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?)
+}
+
+pub(super) fn is_null(file: impl AsFd) -> bool {
+    fstat(file)
+        .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_char_device() && stat.st_rdev == makedev(1, 3))
+}
+
 /// Makes a terminal's peer all three streams, and the controlling terminal.
 pub(super) fn install_terminal(peer: &OwnedFd, uid: u32) -> Result<(), StartFailure> {
     chown(peer.as_fd(), uid, None)?;
@@ -31,7 +66,7 @@ pub(super) fn install_terminal(peer: &OwnedFd, uid: u32) -> Result<(), StartFail
 /// Changes the owner of the streams that are pipes, so that the process can reopen them (`/dev/stdout`). Other kinds
 /// are the host's files.
 pub(super) fn chown_pipes(uid: u32, gid: Option<u32>) -> Result<(), StartFailure> {
-    let (stdin, stdout, stderr) = (std::io::stdin(), std::io::stdout(), std::io::stderr());
+    let (stdin, stdout, stderr) = (io::stdin(), io::stdout(), io::stderr());
     let is_pipe =
         |stream: &BorrowedFd<'_>| fstat(stream).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_fifo());
     let streams = [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
@@ -48,5 +83,5 @@ fn chown(stream: BorrowedFd<'_>, uid: u32, gid: Option<u32>) -> Result<(), Start
 
 fn replace(stdin: &OwnedFd, stdout: &OwnedFd, stderr: &OwnedFd) -> Result<(), StartFailure> {
     let outcome = dup2_stdin(stdin).and_then(|()| dup2_stdout(stdout)).and_then(|()| dup2_stderr(stderr));
-    outcome.map_err(std::io::Error::from).at(Stage::Terminal, || "installing stdin, stdout and stderr".to_owned())
+    outcome.map_err(io::Error::from).at(Stage::Terminal, || "installing stdin, stdout and stderr".to_owned())
 }

@@ -19,7 +19,7 @@ pub(crate) fn set_command_line(line: &'static [u8]) -> io::Result<()> {
 
 /// Opens this program's file through `mount`, a detached mount of it, and makes `/proc/self/exe` refer to that. The
 /// kernel allows this only when nothing is mapped from the old path, so each segment is first replaced by an identical
-/// one. After a failure the process is still intact.
+/// one. After a failure the process can still run, but its relocated data may have become writable.
 pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io::Result<()> {
     let file = File::open(shoal_fs::descriptor_path(mount))?;
     let (new, old) = (file.metadata()?, std::fs::metadata("/proc/self/exe")?);
@@ -96,7 +96,7 @@ fn set_memory_map(line: Option<&'static [u8]>, program: Option<&File>) -> io::Re
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse().ok()).unwrap_or(0);
     // SAFETY: brk(0) changes nothing and returns the current program break.
-    let program_break = check(unsafe { libc::syscall(libc::SYS_brk, 0) })?;
+    let program_break = check(unsafe { libc::syscall(libc::SYS_brk, 0 as libc::c_ulong) })?;
     let line = line.map(|line| [line.as_ptr_range().start as u64, line.as_ptr_range().end as u64]);
     let map = MemoryMap {
         start_code: field(26),

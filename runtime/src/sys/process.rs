@@ -202,16 +202,17 @@ pub(crate) fn execute(path: &CStr, arguments: &[&CStr], environment: &[&CStr]) -
 /// was started with. SIGPIPE stays ignored.
 pub(crate) fn default_signals() {
     for number in (1..=64).filter(|number| ![libc::SIGKILL, libc::SIGSTOP, libc::SIGPIPE].contains(number)) {
-        // SAFETY: SIG_DFL installs no handler. libc rejects the signal numbers that it reserves, which is harmless
-        // because they were never changed.
-        unsafe { libc::signal(number, libc::SIG_DFL) };
+        // libc refuses to change the two signals that it reserves, although its posix_spawn leaves them ignored.
+        let (default, old) = ([0u64; 4], std::ptr::null_mut::<u64>());
+        // SAFETY: the kernel's struct sigaction has at most four words, and all zeros mean SIG_DFL.
+        unsafe { libc::syscall(libc::SYS_rt_sigaction, number, default.as_ptr(), old, size_of::<u64>()) };
     }
 }
 
 /// Restores what `default_signals` leaves alone to the state that a new program expects: SIGPIPE is fatal and no signal
 /// is blocked.
 pub(crate) fn reset_signals() -> io::Result<()> {
-    // SAFETY: as above.
+    // SAFETY: SIG_DFL installs no handler.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
     // SAFETY: sigset_t is plain data, filled by sigemptyset before use.
     let outcome = unsafe {
