@@ -14,6 +14,7 @@ use crate::error::{EXIT_SUCCESS, Error};
 use crate::explain::{ExplainArgs, explain};
 use crate::image::{BuilderCommand, ImageCommand, ImageListArgs, ImageRemoveArgs, ImageShortcut, LoadArgs, PullArgs};
 use crate::login::{LoginArgs, LogoutArgs, login, logout};
+use crate::moves::MoveCommand;
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
 use crate::output::console::print;
@@ -83,6 +84,9 @@ pub(crate) enum Command {
     /// Manage plugins
     #[command(subcommand)]
     Plugin(PluginCommand),
+    /// Manage moves of containers and volumes between nodes
+    #[command(subcommand)]
+    Move(MoveCommand),
     /// Manage the daemon
     #[command(subcommand)]
     System(SystemCommand),
@@ -198,6 +202,7 @@ impl Command {
             Self::Network(command) => command.run(client).await,
             Self::Volume(command) => command.run(client).await,
             Self::Plugin(command) => command.run(client).await,
+            Self::Move(command) => command.run(client).await,
             Self::System(command) => command.run(client).await,
             Self::Explain(args) => explain(args, client).await,
             Self::Plan(args) => plan(*args, client).await,

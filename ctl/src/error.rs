@@ -153,6 +153,12 @@ pub(crate) enum Error {
     NotDrained { node: String, reason: String },
     #[error("stopped watching; the operation continues in the background")]
     Interrupted { service: String },
+    #[error("failed to move {subject} to {target}: {reason}")]
+    MoveFailed { subject: String, target: String, reason: String },
+    #[error("{subject} was copied to {target}, but has not started there: {reason}")]
+    MoveStuck { id: String, subject: String, target: String, reason: String },
+    #[error("stopped watching; the move continues in the background")]
+    MoveInterrupted,
     #[error("failed to {action}")]
     Local { action: String, source: io::Error },
     #[error("failed to build the image: {message}")]
@@ -203,7 +209,7 @@ impl Error {
                 | FlagError::MoreLabels { .. },
             ) => EXIT_USAGE,
             Self::Format(_) => EXIT_FORMAT,
-            Self::Interrupted { .. } => EXIT_INTERRUPTED,
+            Self::Interrupted { .. } | Self::MoveInterrupted => EXIT_INTERRUPTED,
             // `shoal ps | head` is not a failure.
             Self::OutputClosed => EXIT_SUCCESS,
             Self::Api { action: EXEC, message, .. } | Self::Stream { action: EXEC, message } => {
@@ -284,6 +290,10 @@ impl Error {
             Self::RolledBack { service, .. } => format!(
                 "it is running its previous spec: `shoal service ps --no-trunc {service}` shows why the new tasks failed"
             ),
+            Self::MoveStuck { id, .. } => format!(
+                "the move continues: fix the cause, or return to the source's copy with `shoal move cancel --force {id}`"
+            ),
+            Self::MoveInterrupted => "`shoal move ls` shows its progress, and `shoal move cancel ID` cancels it".into(),
             Self::ExternalNetwork { name } => format!("create it with `shoal network create {name}`"),
             Self::Simulator { .. } => "shoald runs the simulation: install it in the same directory as shoal, or on the PATH".into(),
             Self::Doctor { .. } => "install the same release of shoald in the same directory as shoal, or on the PATH".into(),

@@ -37,6 +37,12 @@ pub(crate) const FAILURES_MAX: usize = 3;
 /// How long a watch tolerates transient daemon errors. A leader change takes about a second, and a daemon restart a
 /// few.
 pub(crate) const TRANSIENT_ERROR_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a command waits for the nodes to clean up after a move's outcome. They take about a second, unless one is
+/// down.
+pub(crate) const MOVE_CLEANUP_WAIT: Duration = Duration::from_secs(5);
+/// How long a command waits while the start on a move's target keeps failing. With the default restart delay, a task
+/// gets three attempts.
+pub(crate) const MOVE_OBSTACLE_WAIT: Duration = Duration::from_secs(15);
 
 /// The number of log lines shown for a task whose failure ended a deployment.
 pub(crate) const FAILURE_LOG_LINES: usize = 10;

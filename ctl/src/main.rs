@@ -16,6 +16,7 @@ mod image;
 mod input;
 mod limits;
 mod login;
+mod moves;
 mod network;
 mod node;
 mod output;

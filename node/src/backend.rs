@@ -18,6 +18,7 @@ mod image_watch;
 mod images;
 mod lifecycle;
 mod logs;
+mod moves;
 mod networks;
 mod plugins;
 mod secrets;
@@ -37,6 +38,7 @@ use shoal_api::ApiError;
 use shoal_build::Builder;
 use shoal_build::buildkit::BuildKit;
 use shoal_image::ImageStore;
+use shoal_peer::Peers;
 use shoal_worker::WorkerHandle;
 
 use crate::events::EventBus;
@@ -56,6 +58,7 @@ pub struct Daemon {
     engine_id: Arc<str>,
     managed_plugins: ManagedPlugins,
     events: EventBus,
+    peers: Peers,
 }
 
 /// The running parts of the daemon that the backend calls.
@@ -65,6 +68,7 @@ pub struct DaemonParts {
     pub worker: WorkerHandle,
     pub managed_plugins: ManagedPlugins,
     pub events: EventBus,
+    pub peers: Peers,
 }
 
 const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
@@ -75,10 +79,10 @@ impl Daemon {
     /// Creates the backend. `engine_id` identifies this engine for the lifetime of its data root.
     #[must_use]
     pub fn new(settings: Arc<Settings>, engine_id: Arc<str>, parts: DaemonParts) -> Self {
-        let DaemonParts { swarm, worker, managed_plugins, events } = parts;
+        let DaemonParts { swarm, worker, managed_plugins, events, peers } = parts;
         let builder = Builder::new(worker.containers().clone(), worker.images().clone());
         let buildkit = BuildKit::new(builder.clone());
-        Self { settings, swarm, worker, builder, buildkit, engine_id, managed_plugins, events }
+        Self { settings, swarm, worker, builder, buildkit, engine_id, managed_plugins, events, peers }
     }
 
     /// Cancels the running builds, and waits until they have cleaned up.

@@ -175,13 +175,13 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         directory: settings.data_root.join("swarm"),
         advertise_default: settings.advertise_default.clone(),
         description,
-        peers,
+        peers: peers.clone(),
     };
     let (node, swarm) = SwarmNode::new(config, worker.clone(), events);
     let node = tokio::spawn(node.run());
     let (watcher, events) = SwarmEvents::new(swarm.clone(), settings.exec_root.join("events"));
     let watcher = tokio::spawn(watcher.run());
-    let parts = DaemonParts { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events };
+    let parts = DaemonParts { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events, peers };
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), parts));
     let stopping = CancellationToken::new();
     let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));

@@ -12,6 +12,7 @@ use super::logs::{LogsArgs, logs};
 use super::run::{RunArgs, StartArgs, run, start};
 use super::stats::{StatsArgs, stats};
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::moves::{ContainerMoveArgs, move_container};
 use crate::output::Inspection;
 use crate::output::console::print_formatted;
 use crate::prune::{self, PruneFlags};
@@ -28,6 +29,8 @@ pub(crate) enum ContainerCommand {
     List(ListArgs),
     /// Fetch the logs of a container
     Logs(LogsArgs),
+    /// Move a container with its writable layer and local volumes to another node
+    Move(ContainerMoveArgs),
     /// Remove all stopped containers
     Prune(PruneFlags),
     #[command(flatten)]
@@ -81,6 +84,7 @@ impl ContainerCommand {
             Self::Inspect(args) => inspect(args, client).await,
             Self::List(args) => list(args, client).await,
             Self::Logs(args) => logs(args, client).await,
+            Self::Move(args) => move_container(args, client).await,
             Self::Prune(args) => prune::containers(args, client).await,
             Self::Shortcut(command) => command.run(client).await,
         }

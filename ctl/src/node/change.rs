@@ -1,7 +1,7 @@
 //! `shoal node update`, `promote` and `demote`. Each fetches the node's current spec, changes it and sends it back.
 
 use clap::Args;
-use shoal_api::types::{Node, NodeAvailability, NodeRole};
+use shoal_api::types::{Node, NodeAvailability, NodeRole, NodeSpec};
 
 use super::drain::wait_for_drain;
 use super::name::resolve;
@@ -9,6 +9,7 @@ use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, to_map};
+use crate::moves::{MoveWaitFlags, follow};
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
@@ -23,6 +24,11 @@ pub(crate) struct UpdateArgs {
     /// Remove a node label if exists
     #[arg(long, value_name = "list")]
     label_rm: Vec<String>,
+    /// With "--availability drain", move tasks with their local volumes to other nodes
+    #[arg(long)]
+    move_volumes: bool,
+    #[command(flatten)]
+    moves: MoveWaitFlags,
     /// Role of the node ("worker", "manager")
     #[arg(long, value_name = "string", value_parser = parse_enum::<NodeRole>)]
     role: Option<NodeRole>,
@@ -35,10 +41,23 @@ pub(crate) struct UpdateArgs {
 }
 
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
+    args.check_move_flags()?;
     let mut node = fetch(client, &args.node).await?;
+    let before = node.spec.clone();
     args.apply(&mut node)?;
-    send(client, &node).await?;
-    print_line(&args.node)?;
+    if args.move_volumes {
+        // The drain and its moves must be one change, or the tasks would be replaced without their volumes.
+        let spec = NodeSpec { availability: before.availability, ..node.spec.clone() };
+        if spec != before {
+            send(client, &Node { spec, ..node.clone() }).await?;
+        }
+        let moves = client.post(format!("/shoal/nodes/{}/move-volumes", node.id), "drain the node").fetch().await?;
+        print_line(&args.node)?;
+        follow(client, moves, &args.moves).await?;
+    } else {
+        send(client, &node).await?;
+        print_line(&args.node)?;
+    }
     if args.wait && node.spec.availability == NodeAvailability::Drain {
         wait_for_drain(client, &node, &args.node).await?;
     }
@@ -80,6 +99,18 @@ async fn send(client: &Client, node: &Node) -> Result<(), Error> {
 }
 
 impl UpdateArgs {
+    fn check_move_flags(&self) -> Result<(), Error> {
+        if self.move_volumes && self.availability != Some(NodeAvailability::Drain) {
+            Err(Error::usage("--move-volumes requires --availability drain", "add --availability drain"))
+        } else if !self.move_volumes && (self.moves.detach || self.moves.quiet) {
+            Err(Error::usage("--detach and --quiet require --move-volumes", "remove them, or add --move-volumes"))
+        } else if self.moves.detach && self.wait {
+            Err(Error::usage("conflicting options: --detach and --wait", "remove one of them"))
+        } else {
+            Ok(())
+        }
+    }
+
     fn apply(&self, node: &mut Node) -> Result<(), FlagError> {
         let spec = &mut node.spec;
         spec.role = self.role.unwrap_or(spec.role);

@@ -17,6 +17,7 @@ use super::update::{UpdateArgs, update};
 use super::watch::watch_for;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
+use crate::moves::{ServiceMoveArgs, move_task};
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
@@ -33,6 +34,8 @@ pub(crate) enum ServiceCommand {
     /// List services
     #[command(visible_alias = "list")]
     Ls(ListFlags),
+    /// Move a task with its local volumes to another node
+    Move(ServiceMoveArgs),
     /// List the tasks of one or more services
     Ps(TasksArgs),
     /// Remove one or more services
@@ -70,6 +73,7 @@ impl ServiceCommand {
             Self::Inspect(args) => inspect(args, client).await,
             Self::Logs(args) => logs(args, client).await,
             Self::Ls(flags) => list(flags, client).await,
+            Self::Move(args) => move_task(args, client).await,
             Self::Ps(args) => tasks(args, client).await,
             Self::Rm(args) => remove(args, client).await,
             Self::Rollback(args) => rollback(args, client).await,

@@ -12,6 +12,7 @@ mod exec;
 mod fake;
 mod host_commands;
 mod login;
+mod moves;
 mod objects;
 mod output;
 mod recorded;

@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use crate::files::FilesBackend;
 use crate::image_transfer::ImageTransferBackend;
 use crate::lifecycle::LifecycleBackend;
+use crate::moves::MoveBackend;
 use crate::plugins::PluginBackend;
 use crate::process::ExecStarted;
 use crate::query::{
@@ -50,6 +51,7 @@ pub trait Backend:
     + UsageBackend
     + NetworkBackend
     + PluginBackend
+    + MoveBackend
 {
 }
 
@@ -68,6 +70,7 @@ impl<T> Backend for T where
         + UsageBackend
         + NetworkBackend
         + PluginBackend
+        + MoveBackend
 {
 }
 

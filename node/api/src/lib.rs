@@ -26,6 +26,8 @@ mod lifecycle;
 #[cfg(feature = "server")]
 mod limits;
 #[cfg(feature = "server")]
+mod moves;
+#[cfg(feature = "server")]
 mod plugins;
 #[cfg(feature = "server")]
 mod process;
@@ -53,6 +55,8 @@ pub use files::{CommitRequest, ExtractQuery, FilesBackend};
 pub use image_transfer::{ImageTransferBackend, ImportRequest, PushRequest, SearchQuery};
 #[cfg(feature = "server")]
 pub use lifecycle::{AttachQuery, AttachedContainer, ContainerRemoveQuery, LifecycleBackend, StopQuery, WaitCondition};
+#[cfg(feature = "server")]
+pub use moves::MoveBackend;
 #[cfg(feature = "server")]
 pub use plugins::{PluginBackend, PluginPullRequest};
 #[cfg(feature = "server")]

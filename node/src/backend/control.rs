@@ -9,9 +9,9 @@ use shoal_api::{ApiError, ErrorKind};
 use shoal_manager::{LogLines, ManagerHandle, check_request_version, needs_version_check};
 use shoal_proto::model::{
     Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, Forecast, HostVerification,
-    LogOptions, LogTarget, Network, NetworkId, NodeView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
-    ServiceExplanation, ServiceId, ServiceView, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter, Volume,
-    VolumeOperation, VolumeSpec, WhatIf,
+    LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, SecretOrConfig, SecretOrConfigId,
+    SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Survival, Task, TaskEndpoint, TaskExplanation,
+    TaskFilter, Volume, VolumeOperation, VolumeSpec, WhatIf,
 };
 
 use crate::convert::{RootCas, ValidationError};
@@ -230,6 +230,20 @@ impl ControlClient {
     pub(super) async fn volume_operations(&self) -> Result<Vec<(CsiVolume, VolumeOperation)>, ApiError> {
         match self.call(ControlRequest::ListVolumeOperations).await? {
             ControlReply::VolumeOperations(operations) => Ok(operations),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn moves(&self, request: ControlRequest) -> Result<Vec<MoveView>, ApiError> {
+        match self.call(request).await? {
+            ControlReply::Moves(views) => Ok(views),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn one_move(&self, request: ControlRequest) -> Result<MoveView, ApiError> {
+        match self.call(request).await? {
+            ControlReply::Move(view) => Ok(*view),
             other => Err(unexpected(&other)),
         }
     }

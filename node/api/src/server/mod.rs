@@ -28,6 +28,7 @@ mod json_errors;
 mod lifecycle;
 mod listen;
 mod logs;
+mod moves;
 mod networks;
 mod nodes;
 mod params;

@@ -7,7 +7,7 @@ use axum::routing::{get, post};
 use super::app::App;
 use super::{
     backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files, images,
-    lifecycle, networks, nodes, plugins, secrets, services, swarm, system, tasks, usage,
+    lifecycle, moves, networks, nodes, plugins, secrets, services, swarm, system, tasks, usage,
 };
 use crate::error::ApiError;
 
@@ -24,6 +24,7 @@ pub(super) fn router(app: App) -> Router {
         .merge(files::routes())
         .merge(network_routes())
         .merge(plugins::routes())
+        .merge(moves::routes())
         .fallback(page_not_found)
         .method_not_allowed_fallback(page_not_found)
         .with_state(app)

@@ -26,6 +26,7 @@ mod info;
 mod json;
 mod json_keys;
 mod mount;
+mod moves;
 mod network;
 mod node;
 mod plugin;
@@ -76,6 +77,7 @@ pub use image::{
 pub use info::{AddressPool, Commit, DeviceInfo, IndexConfig, PluginsInfo, RegistryConfig, RuntimeInfo, SystemInfo};
 pub use json::{DecodeError, decode, decode_exact, decode_partial, invalid_enum_message};
 pub use mount::{BindOptions, ClusterOptions, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
+pub use moves::{Move, MovePhase, MoveProgress};
 pub use network::{
     ConfigReferenceName, EndpointIpamConfig, EndpointResource, EndpointSettings, HostVerification, Ipam, IpamConfig,
     NetworkCreateRequest, NetworkCreateResponse, NetworkPeer, NetworkPruneResponse, NetworkResource, NetworkService,

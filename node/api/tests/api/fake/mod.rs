@@ -7,6 +7,7 @@ mod containers;
 mod files;
 mod images;
 mod lifecycle;
+mod moves;
 mod plugins;
 mod secrets;
 mod services;

@@ -1,0 +1,61 @@
+//! `shoal move ls`.
+
+use clap::Args;
+use shoal_api::types::Move;
+use time::OffsetDateTime;
+
+use super::status::{copied, phase_name};
+use crate::error::Error;
+use crate::output::console::print_formatted;
+use crate::output::human::age_unix;
+use crate::output::{Listing, Row, Style};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long, value_name = "string")]
+    format: Option<String>,
+    /// Only display IDs
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+pub(super) async fn fetch_moves(client: &Client) -> Result<Vec<Move>, Error> {
+    client.get("/shoal/moves", "list the moves").fetch().await
+}
+
+pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
+    let (moves, now) = (fetch_moves(client).await?, OffsetDateTime::now_utc());
+    let listing = Listing {
+        table: vec![
+            ("ID", "ID"),
+            ("Name", "NAME"),
+            ("From", "FROM"),
+            ("To", "TO"),
+            ("CreatedSince", "CREATED"),
+            ("Phase", "PHASE"),
+            ("Progress", "PROGRESS"),
+            ("Error", "ERROR"),
+        ],
+        extra_columns: vec![("Kind", "KIND"), ("Finished", "FINISHED")],
+        identifier: "ID",
+        rows: moves.iter().rev().map(|status| row(status, now)).collect(),
+    };
+    print_formatted(&listing.render(&Style::new(args.format.as_deref(), args.quiet))?)
+}
+
+fn row(status: &Move, now: OffsetDateTime) -> Row {
+    let errors: Vec<&str> = [&*status.error, &*status.obstacle].into_iter().filter(|it| !it.is_empty()).collect();
+    Row::default()
+        .with("ID", &status.id)
+        .with("Kind", &status.kind)
+        .with("Name", &status.name)
+        .with("From", &status.from.hostname)
+        .with("To", &status.to.hostname)
+        .with("CreatedSince", format!("{} ago", age_unix(status.created_at.0.unix_timestamp(), now)))
+        .with("Phase", phase_name(status.phase))
+        .with("Progress", copied(status).unwrap_or_default())
+        .with("Error", errors.join("; "))
+        .with_flag("Finished", status.finished)
+}

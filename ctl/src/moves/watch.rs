@@ -1,0 +1,146 @@
+//! Follows moves until each has an outcome or is stuck. Ctrl-C stops the watch but not the moves.
+
+use std::time::Duration;
+
+use clap::Args;
+use shoal_api::types::{Move, MovePhase};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep};
+
+use super::list::fetch_moves;
+use super::status::{copied, phase_name};
+use crate::error::Error;
+use crate::limits::{MOVE_CLEANUP_WAIT, MOVE_OBSTACLE_WAIT, POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
+use crate::output::console::print_line;
+use crate::output::screen::{Line, Screen};
+use crate::service::is_transient;
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct MoveWaitFlags {
+    /// Exit immediately instead of waiting for the move to end
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+    /// Suppress progress output
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+}
+
+/// Prints the IDs of new moves and, unless detached, waits for them. Fails if one of them does not succeed.
+pub(crate) async fn follow(client: &Client, moves: Vec<Move>, flags: &MoveWaitFlags) -> Result<(), Error> {
+    moves.iter().try_for_each(|status| print_line(&status.id))?;
+    if flags.detach {
+        return Ok(());
+    }
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
+    let mut screen = Screen::new(flags.quiet);
+    let outcome = tokio::select! {
+        outcome = watch(client, moves, &mut screen) => outcome,
+        _ = interrupt.recv() => Err(Error::MoveInterrupted),
+    };
+    screen.close();
+    outcome
+}
+
+async fn watch(client: &Client, moves: Vec<Move>, screen: &mut Screen) -> Result<(), Error> {
+    let mut last_response = Instant::now();
+    let mut watched: Vec<Watched> = moves.into_iter().map(|status| Watched { status, since: last_response }).collect();
+    let is_live = matches!(screen, Screen::Terminal { .. });
+    loop {
+        watched.iter().try_for_each(|it| screen.show(&line(&it.status, is_live)))?;
+        if watched.iter().all(|it| is_settled(&it.status, it.since.elapsed())) {
+            return Error::all(watched.into_iter().filter_map(|it| failure(it.status)).collect());
+        }
+        sleep(POLL_INTERVAL).await;
+        match fetch_moves(client).await {
+            Ok(listed) => {
+                last_response = Instant::now();
+                watched.iter_mut().try_for_each(|it| it.update(&listed))?;
+            }
+            Err(error) if is_transient(&error) && last_response.elapsed() < TRANSIENT_ERROR_TIMEOUT => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+struct Watched {
+    status: Move,
+    /// When the phase last changed, or an obstacle appeared or disappeared.
+    since: Instant,
+}
+
+impl Watched {
+    fn update(&mut self, listed: &[Move]) -> Result<(), Error> {
+        let Some(status) = listed.iter().find(|it| it.id == self.status.id) else {
+            // The managers list only the most recent of the finished moves.
+            let missing = || Error::NotFound { kind: "move", name: self.status.id.clone() };
+            return if has_outcome(&self.status) { Ok(()) } else { Err(missing()) };
+        };
+        let stage = |it: &Move| (it.phase, it.obstacle.is_empty());
+        if stage(status) != stage(&self.status) {
+            self.since = Instant::now();
+        }
+        self.status.clone_from(status);
+        Ok(())
+    }
+}
+
+fn has_outcome(status: &Move) -> bool {
+    matches!(status.phase, MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned)
+}
+
+/// Returns whether to stop waiting for a move that has been in its current state for `elapsed`.
+fn is_settled(status: &Move, elapsed: Duration) -> bool {
+    if has_outcome(status) {
+        status.finished || elapsed >= MOVE_CLEANUP_WAIT
+    } else {
+        !status.obstacle.is_empty() && elapsed >= MOVE_OBSTACLE_WAIT
+    }
+}
+
+fn failure(status: Move) -> Option<Error> {
+    let (subject, target) = (format!("{} {}", status.kind, status.name), status.to.hostname);
+    match status.phase {
+        MovePhase::Started => None,
+        MovePhase::Aborted | MovePhase::Abandoned => Some(Error::MoveFailed { subject, target, reason: status.error }),
+        _ => Some(Error::MoveStuck { id: status.id, subject, target, reason: status.obstacle }),
+    }
+}
+
+/// Only a live line shows byte counts, so that a pipe gets one line per phase.
+fn line(status: &Move, is_live: bool) -> Line {
+    let (source, target) = (&status.from.hostname, &status.to.hostname);
+    let text = match status.phase {
+        MovePhase::Copying => format!("copying from {source} to {target}"),
+        MovePhase::Stopping => "stopping, and copying the last changes".to_owned(),
+        MovePhase::Committed if status.obstacle.is_empty() => format!("starting on {target}"),
+        MovePhase::Committed => format!("starting on {target}: {}", status.obstacle),
+        MovePhase::Started => format!("moved to {target}"),
+        phase @ (MovePhase::Checking | MovePhase::Aborted | MovePhase::Abandoned) => phase_name(phase).to_owned(),
+    };
+    match copied(status).filter(|_| is_live) {
+        Some(copied) => Line {
+            bar: Some((status.progress.done, status.progress.total)),
+            ..Line::new(&status.name, format!("{text} {copied}"))
+        },
+        None => Line::new(&status.name, text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_is_limited_only_after_an_outcome_or_with_an_obstacle() {
+        let status = |phase, obstacle: &str| Move { phase, obstacle: obstacle.into(), ..Move::default() };
+        assert!(!is_settled(&status(MovePhase::Copying, ""), Duration::MAX));
+        assert!(!is_settled(&status(MovePhase::Committed, ""), Duration::MAX));
+        let stuck = status(MovePhase::Committed, "no such file");
+        assert!(!is_settled(&stuck, Duration::ZERO) && is_settled(&stuck, MOVE_OBSTACLE_WAIT));
+        assert!(matches!(failure(stuck), Some(Error::MoveStuck { reason, .. }) if reason == "no such file"));
+        let started = status(MovePhase::Started, "");
+        assert!(!is_settled(&started, Duration::ZERO) && is_settled(&started, MOVE_CLEANUP_WAIT));
+        assert!(is_settled(&Move { finished: true, ..started }, Duration::ZERO));
+    }
+}
