@@ -199,7 +199,13 @@ impl Layout {
     pub(super) fn from_header(packet: &[u8], header: &Header) -> Option<Self> {
         let [outer, network, transport] =
             [header.outer_transport, header.inner_network, header.checksum_start].map(usize::from);
-        let in_order = outer >= IPV6 && outer + 8 <= network && network + 20 <= transport;
+        // The container wrote the inner IP header, so its version and length may contradict the offsets.
+        let network_bytes = match packet.get(network)? {
+            first @ 0x45..=0x4f => usize::from(first & 0xf) * 4,
+            0x60..=0x6f => IPV6,
+            _ => return None,
+        };
+        let in_order = outer >= IPV6 && outer + 8 <= network && network + network_bytes <= transport;
         let protocol = match header.gso_type & !GSO_TUNNEL_IPV6 {
             GSO_TCP4 | GSO_TCP6 => PROTOCOL_TCP,
             GSO_UDP => PROTOCOL_UDP,
