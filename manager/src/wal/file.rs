@@ -299,10 +299,12 @@ impl Replay {
     /// Combines the entries with the snapshot, dropping them if they contradict it.
     fn into_contents(mut self, snapshot: Option<SnapshotRecord>, directory: &Path) -> Result<Restored, LogError> {
         let covered = snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
-        let first = self.entries.first().map_or(covered + 1, |entry| entry.index);
-        if self.reset > covered || first > covered + 1 {
+        let corrupt = |index| LogError::Corrupt { path: snapshot_path(directory, index), offset: 0 };
+        let next = covered.checked_add(1).ok_or_else(|| corrupt(covered))?;
+        let first = self.entries.first().map_or(next, |entry| entry.index);
+        if self.reset > covered || first > next {
             // Entries, or a snapshot, are missing between the newest snapshot and the log.
-            return Err(LogError::Corrupt { path: snapshot_path(directory, self.reset.max(first - 1)), offset: 0 });
+            return Err(corrupt(self.reset.max(first.saturating_sub(1))));
         }
         if let Some(snapshot) = &snapshot
             && first <= snapshot.index
