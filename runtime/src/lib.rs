@@ -28,3 +28,5 @@ mod wire;
 
 pub use init_process::resolve_user;
 pub use sys::make_read_only;
+#[doc(hidden)]
+pub use wire::fuzz::reencode_frames;

@@ -11,7 +11,7 @@ filters=()
 needs_docker=()
 case $CARGO_PKG_NAME/$target in
 shoal-proto/* | shoal-syntax/* | shoal-template/* | shoal-manager-core/* | shoal-worker-core/*) ;;
-shoal-fs/* | shoal-format-tests/* | shoal-tidy/*) ;;
+shoal-fs/* | shoal-format-tests/* | shoal-fuzz/* | shoal-tidy/*) ;;
 shoal-api/*)
     needs_docker=(--skip docker_cli:: --skip fidelity::)
     ;;

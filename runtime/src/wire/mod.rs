@@ -2,6 +2,7 @@
 //! length and descriptor count of every message before parsing its body.
 
 mod frame;
+pub(crate) mod fuzz;
 mod message;
 mod socket;
 

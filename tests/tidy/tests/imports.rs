@@ -69,7 +69,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tests/bench", &["shoal-cluster-tests"]),
     ("tests/conformance", &["shoal-cluster-tests"]),
     ("tests/formats", &["shoal-proto"]),
-    ("tests/fuzz", &["shoal-image", "shoal-manager", "shoal-network", "shoal-runtime", "shoal-template"]),
+    (
+        "tests/fuzz",
+        &["shoal-image", "shoal-manager", "shoal-network", "shoal-proto", "shoal-runtime", "shoal-template"],
+    ),
     ("tests/tidy", &[]),
 ];
 

@@ -51,7 +51,9 @@ mod tests;
 pub use actor::{NetworkActor, Networks, ProgrammedVips};
 pub use bridge_settings::{AddressPool, BridgeSettings};
 pub use cleanup::{CleanupReport, clean_up};
-pub use config::{Mechanism, NetworkConfig, NetworkScope, SwarmConfig, Tag, UnknownMechanism, tag_of_link};
+pub use config::{
+    Mechanism, NamespaceSource, NetworkConfig, NetworkScope, SwarmConfig, Tag, UnknownMechanism, tag_of_link,
+};
 pub use desired::{
     Attachment, AttachmentNetwork, Backend, BridgeLink, Endpoint, EndpointRequest, HostPort, InterfaceOptions,
     LocalMedium, LocalNetwork, LocalSubnet, MacAddress, MacAddressError, NetworkKind, NetworkPlanInput, Peer,
@@ -75,6 +77,11 @@ pub use resolver::{DnsSockets, ResolverSockets};
 pub use traffic::count_traffic;
 pub use tunnel_keys::TunnelKeys;
 pub use wireguard::check_tunnel_keys;
+#[doc(hidden)]
+pub use {
+    resolver::fuzz::dns_responses,
+    wireguard::fuzz::{merge_packets, split_frame},
+};
 
 #[cfg(test)]
 mod formats;

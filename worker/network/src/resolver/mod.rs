@@ -10,6 +10,7 @@
 //! because the records have not arrived yet; no query waits for another.
 
 mod answer;
+pub(crate) mod fuzz;
 mod limits;
 mod resolv_conf;
 mod serve;

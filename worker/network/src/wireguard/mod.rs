@@ -15,6 +15,7 @@ mod coalesce;
 mod engine;
 mod firewall_probe;
 mod frame;
+pub(crate) mod fuzz;
 mod inbound;
 mod keyring;
 mod outbound;
