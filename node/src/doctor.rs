@@ -13,7 +13,7 @@ use shoal_api::types::{DoctorCheck, DoctorReport, DoctorStatus};
 use shoal_proto::model::PortProtocol::{self, Tcp, Udp};
 use shoal_runtime::host::Severity;
 
-use crate::limits::{LOW_DISK_BYTES, MIN_KERNEL};
+use crate::limits::{LOW_DISK_BYTES, MIN_KERNEL, MIN_KERNEL_USERNS_REMAP};
 use crate::settings::Settings;
 
 /// The default ports on which nodes reach each other.
@@ -70,15 +70,24 @@ pub(crate) fn check_kernel() -> Result<(), String> {
     kernel_problem(&kernel_release()).map_or(Ok(()), |problem| Err(format!("{problem}: upgrade the kernel")))
 }
 
+pub(crate) fn check_kernel_for_userns_remap() -> Result<(), String> {
+    let problem = version_problem(&kernel_release(), "this setting", MIN_KERNEL_USERNS_REMAP);
+    problem.map_or(Ok(()), |problem| Err(format!("{problem}: upgrade the kernel")))
+}
+
 fn kernel_release() -> String {
     nix::sys::utsname::uname().map(|names| names.release().to_string_lossy().into_owned()).unwrap_or_default()
 }
 
 fn kernel_problem(release: &str) -> Option<String> {
+    version_problem(release, "Shoal", MIN_KERNEL)
+}
+
+fn version_problem(release: &str, what: &str, (major, minor): (u32, u32)) -> Option<String> {
     let mut numbers = release.split(|letter: char| !letter.is_ascii_digit()).map(str::parse::<u32>);
     let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
-    let (major, minor) = MIN_KERNEL;
-    (version < MIN_KERNEL).then(|| format!("this host runs Linux {release}, but Shoal needs {major}.{minor} or later"))
+    (version < (major, minor))
+        .then(|| format!("this host runs Linux {release}, but {what} needs {major}.{minor} or later"))
 }
 
 fn clock() -> DoctorCheck {

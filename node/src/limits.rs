@@ -103,6 +103,9 @@ pub const MEMORY_RELEASE_INTERVAL: Duration = Duration::from_secs(2);
 /// The oldest supported kernel. RHEL 9's 5.14 has the features of 5.15 that Shoal uses.
 pub(crate) const MIN_KERNEL: (u32, u32) = (5, 14);
 
+/// The first kernel whose overlayfs accepts ID-mapped layers.
+pub(crate) const MIN_KERNEL_USERNS_REMAP: (u32, u32) = (5, 19);
+
 /// `shoal doctor` warns below this much free space, which is about one large image.
 pub(crate) const LOW_DISK_BYTES: u64 = 1 << 30;
 

@@ -16,6 +16,7 @@ mod json_text;
 mod network_defaults;
 mod protection;
 mod registry;
+mod userns_remap;
 mod value;
 
 use std::path::PathBuf;
@@ -346,7 +347,7 @@ mod tests {
 
     #[test]
     fn an_invalid_value_in_the_file_is_reported_with_its_line() {
-        for setting in [r#""mtu": 1"#, r#""userns-remap": "default""#, r#""https-proxy": "ftp://user:secret@b""#] {
+        for setting in [r#""mtu": 1"#, r#""userns-remap": "no-such-user""#, r#""https-proxy": "ftp://user:secret@b""#] {
             let message = shoal_fs::chain(&load_file(&format!("{{\n{setting}\n}}"), &[]).unwrap_err());
             assert!(message.contains("line 2") && !message.contains("secret"), "{message}");
         }
@@ -391,7 +392,7 @@ mod tests {
                 flags::Kind::Switch => format!("--{}", flag.long),
                 flags::Kind::One | flags::Kind::Many => format!("--{}=1", flag.long),
             };
-            let protects = ["userns-remap", "authorization-plugin", "selinux-enabled", "rootless", "default-runtime"];
+            let protects = ["authorization-plugin", "selinux-enabled", "rootless", "default-runtime"];
             let loaded = load(&["--config-file=/dev/null", &argument]);
             if protects.contains(&flag.long) {
                 assert!(matches!(loaded, Err(SettingsError::Unsupported { .. })), "{argument}");

@@ -10,6 +10,7 @@ use shoal_peer::Peers;
 use shoal_plugin::Plugins;
 use shoal_proto::model::{DnsConfig, LogDriver, NodeDescription, Ulimit};
 pub use shoal_runtime::seccomp::SeccompProfile;
+use shoal_runtime::spec::IdMappings;
 pub use shoal_runtime::spec::RlimitKind;
 
 use crate::csi::CsiPlugins;
@@ -78,6 +79,8 @@ pub struct ContainerSettings {
     pub cdi_spec_dirs: Vec<PathBuf>,
     /// What `host-gateway` resolves to. If empty, it is the host's address on the container's network.
     pub host_gateway_ips: Vec<IpAddr>,
+    /// Runs containers in a user namespace with these mappings.
+    pub userns_remap: Option<IdMappings>,
 }
 
 impl Default for ContainerSettings {
@@ -90,6 +93,7 @@ impl Default for ContainerSettings {
             cpu_realtime_runtime: None,
             cdi_spec_dirs: CDI_SPEC_DIRS.map(PathBuf::from).into(),
             host_gateway_ips: Vec::new(),
+            userns_remap: None,
         }
     }
 }

@@ -26,6 +26,8 @@ pub enum WorkerError {
     Images(#[source] ImageError),
     #[error("failed to reach the keeper")]
     Keeper(#[source] KeeperError),
+    #[error("failed to create the user namespace for --userns-remap")]
+    UserNamespace(#[source] ContainerError),
     #[error("failed to restore this node's containers")]
     Containers(#[source] ContainerError),
     /// The stored local networks, or the default bridge.

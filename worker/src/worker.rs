@@ -8,12 +8,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use shoal_engine::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now};
-use shoal_engine::{ContainerDefaults, Engine, EngineParts, KEEPER_DIRECTORY, Supervisor};
+use shoal_engine::{ContainerDefaults, Engine, EngineParts, KEEPER_DIRECTORY, Supervisor, open_user_namespace};
 use shoal_image::{ImageStore, StoreConfig};
 use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
 use shoal_plugin::Plugins;
 use shoal_proto::model::{AssignmentSet, NodeDescription};
 use shoal_runtime::client::{Keeper, KeeperOptions};
+use shoal_runtime::spec::UserNamespace;
 use shoal_volume::Volumes;
 use shoal_worker_core::CoreConfig;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -258,6 +259,8 @@ impl Parts {
             options.cgroup_parent.clone_from(parent);
         }
         let keeper = Keeper::launch(options).map_err(WorkerError::Keeper)?;
+        let open = |mappings| open_user_namespace(&keeper, mappings, &config.data_root, &config.exec_root);
+        let user = config.containers.userns_remap.clone().map(open).transpose().map_err(WorkerError::UserNamespace)?;
         let events = LocalEvents::default();
         let bus = events.clone();
         images.on_event(move |event| {
@@ -265,7 +268,7 @@ impl Parts {
             bus.publish(LocalEvent { time: now(), kind: LocalEventKind::Image, action, id, attributes });
         });
         let assignments = watch::Sender::default();
-        let networks = open_networks(config, assignments.clone(), events.clone())?;
+        let networks = open_networks(config, keeper.clone(), user.clone(), assignments.clone(), events.clone())?;
         let opened = Engine::open(EngineParts {
             data_root: config.data_root.clone(),
             exec_root: config.exec_root.clone(),
@@ -275,7 +278,7 @@ impl Parts {
             plugins: config.plugins.clone(),
             networks: networks.clone(),
             events: events.clone(),
-            defaults: container_defaults(config),
+            defaults: container_defaults(config, user),
         });
         let (containers, supervisor) = opened.map_err(WorkerError::Containers)?;
         containers.claim_unreadable(saved.assignments.iter().flat_map(|set| set.tasks.keys()).copied().map(key_of));
@@ -287,7 +290,7 @@ impl Parts {
     }
 }
 
-fn container_defaults(config: &WorkerConfig) -> ContainerDefaults {
+fn container_defaults(config: &WorkerConfig, user_namespace: Option<UserNamespace>) -> ContainerDefaults {
     let settings = config.containers.clone();
     ContainerDefaults {
         ulimits: config.default_ulimits.clone(),
@@ -303,6 +306,7 @@ fn container_defaults(config: &WorkerConfig) -> ContainerDefaults {
         cpu_realtime_runtime: settings.cpu_realtime_runtime,
         cdi_spec_dirs: settings.cdi_spec_dirs,
         host_gateway_ips: settings.host_gateway_ips,
+        user_namespace,
     }
 }
 
@@ -325,14 +329,18 @@ fn read_hostname(known: &watch::Sender<String>) {
 
 fn open_networks(
     config: &WorkerConfig,
+    keeper: Keeper,
+    user: Option<UserNamespace>,
     assignments: watch::Sender<Arc<AssignmentSet>>,
     events: LocalEvents,
 ) -> Result<HostNetworks, WorkerError> {
+    let source = user.map(|user| move || keeper.create_network_namespace(&user).map_err(std::io::Error::other));
     let network = NetworkConfig {
         bridges: config.bridges.clone(),
         nameservers: config.dns.nameservers.iter().filter_map(|text| text.parse().ok()).collect(),
         vip_translation: config.vip_translation,
         mesh_forwarding: config.mesh_forwarding,
+        namespace_source: source.map(Into::into),
         ..NetworkConfig::new(config.exec_root.clone())
     };
     let publish = move |NetworkEvent { action, id, attributes }| {

@@ -214,6 +214,9 @@ struct SecurityOptions {
     /// Sysctl options
     #[arg(long, value_name = "map")]
     sysctl: Vec<Pair>,
+    /// User namespace to use
+    #[arg(long, value_name = "string")]
+    userns: Option<String>,
     /// UTS namespace to use
     #[arg(long, value_name = "string")]
     uts: Option<String>,
@@ -366,6 +369,7 @@ impl SecurityOptions {
             [self.cap_add, self.cap_drop].map(|names| listed(Vec::from_iter(normalize(&names))));
         host.group_add = listed(self.group_add);
         [host.ipc_mode, host.pid_mode, host.uts_mode] = [self.ipc, self.pid, self.uts].map(Option::unwrap_or_default);
+        host.userns_mode = self.userns.unwrap_or_default();
         host.cgroup_ns_mode = self.cgroupns.unwrap_or_default();
         host.privileged = self.privileged;
         host.sysctls = to_map(&self.sysctl);

@@ -172,7 +172,11 @@ impl Daemon {
             pids_limit: support.pids,
             cgroup_driver: "cgroupfs".to_owned(),
             cgroup_version: support.cgroup_version.to_string(),
-            security_options: settings.protection.security_options(support.apparmor, has_private_cgroupns),
+            security_options: settings.protection.security_options(
+                support.apparmor,
+                settings.containers.userns_remap.is_some(),
+                has_private_cgroupns,
+            ),
             cdi_spec_dirs: settings.containers.cdi_spec_dirs.iter().map(|path| path.display().to_string()).collect(),
             default_address_pools: pools
                 .map(|pool| AddressPool { base: pool.base.to_string(), size: pool.size })

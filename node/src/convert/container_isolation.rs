@@ -40,6 +40,7 @@ pub(super) fn set_namespaces(spec: &mut ContainerSpec, host: &HostConfig) -> Res
         }
         (mode, _) => return invalid("UTS", mode, "host"),
     }
+    spec.host_namespaces.user = host.userns_mode == "host";
     match host.cgroup_ns_mode.as_str() {
         "private" => {}
         "host" => spec.host_namespaces.cgroup = true,

@@ -8,6 +8,7 @@ use shoal_syntax::host_access;
 use shoal_worker::config::ContainerSettings;
 
 use super::error::SettingsError;
+use super::userns_remap;
 use super::value::Values;
 
 pub(super) fn parse(values: &Values) -> Result<ContainerSettings, SettingsError> {
@@ -22,6 +23,7 @@ pub(super) fn parse(values: &Values) -> Result<ContainerSettings, SettingsError>
         cpu_realtime_period: microseconds(values, "cpu-rt-period")?,
         cpu_realtime_runtime: microseconds(values, "cpu-rt-runtime")?,
         host_gateway_ips: host_gateway_ips(values)?,
+        userns_remap: values.text("userns-remap").map(userns_remap::parse).transpose()?,
         ..ContainerSettings::default()
     };
     if values.is_set("cdi-spec-dir") {
@@ -68,7 +70,8 @@ mod tests {
 
     #[test]
     fn every_flag_is_read() {
-        let unset = "--default-ipc-mode private --default-shm-size 0 --cpu-rt-period 0 --host-gateway-ip=";
+        let unset = "--default-ipc-mode private --default-shm-size 0 --cpu-rt-period 0 --host-gateway-ip= \
+                     --userns-remap=";
         assert_eq!(settings(unset), Ok(ContainerSettings::default()));
         let flags = "--default-shm-size 128M --default-ipc-mode shareable --default-cgroupns-mode host \
                      --cpu-rt-period 1000000 --cpu-rt-runtime 950000 --cdi-spec-dir /a --cdi-spec-dir /b \
@@ -81,6 +84,7 @@ mod tests {
             cpu_realtime_runtime: Some(950_000),
             cdi_spec_dirs: vec!["/a".into(), "/b".into()],
             host_gateway_ips: vec!["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()],
+            userns_remap: None,
         };
         assert_eq!(settings(flags), Ok(expected));
         assert!(settings("--cdi-spec-dir=").unwrap().cdi_spec_dirs.is_empty());

@@ -257,6 +257,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "Set no-new-privileges on containers by default",
     ),
     implemented(
+        "userns-remap",
+        None,
+        Kind::One,
+        "userns-remap",
+        "Run containers in a user namespace: default or USER[:GROUP]",
+    ),
+    implemented(
         "seccomp-profile",
         None,
         Kind::One,
@@ -361,7 +368,6 @@ pub(super) const FLAGS: &[Flag] = &[
     accepted("swarm-raft-election-tick", None, Kind::One, "swarm-raft-election-tick"),
     accepted("swarm-raft-heartbeat-tick", None, Kind::One, "swarm-raft-heartbeat-tick"),
     accepted("userland-proxy-path", None, Kind::One, "userland-proxy-path"),
-    accepted("userns-remap", None, Kind::One, "userns-remap"),
     accepted("cluster-advertise", None, Kind::One, "cluster-advertise"),
     accepted("cluster-store", None, Kind::One, "cluster-store"),
     accepted("add-runtime", None, Kind::Many, "runtimes"),

@@ -28,7 +28,6 @@ struct Unsupported {
 }
 
 const UNSUPPORTED: &[Unsupported] = &[
-    Unsupported { flag: "userns-remap", protects: |_| true, missing: "does not run containers in user namespaces" },
     Unsupported { flag: "authorization-plugin", protects: |_| true, missing: "does not call authorization plugins" },
     Unsupported { flag: "selinux-enabled", protects: |_| true, missing: "does not label containers for SELinux" },
     Unsupported { flag: "rootless", protects: |_| true, missing: "runs as root" },
@@ -64,7 +63,7 @@ impl ContainerProtection {
 
     /// Returns the `SecurityOptions` of `docker info`.
     #[must_use]
-    pub fn security_options(&self, has_apparmor: bool, has_private_cgroupns: bool) -> Vec<String> {
+    pub fn security_options(&self, has_apparmor: bool, has_userns: bool, has_private_cgroupns: bool) -> Vec<String> {
         let profile = match self.seccomp_profile {
             SeccompProfile::Default => "builtin",
             SeccompProfile::Unconfined => "unconfined",
@@ -72,6 +71,7 @@ impl ContainerProtection {
         };
         let mut options = Vec::from_iter(has_apparmor.then(|| "name=apparmor".to_owned()));
         options.push(format!("name=seccomp,profile={profile}"));
+        options.extend(has_userns.then(|| "name=userns".to_owned()));
         options.extend(has_private_cgroupns.then(|| "name=cgroupns".to_owned()));
         options.extend(self.no_new_privileges.then(|| "name=no-new-privileges".to_owned()));
         options
@@ -135,7 +135,6 @@ mod tests {
     #[test]
     fn unsupported_protection_is_refused_by_name() {
         let arguments = [
-            "--userns-remap=default",
             "--authorization-plugin=opa",
             "--selinux-enabled=true",
             "--rootless=true",
@@ -151,7 +150,7 @@ mod tests {
 
     #[test]
     fn values_that_promise_nothing_are_accepted() {
-        let flags = "--userns-remap= --selinux-enabled=false --default-runtime runc --live-restore \
+        let flags = "--selinux-enabled=false --default-runtime runc --live-restore \
                      --iptables=false";
         assert_eq!(parse(flags).unwrap(), parse("").unwrap());
     }

@@ -166,7 +166,7 @@ impl Inner {
         planned.spec.mounts.retain(|known| mounts.iter().all(|mount| mount.target != known.target));
         planned.spec.mounts.extend(mounts);
         write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults)?;
-        mount_files(&dir.memory_files(), &stored.spec.files)?;
+        mount_files(&dir.memory_files(), &stored.spec.files, planned.record.options.id_mappings.as_ref())?;
         self.keeper.create(&planned.spec)?;
         let attachment = self.keeper.attach(&planned.spec.id, false)?;
         self.keeper.start(&planned.spec.id)?;

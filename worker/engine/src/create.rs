@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
@@ -24,6 +24,7 @@ use crate::memory_files::{mount_files, unmount_files};
 use crate::mounts::{MountContext, anonymous_name, image_volumes, mounts};
 use crate::plan::{ContainerPlan, HostResources, PlanInput, limit_rootfs, plan};
 use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::user_namespace::host_owner;
 use crate::{ContainerDefaults, ContainerError, ContainerSpec, Engine, Owner, RunState, Sandbox};
 
 impl Engine {
@@ -184,7 +185,7 @@ impl Inner {
                 &planned.record.config.env,
             );
         }
-        mount_files(&dir.memory_files(), &stored.spec.files)?;
+        mount_files(&dir.memory_files(), &stored.spec.files, planned.record.options.id_mappings.as_ref())?;
         dir.save_record(&planned.record)?;
         let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();
         self.index.insert(planned.record.clone(), RunState::Created { pid }, None);
@@ -209,6 +210,7 @@ impl Inner {
         let layers = self.images.layers(&image.id)?;
         let context = MountContext { key: stored.key, volumes: &self.volumes, layers: &layers };
         let mut mounts = mounts(&stored.spec, &image.config.volumes, context)?;
+        self.map_volume_ids(&stored.spec, &mut mounts)?;
         let mut rootfs = self.images.prepare_rootfs(id, &image.id)?;
         limit_rootfs(&rootfs, &stored.spec.storage_opt)?;
         mounts.extend(self.image_mounts(id, &stored.spec)?);
@@ -258,11 +260,13 @@ pub(crate) fn write_etc_files(
         None => hosts_of_host(&read_host_file("/etc/hosts")?, &extra),
     };
     let resolvers = resolv_conf(&read_host_file("/etc/resolv.conf")?, &spec.dns, &defaults.dns, sandbox.is_none());
+    let (uid, gid) = host_owner(defaults.id_mappings_of(spec), 0, 0)?;
     for (file, text) in [("hosts", hosts), ("hostname", format!("{hostname}\n")), ("resolv.conf", resolvers)] {
         let path = directory.join(file);
         // Every user in the container must be able to read the file, whatever the daemon's umask is.
         let written =
             fs::write(&path, text).and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o644)));
+        let written = written.and_then(|()| chown(&path, Some(uid), Some(gid)));
         written.map_err(|error| ContainerError::file("write", path, error))?;
     }
     Ok(())

@@ -55,6 +55,7 @@ mod stored;
 mod threads;
 mod unreadable;
 mod update;
+mod user_namespace;
 mod volumes;
 
 pub use build_steps::{BuildStep, OUTPUT_DROPPED, StepNetwork};
@@ -81,6 +82,7 @@ pub use spec::{
     MemoryFile, RestartPolicy, Sandbox,
 };
 pub use stats::{InterfaceCounters, StatsSample, TrafficCounters};
+pub use user_namespace::{USERNS_DIRECTORY, open_user_namespace};
 
 #[cfg(test)]
 mod formats;

@@ -12,10 +12,15 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use shoal_runtime::spec as runtime;
 
+use crate::user_namespace::host_owner;
 use crate::{ContainerError, MemoryFile};
 
 /// Mounts a new tmpfs in place of any earlier one, and writes the files.
-pub(crate) fn mount_files(dir: &Path, files: &[MemoryFile]) -> Result<(), ContainerError> {
+pub(crate) fn mount_files(
+    dir: &Path,
+    files: &[MemoryFile],
+    mappings: Option<&runtime::IdMappings>,
+) -> Result<(), ContainerError> {
     unmount_files(dir)?;
     if files.is_empty() {
         return Ok(());
@@ -25,7 +30,8 @@ pub(crate) fn mount_files(dir: &Path, files: &[MemoryFile]) -> Result<(), Contai
     mount_memory(dir, files).map_err(|error| ContainerError::file("mount a tmpfs at", dir, error.into()))?;
     for (number, file) in files.iter().enumerate() {
         let path = host_path(dir, number);
-        write(&path, file).map_err(|error| ContainerError::file("write", path, error))?;
+        let owner = host_owner(mappings, file.uid, file.gid)?;
+        write(&path, file, owner).map_err(|error| ContainerError::file("write", path, error))?;
     }
     let read_only = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | FLAGS;
     mount(None::<&str>, dir, None::<&str>, read_only, None::<&str>)
@@ -69,10 +75,10 @@ fn mount_memory(dir: &Path, files: &[MemoryFile]) -> nix::Result<()> {
     }
 }
 
-fn write(path: &Path, file: &MemoryFile) -> io::Result<()> {
+fn write(path: &Path, file: &MemoryFile, (uid, gid): (u32, u32)) -> io::Result<()> {
     let mut output = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     output.write_all(file.data.reveal())?;
-    fchown(&output, Some(file.uid), Some(file.gid))?;
+    fchown(&output, Some(uid), Some(gid))?;
     output.set_permissions(Permissions::from_mode(file.mode))
 }
 
@@ -104,7 +110,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("payloads");
         let files = [file("/run/secrets/a", 0, 0o444, b"one".to_vec()), file("/b", 1000, 0o400, vec![7; 1_023_999])];
-        mount_files(&dir, &files).unwrap();
+        mount_files(&dir, &files, None).unwrap();
         let [first, second] = [0, 1].map(|number| host_path(&dir, number));
         assert_eq!(fs::read(&first).unwrap(), b"one");
         assert_eq!(fs::read(&second).unwrap().len(), 1_023_999);
@@ -113,7 +119,7 @@ mod tests {
         assert_ne!(seen.dev(), fs::metadata(root.path()).unwrap().dev(), "on a file system of its own");
         let error = fs::write(&first, "two").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ReadOnlyFilesystem);
-        mount_files(&dir, &files[..1]).unwrap();
+        mount_files(&dir, &files[..1], None).unwrap();
         assert!(!second.exists(), "earlier files are removed");
         unmount_files(&dir).unwrap();
         assert!(!dir.exists());

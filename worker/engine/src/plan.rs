@@ -38,6 +38,7 @@ use crate::mounts::Mounted;
 use crate::process::{merge, process, seccomp, stop_signal};
 use crate::record::ContainerDir;
 use crate::stored::StoredSpec;
+use crate::user_namespace::check_remapped;
 use crate::{
     ContainerError, ContainerOptions, ContainerRecord, ContainerSpec, IpcMode, LogSettings, NetworkSettings, Owner,
     Sandbox,
@@ -71,6 +72,8 @@ pub struct ContainerDefaults {
     pub cpu_realtime_runtime: Option<u64>,
     /// The directories of CDI specifications. A later one takes precedence.
     pub cdi_spec_dirs: Vec<PathBuf>,
+    /// From [`open_user_namespace`](crate::open_user_namespace). It must own the containers' network namespaces.
+    pub user_namespace: Option<runtime::UserNamespace>,
 }
 
 #[derive(Debug)]
@@ -116,12 +119,14 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     let (resources, warnings) = plan_resources(spec, input.defaults, &input.host.block_devices, host)?;
     container.resources = resources;
     container.namespaces = namespaces(&input, host)?;
+    check_remapped(spec, &container.namespaces)?;
     confine(&mut container, spec, input.defaults)?;
     configure(&mut container, &input)?;
     let options = ContainerOptions {
         shm_size: Some(shm_size(&input)),
         host_cgroup_namespace: container.namespaces.cgroup == runtime::Namespace::Host,
         shareable_ipc: spec.ipc_mode == IpcMode::Shareable || (spec.owner.is_some() && input.defaults.shareable_ipc),
+        id_mappings: input.defaults.id_mappings_of(spec).cloned(),
         ..ContainerOptions::of(spec, container.apparmor.name(host.apparmor))
     };
     add_devices(&mut container, input.host.devices, spec, input.dir);
@@ -178,7 +183,7 @@ fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Names
         ipc: namespace(shared.ipc, ipc_container)?,
         uts: namespace(shared.uts, None)?,
         cgroup: namespace(shared.cgroup || (spec.owner.is_some() && defaults_to_host), None)?,
-        user: None,
+        user: input.defaults.user_namespace_of(spec).cloned(),
     })
 }
 

@@ -14,6 +14,7 @@ use shoal_fs::state_file::{self, Durability};
 use shoal_image::ContainerConfig;
 use shoal_network::{ContainerInterface, HostPort};
 use shoal_proto::model::{ContainerKey, DnsConfig, HealthCheck, Labels, PortConfig, Resources, Timestamp, Ulimit};
+use shoal_runtime::spec::IdMappings;
 
 use crate::events::now;
 use crate::stored::SPEC_FILE;
@@ -81,6 +82,9 @@ pub struct ContainerOptions {
     pub shm_size: Option<u64>,
     pub host_cgroup_namespace: bool,
     pub shareable_ipc: bool,
+    /// Those of the user namespace of the latest run; `None` for the host's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id_mappings: Option<IdMappings>,
 }
 
 impl ContainerOptions {

@@ -207,6 +207,9 @@ pub struct HostNamespaces {
     pub ipc: bool,
     pub uts: bool,
     pub cgroup: bool,
+    /// Exempts the container from `--userns-remap`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub user: bool,
 }
 
 /// A container's IPC namespace and `/dev/shm`.

@@ -4,9 +4,12 @@
 //! characters.
 
 use std::fmt;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{Id, NodeId};
@@ -35,6 +38,8 @@ pub struct NetworkConfig {
     pub port_grace_period: Duration,
     /// The number of pre-created namespaces. With zero, each is created on demand.
     pub spare_namespaces: usize,
+    /// Set if a user namespace must own the containers' network namespaces.
+    pub namespace_source: Option<NamespaceSource>,
     /// How virtual IPs are translated: at connect time by eBPF programs on the root cgroup (requires Linux 5.18 and
     /// cgroup2), or per packet by an nftables table in each namespace.
     pub vip_translation: Mechanism,
@@ -42,6 +47,22 @@ pub struct NetworkConfig {
     /// firewall's forward rules, or by nftables. `Auto` uses eBPF if the host firewall has no forward rules or drops
     /// forwarded traffic by default, and nftables otherwise.
     pub mesh_forwarding: Mechanism,
+}
+
+/// Creates an empty network namespace. It may block.
+#[derive(Clone)]
+pub struct NamespaceSource(pub(crate) Arc<dyn Fn() -> io::Result<OwnedFd> + Send + Sync>);
+
+impl<F: Fn() -> io::Result<OwnedFd> + Send + Sync + 'static> From<F> for NamespaceSource {
+    fn from(create: F) -> Self {
+        Self(Arc::new(create))
+    }
+}
+
+impl fmt::Debug for NamespaceSource {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("NamespaceSource")
+    }
 }
 
 /// What the swarm scope needs to know about this node.
@@ -121,6 +142,7 @@ impl NetworkConfig {
             verify_period: super::limits::VERIFY_PERIOD,
             port_grace_period: super::limits::PORT_GRACE_PERIOD,
             spare_namespaces: super::limits::SPARE_NAMESPACES,
+            namespace_source: None,
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
         }

@@ -23,7 +23,7 @@ use super::netlink::{
     mount_namespace, translations, unmount_namespace,
 };
 use super::plan::{NetworkPlan, Step, StepScope};
-use super::{LinkSharing, MacAddress, NetworkError, NetworkScope};
+use super::{LinkSharing, MacAddress, NetworkConfig, NetworkError, NetworkScope};
 
 /// The netlink sockets and the helper threads that apply plans.
 #[derive(Debug)]
@@ -39,14 +39,14 @@ pub(super) struct Executor {
 impl Executor {
     /// Opens the sockets in the calling thread's network namespace, and deletes the interfaces that a previous run
     /// retired.
-    pub(super) fn open(spare_namespaces: usize, retired_group: u32) -> io::Result<Self> {
+    pub(super) fn open(config: &NetworkConfig, retired_group: u32) -> io::Result<Self> {
         let reaper = Reaper::start(retired_group)?;
         reaper.wait()?;
         Ok(Self {
             routes: RouteChannel::open(retired_group)?,
             reaper,
             firewall: Channel::open(NETLINK_NETFILTER)?,
-            spares: SparePool::start(spare_namespaces)?,
+            spares: SparePool::start(config.spare_namespaces, config.namespace_source.clone())?,
             container_sockets: HashMap::new(),
         })
     }

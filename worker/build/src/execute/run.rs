@@ -161,7 +161,9 @@ struct Mounts<'a> {
 impl Mounts<'_> {
     /// `files` are those of a bind mount from a context.
     async fn add(&mut self, mount: &Mount, files: Option<Files>) -> Result<(), BuildError> {
-        let bind = |source: &Path| runtime::MountKind::Bind(BindMount::new(source, !mount.writable));
+        let bind = |source: &Path| {
+            runtime::MountKind::Bind(BindMount { id_mapped: true, ..BindMount::new(source, !mount.writable) })
+        };
         let (kind, is_directory) = match (&mount.kind, files) {
             (MountKind::Bind { .. }, Some(files)) => {
                 let source = self.copy_from_context(files).await?;

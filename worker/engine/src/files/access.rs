@@ -9,6 +9,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use shoal_image::archive::{ArchiveError, Root};
+use shoal_runtime::spec::IdMappings;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
@@ -132,7 +133,7 @@ impl Engine {
 }
 
 impl Access {
-    /// The root file system without any mounts.
+    /// The root file system without any mounts. Requires [`Scope::RootOnly`].
     pub(super) fn root(&self) -> &Root {
         &self.shared.view.root
     }
@@ -140,6 +141,11 @@ impl Access {
     /// The files as the container sees them. Requires [`Scope::WithMounts`].
     pub(super) fn tree(&self) -> &Root {
         self.shared.view.with_mounts.as_ref().unwrap_or(self.root())
+    }
+
+    /// Set if [`Self::tree`] shows the host's IDs instead of the container's.
+    pub(super) fn mappings(&self) -> Option<&IdMappings> {
+        self.shared.view.mappings.as_ref()
     }
 
     /// Fails if the request has been cancelled.

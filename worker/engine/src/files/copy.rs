@@ -13,6 +13,7 @@ use shoal_runtime::limits::ACCOUNT_FILE_BYTES_MAX;
 
 use super::access::Access;
 use super::path::CopyPath;
+use super::remapped;
 use super::stream::{ArchiveStream, FromClient, send_archive};
 use super::view::Scope;
 use crate::threads::unbounded;
@@ -91,10 +92,15 @@ impl Engine {
             let tree = access.tree();
             request.check_destination(tree)?;
             let owner = if options.chown_to_user { container_user(&access)? } else { None };
-            let options = ExtractOptions { owner, no_overwrite_dir_non_dir: options.no_overwrite_dir_non_dir };
-            let tar = decoder(FromClient::new(&access, archive)).map_err(|error| TarError::Read(error).into());
-            let extracted = tar.and_then(|tar| extract(tar, tree, request.path.as_path(), options));
-            extracted.map_err(|error| access.archive_error(error))?;
+            let options =
+                ExtractOptions { owner, no_overwrite_dir_non_dir: options.no_overwrite_dir_non_dir, root: (0, 0) };
+            let (upload, path) = (FromClient::new(&access, archive), request.path.as_path());
+            if let Some(mappings) = access.mappings() {
+                remapped::extract(upload, &access, path, options, mappings)?;
+            } else {
+                let tar = decoder(upload).map_err(|error| TarError::Read(error).into());
+                tar.and_then(|tar| extract(tar, tree, path, options)).map_err(|error| access.archive_error(error))?;
+            }
             engine.inner.publish(&access.record.id, "extract-to-dir", BTreeMap::new());
             Ok(())
         })

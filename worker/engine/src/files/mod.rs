@@ -8,6 +8,7 @@ mod access;
 mod commit;
 mod copy;
 mod path;
+mod remapped;
 mod stream;
 mod view;
 

@@ -6,9 +6,11 @@ use bytes::{Buf, Bytes};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, future};
 use shoal_image::archive::{ArchiveError, TarWriter, Walk};
+use shoal_runtime::spec::IdMappings;
 use tokio::sync::mpsc;
 
 use super::access::Access;
+use super::remapped::{CAPABILITY, to_container};
 use crate::ContainerError;
 use crate::limits::{COPY_CHUNK_BYTES, COPY_CHUNKS};
 
@@ -24,20 +26,28 @@ pub(super) fn send_archive(
     let (chunks, mut received) = mpsc::channel(COPY_CHUNKS);
     let work = tokio::task::spawn_blocking(move || {
         let out = BufWriter::with_capacity(COPY_CHUNK_BYTES, ToClient { access: &access, chunks });
-        write_archive(walk, name, out).map_err(|error| access.archive_error(error))
+        write_archive(walk, name, access.mappings(), out).map_err(|error| access.archive_error(error))
     });
     let failure = stream::once(work)
         .filter_map(|outcome| future::ready(outcome.unwrap_or(Err(ContainerError::Stopped)).err().map(Err)));
     stream::poll_fn(move |context| received.poll_recv(context)).map(Ok).chain(failure).boxed()
 }
 
-fn write_archive(mut walk: Walk, name: impl Fn(&[u8]) -> Option<Vec<u8>>, out: impl Write) -> Result<(), ArchiveError> {
+fn write_archive(
+    mut walk: Walk,
+    name: impl Fn(&[u8]) -> Option<Vec<u8>>,
+    mappings: Option<&IdMappings>,
+    out: impl Write,
+) -> Result<(), ArchiveError> {
     let mut writer = TarWriter::new(out);
     while let Some(mut found) = walk.next_entry()? {
         let Some(path) = name(&found.entry.path) else { continue };
         found.entry.path = path;
         // Docker's client fails on an attribute that its file system does not support, so Docker sends only this one.
-        found.entry.xattrs.retain(|(key, _)| key == b"security.capability");
+        found.entry.xattrs.retain(|(key, _)| key == CAPABILITY);
+        if let Some(mappings) = mappings {
+            to_container(&mut found.entry, mappings);
+        }
         writer.append_found(found)?;
     }
     writer.finish().map(drop)

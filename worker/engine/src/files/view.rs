@@ -2,6 +2,9 @@
 //!
 //! If the container has a process, the mounts are copies of those in its mount namespace, including its tmpfs mounts.
 //! Otherwise its overlay, volumes, bind mounts and images are mounted in a temporary namespace and copied from there.
+//!
+//! The mounts of a user namespace are locked together, so its root cannot be copied alone. For a remapped process, a
+//! view is either the whole tree with the host's IDs, or a second, read-only overlay of the layers.
 
 use std::fs::File;
 use std::io;
@@ -14,6 +17,7 @@ use shoal_fs::namespace::{in_namespace, in_private_namespace};
 use shoal_fs::overlay;
 use shoal_image::Rootfs;
 use shoal_image::archive::{Entry, EntryKind, ExtractOptions, Extractor, Root, Upper};
+use shoal_runtime::spec::IdMappings;
 
 use crate::engine::Inner;
 use crate::plan::ETC_FILES;
@@ -29,6 +33,8 @@ pub(super) enum Scope {
 pub(super) struct View {
     pub(super) root: Root,
     pub(super) with_mounts: Option<Root>,
+    /// If set, `root` is the whole tree of a remapped process.
+    pub(super) mappings: Option<IdMappings>,
 }
 
 /// A mount of a container that has no process.
@@ -51,13 +57,20 @@ impl View {
     /// Returns `None` if the container's process has exited but its state does not say so yet. Requires the lock.
     pub(super) fn open(inner: &Inner, container: &ContainerView, scope: Scope) -> Result<Option<Self>, ContainerError> {
         let record = &container.record;
-        if let RunState::Created { pid: pid @ 1.. } | RunState::Running { pid, .. } = container.state {
+        let pid = match container.state {
+            RunState::Created { pid: pid @ 1.. } | RunState::Running { pid, .. } => Some(pid),
+            _ => None,
+        };
+        if let Some(pid) = pid.filter(|_| scope == Scope::WithMounts || record.options.id_mappings.is_none()) {
             return Self::of_process(inner, record, pid);
         }
         let mut rootfs = inner.images.prepare_rootfs(&record.id, &inner.images.inspect(&record.image_id)?.id)?;
         rootfs.lower.push(inner.mountpoints.clone());
         let opened = match scope {
-            Scope::RootOnly => mount_root(&rootfs).map(|root| Self { root: root.into(), with_mounts: None }),
+            Scope::RootOnly if pid.is_some() => {
+                overlay::mount(&[vec![rootfs.upper], rootfs.lower].concat(), None).map(Self::of_root)
+            }
+            Scope::RootOnly => mount_root(&rootfs).map(Self::of_root),
             Scope::WithMounts => {
                 let mounts = view_mounts(inner, record)?;
                 in_private_namespace(|| Self::assemble(&rootfs, &mounts, record.read_only))
@@ -67,7 +80,14 @@ impl View {
     }
 
     pub(super) fn covers(&self, scope: Scope) -> bool {
-        scope == Scope::RootOnly || self.with_mounts.is_some()
+        match scope {
+            Scope::RootOnly => self.mappings.is_none(),
+            Scope::WithMounts => self.mappings.is_some() || self.with_mounts.is_some(),
+        }
+    }
+
+    fn of_root(root: OwnedFd) -> Self {
+        Self { root: root.into(), with_mounts: None, mappings: None }
     }
 
     fn of_process(inner: &Inner, record: &ContainerRecord, pid: i32) -> Result<Option<Self>, ContainerError> {
@@ -77,8 +97,11 @@ impl View {
         let is_live = live.is_some_and(|live| live.pid == Some(pid.cast_unsigned()));
         let Some(namespace) = namespace.ok().filter(|_| is_live) else { return Ok(None) };
         let copy = || {
-            let (root, with_mounts) = (copy_mount(CWD, "/", false)?, copy_mount(CWD, "/", true)?);
-            Ok(Self { root: root.into(), with_mounts: Some(with_mounts.into()) })
+            let tree = copy_mount(CWD, "/", true)?;
+            Ok(match record.options.id_mappings.clone() {
+                None => Self { with_mounts: Some(tree.into()), ..Self::of_root(copy_mount(CWD, "/", false)?) },
+                mappings => Self { mappings, ..Self::of_root(tree) },
+            })
         };
         in_namespace(&namespace, copy).map(Some).map_err(|error| open_error(record, error))
     }
@@ -96,7 +119,7 @@ impl View {
             if read_only {
                 mount_remount(at, MountFlags::BIND | MountFlags::RDONLY, "")?;
             }
-            Ok(Self { root, with_mounts: Some(copy_mount(tree, "", true)?.into()) })
+            Ok(Self { root, with_mounts: Some(copy_mount(tree, "", true)?.into()), mappings: None })
         })
     }
 }

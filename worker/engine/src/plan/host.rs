@@ -60,10 +60,16 @@ impl Inner {
         let mut devices = DeviceEdits { nodes, rules, ..DeviceEdits::default() };
         cdi::inject(&spec.device_requests, &self.defaults.cdi_spec_dirs, &mut devices)?;
         if let Some(other) = &spec.pid_container {
-            self.running_to_join("PID", other)?;
+            self.check_same_user_namespace("PID", spec, &self.running_to_join("PID", other)?)?;
         }
         if let IpcMode::Container(other) = &spec.ipc_mode {
-            self.check_shareable(&self.running_to_join("IPC", other)?)?;
+            let other = self.running_to_join("IPC", other)?;
+            self.check_shareable(&other)?;
+            self.check_same_user_namespace("IPC", spec, &other)?;
+        }
+        // The host's root is privileged over every network namespace, so a container that is not remapped can join any.
+        if let Some(other) = spec.network_container().filter(|_| self.defaults.user_namespace_of(spec).is_some()) {
+            self.check_same_user_namespace("network", spec, &self.running_to_join("network", other)?)?;
         }
         let network = spec.network_container().map(|other| self.joined_network(other)).transpose()?;
         Ok(HostResources { devices, block_devices: block_devices(spec)?, network })

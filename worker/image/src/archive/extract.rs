@@ -22,8 +22,10 @@ use crate::limits::LAYER_ENTRIES_MAX;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ExtractOptions {
-    /// The user and group of every entry, and of parents that have no entry. By default, root owns such parents.
+    /// The user and group of every entry, and of parents that have no entry. By default, `root` owns such parents.
     pub owner: Option<(u32, u32)>,
+    /// The user and group of root, which are not 0 in the mounts of a user namespace.
+    pub root: (u32, u32),
     /// Refuses to replace a directory with another kind of file, or the reverse.
     pub no_overwrite_dir_non_dir: bool,
 }
@@ -144,7 +146,11 @@ impl<'a> Extractor<'a> {
     fn open_parent(&mut self, parents: &[Vec<u8>]) -> io::Result<DirFd> {
         match self.parent.take() {
             Some((known, directory)) if known == parents => Ok(directory),
-            _ => self.root.ensure_directory(&self.path_of(parents), self.options.owner.unwrap_or_default(), 0o755),
+            _ => self.root.ensure_directory(
+                &self.path_of(parents),
+                self.options.owner.unwrap_or(self.options.root),
+                0o755,
+            ),
         }
     }
 

@@ -112,7 +112,7 @@ fn directories_merge_and_other_entries_replace() {
     let existing = LayerBuilder::default().file("usr/lib/old", "old").symlink("lib", "/usr/lib").file("tree/leaf", "");
     put(&root, "/", existing.file("file", "").symlink("alias", "usr/lib/old")).unwrap();
 
-    let strict = ExtractOptions { no_overwrite_dir_non_dir: true, owner: Some((7, 8)) };
+    let strict = ExtractOptions { no_overwrite_dir_non_dir: true, owner: Some((7, 8)), root: (0, 0) };
     let put_strictly = |archive: LayerBuilder| extract(&archive.build()[..], &root, Path::new("/"), strict);
     let error = put_strictly(LayerBuilder::default().file("tree", "")).unwrap_err();
     assert_eq!(error.to_string(), "cannot overwrite directory \"/tree\" with non-directory");

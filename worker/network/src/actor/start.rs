@@ -53,8 +53,7 @@ pub(super) fn start(config: NetworkConfig, inbox: mpsc::Receiver<Job>) -> Result
 impl Actor {
     fn new(config: NetworkConfig, inbox: mpsc::Receiver<Job>) -> Result<Self, NetworkError> {
         let tag = config.tag(Swarm);
-        let executor =
-            Executor::open(config.spare_namespaces, tag.retired_group()).map_err(kernel("open netlink sockets"))?;
+        let executor = Executor::open(&config, tag.retired_group()).map_err(kernel("open netlink sockets"))?;
         // An unreadable file is reported when the swarm scope is opened.
         let inherited = StateFiles::new(config.directory(Swarm)).load().unwrap_or_default();
         Ok(Self {

@@ -14,6 +14,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 
 use super::{Channel, RouteChannel};
+use crate::config::NamespaceSource;
 use crate::plan::Step;
 
 /// A network namespace and netlink sockets inside it.
@@ -30,8 +31,16 @@ pub(crate) struct Namespace {
 impl Namespace {
     /// Creates a namespace with loopback up.
     pub(crate) fn create() -> io::Result<Self> {
+        Self::create_from(None)
+    }
+
+    fn create_from(source: Option<&NamespaceSource>) -> io::Result<Self> {
+        let empty = source.map(|NamespaceSource(create)| create()).transpose()?;
         on_temporary_thread(|| {
-            unshare(CloneFlags::CLONE_NEWNET)?;
+            match empty {
+                Some(namespace) => setns(namespace, CloneFlags::CLONE_NEWNET)?,
+                None => unshare(CloneFlags::CLONE_NEWNET)?,
+            }
             // Defaults for interfaces created later: no automatic IPv6 addresses, no router advertisements, and no
             // reverse path filter, because routing mesh traffic carries client addresses.
             for (path, value) in [
@@ -115,30 +124,31 @@ pub(crate) fn unmount_namespace(path: &Path) -> io::Result<()> {
 #[derive(Debug)]
 pub(crate) struct SparePool {
     ready: Option<Receiver<io::Result<Namespace>>>,
+    source: Option<NamespaceSource>,
 }
 
 impl SparePool {
     /// Starts filling the pool. A `size` of zero disables it.
-    pub(crate) fn start(size: usize) -> io::Result<Self> {
+    pub(crate) fn start(size: usize, source: Option<NamespaceSource>) -> io::Result<Self> {
         // The thread holds one more while it is blocked on the channel.
-        let Some(waiting) = size.checked_sub(1) else { return Ok(Self { ready: None }) };
-        let (sender, ready) = sync_channel(waiting);
-        std::thread::Builder::new().name("netns-pool".to_owned()).spawn(move || fill(&sender))?;
-        Ok(Self { ready: Some(ready) })
+        let Some(waiting) = size.checked_sub(1) else { return Ok(Self { ready: None, source }) };
+        let ((sender, ready), own) = (sync_channel(waiting), source.clone());
+        std::thread::Builder::new().name("netns-pool".to_owned()).spawn(move || fill(&sender, own.as_ref()))?;
+        Ok(Self { ready: Some(ready), source })
     }
 
     /// Takes a namespace from the pool, or creates one if the pool is disabled.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
         match self.ready.as_ref().map(Receiver::recv) {
-            Some(Ok(result)) => result,
-            // The thread exits only when the pool is dropped.
-            Some(Err(_)) | None => Namespace::create(),
+            Some(Ok(Ok(namespace))) => Ok(namespace),
+            // An error in the pool may be long out of date.
+            _ => Namespace::create_from(self.source.as_ref()),
         }
     }
 }
 
-fn fill(sender: &SyncSender<io::Result<Namespace>>) {
-    while sender.send(Namespace::create()).is_ok() {}
+fn fill(sender: &SyncSender<io::Result<Namespace>>, source: Option<&NamespaceSource>) {
+    while sender.send(Namespace::create_from(source)).is_ok() {}
 }
 
 /// Runs `work` on a temporary thread, which may switch namespaces.

@@ -1,0 +1,99 @@
+//! Translates owners for copies to and from a running container in a user namespace, whose mounts show the host's IDs.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
+use rustix::thread::{CapabilitySets, capabilities, set_capabilities};
+use shoal_image::archive::{Entry, ExtractOptions, Extractor, TarError, TarReader, decoder};
+use shoal_runtime::spec::{IdMappings, IdRange};
+
+use super::access::Access;
+use crate::ContainerError;
+use crate::user_namespace::host_owner;
+
+pub(super) const CAPABILITY: &[u8] = b"security.capability";
+
+/// The ID that the kernel shows in place of one that is not mapped.
+const OVERFLOW_ID: u32 = 65_534;
+
+/// Gives an entry the IDs that the container sees.
+pub(super) fn to_container(entry: &mut Entry, mappings: &IdMappings) {
+    let map = |ranges: &[IdRange], id: u32| {
+        let within = |range: &IdRange| Some(range.container + id.checked_sub(range.host).filter(|n| *n < range.size)?);
+        ranges.iter().find_map(within).unwrap_or(OVERFLOW_ID)
+    };
+    (entry.uid, entry.gid) = (map(&mappings.uids, entry.uid), map(&mappings.gids, entry.gid));
+    set_capability_root(entry, None);
+}
+
+/// Extracts an archive that has the container's IDs, and may be compressed.
+pub(super) fn extract(
+    upload: impl Read + Send,
+    access: &Access,
+    destination: &Path,
+    options: ExtractOptions,
+    mappings: &IdMappings,
+) -> Result<(), ContainerError> {
+    let to_host = |(uid, gid)| host_owner(Some(mappings), uid, gid);
+    let (root, owner) = (to_host((0, 0))?, options.owner.map(to_host).transpose()?);
+    let failed = |error| ContainerError::file("copy files to", destination, error);
+    let unreadable = |error: TarError| access.archive_error(error.into());
+    let work = || {
+        create_files_as(root).map_err(failed)?;
+        let mut extractor = Extractor::new(access.tree(), destination, ExtractOptions { owner, root, ..options });
+        let mut reader = TarReader::new(decoder(upload).map_err(TarError::Read).map_err(unreadable)?);
+        while let Some(mut entry) = reader.next_entry().map_err(unreadable)? {
+            (entry.uid, entry.gid) = owner.map_or_else(|| to_host((entry.uid, entry.gid)), Ok)?;
+            set_capability_root(&mut entry, Some(root.0));
+            extractor.add(&entry, &mut reader).map_err(|error| access.archive_error(error))?;
+        }
+        extractor.finish().map_err(|error| access.archive_error(error))
+    };
+    // The changed credentials end with the thread.
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("copy".to_owned()).spawn_scoped(scope, work).map_err(failed)?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// Changes this thread's file system IDs and keeps its privileges. The host's root has no ID on an ID-mapped mount.
+fn create_files_as((uid, gid): (u32, u32)) -> io::Result<()> {
+    setfsuid(Uid::from_raw(uid));
+    setfsgid(Gid::from_raw(gid));
+    let sets = capabilities(None)?;
+    Ok(set_capabilities(None, CapabilitySets { effective: sets.permitted, ..sets })?)
+}
+
+/// Converts file capabilities to revision 3, which ends with the host's UID of a namespace's root, or to revision 2,
+/// which has none. See capabilities(7).
+fn set_capability_root(entry: &mut Entry, root: Option<u32>) {
+    const REVISION_2_BYTES: usize = 20;
+    for (_, value) in
+        entry.xattrs.iter_mut().filter(|(key, value)| key == CAPABILITY && value.len() >= REVISION_2_BYTES)
+    {
+        value.truncate(REVISION_2_BYTES);
+        value[3] = if root.is_some() { 3 } else { 2 };
+        value.extend(root.into_iter().flat_map(u32::to_le_bytes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_image::archive::EntryKind;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_gets_the_ids_and_capabilities_that_the_container_sees() {
+        let ranges =
+            vec![IdRange { container: 0, host: 500, size: 10 }, IdRange { container: 10, host: 100, size: 10 }];
+        let xattrs = vec![(CAPABILITY.to_vec(), [&[1, 0, 0, 2][..], &[7; 16]].concat())];
+        let seen = Entry { uid: 13, gid: OVERFLOW_ID, xattrs, ..Entry::new(EntryKind::File, "f") };
+        let mut entry = Entry { uid: 103, gid: 510, ..seen.clone() };
+        set_capability_root(&mut entry, Some(500));
+        assert_eq!(entry.xattrs[0].1, [&[1, 0, 0, 3][..], &[7; 16], &500_u32.to_le_bytes()].concat());
+        to_container(&mut entry, &IdMappings { uids: ranges.clone(), gids: ranges });
+        assert_eq!(entry, seen);
+    }
+}

@@ -1,0 +1,106 @@
+//! The user namespace of `--userns-remap`, and the rules for the containers in it.
+//!
+//! All remapped containers share one namespace, which the keeper mounts in `<exec-root>/userns`. Layers and plain
+//! volumes are ID-mapped mounts, so the IDs on disk are those that a container sees. Everything else has the host's IDs.
+
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::Path;
+
+use sha2::{Digest, Sha256};
+use shoal_runtime::client::Keeper;
+use shoal_runtime::spec::{IdMappings, MountKind, Namespaces, NetworkNamespace, UserNamespace};
+
+use crate::engine::Inner;
+use crate::mounts::Mounted;
+use crate::{ContainerDefaults, ContainerError, ContainerSpec, ContainerView};
+
+/// The directory in the exec root on whose files user namespaces are mounted.
+pub const USERNS_DIRECTORY: &str = "userns";
+
+/// Has the keeper create the namespace unless it exists. Blocks. The directory of the volumes must exist.
+pub fn open_user_namespace(
+    keeper: &Keeper,
+    mappings: IdMappings,
+    data_root: &Path,
+    exec_root: &Path,
+) -> Result<UserNamespace, ContainerError> {
+    // A set-user-ID file that a container creates in a volume belongs to the host's root.
+    let volumes = data_root.join("volumes");
+    let closed = fs::set_permissions(&volumes, Permissions::from_mode(0o700));
+    closed.map_err(|error| ContainerError::file("restrict access to", volumes, error))?;
+    let directory = exec_root.join(USERNS_DIRECTORY);
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
+    created.map_err(|error| ContainerError::file("create", &directory, error))?;
+    // Running containers may still use a namespace with other mappings.
+    let name = crate::plan::hex(&Sha256::digest(serde_json::json!(mappings).to_string())[..8]);
+    let user = UserNamespace { path: directory.join(name), mappings };
+    keeper.create_network_namespace(&user)?;
+    Ok(user)
+}
+
+impl ContainerDefaults {
+    /// The user namespace that a container starts in; `None` for the host's.
+    pub(crate) fn user_namespace_of(&self, spec: &ContainerSpec) -> Option<&UserNamespace> {
+        self.user_namespace.as_ref().filter(|_| !spec.host_namespaces.user)
+    }
+
+    pub(crate) fn id_mappings_of(&self, spec: &ContainerSpec) -> Option<&IdMappings> {
+        self.user_namespace_of(spec).map(|user| &user.mappings)
+    }
+}
+
+impl Inner {
+    /// Maps the IDs of the plain volumes of a remapped container. Most file systems of other volumes cannot be mapped.
+    pub(crate) fn map_volume_ids(&self, spec: &ContainerSpec, mounts: &mut [Mounted]) -> Result<(), ContainerError> {
+        if self.defaults.user_namespace_of(spec).is_none() {
+            return Ok(());
+        }
+        for Mounted { mount, point } in mounts.iter_mut().filter(|mounted| mounted.point.driver.is_empty()) {
+            if let (Some(name), MountKind::Bind(bind)) = (point.volume(), &mut mount.kind) {
+                bind.id_mapped = self.volumes.inspect(name)?.options.is_empty();
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless both containers are in the same user namespace.
+    pub(crate) fn check_same_user_namespace(
+        &self,
+        namespace: &str,
+        spec: &ContainerSpec,
+        other: &ContainerView,
+    ) -> Result<(), ContainerError> {
+        if self.defaults.id_mappings_of(spec) == other.record.options.id_mappings.as_ref() {
+            return Ok(());
+        }
+        Err(ContainerError::InvalidRequest(format!(
+            "failed to join {namespace} namespace: container {} is in another user namespace; give both containers the \
+             same --userns, and restart it if --userns-remap has changed since it started",
+            other.record.name
+        )))
+    }
+}
+
+/// Refuses the settings that need privileges on the host if the container is remapped.
+pub(crate) fn check_remapped(spec: &ContainerSpec, namespaces: &Namespaces) -> Result<(), ContainerError> {
+    let shared = |name| format!("cannot share the {name} namespace when user namespaces are enabled");
+    let problem = match spec.host_namespaces {
+        _ if namespaces.user.is_none() => return Ok(()),
+        _ if spec.privileged => "privileged mode is incompatible with user namespaces".to_owned(),
+        _ if namespaces.network == NetworkNamespace::Host => shared("host's network"),
+        host if host.pid => shared("host PID"),
+        host if host.ipc => shared("host IPC"),
+        _ => return Ok(()),
+    };
+    let remedy = "run a standalone container with --userns=host, or use a daemon without --userns-remap";
+    Err(ContainerError::InvalidRequest(format!("{problem}: {remedy}")))
+}
+
+/// The host's user and group for those of a container.
+pub(crate) fn host_owner(mappings: Option<&IdMappings>, uid: u32, gid: u32) -> Result<(u32, u32), ContainerError> {
+    mappings.map_or(Some((uid, gid)), |mappings| mappings.to_host(uid, gid)).ok_or_else(|| {
+        let remedy = "it is outside the container's user namespace; enlarge the ranges in /etc/subuid and /etc/subgid";
+        ContainerError::invalid("file owner", format!("{uid}:{gid}"), remedy)
+    })
+}
