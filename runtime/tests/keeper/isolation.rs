@@ -90,9 +90,9 @@ fn sensitive_host_paths_and_devices_are_inaccessible() {
     let fixture = Fixture::new();
     let script = "for f in /proc/kcore /proc/keys /proc/timer_list; do [ -e $f ] && head -c 1 $f; done; \
                   ls /sys/firmware /proc/scsi /proc/acpi 2>/dev/null | head -20; \
-                  echo 1 > /proc/sys/kernel/hostname && echo wrote; echo b > /proc/sysrq-trigger && echo wrote; \
+                  echo 1 > /proc/sys/kernel/hostname && echo wrote; test -w /proc/sysrq-trigger && echo wrote; \
                   touch /sys/x && echo wrote; touch /sys/fs/cgroup/x && echo wrote; \
-                  mknod /tmp/disk b 254 0 && head -c 1 /tmp/disk && echo leaked; echo end";
+                  mknod /tmp/disk b 254 0 && head -c 0 /tmp/disk && echo leaked; echo end";
     let (_, output) = fixture.output(&fixture.shell("c", script));
     assert!(!output.contains("wrote") && !output.contains("leaked"), "{output}");
     assert!(output.contains("end\n"), "{output}");

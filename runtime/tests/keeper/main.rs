@@ -12,6 +12,7 @@ mod exec;
 mod fixture;
 mod held;
 mod hooks;
+mod host_protection;
 mod isolation;
 mod lifecycle;
 mod logs;

@@ -22,6 +22,17 @@ fn other_daemon(host: &Host, directory: &Path, config: &str, flags: &[&str]) -> 
     run(command.current_dir(directory).arg("--config-file=daemon.json").args(flags), Duration::from_secs(30))
 }
 
+/// Asserts that the data root has files of this name, and only in directories that other users cannot enter.
+fn assert_private(host: &Host, name: &str) {
+    let find = |filter: &[&str]| {
+        let mut command = host.command("find");
+        command.arg(host.data_root()).args(["-ignore_readdir_race", "-mindepth", "1"]).args(filter);
+        run(command.args(["-name", name, "-print"]), Duration::from_secs(30)).ok().to_owned()
+    };
+    assert_ne!(find(&[]), "", "{name}");
+    assert_eq!(find(&["-type", "d", "!", "-perm", "/011", "-prune", "-o"]), "");
+}
+
 #[test]
 fn second_daemon_exits_without_side_effects() {
     let mut swarm = Swarm::unjoined(1);
@@ -86,6 +97,10 @@ fn security_settings_apply_or_prevent_startup() {
     assert_eq!(swarm.cli(0, &["run", "--rm", &image, "sh", "-c", script]).ok(), confined);
     swarm.cli_ok(&format!("service create -d --name app {image} sleep 1d"));
     assert_eq!(swarm.exec_in_task("app", 0, script).ok(), confined);
+    swarm.exec_in_task("app", 0, "touch /written").ok();
+    for name in ["sh", "written", "record.json"] {
+        assert_private(&swarm.hosts[0], name);
+    }
     assert!(swarm.cli_ok("info --format {{.SecurityOptions}}").contains("name=no-new-privileges"));
 }
 

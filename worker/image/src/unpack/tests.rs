@@ -383,6 +383,21 @@ fn merged_overlay_matches_docker() {
 }
 
 #[test]
+fn an_oversized_layer_is_refused_before_its_data_is_written() {
+    // The second file has only a header. It is within the limit by itself, but not together with the first.
+    let mut bytes = LayerBuilder::default().file("first", "x").file("second", "").build();
+    let at = bytes.windows(6).position(|name| name == b"second").unwrap();
+    let mut header = tar::Header::from_byte_slice(&bytes[at..at + 512]).clone();
+    header.set_size(crate::limits::LAYER_BYTES_MAX);
+    header.set_cksum();
+    bytes[at..at + 512].copy_from_slice(header.as_bytes());
+    let scratch = Scratch::new();
+    let error = unpack(&bytes[..], scratch.0.path(), Algorithm::Sha256).unwrap_err();
+    assert!(matches!(error, ImageError::TooLarge { what: "layer", .. }), "{error:?}");
+    assert!(!scratch.path("second").exists());
+}
+
+#[test]
 fn truncated_stream_is_not_reported_as_a_disk_error() {
     let scratch = Scratch::new();
     let bytes = LayerBuilder::default().file("a", vec![7; 100_000]).build();
