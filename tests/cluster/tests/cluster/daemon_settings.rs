@@ -69,7 +69,7 @@ fn security_settings_apply_or_prevent_startup() {
     let other = |config: &str, flags: &[&str]| other_daemon(&swarm.hosts[0], swarm.directory(), config, flags);
     assert_eq!(other("", &["--validate"]).code, 0);
     for (config, name) in [
-        (r#""userns-remap": "default","#, "--userns-remap"),
+        (r#""userns-remap": "no-such-user","#, "--userns-remap"),
         (r#""authorization-plugins": ["opa"],"#, "authorization-plugins"),
         (r#""tlsverify": true, "tlscert": "missing.pem","#, "--tlscert missing.pem"),
     ] {
