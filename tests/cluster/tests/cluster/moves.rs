@@ -194,6 +194,24 @@ fn one_copy_survives_crashes_and_a_partition() {
     swarm.hosts[target].start_daemon();
     assert_eq!(wait_settled(&swarm, 5), target);
     client.join().expect("the client timed out");
+
+    check_removal_before_the_start(&swarm, target, &shared);
+}
+
+/// The source keeps its copy if the target's is removed before it has started, as a prune would do.
+fn check_removal_before_the_start(swarm: &Swarm, source: usize, shared: &Path) {
+    let (script, hidden) = (shared.join("run"), shared.join("hidden"));
+    let client = begin_move(swarm, 3 - source, shared);
+    fs::rename(&script, &hidden).expect("failed to hide the script");
+    fs::write(shared.join("go"), "").expect("failed to write the file");
+    wait_until_eq("the removal's exit code", TIMEOUT, &0, || swarm.hosts[3 - source].docker(&words("rm -v app")).code);
+    wait_until_eq("the removal is reported", TIMEOUT, &true, || mover(swarm, "move ls")().ok().contains("was removed"));
+    mover(swarm, "move cancel --force app")().ok();
+    assert_ne!(client.join().expect("the client timed out").code, 0);
+    wait_no_move(swarm);
+    fs::rename(&hidden, &script).expect("failed to restore the script");
+    docker(&swarm.hosts[source], "start app");
+    assert_eq!(wait_settled(swarm, 6), source);
 }
 
 /// Starts to move `app`, and returns the client once the container has been asked to stop.

@@ -127,8 +127,10 @@ impl Engine {
         let _lock = self.lock(&container).await;
         self.inner.lift_fence(id);
         match self.start_on_request(&container, acquired).await {
-            // After a failed attempt, a user may have started or removed it.
-            Ok(()) | Err(ContainerError::Unchanged(_) | ContainerError::NotFound(_)) => Ok(()),
+            // After a failed attempt, a user may have started it.
+            Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(()),
+            // A removal, such as a prune, must not count as a start: the source would drop the only copy.
+            Err(ContainerError::NotFound(_)) => Err(refusal("the container was removed before it could start")),
             Err(error) => {
                 if self.spec(&container).is_some_and(|spec| spec.auto_remove) {
                     self.park(&container).await?;
