@@ -11,8 +11,8 @@ use shoal_proto::model::{MoveId, MoveSubject, container_id};
 
 use super::manifest::ContainerDescription;
 use super::{
-    FinalState, LOG_DIRECTORY, MoveManifest, MoveRecord, MoveStage, WRITABLE_LAYER, directory_name, is_log_file,
-    refusal,
+    FinalState, LOG_DIRECTORY, MoveManifest, MoveRecord, MoveStage, RECORD_FILE, WRITABLE_LAYER, directory_name,
+    is_log_file, refusal,
 };
 use crate::engine::{Inner, host_name};
 use crate::plan::{HostResources, PlanInput, limit_rootfs, plan};
@@ -92,7 +92,17 @@ impl Engine {
             let _lock = self.lock(&container).await;
             self.park(&container).await?;
         }
-        self.blocking(move |inner| inner.end_move(id)).await
+        self.blocking(move |inner| {
+            // The record goes first, so that a crash cannot leave a partly deleted copy that counts as verified.
+            let (directory, path) = (inner.roots.dir(&directory_name(id)).data, inner.move_path(id, RECORD_FILE));
+            match fs::remove_file(&path).and_then(|()| sync_directory(&directory)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    Err(ContainerError::file("remove", path, error))
+                }
+                _ => inner.end_move(id),
+            }
+        })
+        .await
     }
 }
 
