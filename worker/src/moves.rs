@@ -28,6 +28,7 @@ use shoal_proto::model::{MoveAssignment, MoveId, MoveSubject};
 use shoal_worker_core::{Input, MoveInput, MoveRecord, MoveStage, MoveStep};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 pub use self::lookup::{FoundContainer, find_container, find_local_container};
 use self::target::Download;
@@ -37,8 +38,12 @@ use crate::executor::{Images, Moves};
 #[derive(Debug, Clone)]
 pub(crate) struct Mover {
     parts: Arc<MoverParts>,
-    transfers: Arc<Mutex<HashMap<MoveId, Arc<Transfer>>>>,
+    transfers: Arc<Mutex<Transfers>>,
+    /// The steps in progress.
+    steps: TaskTracker,
 }
+
+type Transfers = HashMap<MoveId, Arc<Transfer>>;
 
 /// The mover's dependencies.
 #[derive(Debug)]
@@ -77,17 +82,19 @@ impl<E: Error> From<E> for StepError {
 impl Mover {
     /// Starts to serve other nodes.
     pub(crate) fn serve(parts: MoverParts) -> Self {
-        let mover = Self { parts: Arc::new(parts), transfers: Arc::default() };
+        let mover = Self { parts: Arc::new(parts), transfers: Arc::default(), steps: TaskTracker::new() };
         mover.parts.peers.serve(connection::SERVICE, Arc::new(mover.clone()));
         mover
     }
 
-    /// Ends all transfers.
+    /// Ends all transfers, and waits for the steps in progress.
     pub(crate) async fn close(&self) {
         let transfers: Vec<_> = self.transfers().drain().map(|(_, transfer)| transfer).collect();
         for transfer in transfers {
             transfer.close().await;
         }
+        self.steps.close();
+        self.steps.wait().await;
     }
 
     async fn perform(
@@ -130,7 +137,7 @@ impl Mover {
         }
     }
 
-    fn transfers(&self) -> MutexGuard<'_, HashMap<MoveId, Arc<Transfer>>> {
+    fn transfers(&self) -> MutexGuard<'_, Transfers> {
         self.transfers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -148,7 +155,7 @@ impl Moves for Mover {
         }
         let (mover, transfer) = (self.clone(), Arc::clone(self.transfers().entry(id).or_default()));
         // A step is not interrupted when the node leaves the swarm, because it may be writing files.
-        let running = tokio::spawn(async move {
+        let running = self.steps.spawn(async move {
             let name = step.to_string();
             let result = mover.perform(id, step, &transfer, &inputs).await.map_err(|StepError(reason)| reason);
             match &result {

@@ -7,26 +7,48 @@ use shoal_engine::{FinalState, MoveContent, MoveManifest};
 use shoal_fs::chain;
 use shoal_image::Digest;
 use shoal_peer::{Caller, Handler, Stream};
-use shoal_proto::model::{MoveAssignment, MoveId, NodeId, Role};
+use shoal_proto::model::{MoveAssignment, Role};
 use shoal_transfer::{Pass, Progress, Sender, measure};
 use tokio::time::timeout;
 
 use super::connection::{Command, Connection, Offer, Reply, Request, TreeSize, blocking, unless_cancelled};
-use super::{Mover, StepError, Transfer, find_local_container};
+use super::{Mover, StepError, Transfer, Transfers, find_local_container};
 use crate::limits::MOVE_REQUEST_TIMEOUT;
+
+/// A request that its caller is allowed to make.
+#[derive(Debug)]
+enum Authorized {
+    Upload(Arc<MoveAssignment>, Arc<Transfer>),
+    FindContainer(String),
+}
+
+/// Only the target of an offered move gets its data, and only a manager may look up containers.
+fn authorize(transfers: &Transfers, caller: Caller, request: Request) -> Result<Authorized, &'static str> {
+    match request {
+        Request::Move(id) => match transfers.get(&id).and_then(|transfer| Some((transfer.offer.get()?, transfer))) {
+            Some((assignment, transfer)) if assignment.target == caller.node => {
+                Ok(Authorized::Upload(Arc::clone(assignment), Arc::clone(transfer)))
+            }
+            _ => Err("this node has no such move for the caller"),
+        },
+        Request::FindContainer(reference) if caller.role == Role::Manager => Ok(Authorized::FindContainer(reference)),
+        Request::FindContainer(_) => Err("only managers may look up containers"),
+    }
+}
 
 #[async_trait]
 impl Handler for Mover {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
+        let Ok(Ok(request)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Request>()).await else { return };
+        let authorized = authorize(&self.transfers(), caller, request);
         // A caller that has gone away needs no answer.
-        let _gone = match timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Request>()).await {
-            Ok(Ok(Request::Move(id))) => self.accept_target(id, caller.node, stream).await,
-            Ok(Ok(Request::FindContainer(reference))) if caller.role == Role::Manager => {
+        let _gone = match authorized {
+            Ok(Authorized::Upload(assignment, transfer)) => self.accept_target(&assignment, &transfer, stream).await,
+            Ok(Authorized::FindContainer(reference)) => {
                 let found = find_local_container(&self.parts.engine, &reference).map_err(|error| chain(&error));
                 stream.send(&found).await
             }
-            Ok(Ok(Request::FindContainer(_))) => refuse(&mut stream, "only managers may look up containers").await,
-            Ok(Err(_)) | Err(_) => Ok(()),
+            Err(reason) => refuse(&mut stream, reason).await,
         };
     }
 }
@@ -48,21 +70,22 @@ impl Mover {
         Ok(self.parts.engine.fence_move(assignment.id, subject, content).await?)
     }
 
-    async fn accept_target(&self, id: MoveId, caller: NodeId, mut stream: Stream) -> std::io::Result<()> {
-        let transfer = self.transfers().get(&id).cloned();
-        let offered = transfer.and_then(|transfer| Some((Arc::clone(transfer.offer.get()?), transfer)));
-        let Some((assignment, transfer)) = offered.filter(|(assignment, _)| assignment.target == caller) else {
-            return refuse(&mut stream, "this node has no such move for the caller").await;
-        };
+    async fn accept_target(
+        &self,
+        assignment: &MoveAssignment,
+        transfer: &Transfer,
+        mut stream: Stream,
+    ) -> std::io::Result<()> {
         let _copying = transfer.download.lock().await;
-        let earlier = transfer.served.borrow().clone();
+        // The move may have been cleaned up during the wait for the lock.
+        let earlier = transfer.served.borrow().clone().or_else(|| transfer.cancel.is_cancelled().then_some(Ok(())));
         if let Some(earlier) = earlier {
             return refuse(&mut stream, &earlier.err().unwrap_or_else(|| "the copy has ended".to_owned())).await;
         }
         let connection = Connection { stream, cancel: transfer.cancel.clone() };
-        let served = self.upload(&assignment, &transfer, connection).await.map_err(|StepError(reason)| reason);
+        let served = self.upload(assignment, transfer, connection).await.map_err(|StepError(reason)| reason);
         if let Err(reason) = &served {
-            tracing::warn!(%id, ?reason, "failed to send the data of a move");
+            tracing::warn!(id = %assignment.id, ?reason, "failed to send the data of a move");
         }
         transfer.served.send_replace(Some(served));
         Ok(())
@@ -154,4 +177,39 @@ impl Transfer {
 
 async fn refuse(stream: &mut Stream, reason: &str) -> std::io::Result<()> {
     stream.send(&Err::<(), _>(reason)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{Id, MoveId, MovePhase, MoveSubject, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn only_the_target_of_an_offered_move_gets_its_data() {
+        let [source, target, other] = [1, 2, 3].map(NodeId::from_random);
+        let [id, unknown] = [1, 2].map(MoveId::from_random);
+        let transfers = Transfers::from([(id, Arc::default())]);
+        let is_served = |node, role, id| authorize(&transfers, Caller { node, role }, Request::Move(id)).is_ok();
+        assert!(!is_served(target, Role::Worker, id), "it has not been offered yet");
+
+        let subject = MoveSubject::Container { id: "c".to_owned(), name: "db".to_owned() };
+        let (phase, source_address) = (MovePhase::Checking, String::new());
+        let assignment = MoveAssignment { id, subject, source, target, phase, source_address, task: None };
+        transfers[&id].offer.set(Arc::new(assignment)).unwrap();
+        assert!(is_served(target, Role::Worker, id));
+        assert!(!is_served(target, Role::Worker, unknown));
+        assert!(!is_served(other, Role::Worker, id));
+        assert!(!is_served(other, Role::Manager, id));
+    }
+
+    #[test]
+    fn only_a_manager_may_look_up_containers() {
+        let find = |role| {
+            let caller = Caller { node: NodeId::from_random(1), role };
+            authorize(&Transfers::new(), caller, Request::FindContainer("db".to_owned()))
+        };
+        assert!(matches!(find(Role::Manager), Ok(Authorized::FindContainer(name)) if name == "db"));
+        assert!(find(Role::Worker).unwrap_err().contains("only managers"));
+    }
 }
