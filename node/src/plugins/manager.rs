@@ -144,7 +144,8 @@ impl ManagedPlugins {
         self.change(key, |plugin, _| {
             require_disabled(plugin, Error::UpgradeEnabled)?;
             process::stop(&self.0.keeper, plugin)?;
-            let dropped = plugin.record.settings.extract_if(.., |name, _| !settings::is_settable(&config, name));
+            let is_kept = |name: &str| settings::survives_upgrade(&plugin.config, &config, name);
+            let dropped = plugin.record.settings.extract_if(.., |name, _| !is_kept(name));
             let dropped = dropped.map(|(name, _)| name).collect();
             (plugin.config, plugin.record.reference) = (config, reference.to_owned());
             plugin.save_with(content)?;

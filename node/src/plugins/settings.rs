@@ -1,6 +1,7 @@
 //! The values of `plugin set`. Only what the user has set is stored, so an upgrade brings the new defaults. No I/O.
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 
 use shoal_api::types::{PluginConfig, PluginSettings};
 
@@ -37,9 +38,11 @@ pub(super) fn parse_assignment(config: &PluginConfig, text: &str) -> Result<(Str
     }
 }
 
-/// Returns whether the configuration has a setting of this name that the user may change.
-pub(super) fn is_settable(config: &PluginConfig, name: &str) -> bool {
-    matches!(find(config, name), Some((_, Some(_))))
+/// Returns whether the user's value for a setting applies after an upgrade. It must be of the same kind: a variable that
+/// became a mount's source would grant a host path that no prompt has shown.
+pub(super) fn survives_upgrade(old: &PluginConfig, new: &PluginConfig, name: &str) -> bool {
+    let kind = |config| find(config, name).and_then(|(setting, field)| field.map(|_| discriminant(&setting)));
+    kind(new).is_some() && kind(new) == kind(old)
 }
 
 /// Returns the configuration's values, with the user's in place of the defaults.
@@ -100,6 +103,16 @@ mod tests {
         assert_eq!(settings.mounts[0].source.as_deref(), Some("/new"));
         assert_eq!(settings.devices[0].path.as_deref(), Some("/dev/sdb"));
         assert_eq!(settings.args, ["-v", "--all"]);
+    }
+
+    #[test]
+    fn an_upgrade_keeps_only_settings_of_the_same_kind() {
+        let new = parse_with(json!({
+            "env": [{"name": "a.b", "settable": ["value"]}],
+            "mounts": [{"name": "DEBUG", "settable": ["source"], "destination": "/b", "type": "bind"}]
+        }));
+        let (old, new) = (config(), new.unwrap());
+        assert_eq!(["a.b", "DEBUG", "disk"].map(|name| survives_upgrade(&old, &new, name)), [true, false, false]);
     }
 
     #[test]

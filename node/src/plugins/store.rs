@@ -238,10 +238,7 @@ impl Store {
 
     /// Deletes a plugin with its data. Fails if anything is mounted there, whose files would be deleted too.
     pub(super) fn remove(&self, plugin: &Installed) -> Result<(), Error> {
-        let mounts = mount_table::read().map_err(Error::file("read", Path::new(mount_table::PATH)))?;
-        if let Some(mount) = mounts.iter().find(|mount| mount.point.starts_with(&plugin.directory)) {
-            return Err(Error::file("remove", &mount.point)(io::Error::other("it is a mount point: unmount it first")));
-        }
+        check_unmounted(&plugin.directory).map_err(Error::file("remove", &plugin.directory))?;
         let trash = self.staging_path();
         self.rename(&plugin.directory, &trash)?;
         discard(&trash);
@@ -262,9 +259,20 @@ pub(super) fn create_private(path: &Path) -> Result<(), Error> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Error::file("create", path))
 }
 
-/// Removes a directory that nothing refers to. A failure only costs space.
+/// A recursive removal would delete the files of any mount in the directory too.
+fn check_unmounted(directory: &Path) -> io::Result<()> {
+    match mount_table::read()?.into_iter().find(|mount| mount.point.starts_with(directory)) {
+        Some(mount) => Err(io::Error::other(format!("{} is a mount point: unmount it first", mount.point.display()))),
+        None => Ok(()),
+    }
+}
+
+/// Removes a directory that nothing refers to, unless something is mounted in it. A failure only costs space.
 pub(super) fn discard(path: &Path) {
-    match fs::remove_dir_all(path) {
+    if !path.exists() {
+        return;
+    }
+    match check_unmounted(path).and_then(|()| fs::remove_dir_all(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(path = %path.display(), %error, "failed to remove a plugin's old files");
         }

@@ -21,7 +21,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::discovery::Address;
-use crate::limits::{CONNECT_RETRY, ERROR_CHARS_MAX, RESPONSE_BYTES_MAX, SOCKET_WAIT};
+use crate::limits::{CONNECT_RETRY, ERROR_CHARS_MAX, MANAGED_SOCKET_WAIT, RESPONSE_BYTES_MAX};
 use crate::{PluginError, Registration};
 
 /// A plugin that has been found.
@@ -47,6 +47,11 @@ impl Plugin {
     #[must_use]
     pub fn host_path(&self, path: &Path) -> PathBuf {
         self.managed.as_ref().map_or_else(|| path.to_owned(), |managed| managed.host_path(path))
+    }
+
+    /// Like [`Registration::check_confined`]. A socket plugin may use any path.
+    pub fn check_confined(&self, host_path: &Path) -> io::Result<()> {
+        self.managed.as_ref().map_or(Ok(()), |managed| managed.check_confined(host_path))
     }
 
     /// Calls a method such as `VolumeDriver.Mount`. Use [`serde::de::IgnoredAny`] for a response without data.
@@ -77,7 +82,7 @@ impl Plugin {
 
     /// Waits for a managed plugin, which may be starting or restarting.
     pub(crate) async fn connect(&self, deadline: Instant) -> Result<Box<dyn Connection>, PluginError> {
-        let last_attempt = deadline.min(Instant::now() + SOCKET_WAIT);
+        let last_attempt = deadline.min(Instant::now() + MANAGED_SOCKET_WAIT);
         loop {
             let attempt = timeout_at(deadline, connect(&self.address)).await.unwrap_or_else(|late| Err(late.into()));
             match attempt {
@@ -104,6 +109,22 @@ impl Registration {
             .and_then(|(inside, host)| Some((host, path.strip_prefix(below_root(inside)).ok()?)));
         let (base, rest) = propagated.unwrap_or((&self.rootfs, &path));
         base.components().chain(rest.components()).collect()
+    }
+
+    /// Checks a result of [`Self::host_path`], which need not exist. Blocks while a mount on the path does not respond.
+    ///
+    /// # Errors
+    /// Fails if a symbolic link leads out of the plugin's directories, to a part of the host that it was not granted.
+    pub fn check_confined(&self, host_path: &Path) -> io::Result<()> {
+        let resolved = host_path.ancestors().find_map(|path| path.canonicalize().ok()).unwrap_or_default();
+        let propagated = self.propagated_mount.iter().map(|(_, host)| host);
+        if propagated.chain([&self.rootfs]).any(|own| resolved.starts_with(own)) {
+            return Ok(());
+        }
+        let (path, name) = (host_path.display().to_string(), &self.name);
+        Err(io::Error::other(format!(
+            "{path:?} leads out of plugin {name}: replace the symbolic link with a directory"
+        )))
     }
 }
 

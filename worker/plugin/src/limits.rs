@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-/// How long a call waits for the socket of a plugin that is starting or restarting.
+/// How long a container waits for a socket plugin that is starting or restarting.
 pub(crate) const SOCKET_WAIT: Duration = Duration::from_secs(10);
+/// How long a call waits for a managed plugin to listen. It may take as long after a boot as when it was enabled.
+pub(crate) const MANAGED_SOCKET_WAIT: Duration = Duration::from_secs(30);
 /// The delay between attempts to connect to such a plugin.
 pub(crate) const CONNECT_RETRY: Duration = Duration::from_millis(100);
 /// The timeout of `Plugin.Activate`, which a plugin answers without doing any work.

@@ -59,7 +59,9 @@ impl VolumeDirectory {
     /// Stages and publishes the volume, and returns the published path.
     pub(super) async fn mount(&self, plugins: &CsiPlugins, volume: &VolumeAssignment) -> Result<PathBuf, CsiError> {
         let (own, record) = (self.mount_paths(), self.record.clone());
-        let (at, on_host) = self.plugin_paths(plugins.managed(&volume.0.spec.driver)?.as_ref());
+        let managed = plugins.managed(&volume.0.spec.driver)?;
+        let (at, on_host) = self.plugin_paths(managed.as_ref());
+        check_confined(managed.as_ref(), &on_host).await?;
         for directory in
             [self.path.as_path(), on_host.staged.as_path(), on_host.published.parent().unwrap_or(&self.path)]
         {
@@ -75,7 +77,8 @@ impl VolumeDirectory {
         if !is_visible {
             return Err(CsiError::Invisible(on_host.published));
         }
-        if on_host.published != own.published {
+        if managed.is_some() {
+            check_confined(managed.as_ref(), &on_host).await?;
             ignore_kind(ErrorKind::AlreadyExists, symlink(&on_host.published, &own.published))?;
         }
         Ok(own.published)
@@ -107,6 +110,13 @@ impl VolumeDirectory {
     fn mount_paths(&self) -> MountPaths {
         MountPaths { staged: self.path.join("staged"), published: self.path.join("published") }
     }
+}
+
+/// Fails if a managed plugin's paths lead to other parts of the host.
+async fn check_confined(managed: Option<&Registration>, on_host: &MountPaths) -> io::Result<()> {
+    let Some(managed) = managed.cloned() else { return Ok(()) };
+    let paths = [on_host.staged.clone(), on_host.published.clone()];
+    tokio::task::spawn_blocking(move || paths.iter().try_for_each(|path| managed.check_confined(path))).await?
 }
 
 /// Never removes recursively: anything left in a mount point would be the volume's data.

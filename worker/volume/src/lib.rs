@@ -10,6 +10,7 @@
 mod copy;
 mod error;
 mod file_system;
+mod hung_mounts;
 mod limits;
 mod mounts;
 mod moves;

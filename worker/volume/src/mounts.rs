@@ -211,11 +211,15 @@ pub(super) fn populate_mounted(data: &Path, spec: &MountSpec, read_only: bool) -
     }
 }
 
+/// Escapes a path as the kernel does in mountinfo.
+pub(super) fn escape_mount_point(path: &Path) -> String {
+    let escapes = [("\\", "\\134"), (" ", "\\040"), ("\t", "\\011"), ("\n", "\\012")];
+    escapes.iter().fold(path.display().to_string(), |path, (from, to)| path.replace(from, to))
+}
+
 /// Returns the volumes that appear in mountinfo.
 fn volumes_in(mountinfo: &str, root: &Path) -> BTreeSet<String> {
-    // Escape the path as the kernel does in mountinfo.
-    let escapes = [("\\", "\\134"), (" ", "\\040"), ("\t", "\\011"), ("\n", "\\012")];
-    let root = escapes.iter().fold(root.display().to_string(), |path, (from, to)| path.replace(from, to));
+    let root = escape_mount_point(root);
     let volume = |line: &str| {
         let directory = line.split(' ').nth(4)?.strip_prefix(&root)?.strip_prefix('/')?;
         directory.strip_suffix(DATA)?.strip_suffix('/').filter(|name| !name.contains('/')).map(str::to_owned)

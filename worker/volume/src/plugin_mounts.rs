@@ -10,7 +10,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io, thread};
 
 use futures_util::future::join_all;
-use nix::mount::{MntFlags, umount2};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -19,6 +18,7 @@ use shoal_plugin::{Plugin, PluginError};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use super::hung_mounts::force_unmount;
 use super::mounts::populate_mounted;
 use super::plugin_records::{if_present, write_link};
 use super::plugin_volumes::within;
@@ -103,7 +103,7 @@ impl Volumes {
         let failed = |source| VolumeError::plugin("error while mounting volume", &volume.name, source);
         match plugin.call::<Mounted>(MOUNT, &json!({ "Name": key.0, "ID": key.1 }), PLUGIN_ATTACH_TIMEOUT).await {
             Ok(Mounted { mountpoint }) if mountpoint.is_absolute() => {
-                set_link(&link, Some(plugin.host_path(&mountpoint))).await?;
+                set_link(&link, Some(checked_host_path(plugin, &mountpoint, &key.0).await?)).await?;
                 self.plugin_mounts().entry(key.clone()).and_modify(|usage| usage.is_mounted = true);
                 Ok(true)
             }
@@ -195,8 +195,10 @@ impl Volumes {
             let probed = mountpoint.clone();
             if timeout(STATFS_TIMEOUT, on_thread(move || rustix::fs::statfs(probed).is_ok())).await.is_err() {
                 tracing::warn!(volume = key.0, container, "a volume does not respond; forcing it to unmount");
-                // The requests are aborted even if the unmount then fails because the mount is busy.
-                let _busy = timeout(STATFS_TIMEOUT, on_thread(move || umount2(&mountpoint, MntFlags::MNT_FORCE))).await;
+                if let Ok(Ok(Err(error))) = timeout(STATFS_TIMEOUT, on_thread(move || force_unmount(&mountpoint))).await
+                {
+                    tracing::warn!(volume = key.0, %error, "the volume stays mounted");
+                }
             }
         };
         join_all(keys.into_iter().map(abort)).await;
@@ -213,6 +215,14 @@ impl Volumes {
     fn plugin_mounts(&self) -> MutexGuard<'_, BTreeMap<MountKey, Usage>> {
         self.shared.plugin_mounts.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+async fn checked_host_path(plugin: Plugin, mountpoint: &Path, volume: &str) -> Result<PathBuf, VolumeError> {
+    let path = plugin.host_path(mountpoint);
+    let check = on_thread(move || plugin.check_confined(&path).map(|()| path));
+    let checked =
+        timeout(VOLUME_MOUNT_TIMEOUT, check).await.map_err(|_| VolumeError::Unresponsive(volume.to_owned()))?;
+    checked.and_then(|path| path).map_err(|error| VolumeError::file("mount", mountpoint, error))
 }
 
 /// An error from the plugin is final. It usually means that the plugin has restarted and does not know the ID.

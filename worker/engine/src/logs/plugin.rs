@@ -29,7 +29,7 @@ use crate::{ContainerRecord, RunState};
 /// One container's stream to its plugin.
 pub(super) struct PluginSink {
     plugins: Plugins,
-    driver: String,
+    pub(super) driver: String,
     /// The FIFO's path as the plugin sees it.
     file: PathBuf,
     /// The description of the container that `StartLogging` takes.
@@ -86,6 +86,7 @@ impl PluginSink {
     pub(super) async fn start(&mut self, plugin: &Plugin) -> io::Result<()> {
         let (fifo, name) = (plugin.host_path(&self.file), plugin.name());
         let start = async {
+            plugin.check_confined(&fifo)?;
             self.stop(plugin).await?;
             DirBuilder::new().recursive(true).mode(0o700).create(fifo.parent().unwrap_or(&fifo))?;
             mknodat(CWD, &fifo, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)?;

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use shoal_fs::chain;
 use shoal_fs::state_file::{self, Durability, unreadable};
-use shoal_plugin::{Capability, PluginError};
+use shoal_plugin::{Capability, PluginError, short_name};
 use shoal_proto::model::{LogAddress, LogConfig, LogDriver, LogFormat, Timestamp};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
@@ -39,7 +39,8 @@ pub(crate) struct Shippers(Mutex<HashMap<String, Running>>);
 #[derive(Debug)]
 struct Running {
     task: JoinHandle<()>,
-    is_plugin: bool,
+    /// The name of the log plugin, if it sends to one.
+    plugin: Option<String>,
 }
 
 impl Engine {
@@ -105,7 +106,11 @@ impl Engine {
     /// Waits, with a timeout, until the plugins have received the logs and unmounted the volumes of the containers that
     /// have exited. A host shutdown calls this before it stops the plugins.
     pub async fn finish_plugin_calls(&self) {
-        let shippers: Vec<_> = self.shippers().extract_if(|_, it| it.is_plugin).map(|(_, it)| it.task).collect();
+        // A plugin that is missing, disabled or dead will not catch up.
+        let available = self.inner.plugins.drivers().borrow().clone();
+        let is_available = |name: &str| available.iter().any(|(_, other)| short_name(other) == short_name(name));
+        let is_awaited = |_: &String, running: &mut Running| running.plugin.as_deref().is_some_and(is_available);
+        let shippers: Vec<_> = self.shippers().extract_if(is_awaited).map(|(_, it)| it.task).collect();
         let calls = async { tokio::join!(join_all(shippers), self.inner.volumes.finish_plugin_unmounts()) };
         if timeout(PLUGIN_SHUTDOWN_WAIT, calls).await.is_err() {
             tracing::warn!("timed out waiting for the log and volume plugins");
@@ -126,9 +131,10 @@ impl Engine {
     }
 
     fn run_shipper(&self, id: &str, shipper: Shipper) {
-        let (mut all, is_plugin) = (self.shippers(), matches!(shipper.sink, Sink::Plugin(_)));
+        let plugin = if let Sink::Plugin(sink) = &shipper.sink { Some(sink.driver.clone()) } else { None };
+        let mut all = self.shippers();
         all.retain(|_, running| !running.task.is_finished());
-        all.insert(id.to_owned(), Running { task: tokio::spawn(shipper.run()), is_plugin });
+        all.insert(id.to_owned(), Running { task: tokio::spawn(shipper.run()), plugin });
     }
 
     fn shippers(&self) -> MutexGuard<'_, HashMap<String, Running>> {

@@ -127,6 +127,22 @@ fn references_are_counted_by_short_name() {
 }
 
 #[test]
+fn a_symbolic_link_cannot_lead_out_of_a_managed_plugin() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().canonicalize().unwrap();
+    let [rootfs, propagated] = ["rootfs", "propagated"].map(|name| root.join(name));
+    for own in [&rootfs, &propagated] {
+        std::fs::create_dir_all(own.join("data")).unwrap();
+        std::os::unix::fs::symlink(&root, own.join("out")).unwrap();
+        std::os::unix::fs::symlink("data", own.join("in")).unwrap();
+    }
+    let plugin = Registration { rootfs, propagated_mount: Some(("/mnt".into(), propagated)), ..registration("disk") };
+    let is_confined = |path: &str| plugin.check_confined(&plugin.host_path(Path::new(path))).is_ok();
+    assert_eq!(["/in", "/new/file", "/mnt/in/new"].map(is_confined), [true; 3]);
+    assert_eq!(["/out", "/out/new/file", "/mnt/out"].map(is_confined), [false; 3]);
+}
+
+#[test]
 fn paths_of_a_managed_plugin_stay_in_its_directories() {
     for (inside, host) in [
         ("/mnt/data", "/plugin/propagated/data"),
