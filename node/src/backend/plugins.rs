@@ -10,6 +10,8 @@ use shoal_api::types::{AuthConfig, Plugin, PluginConfig, PluginPrivilege, Plugin
 use shoal_api::{ApiError, ErrorKind, PluginBackend, PluginPullRequest};
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_image::{Reference, RemotePlugin, StagedPlugin};
+use shoal_plugin::Capability;
+use shoal_proto::model::{LOG_DRIVERS, LogDriver};
 use tokio_util::io::StreamReader;
 
 use super::Daemon;
@@ -117,6 +119,26 @@ impl Daemon {
             Ok(())
         })
         .await
+    }
+
+    /// Refuses a new log driver that is neither built in nor a plugin of any node, because it is probably mistyped.
+    pub(super) async fn check_log_plugin(
+        &self,
+        wanted: Option<&LogDriver>,
+        current: Option<&LogDriver>,
+    ) -> Result<(), ApiError> {
+        let is_new = |driver: &&LogDriver| driver.is_plugin() && current.is_none_or(|it| it.name != driver.name);
+        let Some(LogDriver { name, .. }) = wanted.filter(is_new) else { return Ok(()) };
+        // This node may have a plugin that it has not reported yet.
+        if self.control()?.nodes().await?.iter().any(|view| view.node.description.has_plugin("Log", name))
+            || self.worker.plugins().get(name, Capability::Log).await.is_ok()
+        {
+            return Ok(());
+        }
+        Err(ApiError::invalid_parameter(format!(
+            "unsupported log driver '{name}': use one of {}, or first enable that log plugin on a node",
+            LOG_DRIVERS.join(", ")
+        )))
     }
 
     /// Normalizes the name of a new plugin, and checks that it is free.

@@ -37,6 +37,7 @@ impl ServiceBackend for Daemon {
     ) -> Result<ServiceCreateResponse, ApiError> {
         let control = self.control()?;
         let mut spec = self.convert_service_spec(spec).await?;
+        self.check_log_plugin(spec.task.log_driver.as_ref(), None).await?;
         generate_name_if_empty(&mut spec);
         spec.task.container.pull_credentials = query.registry_auth.as_ref().map(credentials);
         // Old clients expect the daemon to pin the image.
@@ -78,7 +79,9 @@ impl ServiceBackend for Daemon {
         let mut spec = if query.rollback {
             convert::service_spec_lenient(spec).0
         } else {
-            self.convert_service_spec(spec).await?
+            let spec = self.convert_service_spec(spec).await?;
+            self.check_log_plugin(spec.task.log_driver.as_ref(), current.spec.task.log_driver.as_ref()).await?;
+            spec
         };
         spec.task.container.pull_credentials = match (&query.registry_auth, query.registry_auth_from) {
             (Some(auth), _) => Some(credentials(auth)),

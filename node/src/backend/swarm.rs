@@ -161,6 +161,7 @@ impl Daemon {
             external.ca_cert.clone_from(root);
         }
         let spec = convert::cluster_spec(spec, base).map_err(bad_request)?;
+        self.check_log_plugin(spec.log_driver.as_ref(), before.spec.log_driver.as_ref()).await?;
         let signer = Signer::new(&before.root_ca, &spec, Some(control.manager().client_cert_resolver()));
         let change = signer.plan_change(&before.spec, target, now()).await;
         let locks = spec.autolock_managers;

@@ -172,13 +172,17 @@ fn rclone_provides_volumes_to_services_and_containers() {
     let mount =
         format!("type=volume,src=files,dst=/files,volume-driver=rclone:latest,volume-opt=remote={}", remote.display());
     let flags = format!("--mount {mount} --log-driver mock --log-opt url=x --stop-grace-period 1s");
-    swarm.cli_ok(&format!("service create -d --name reader {flags} {image} tail -f /files/inner/note /etc/hostname"));
+    let create = format!("service create -d --name reader {flags} {image} tail -f /files/inner/note /etc/hostname");
+    assert_fails(&swarm.hosts[0], &create, "unsupported log driver 'mock'");
+    let mock = Mock::start(&plugins);
+    wait_until_eq("whether the service is accepted", TIMEOUT, &0, || docker(&swarm.hosts[0], &create).code);
+    assert_fails(&swarm.hosts[0], "service update -d --log-driver mokc reader", "unsupported log driver 'mokc'");
     wait_for("the task lacks a node", TIMEOUT, || {
         let error = swarm.cli_ok("service ps --no-trunc --format {{.Error}} reader");
         if error.contains("missing plugin") { Ok(()) } else { Err(error) }
     });
 
-    let (rclone, mock, host) = (Rclone::start(&plugins), Mock::start(&plugins), &swarm.hosts[1]);
+    let (rclone, host) = (Rclone::start(&plugins), &swarm.hosts[1]);
     swarm.wait_running(0, "reader", 1, &[0]);
     mock.await_log("hello");
     assert_eq!(docker(host, "info --format {{.Plugins.Volume}}").ok(), "[local mock rclone]");
