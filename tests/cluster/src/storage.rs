@@ -12,6 +12,7 @@ use tokio::net::UnixListener;
 use tokio::runtime::Runtime;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::Server;
+use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Response, Status};
 
 use self::csi::controller_server::{Controller, ControllerServer};
@@ -31,7 +32,7 @@ mod csi {
 #[derive(Debug)]
 pub struct Storage {
     state: Arc<Mutex<StorageState>>,
-    _runtime: Runtime,
+    runtime: Runtime,
 }
 
 #[derive(Debug, Default)]
@@ -60,21 +61,37 @@ impl Storage {
     /// Starts a plugin for each host and restarts its daemon with that plugin.
     #[must_use]
     pub fn attach(swarm: &mut Swarm) -> Self {
-        let (runtime, state) = (Runtime::new().expect("failed to create a Tokio runtime"), Arc::default());
-        let directory = swarm.directory().to_owned();
+        let (storage, directory) = (Self::new(), swarm.directory().to_owned());
         for host in &mut swarm.hosts {
-            let socket = directory.join(format!("san{}.sock", host.number));
-            let plugin =
-                Plugin { host: host.number.to_string(), directory: directory.clone(), state: Arc::clone(&state) };
-            let _guard = runtime.enter();
-            let connections =
-                UnixListenerStream::new(UnixListener::bind(&socket).expect("failed to bind the plugin socket"));
-            let server = Server::builder().add_service(ControllerServer::new(plugin.clone()));
-            runtime.spawn(server.add_service(NodeServer::new(plugin)).serve_with_incoming(connections));
+            let socket = storage.serve(&directory, host.number.to_string(), false);
             host.restart_with(format!("--csi-plugin=san={}", socket.display()));
         }
         swarm.wait_ready(swarm.hosts.len());
-        Self { state, _runtime: runtime }
+        storage
+    }
+
+    /// Serves a managed plugin on host 1 that relays its connections to the returned socket. The plugin needs
+    /// `/busybox`, and `directory` at the same path.
+    #[must_use]
+    pub fn behind_relay(directory: &Path) -> (Self, PathBuf) {
+        let storage = Self::new();
+        let socket = storage.serve(directory, "1".to_owned(), true);
+        (storage, socket)
+    }
+
+    fn new() -> Self {
+        Self { state: Arc::default(), runtime: Runtime::new().expect("failed to create a Tokio runtime") }
+    }
+
+    fn serve(&self, directory: &Path, host: String, is_relayed: bool) -> PathBuf {
+        let socket = directory.join(format!("san{host}.sock"));
+        let plugin = Plugin { host, is_relayed, directory: directory.to_owned(), state: Arc::clone(&self.state) };
+        let _guard = self.runtime.enter();
+        let connections =
+            UnixListenerStream::new(UnixListener::bind(&socket).expect("failed to bind the plugin socket"));
+        let server = Server::builder().add_service(ControllerServer::new(plugin.clone()));
+        self.runtime.spawn(server.add_service(NodeServer::new(plugin)).serve_with_incoming(connections));
+        socket
     }
 
     /// Lists each volume with the hosts it is attached to, for example `a@1@2 b`.
@@ -102,6 +119,7 @@ impl Drop for Disk {
 #[derive(Clone)]
 struct Plugin {
     host: String,
+    is_relayed: bool,
     directory: PathBuf,
     state: Arc<Mutex<StorageState>>,
 }
@@ -125,6 +143,11 @@ impl Plugin {
         disk.hosts.insert(host.to_owned(), to);
         disk.hosts.retain(|_, stage| *stage != Stage::Detached);
         Ok(Some(disk.path.clone()))
+    }
+
+    /// Returns the relay that sent a request. The request's paths are in its mount namespace.
+    fn relay<T>(&self, request: &Request<T>) -> Option<i32> {
+        request.extensions().get::<UdsConnectInfo>().filter(|_| self.is_relayed)?.peer_cred?.pid()
     }
 
     fn create_disk(&self, name: &str, capability: &csi::VolumeCapability) -> std::io::Result<Disk> {
@@ -195,13 +218,13 @@ impl Node for Plugin {
     }
 
     async fn node_stage_volume(&self, request: Request<csi::NodeStageVolumeRequest>) -> RpcResult<Nothing> {
-        let request = request.into_inner();
+        let (relay, request) = (self.relay(&request), request.into_inner());
         require_entry(&request.secrets, "key", "open").and(require_entry(
             &request.publish_context,
             "to",
             &self.host,
         ))?;
-        fs::metadata(request.staging_target_path)?;
+        fs::metadata(path_in(relay, &request.staging_target_path))?;
         self.transition(&request.volume_id, &self.host, Stage::Attached, Stage::Staged)?;
         Ok(Nothing {}.into())
     }
@@ -212,22 +235,34 @@ impl Node for Plugin {
     }
 
     async fn node_publish_volume(&self, request: Request<csi::NodePublishVolumeRequest>) -> RpcResult<Nothing> {
-        let target = &request.get_ref().target_path;
+        let (relay, target) = (self.relay(&request), &request.get_ref().target_path);
         if let Some(path) =
             self.transition(&request.get_ref().volume_id, &self.host, Stage::Staged, Stage::Published)?
         {
-            if Path::new(&path).is_dir() { fs::create_dir(target) } else { fs::write(target, "") }?;
-            run_ok("mount", &["--bind", &path, target]);
+            let point = path_in(relay, target);
+            if Path::new(&path).is_dir() { fs::create_dir(point) } else { fs::write(point, "") }?;
+            run_in(relay, "mount", &["--bind", &path, target]);
         }
         Ok(Nothing {}.into())
     }
 
     async fn node_unpublish_volume(&self, request: Request<VolumeAtPath>) -> RpcResult<Nothing> {
         if self.transition(&request.get_ref().volume_id, &self.host, Stage::Published, Stage::Staged)?.is_some() {
-            run_ok("umount", &[&request.get_ref().path]);
+            run_in(self.relay(&request), "umount", &[&request.get_ref().path]);
         }
         Ok(Nothing {}.into())
     }
+}
+
+fn path_in(relay: Option<i32>, path: &str) -> String {
+    relay.map_or_else(|| path.to_owned(), |pid| format!("/proc/{pid}/root{path}"))
+}
+
+fn run_in(relay: Option<i32>, program: &str, arguments: &[&str]) {
+    match relay.map(|pid| format!("--mount=/proc/{pid}/ns/mnt")) {
+        Some(namespace) => run_ok("nsenter", &[&[namespace.as_str(), "/busybox", program], arguments].concat()),
+        None => run_ok(program, arguments),
+    };
 }
 
 fn capabilities_response(numbers: &[i32]) -> Response<Capabilities> {

@@ -1,4 +1,4 @@
-//! Managed plugins: Debian's rclone packaged as a volume plugin, and a mock log plugin.
+//! Managed plugins: Debian's rclone packaged as a volume plugin, and mock CSI and log plugins.
 
 #![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
 
@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
-use shoal_cluster_tests::{Client, Engine, Host, Swarm, run, run_ok, wait_for, wait_until_eq};
+use shoal_cluster_tests::{Client, Engine, Host, Storage, Swarm, run, run_ok, wait_for, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/managed_plugins");
@@ -154,6 +154,45 @@ fn rclone_serves_volumes_through_restarts_and_an_upgrade() {
     crate::cleanup::cleanup(&swarm, &swarm.hosts[0]).ok();
     assert!(plugin_mounts(&swarm.hosts[0]) == 0 && !swarm.hosts[0].exec_root().exists());
     assert_eq!(read("run0"), "0\n");
+}
+
+#[test]
+fn a_csi_plugin_provides_cluster_volumes() {
+    let mut swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    let [directory, disks, key] = ["san", "disks", "key"].map(|name| swarm.directory().join(name));
+    fs::create_dir_all(directory.join("rootfs")).and_then(|()| fs::create_dir(&disks)).unwrap();
+    fs::copy("/bin/busybox", directory.join("rootfs/busybox")).unwrap();
+    run_ok("cc", &["-static", "-o", &directory.join("rootfs/relay").to_string_lossy(), &format!("{SOURCES}/relay.c")]);
+    let (storage, socket) = Storage::behind_relay(&disks);
+    let config = json!({
+        "entrypoint": ["/relay", socket],
+        "interface": {"socket": "csi.sock", "types": ["docker.csicontroller/1.0", "docker.csinode/1.0"]},
+        "mounts": [{"source": disks, "destination": disks, "type": "bind"}],
+        "propagatedMount": "/data/published"
+    });
+    fs::write(directory.join("config.json"), config.to_string()).and_then(|()| fs::write(&key, "open")).unwrap();
+    swarm.cli_ok(&format!("plugin create san {}", directory.display()));
+    swarm.cli_ok("plugin enable san");
+
+    swarm.cli_ok(&format!("secret create san-key {}", key.display()));
+    swarm.cli_ok("volume create -d san --secret key=san-key --type mount data");
+    let mount = "type=cluster,src=data,dst=/data";
+    swarm.cli_ok(&format!("service create -d --name db --stop-signal KILL --mount {mount} {image} sleep 1d"));
+    swarm.exec_in_task("db", 0, "echo kept > /data/file").ok();
+    assert_eq!(fs::read_to_string(disks.join("disk-data/file")).unwrap(), "kept\n");
+    refused(&swarm, "plugin disable san", "is in use");
+
+    swarm.hosts[0].kill();
+    swarm.hosts[0].start_daemon();
+    swarm.wait_ready(1);
+    assert_eq!(swarm.exec_in_task("db", 0, "cat /data/file").ok(), "kept");
+    swarm.cli_ok("service rm db");
+    wait_until_eq("the volume's attachments", TIMEOUT, &"data", || storage.attachments());
+    swarm.cli_ok("plugin disable san");
+    swarm.cli_ok("plugin rm san");
+    assert!(plugin_mounts(&swarm.hosts[0]) == 0 && disks.join("disk-data/file").exists());
 }
 
 /// Writes the directory of the mock log plugin, which sees the directory `out` beside it as `/out`.
