@@ -33,7 +33,8 @@ pub(super) fn choose(context: &SourceContext<'_>) -> Vec<(NodeId, ImageSource)> 
         return Vec::new();
     }
     let mut chooser = Chooser::new(context);
-    for (_, node, request) in requests().filter(|(.., request)| request.source == Some(ImageSource::Registry)) {
+    let downloading = requests().filter(|(.., request)| request.source == Some(ImageSource::Registry));
+    for (_, node, request) in downloading.filter(|(_, node, _)| node.address.is_some()) {
         let downloads = chooser.downloads.entry(&node.platform).or_default();
         downloads.all += 1;
         downloads.stalled += usize::from(request.reported.is_stalled);
@@ -101,7 +102,7 @@ impl<'a> Chooser<'a> {
             None
         } else if may_use_registry {
             // Waiting for another node's download is pointless if it could not be fetched from there.
-            self.use_registry(&node.platform, has_tried_enough || self.is_blocked)
+            self.use_registry(node, has_tried_enough || self.is_blocked)
         } else {
             Some(ImageSource::Nowhere)
         }
@@ -121,12 +122,13 @@ impl<'a> Chooser<'a> {
     }
 
     /// Allows one download, and a second if one stalls. From the second failure on, each doubles the limit, so that a
-    /// registry that is down does not make many nodes time out one after another.
-    fn use_registry(&mut self, platform: &'a Platform, is_unlimited: bool) -> Option<ImageSource> {
-        let downloads = self.downloads.entry(platform).or_default();
+    /// registry that is down does not make many nodes time out one after another. The download of a node that does not
+    /// listen for its peers does not count, because waiting for it would help no other node.
+    fn use_registry(&mut self, node: &'a NodeImages, is_unlimited: bool) -> Option<ImageSource> {
+        let downloads = self.downloads.entry(&node.platform).or_default();
         let limit = 2_usize.saturating_pow(self.context.image.registry_failures.saturating_sub(1));
         (is_unlimited || downloads.all.saturating_sub(downloads.stalled.min(1)) < limit).then(|| {
-            downloads.all += 1;
+            downloads.all += usize::from(node.address.is_some());
             ImageSource::Registry
         })
     }

@@ -24,11 +24,15 @@ fn linux(architecture: &str) -> Platform {
 }
 
 fn connect(host: &mut Host, number: u64, architecture: &str) {
+    connect_at(host, number, architecture, Some(format!("w{number}:2377")));
+}
+
+fn connect_at(host: &mut Host, number: u64, architecture: &str, peer_address: Option<String>) {
     let description = Box::new(NodeDescription {
         hostname: format!("w{number}"),
         platform: linux(architecture),
         format_version: FormatVersion::CURRENT,
-        peer_address: Some(format!("w{number}:2377")),
+        peer_address,
         ..description()
     });
     let (node, session, observed_address) = (worker(number), SessionId(100 + number), IpAddr::from([10, 0, 0, 2]));
@@ -111,6 +115,14 @@ fn a_stall_allows_a_second_download_but_no_third() {
     let second = (1..3).find(|number| answer(&host, *number) == "registry").unwrap();
     report(&mut host, second, &[], Some(stalled));
     assert_eq!(answer(&host, 3 - second), "wait");
+}
+
+#[test]
+fn no_node_waits_for_the_download_of_one_that_does_not_listen() {
+    let mut host = swarm(4, ServiceMode::Global);
+    (0..2).for_each(|number| connect_at(&mut host, number, "x86_64", None));
+    (0..4).for_each(|number| ask(&mut host, number));
+    assert_eq!([0, 1, 2, 3].map(|number| answer(&host, number)), ["registry", "registry", "registry", "wait"]);
 }
 
 #[test]
