@@ -108,7 +108,7 @@ fn place_by_volume_affinity<'a>(
     else {
         return false;
     };
-    if let Some(reason) = affinity.wait_for_move(tables, task) {
+    if let Some(reason) = affinity.wait_for_move(tables, task).or_else(|| affinity.wait_for_stop(tables, task)) {
         set_error(task, reason, plan);
         return true;
     }

@@ -6,12 +6,14 @@
 //!
 //! A move that holds the slot overrides all this: the task may run only on the move's home, even if that is drained.
 
-use shoal_proto::model::{Mount, MountKind, Move, MovePhase, MoveSubject, Node, NodeId, Service, Task, TaskSpec};
+use shoal_proto::model::{
+    Mount, MountKind, Move, MovePhase, MoveSubject, Node, NodeId, Service, Task, TaskSpec, TaskState,
+};
 
 use super::filter_reasons::FilterReason;
 use super::volume_name;
 use crate::reconcile::constraint::display_name;
-use crate::reconcile::predicates::{is_stopped, node_name};
+use crate::reconcile::predicates::{accepts_tasks, is_stopped, is_stopping, node_name};
 use crate::store::{Slot, Tables};
 
 /// The service label that sets whether tasks wait for the node that has their volumes: `true` or `false`.
@@ -66,6 +68,22 @@ impl<'a> VolumeAffinity<'a> {
         } else {
             is_fenced.then(|| self.explain("that node has not cleaned up after a move"))
         }
+    }
+
+    /// Explains why the task must not start yet if an earlier one is still stopping on its volume. That happens when a
+    /// node returns whose task was given up.
+    pub(super) fn wait_for_stop(&self, tables: &Tables, task: &Task) -> Option<String> {
+        if task.desired <= TaskState::Ready || !accepts_tasks(self.node) {
+            return None;
+        }
+        let mut tasks = tables.slot_tasks((task.service, Slot::of(task))).into_iter();
+        let earlier = tasks.find(|other| other.node == Some(self.node.id) && is_stopping(tables, other))?;
+        Some(format!(
+            "its volume {} is on {}: waiting for task {} to stop",
+            self.volume,
+            display_name(self.node),
+            earlier.id
+        ))
     }
 
     /// Returns whether the task goes to its node despite this rejection. A failed move restarts what it stopped.
