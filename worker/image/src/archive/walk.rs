@@ -183,7 +183,11 @@ pub(crate) fn describe(handle: impl AsFd, stat: &Stat, path: Vec<u8>) -> Result<
 /// Reads the attributes that mean the same on another host, sorted. Security labels, for example, do not.
 fn portable_xattrs(handle: impl AsFd) -> Result<Xattrs, Errno> {
     let path = descriptor_path(&handle);
-    let names = read_sized(|buffer| rustix::fs::listxattr(&path, buffer))?.unwrap_or_default();
+    let names = match read_sized(|buffer| rustix::fs::listxattr(&path, buffer)) {
+        // Some FUSE file systems, such as rclone's, answer this way because they have no attributes.
+        Err(Errno::IO) if rustix::fs::fstatfs(&handle)?.f_type == FUSE_SUPER_MAGIC => Vec::new(),
+        names => names?.unwrap_or_default(),
+    };
     let prefixes: [&[u8]; 3] = [b"security.capability", b"system.posix_acl_", b"user."];
     let is_portable = |key: &&[u8]| is_allowed_xattr(key) && prefixes.iter().any(|prefix| key.starts_with(prefix));
     let mut xattrs = Vec::new();
@@ -261,3 +265,5 @@ pub(super) fn is_kernel_file_system(handle: impl AsFd) -> Result<bool, Errno> {
 
 /// The kernel's size limit for a list of attribute names and for one value.
 const XATTR_BYTES_MAX: usize = 64 << 10;
+/// See statfs(2).
+const FUSE_SUPER_MAGIC: rustix::fs::FsWord = 0x6573_5546;
