@@ -291,6 +291,10 @@ pub(super) fn test_reply_hooks(scratch: &mut Namespace, use_egress_hook: bool) -
         match tables.iter().try_for_each(|table| commit(&mut scratch.firewall, table)) {
             Ok(()) => Ok(true),
             Err(failure) if matches!(failure.error.raw_os_error(), Some(EOPNOTSUPP | ENOENT | EINVAL)) => Ok(false),
+            // Newer kernels forbid rules that rewrite packets in a namespace that a user namespace owns.
+            Err(failure) if hook == ReplyHook::Nftables && failure.error.kind() == ErrorKind::PermissionDenied => {
+                Ok(false)
+            }
             Err(failure) => Err(failure.error),
         }
     };
