@@ -145,11 +145,15 @@ fn check_build(host: &Host, image: &str) {
 fn check_service(host: &Host, image: &str) {
     sh(host, &format!("docker swarm init --advertise-addr {}; echo hush | docker secret create key -", host.address()));
     let secret = "--secret source=key,uid=1000,gid=1000,mode=0400 --user guest --stop-grace-period 0s";
-    sh(host, &format!("docker service create -d --name reader {secret} {image} sleep 1d"));
+    let serve = "httpd -f -p 8000 -h /tmp";
+    sh(host, &format!("docker service create -d --name reader -p 8081:8000 {secret} {image} {serve}"));
     let task = wait_for("the task runs", LIMIT, || {
         let id = sh(host, "docker ps -q --filter name=reader");
         if id.is_empty() { Err(sh(host, "docker service ps --no-trunc reader")) } else { Ok(id) }
     });
     let seen = sh(host, &format!("docker exec {task} sh -c 'cat /run/secrets/key; {PRINT_MAPS}'"));
     assert_eq!(seen, format!("hush\n{MAPS}"));
+    sh(host, &format!("docker exec -u root {task} sh -c 'echo balanced > /tmp/index.html'"));
+    let response = || host.get(&host.address(), 8081).unwrap_or_else(|error| error).trim().to_owned();
+    wait_until_eq("the response through the routing mesh", LIMIT, &"balanced", response);
 }
