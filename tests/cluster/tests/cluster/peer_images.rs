@@ -52,6 +52,8 @@ fn wait_tasks(swarm: &Swarm, service: &str, id: &str, count: usize) -> BTreeSet<
 fn a_built_image_runs_on_every_node_without_a_registry() {
     let swarm = Swarm::unjoined(4);
     let manager = &swarm.hosts[0];
+    // Makes each lookup of Docker Hub fail at once, even if the name server's address lies in an overlay subnet.
+    run(manager.command("ip").args(["rule", "add", "dport", "53", "unreachable"]), TIMEOUT).ok();
     swarm.cli_ok(&format!("swarm init --advertise-addr {}", manager.address()));
     let first = build(&swarm, "app", "1");
     let created =
