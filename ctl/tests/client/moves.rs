@@ -22,7 +22,7 @@ fn daemon(phases: &'static [&'static str]) -> FakeDaemon {
             let poll = polls.fetch_add(1, Ordering::Relaxed).min(phases.len() - 1);
             ok(json!([status(phases[poll], poll)]))
         }
-        "/nodes/host1" => ok(json!({"ID": "node1", "Spec": {"Availability": "active"}})),
+        "/nodes/host1" => ok(json!({"ID": "node1", "Spec": {"Role": "worker", "Availability": "active"}})),
         "/shoal/nodes/node1/move-volumes" => ok(json!([status("checking", 0)])),
         _ => ok(status("checking", 0)),
     })
