@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 static void quit(int number) {
+    (void)number;
     _exit(0);
 }
 

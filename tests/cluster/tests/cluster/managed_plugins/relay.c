@@ -9,15 +9,16 @@
 #include <unistd.h>
 
 static void quit(int number) {
+    (void)number;
     _exit(0);
 }
 
 static void relay(int client, const char *path) {
-    struct sockaddr_un address = {AF_UNIX};
+    struct sockaddr_un address = {.sun_family = AF_UNIX};
     strncpy(address.sun_path, path, sizeof address.sun_path - 1);
     int server = socket(AF_UNIX, SOCK_STREAM, 0);
     if (connect(server, (struct sockaddr *)&address, sizeof address)) return;
-    struct pollfd ends[2] = {{client, POLLIN}, {server, POLLIN}};
+    struct pollfd ends[2] = {{.fd = client, .events = POLLIN}, {.fd = server, .events = POLLIN}};
     char buffer[4096];
     while (poll(ends, 2, -1) > 0) {
         int from = ends[0].revents ? 0 : 1;
@@ -27,6 +28,7 @@ static void relay(int client, const char *path) {
 }
 
 int main(int count, char **arguments) {
+    if (count < 2) return 2;
     signal(SIGTERM, quit);
     signal(SIGCHLD, SIG_IGN);
     struct sockaddr_un address = {AF_UNIX, "/run/docker/plugins/csi.sock"};
