@@ -92,3 +92,6 @@ pub(crate) const DEVICE_DIRECTORY_ENTRIES_MAX: usize = 30_000;
 pub(crate) const CDI_SPEC_BYTES_MAX: u64 = 8 << 20;
 /// The size of an `/etc/hosts` that is updated while its container runs. The container can write to the file.
 pub(crate) const HOSTS_FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// How long a move waits for an exit that the container's owner has seen to be recorded. That normally takes microseconds.
+pub(crate) const MOVE_EXIT_TIMEOUT: Duration = Duration::from_secs(5);

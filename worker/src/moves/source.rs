@@ -118,6 +118,7 @@ impl Mover {
                 Command::FinalPass => {
                     let mut is_stopped = transfer.is_stopped.subscribe();
                     unless_cancelled(&transfer.cancel, is_stopped.wait_for(|stopped| *stopped)).await??;
+                    engine.wait_for_move_exits(&self.content(&assignment.subject)).await;
                     self.final_state(assignment, &manifest)?;
                     Pass::Final
                 }

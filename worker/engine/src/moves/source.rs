@@ -11,6 +11,7 @@ use std::sync::Arc;
 use shoal_image::Platform;
 use shoal_proto::model::{MoveId, MoveSubject, container_id};
 use shoal_volume::VolumeLock;
+use tokio::time::timeout;
 
 use super::manifest::ContainerDescription;
 use super::{
@@ -18,6 +19,7 @@ use super::{
 };
 use crate::engine::Inner;
 use crate::index::Entry;
+use crate::limits::MOVE_EXIT_TIMEOUT;
 use crate::{ContainerError, ContainerRecord, Engine, MountPoint, Owner, RunState};
 
 impl Engine {
@@ -60,6 +62,17 @@ impl Engine {
         self.blocking(move |inner| inner.fence(id, subject, &content)).await?;
         drop(lock);
         self.stop_fenced(&container).await
+    }
+
+    /// Waits briefly until the containers that use the content are recorded as stopped. An owner learns of an exit
+    /// just before the container's state changes.
+    pub async fn wait_for_move_exits(&self, content: &MoveContent) {
+        for user in content.users().iter() {
+            if let Some(mut state) = self.inner.index.watch(user) {
+                // If the time runs out, `final_state` names the container.
+                let _ = timeout(MOVE_EXIT_TIMEOUT, state.wait_for(|state| !state.is_running())).await;
+            }
+        }
     }
 
     /// Fails unless the content is fenced, nothing can write to it, and it is still as described by `sent`.
