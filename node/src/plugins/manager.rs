@@ -53,7 +53,7 @@ struct Slot {
     lock: Arc<Mutex<bool>>,
 }
 
-/// What a supervising thread does next.
+/// The next step of the thread that supervises a plugin.
 enum Next {
     AwaitExit,
     /// Holds how long the plugin ran.

@@ -1,4 +1,4 @@
-//! The values of `plugin set`. Only what the user has set is stored, so an upgrade brings the new defaults. No I/O.
+//! The values of `plugin set`. Only user-set values are stored, so an upgrade applies the new defaults. No I/O.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;

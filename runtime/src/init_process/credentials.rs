@@ -26,8 +26,8 @@ pub(crate) fn own_capabilities() -> CapabilitySet {
         .map_or(CapabilitySet::EMPTY, |sets| CapabilitySet::from_bits(sets.permitted.bits()))
 }
 
-/// Does what needs the host's `/proc` or its root user, before any namespace is entered. The rlimits are only raised,
-/// because low ones would hinder the setup.
+/// Applies the settings that need the host's `/proc` or its root user, before any namespace is entered. The rlimits are
+/// only raised, because low ones would hinder the setup.
 pub(super) fn use_host_privileges(process: &ProcessPlan) -> Result<(), StartFailure> {
     // The keyring counts against the quota of its creator, which is small except for the host's root.
     match (!process.options.keeps_keyring).then(sys::new_session_keyring) {

@@ -113,7 +113,7 @@ pub(super) fn check_root_mappings(field: &str, mappings: &IdMappings) -> Result<
     }
 }
 
-/// Applies the kernel's rules, whose own error would not say which one is broken.
+/// Validates ID mappings by the kernel's rules, because the kernel's EINVAL does not name the problem.
 pub(super) fn check_mappings(field: &str, mappings: &IdMappings) -> Result<(), Failure> {
     for ranges in [&mappings.uids, &mappings.gids] {
         if !(1..=ID_RANGES_MAX).contains(&ranges.len()) {

@@ -51,7 +51,7 @@ pub struct CoreLimits {
     pub lease_stop: Duration,
     /// How long a task waits for a leader that can name a source for its image, before it uses the registry.
     pub leader_wait: Duration,
-    /// How long a task waits for a source before its status says so.
+    /// How long a task waits for the leader to choose its image source before its status reports the wait.
     pub source_notice: Duration,
     /// How long a pull may make no progress before it is reported as stalled.
     pub pull_stall: Duration,

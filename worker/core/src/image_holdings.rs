@@ -9,7 +9,7 @@ use shoal_proto::model::{AssignmentSet, HeldImage, ImageDigest, Platform, REPORT
 pub(crate) struct Holdings {
     /// Newest first.
     images: Vec<(ImageDigest, HeldImage)>,
-    /// Tasks can use these images, but the leader is not told about them.
+    /// Images that local tasks can use but that cannot be served to peers. They are not reported to the leader.
     pub(crate) unservable: BTreeSet<ImageDigest>,
     /// The selection that was last sent in this session.
     reported: Option<BTreeMap<ImageDigest, HeldImage>>,

@@ -149,7 +149,7 @@ impl Volumes {
         }
     }
 
-    /// Unmounts what a previous daemon mounted for containers that have exited since.
+    /// Unmounts the plugin volumes of containers that exited while no daemon was running.
     pub(super) fn release_unused_plugin_mounts(&self) {
         self.links().into_iter().for_each(|key| self.unmount_in_background(key));
     }

@@ -162,8 +162,8 @@ impl MoveChange<'_> {
         self.next.holds_slot = self.next.holds_slot && self.must_hold_slot();
     }
 
-    /// A move that failed holds its slot until a task runs on the data again. On a drained source it goes on holding it,
-    /// because the drain would start the task elsewhere without the data.
+    /// A failed move pins its slot to the node with the volumes until a task runs there again. On a drained source the
+    /// slot stays pinned, because the drain would start the task elsewhere without the data.
     fn must_hold_slot(&self) -> bool {
         let (tables, home) = (self.tables, self.next.home);
         let service = self.next.subject.slot().and_then(|(service, _)| tables.service(service));

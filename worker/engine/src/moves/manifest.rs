@@ -12,7 +12,7 @@ use shoal_volume::VolumeDefinition;
 
 use crate::{ContainerSpec, ExitInfo};
 
-/// What a move takes from this host.
+/// The container or volumes that a move copies from this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MoveContent {
     /// The container with this ID, which has no owner, with its writable layer, log and volumes.
