@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Lints the Python files and the shell and C files listed below, and checks the dependencies against deny.toml.
-# Clippy covers Rust as part of the build.
+# Lints the Python and JavaScript files and the shell and C files listed below, and checks the dependencies against
+# deny.toml. Clippy covers Rust as part of the build.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -11,6 +11,9 @@ if [ ! -x "$tools/bin/mypy" ]; then
 fi
 "$tools/bin/ruff" check --quiet --no-cache --line-length 120 tests
 "$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/cache" tests/formats/recorder
+npm --prefix ctl/ui ci --ignore-scripts --no-audit --no-fund --loglevel error
+npm --prefix ctl/ui run --silent lint
+npm --prefix ctl/ui run --silent typecheck
 # Add new shell and C files here; the older ones predate these checks.
 shellcheck deploy/sandbox.sh tests/{run,upgrade}.sh tests/scripts/{build-commit,install-packages,lint,quick-filter}.sh \
     deploy/package.sh deploy/package/{install.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh \

@@ -40,7 +40,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/tidy has two parents")
 }
 
-/// Returns every Rust file in the workspace, excluding `target` and hidden directories.
+/// Returns every Rust file in the workspace, excluding `target`, `node_modules` and hidden directories.
 ///
 /// # Panics
 /// Panics if a directory or file cannot be read.
@@ -53,7 +53,7 @@ pub fn workspace_sources() -> Vec<Source> {
         for entry in fs::read_dir(&directory).expect("failed to read the directory") {
             let path = entry.expect("failed to read the directory entry").path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-            if path.is_dir() && name != "target" && !name.starts_with('.') {
+            if path.is_dir() && name != "target" && name != "node_modules" && !name.starts_with('.') {
                 directories.push(path);
             } else if name.ends_with(".rs") {
                 let text = fs::read_to_string(&path).expect("failed to read the file");
