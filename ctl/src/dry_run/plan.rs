@@ -1,4 +1,5 @@
-//! `shoal plan`: previews the effect of `service create`, `service update`, a node drain or node failures.
+//! `shoal plan`: previews the effect of `service create`, `service update`, a node drain or activation, or node
+//! failures.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,9 @@ use crate::transport::Client;
 #[derive(Args, Debug)]
 #[command(mut_arg("image_and_command", |image| image.required(false)))]
 pub(crate) struct PlanArgs {
+    /// Preview what happens to the tasks if this node is activated
+    #[arg(long, value_name = "node")]
+    activate: Vec<String>,
     /// Preview the service whose JSON spec is in this file (use "-" for STDIN)
     #[arg(long, value_name = "file", conflicts_with = "image_and_command")]
     file: Option<PathBuf>,
@@ -41,8 +45,9 @@ pub(crate) struct PlanArgs {
 /// Returns exit code 1 if any task would end up not running.
 pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
     let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
-    let request = PlanRequest { spec: args.spec(client).await?, drain: args.drain, lose: args.lose };
-    let response: Value = client.post("/shoal/plan", ACTION).json(&request).fetch().await?;
+    let spec = args.spec(client).await?;
+    let request = PlanRequest { spec, drain: args.drain, lose: args.lose, activate: args.activate };
+    let response = request_plan(client, &request).await?;
     let result: Forecast = decode_for_display(response.clone(), ACTION)?;
     match inspection {
         Some(inspection) => print_formatted(&inspection.render(&[response])?)?,
@@ -50,6 +55,19 @@ pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
     }
     let all_run = result.whole && result.services.iter().all(|service| service.waiting.is_empty());
     Ok(if all_run { EXIT_SUCCESS } else { EXIT_FAILED })
+}
+
+/// Returns the daemon's plan for a change.
+pub(crate) async fn request_plan(client: &Client, request: &PlanRequest) -> Result<Value, Error> {
+    let mut result = client.post("/shoal/plan", ACTION).json(request).fetch().await;
+    // A manager of an earlier release ignores `Activate`, which leaves an empty request.
+    if let Err(Error::Api { message, .. }) = &mut result
+        && !request.activate.is_empty()
+        && message.starts_with("nothing to plan")
+    {
+        *message = "this manager or the leader is too old to plan an activation: upgrade the managers".to_owned();
+    }
+    result
 }
 
 impl PlanArgs {

@@ -15,7 +15,7 @@ use super::validation::{ValidationError, nanoseconds};
 /// Fails if the service spec is invalid.
 pub fn what_if(request: types::PlanRequest) -> Result<WhatIf, ValidationError> {
     let spec = request.spec.map(service_spec).transpose()?.map(Box::new);
-    Ok(WhatIf { spec, drain: request.drain, lose: request.lose })
+    Ok(WhatIf { spec, drain: request.drain, lose: request.lose, activate: request.activate })
 }
 
 /// Converts a dry-run result to its API form.

@@ -17,6 +17,10 @@ pub struct WhatIf {
     pub drain: Vec<Reference>,
     /// Nodes that fail simultaneously.
     pub lose: Vec<Reference>,
+    /// Nodes to activate. It must be the only part of the change: an older leader ignores this field, and then refuses
+    /// the empty request instead of planning half of it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub activate: Vec<Reference>,
 }
 
 /// The predicted result of a change, assuming that nothing else changes and that every scheduled task runs.

@@ -120,8 +120,13 @@ fn evacuation_warnings(tables: &Tables, what_if: &WhatIf) -> Result<Vec<String>,
 
 /// Applies the change with the same validation as a real request. Returns notes for the user.
 fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Result<Vec<String>, ControlError> {
-    if what_if.spec.is_none() && what_if.drain.is_empty() && what_if.lose.is_empty() {
-        let text = "nothing to plan: specify a service spec, nodes to drain, or nodes to lose";
+    let has_other_parts = what_if.spec.is_some() || !what_if.drain.is_empty() || !what_if.lose.is_empty();
+    if !has_other_parts && what_if.activate.is_empty() {
+        let text = "nothing to plan: specify a service spec, or nodes to drain, activate or lose";
+        return Err(ControlError::new(ControlErrorKind::Invalid, text));
+    }
+    if has_other_parts && !what_if.activate.is_empty() {
+        let text = "the activation of nodes cannot be planned together with other changes: plan it separately";
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
     let mut notes = Vec::new();
@@ -136,9 +141,11 @@ fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Resu
         }
     }
     notes.extend(evacuation_warnings(sandbox.tables(), what_if)?);
-    for reference in &what_if.drain {
+    let drained = what_if.drain.iter().map(|reference| (reference, Availability::Drain));
+    let activated = what_if.activate.iter().map(|reference| (reference, Availability::Active));
+    for (reference, availability) in drained.chain(activated) {
         let node = find_node(sandbox.tables(), reference)?;
-        let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
+        let spec = NodeSpec { availability, ..node.spec.clone() };
         let request = ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec };
         write(&mut sandbox.pending_state, &mut sandbox.random, members, request)?;
     }

@@ -123,7 +123,7 @@ impl Fixture {
     fn plan(&mut self, words: &Words<'_>) -> Result<String, String> {
         let spec = if words.name == "-" { None } else { Some(Box::new(service_spec(words)?)) };
         let nodes = |key: &str| words.all(key).iter().map(|node| (*node).to_owned()).collect();
-        let what_if = WhatIf { spec, drain: nodes("drain"), lose: nodes("lose") };
+        let what_if = WhatIf { spec, drain: nodes("drain"), lose: nodes("lose"), ..WhatIf::default() };
         self.pending_state.prepare();
         let tables = self.pending_state.tables();
         let result = dry_run::plan(tables, &dry_run_output::members(tables), self.now, &what_if);

@@ -82,6 +82,20 @@ fn plan_simulates_an_update_to_completion() {
 }
 
 #[test]
+fn plan_starts_pending_tasks_on_an_activated_node() {
+    let mut host = Host::swarm();
+    let mut known = (**host.plane.tables().node(node()).unwrap()).clone();
+    known.spec.availability = Availability::Drain;
+    host.request(ControlRequest::UpdateNode { node: node(), version: known.meta.version, spec: known.spec }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(hungry(2)) }).unwrap();
+    let forecast = plan(&mut host, WhatIf { activate: vec![node().to_string()], ..WhatIf::default() });
+    let service = &forecast.services[0];
+    assert_eq!((service.before, service.after, service.waiting.len()), (0, 2, 0));
+    assert_eq!(service.tasks.iter().map(|task| task.change).collect::<Vec<_>>(), [TaskChange::Starts; 2]);
+    assert_eq!(host.plane.tables().node(node()).unwrap().spec.availability, Availability::Drain);
+}
+
+#[test]
 fn plan_rejects_invalid_changes() {
     let mut host = Host::swarm();
     let rejected =
@@ -89,6 +103,8 @@ fn plan_rejects_invalid_changes() {
     assert_eq!(rejected(&mut host, WhatIf::default()).kind, ControlErrorKind::Invalid);
     let unknown = WhatIf { lose: vec!["nobody".to_owned()], ..WhatIf::default() };
     assert_eq!(rejected(&mut host, unknown).kind, ControlErrorKind::NotFound);
+    let mixed = WhatIf { activate: vec![node().to_string()], ..with_spec(hungry(1)) };
+    assert!(rejected(&mut host, mixed).message.contains("plan it separately"));
     let mut spec = hungry(1);
     spec.task.container.image.clear();
     assert_eq!(rejected(&mut host, with_spec(spec)).kind, ControlErrorKind::Invalid);

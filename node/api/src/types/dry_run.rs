@@ -18,6 +18,9 @@ pub struct PlanRequest {
     /// Nodes that fail simultaneously.
     #[serde(skip_serializing_if = "unset")]
     pub lose: Vec<String>,
+    /// Nodes to activate. It cannot be combined with the other parts.
+    #[serde(skip_serializing_if = "unset")]
+    pub activate: Vec<String>,
 }
 
 /// The response to `POST /shoal/plan`: the predicted result, assuming that nothing else changes and that every
