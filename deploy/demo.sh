@@ -2,7 +2,18 @@
 # The main job on one machine: a swarm of three hosts in network namespaces runs a replicated web service, is scaled,
 # updated, loses a host and gets it back. Installs what it needs (as root, on Debian 12 or Ubuntu with Rust), takes down
 # all it made, also on Ctrl-C.
+# With --keep, it instead starts a small stack and the dashboard, and leaves them running until Ctrl-C (demo/keep.sh).
+# SHOAL_BIN_DIR names a directory with shoald, shoal and shoal-runtime, to use instead of building them.
 set -euo pipefail
+case "$#:$*" in
+0:) keep=false ;;
+1:--keep) keep=true ;;
+*) echo "usage: $0 [--keep]" >&2; exit 2 ;;
+esac
+bin=${SHOAL_BIN_DIR:+$(realpath -m "$SHOAL_BIN_DIR")}
+for program in ${bin:+shoald shoal shoal-runtime}; do
+    [ -x "$bin/$program" ] || { echo "SHOAL_BIN_DIR: $bin has no $program; unset it to build Shoal" >&2; exit 1; }
+done
 cd "$(dirname "$0")/.."
 
 say() { printf '\n\033[1m== %s\033[0m\n' "$*"; }
@@ -12,15 +23,19 @@ missing=()
 for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry ip:iproute2 curl:curl; do
     command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
+if $keep && { ! command -v busybox || ldd "$(command -v busybox)"; } >/dev/null 2>&1; then missing+=(busybox-static); fi
 if [ ${#missing[@]} -gt 0 ]; then
     say "installing ${missing[*]}"
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 fi
 
-say "building (the first time it takes about ten minutes on two processors)"
-cargo build --release --locked --bin shoald --bin shoal --bin shoal-runtime
-bin=$PWD/target/release
+if [ -z "$bin" ]; then
+    say "building (the first time it takes about ten minutes on two processors)"
+    cargo build --release --locked --bin shoald --bin shoal --bin shoal-runtime
+    bin=$PWD/target/release
+fi
+if $keep; then exec deploy/demo/keep.sh "$bin"; fi
 
 tag=shoaldemo$$
 work=$(mktemp -d "/tmp/$tag.XXXXXX")

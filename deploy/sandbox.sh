@@ -18,7 +18,7 @@ fail() {
 
 usage() {
     cat >&2 <<USAGE
-Usage: $0 up                    start the hosts and the registry
+Usage: $0 up [OPTION...]        start the hosts and the registry; shoald gets the options
        $0 exec HOST COMMAND...  run a command on host1, host2 or host3
        $0 cut HOST              disconnect a host from the network
        $0 heal HOST             reconnect it
@@ -75,7 +75,7 @@ start_host() {
     start "$1" unshare --uts sh -c 'echo "$0" >/proc/sys/kernel/hostname && exec "$@"' "$1" \
         shoald --data-root "$state/$1/data" --exec-root "$state/$1/exec" --pidfile "$state/$1.pid" \
         --host "unix://$state/$1.sock" --group '' --config-file /dev/null --cgroup-parent "/$name/$1" \
-        --insecure-registry "$registry"
+        --insecure-registry "$registry" "${@:2}"
 }
 
 up() {
@@ -84,14 +84,14 @@ up() {
         command -v "$program" >/dev/null || fail "$program is not on the PATH; see docs/getting-started.md"
     done
     if ldd "$(command -v busybox)" >/dev/null 2>&1; then fail "busybox must be static; install busybox-static"; fi
-    mkdir -m 700 "$state" 2>/dev/null || fail "$state exists; remove the sandbox with: $0 down"
+    mkdir -m 700 "$state" 2>/dev/null || fail "$state exists; remove the sandbox with: ${SHOAL_SANDBOX:+SHOAL_SANDBOX=$name }$0 down"
     trap down EXIT
 
     ip netns add "$name-switch"
     ip -n "$name-switch" link add br0 type bridge
     ip -n "$name-switch" link set br0 up
     start_registry
-    for host in "${hosts[@]}"; do start_host "$host"; done
+    for host in "${hosts[@]}"; do start_host "$host" "$@"; done
     wait_until_ready registry inside registry curl -sf --noproxy '*' "http://$registry/v2/"
     inside registry bash "$demo/image.sh" "$(command -v busybox)" "$registry" busybox 1
     for host in "${hosts[@]}"; do
@@ -129,7 +129,7 @@ down() {
 [ "$(id -u)" = 0 ] || fail "run it as root: the hosts are network namespaces"
 [[ $name =~ ^shoal[a-z0-9-]+$ ]] || fail "SHOAL_SANDBOX must be 'shoal' followed by lower-case letters, digits or hyphens"
 case "${1:-} $#" in
-"up 1") up ;;
+"up "*) up "${@:2}" ;;
 "down 1") down ;;
 "cut 2") check_host "$2" && ip -n "$name-switch" link set "$2" down ;;
 "heal 2") check_host "$2" && ip -n "$name-switch" link set "$2" up ;;

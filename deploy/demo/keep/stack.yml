@@ -1,0 +1,87 @@
+# The stack of `deploy/demo.sh --keep`. Every image is busybox, so every task has a shell.
+x-service: &service
+  image: 10.98.0.100:5000/busybox:1
+  init: true
+  logging:
+    driver: json-file
+    options: {max-size: 1m, max-file: "2"}
+
+services:
+  web:
+    <<: *service
+    image: 10.98.0.100:5000/web:1
+    command: sh /web.sh
+    hostname: "web-{{.Task.Slot}}"
+    environment:
+      NODE: "{{.Node.Hostname}}"
+    configs: [{source: web, target: /web.sh}]
+    networks: [front]
+    ports: ["8080:80"]
+    deploy:
+      replicas: 4
+      update_config: {order: start-first, delay: 2s, monitor: 2s}
+      resources:
+        reservations: {cpus: "0.1", memory: 16M}
+        limits: {cpus: "0.5", memory: 64M}
+
+  shopper:
+    <<: *service
+    command: sh /shopper.sh
+    configs: [{source: shopper, target: /shopper.sh}]
+    networks: [front, back]
+    deploy:
+      replicas: 2
+
+  # Counts orders in a local volume, so it does not survive the loss of its host.
+  db:
+    <<: *service
+    command:
+      - sh
+      - -c
+      - |
+        orders=$$(cat /data/orders 2>/dev/null || echo 0)
+        httpd -p 80 -h /data
+        while echo $$orders >/data/orders && sleep 3; do
+          orders=$$((orders + 1))
+          echo "stored order $$orders"
+        done
+    secrets: [db-password]
+    volumes: ["data:/data"]
+    networks: [back]
+    deploy:
+      placement:
+        constraints: [node.labels.storage == ssd]
+
+  monitor:
+    <<: *service
+    command: sh -c 'while uptime; do sleep 10; done'
+    networks: [back]
+    deploy:
+      mode: global
+
+  report:
+    <<: *service
+    command: sh -c 'orders=$$(wget -q -T 5 -O - http://db/orders) && echo "$$orders orders so far"'
+    networks: [back]
+    deploy:
+      mode: replicated-job
+      restart_policy: {condition: none}
+      labels:
+        shoal.schedule: "* * * * *"
+
+networks:
+  front:
+  back:
+
+volumes:
+  data:
+
+secrets:
+  db-password:
+    external: true
+
+configs:
+  web:
+    file: web.sh
+  shopper:
+    file: shopper.sh
