@@ -4,7 +4,7 @@
 while sleep 1; do
     second=$(($(date +%s) % 60))
     for _ in $(seq $((1 + (second < 30 ? second : 60 - second) / 6))); do
-        wget -q -T 2 -O /dev/null http://web/catalog
+        timeout 2 wget -q -O /dev/null http://web/catalog
     done
-    wget -q -T 2 -O - http://10.98.0.1:8080/
+    timeout 2 wget -q -O - http://10.98.0.1:8080/
 done

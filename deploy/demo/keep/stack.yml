@@ -61,7 +61,7 @@ services:
 
   report:
     <<: *service
-    command: sh -c 'orders=$$(wget -q -T 5 -O - http://db/orders) && echo "$$orders orders so far"'
+    command: sh -c 'orders=$$(timeout 5 wget -q -O - http://db/orders) && echo "$$orders orders so far"'
     networks: [back]
     deploy:
       mode: replicated-job
