@@ -39,6 +39,8 @@ pub struct WorkerConfig {
     pub vip_translation: Mechanism,
     /// Backend that forwards traffic to published ports (the routing mesh).
     pub mesh_forwarding: Mechanism,
+    /// Count the connections and bytes of the routing mesh's ports, for metrics.
+    pub count_port_traffic: bool,
     pub containers: ContainerSettings,
     /// Resource limits of containers whose spec does not name them.
     pub default_ulimits: Vec<Ulimit>,
@@ -117,6 +119,7 @@ impl WorkerConfig {
             cgroup_parent: None,
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
+            count_port_traffic: false,
             containers: ContainerSettings::default(),
             default_ulimits: Vec::new(),
             no_new_privileges: false,

@@ -340,6 +340,7 @@ fn open_networks(
         nameservers: config.dns.nameservers.iter().filter_map(|text| text.parse().ok()).collect(),
         vip_translation: config.vip_translation,
         mesh_forwarding: config.mesh_forwarding,
+        count_port_traffic: config.count_port_traffic,
         namespace_source: source.map(Into::into),
         ..NetworkConfig::new(config.exec_root.clone())
     };
