@@ -37,6 +37,7 @@ mod secret;
 mod service;
 mod simulation;
 mod swarm;
+mod swarm_usage;
 mod system;
 mod task;
 mod timestamp;
@@ -107,6 +108,7 @@ pub use swarm::{
     CaConfig, ClusterInfo, DispatcherConfig, EncryptionConfig, ExternalCa, InitRequest, JoinRequest, JoinTokens,
     LocalNodeState, OrchestrationConfig, Peer, RaftConfig, Swarm, SwarmInfo, SwarmSpec, TaskDefaults, UnlockRequest,
 };
+pub use swarm_usage::{NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, TaskStats};
 pub use system::{SystemVersion, VersionComponent, VersionPlatform};
 pub use task::{
     ContainerStatus, NetworkAttachment, NetworkAttachmentConfig, NetworkAttachmentSpec, Placement, PlacementPreference,

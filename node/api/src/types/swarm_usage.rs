@@ -1,0 +1,102 @@
+//! Responses of the routes that collect resource usage and local volumes from the nodes of a swarm.
+
+use serde::{Deserialize, Serialize};
+
+use super::Timestamp;
+use super::json::unset;
+
+/// `GET /shoal/stats`: one sample from each selected node, sorted by hostname.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SwarmStats {
+    pub nodes: Vec<NodeStats>,
+}
+
+/// One sample of a node. CPU times are cumulative, so a rate needs two samples.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NodeStats {
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub hostname: String,
+    /// Why the node could not be sampled. The numbers are then zero.
+    #[serde(skip_serializing_if = "unset")]
+    pub error: String,
+    /// When the sample was taken, by the node's clock.
+    pub read: Timestamp,
+    #[serde(rename = "CPUs")]
+    pub cpus: u32,
+    /// The host's CPU time since boot, summed over its CPUs and including idle time.
+    #[serde(rename = "CPUTotal")]
+    pub cpu_total: u64,
+    /// `cpu_total` without idle time and I/O wait.
+    #[serde(rename = "CPUBusy")]
+    pub cpu_busy: u64,
+    pub memory_total: u64,
+    /// `MemTotal` minus `MemAvailable`.
+    pub memory_used: u64,
+    /// The size of the file system that holds the data root.
+    pub disk_total: u64,
+    pub disk_used: u64,
+    /// Counts all of the node's running tasks, whichever of them `tasks` lists.
+    pub running_tasks: u64,
+    #[serde(skip_serializing_if = "unset")]
+    pub tasks: Vec<TaskStats>,
+}
+
+/// One sample of a running task. CPU, network and block I/O are cumulative since its container started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TaskStats {
+    #[serde(rename = "TaskID")]
+    pub task_id: String,
+    #[serde(rename = "ServiceID")]
+    pub service_id: String,
+    /// `SERVICE.SLOT`, or `SERVICE.NODE_ID` in a global service.
+    pub name: String,
+    #[serde(rename = "ContainerID")]
+    pub container_id: String,
+    #[serde(rename = "CPUUsage")]
+    pub cpu_usage: u64,
+    /// Without inactive page cache, as in `docker stats`.
+    pub memory_used: u64,
+    /// Zero without a limit.
+    pub memory_limit: u64,
+    /// Zero for a task on the host's network, like `network_sent`.
+    pub network_received: u64,
+    pub network_sent: u64,
+    pub block_read: u64,
+    pub block_written: u64,
+    pub pids: u64,
+}
+
+/// `GET /shoal/volumes`: the local volumes of each selected node, sorted by hostname.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SwarmVolumes {
+    pub nodes: Vec<NodeVolumes>,
+}
+
+/// The volumes of one node, without cluster volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NodeVolumes {
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub hostname: String,
+    /// Why the node's volumes could not be listed.
+    #[serde(skip_serializing_if = "unset")]
+    pub error: String,
+    #[serde(skip_serializing_if = "unset")]
+    pub volumes: Vec<NodeVolume>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NodeVolume {
+    pub name: String,
+    pub driver: String,
+    /// The names of the containers that use it, running or not.
+    #[serde(skip_serializing_if = "unset")]
+    pub containers: Vec<String>,
+}
