@@ -41,9 +41,13 @@ impl Authority {
 
     /// Returns a client configuration that trusts the root CA and has no certificate.
     pub(crate) fn anonymous(&self) -> Arc<ClientConfig> {
-        let config = client_builder(verifier(self.root.certificate_pem(), ExpiredPolicy::Reject)).with_no_client_auth();
-        Arc::new(config)
+        anonymous_tls(self.root.certificate_pem())
     }
+}
+
+/// Returns a client configuration that trusts the given root CA and has no certificate.
+pub(crate) fn anonymous_tls(root_pem: &str) -> Arc<ClientConfig> {
+    Arc::new(client_builder(verifier(root_pem, ExpiredPolicy::Reject)).with_no_client_auth())
 }
 
 pub(crate) fn node_tls(root_pem: &str, certificate_pem: &str, key_pem: &str) -> NodeTls {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use shoal_manager::ca::{JoinToken, KeyAndRequest, TokenSecret};
 use shoal_manager::keys::DataKey;
 use shoal_manager::tls::{ManagerConnector, NodeTls};
@@ -100,22 +101,11 @@ impl Swarm {
 
     /// Obtains a node certificate with a join token.
     pub(crate) async fn admit(&self, through: &str, token: &Sensitive) -> Result<(NodeId, NodeTls), Status> {
-        let key_and_request = KeyAndRequest::generate().unwrap();
-        let reply = self.issue(through, &key_and_request.request_pem, &token.0).await?;
-        let tls = node_tls(&reply.root_pem, &reply.certificate_pem, &key_and_request.key_pem.0);
-        Ok((reply.node_id.parse().unwrap(), tls))
+        admit(&self.authority.anonymous(), through, &token.0).await
     }
 
     pub(crate) async fn issue(&self, through: &str, request_pem: &str, token: &str) -> Result<IssueReply, Status> {
-        let channel = ManagerConnector::new(&self.authority.anonymous()).connect(through).await.unwrap();
-        let request = IssueRequest {
-            request_pem: request_pem.to_owned(),
-            token: token.to_owned(),
-            availability: String::new(),
-            node_id: String::new(),
-        };
-        let issued = with_deadline("a certificate", CertificateAuthorityClient::new(channel).issue(request)).await?;
-        Ok(issued.into_inner())
+        issue(&self.authority.anonymous(), through, request_pem, token).await
     }
 
     pub(crate) fn init(&self) -> InitParameters {
@@ -182,6 +172,31 @@ impl Host {
         let leads = leadership.wait_for(|leadership| matches!(leadership, Leadership::Leader));
         with_deadline("leadership", leads).await.unwrap();
     }
+}
+
+/// Obtains a node certificate with a join token, from any manager that `client` trusts.
+pub(crate) async fn admit(client: &Arc<ClientConfig>, through: &str, token: &str) -> Result<(NodeId, NodeTls), Status> {
+    let key_and_request = KeyAndRequest::generate().unwrap();
+    let reply = issue(client, through, &key_and_request.request_pem, token).await?;
+    let tls = node_tls(&reply.root_pem, &reply.certificate_pem, &key_and_request.key_pem.0);
+    Ok((reply.node_id.parse().unwrap(), tls))
+}
+
+async fn issue(
+    client: &Arc<ClientConfig>,
+    through: &str,
+    request_pem: &str,
+    token: &str,
+) -> Result<IssueReply, Status> {
+    let channel = ManagerConnector::new(client).connect(through).await.unwrap();
+    let request = IssueRequest {
+        request_pem: request_pem.to_owned(),
+        token: token.to_owned(),
+        availability: String::new(),
+        node_id: String::new(),
+    };
+    let issued = with_deadline("a certificate", CertificateAuthorityClient::new(channel).issue(request)).await?;
+    Ok(issued.into_inner())
 }
 
 /// Returns the indexes of the leader and of the other hosts.

@@ -4,6 +4,7 @@
 //! Everything runs on one machine, so the managers, their disks and the workers share its CPUs.
 
 mod barrier;
+mod external_swarm;
 mod failover;
 mod fake_workers;
 mod million;

@@ -28,15 +28,23 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) async fn open(tls: &NodeTls, manager: &str) -> Result<Self, Status> {
-        let connected = ManagerConnector::new(&tls.client).connect(manager).await;
-        let channel = connected.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (frames, outgoing) = mpsc::channel(16);
-        let description = NodeDescription {
+        Self::open_as(&Self::description(), tls, manager).await
+    }
+
+    /// Returns what a worker reports about itself, unless the test specifies otherwise.
+    pub(crate) fn description() -> NodeDescription {
+        NodeDescription {
             hostname: "worker".to_owned(),
             resources: ResourceReservations { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30 },
             ..NodeDescription::default()
-        };
-        let register = Register { description: encode(&description).unwrap().into(), data_path_address: String::new() };
+        }
+    }
+
+    pub(crate) async fn open_as(description: &NodeDescription, tls: &NodeTls, manager: &str) -> Result<Self, Status> {
+        let connected = ManagerConnector::new(&tls.client).connect(manager).await;
+        let channel = connected.map_err(|error| Status::unavailable(error.to_string()))?;
+        let (frames, outgoing) = mpsc::channel(16);
+        let register = Register { description: encode(description).unwrap().into(), data_path_address: String::new() };
         frames.try_send(WorkerFrame { kind: Some(WorkerKind::Register(register)) }).unwrap();
         let mut client = DispatcherClient::new(channel);
         let stream = with_deadline("a session", client.session(ReceiverStream::new(outgoing))).await?.into_inner();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use shoal_manager::tls::NodeTls;
 use shoal_proto::grpc::manager_frame::Kind;
-use shoal_proto::model::{TaskId, TaskReport, TaskState, TaskStatus};
+use shoal_proto::model::{NodeDescription, TaskId, TaskReport, TaskState, TaskStatus};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::time::{Instant, interval, sleep_until, timeout};
@@ -19,7 +19,7 @@ use crate::sessions::running;
 use crate::worker::Worker;
 
 /// The number of concurrent certificate requests.
-const ADMITTED_AT_ONCE: usize = 32;
+pub(super) const ADMITTED_AT_ONCE: usize = 32;
 
 /// The initial and maximum backoff for finding the leader, as in real workers.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
@@ -50,6 +50,7 @@ pub(super) struct WorkerTotals {
 
 /// One fake worker and its tasks.
 struct FakeWorker {
+    description: NodeDescription,
     tls: NodeTls,
     managers: Arc<[String]>,
     totals: Arc<watch::Sender<WorkerTotals>>,
@@ -68,12 +69,19 @@ impl FakeWorkers {
             admitted.buffer_unordered(ADMITTED_AT_ONCE).map(|admitted| admitted.unwrap().1).collect().await;
         credentials.extend(hosts.iter().map(|host| host.tls.clone()));
         let managers: Arc<[String]> = hosts.iter().map(|host| host.address.clone()).collect();
+        Self::connect(credentials.into_iter().map(|tls| (Worker::description(), tls)).collect(), managers).await
+    }
+
+    /// Starts workers that already have certificates, and waits until each has a session.
+    pub(super) async fn connect(nodes: Vec<(NodeDescription, NodeTls)>, managers: Arc<[String]>) -> Self {
+        let size = nodes.len();
         let (totals, totals_receiver) = watch::channel(WorkerTotals::default());
         let (target_sender, target_receiver) = watch::channel(TaskState::Assigned);
         let totals = Arc::new(totals);
         let runtime = Builder::new_multi_thread().thread_name("fleet").enable_all().build().unwrap();
-        for tls in credentials {
+        for (description, tls) in nodes {
             let worker = FakeWorker {
+                description,
                 tls,
                 managers: managers.clone(),
                 totals: totals.clone(),
@@ -118,7 +126,7 @@ impl FakeWorker {
         let mut hint = None;
         loop {
             let address = hint.take().unwrap_or_else(|| self.managers[next_manager % self.managers.len()].clone());
-            let end = match Worker::open(&self.tls, &address).await {
+            let end = match Worker::open_as(&self.description, &self.tls, &address).await {
                 Ok(worker) => {
                     pause = PAUSES.0;
                     self.serve(worker).await
