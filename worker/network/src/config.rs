@@ -47,6 +47,8 @@ pub struct NetworkConfig {
     /// firewall's forward rules, or by nftables. `Auto` uses eBPF if the host firewall has no forward rules or drops
     /// forwarded traffic by default, and nftables otherwise.
     pub mesh_forwarding: Mechanism,
+    /// Whether the kernel counts the connections and bytes of the routing mesh's ports.
+    pub count_port_traffic: bool,
 }
 
 /// Creates an empty network namespace. It may block.
@@ -145,6 +147,7 @@ impl NetworkConfig {
             namespace_source: None,
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
+            count_port_traffic: false,
         }
     }
 

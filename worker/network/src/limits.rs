@@ -78,6 +78,10 @@ pub(super) const RESERVED_PORTS_MAX: usize = 256;
 /// forwards those that do not fit.
 pub(super) const EBPF_PORTS_MAX: usize = 65_536;
 
+/// The maximum number of published ports whose traffic is counted, and the capacity of the eBPF map `traffic`. A port
+/// takes 72 bytes per CPU in the kernel, and three series in every scrape.
+pub(super) const COUNTED_PORTS_MAX: usize = 1024;
+
 /// Half the capacity of the eBPF map `judgements`, because new entries are added before old ones are removed. A port
 /// that the host firewall restricts takes one entry per IP family and interface, and nftables forwards those that do not
 /// fit.

@@ -10,8 +10,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::start::start;
 use super::verify::Trigger;
 use super::{Actor, Job};
+use crate::firewall::PortKey;
 use crate::limits::COMMAND_QUEUE_LENGTH;
 use crate::notifications::Notifications;
+use crate::port_traffic::PortCounters;
 use crate::{
     Attachment, AttachmentNetwork, BridgeLink, Endpoint, EndpointRequest, Fallbacks, LocalNetwork, NetworkConfig,
     NetworkError, NetworkPlanInput, NetworkScope, Peer, ProbeSockets, PublishedService, ResolverSockets, SwarmConfig,
@@ -63,6 +65,11 @@ impl NetworkActor {
             Ok(())
         })
         .await
+    }
+
+    /// Reads the counters of the routing mesh's ports. There are none while the swarm scope is closed.
+    pub(crate) async fn port_counters(&self) -> Result<BTreeMap<PortKey, PortCounters>, NetworkError> {
+        self.call(|actor| actor.swarm_path().map_or(Ok(BTreeMap::new()), |mut path| path.read_counters())).await
     }
 
     fn handle(&self, scope: NetworkScope, notifications: &Notifications) -> Networks {
@@ -322,6 +329,11 @@ impl Networks {
     /// Reads the virtual IP translations back from the kernel.
     pub async fn programmed_vips(&self) -> Result<ProgrammedVips, NetworkError> {
         self.call(move |actor, scope| actor.data_path(scope)?.programmed_vips()).await
+    }
+
+    #[cfg(test)]
+    pub(crate) async fn port_counters(&self) -> BTreeMap<PortKey, PortCounters> {
+        self.actor.port_counters().await.unwrap()
     }
 
     /// Changes the address at which other hosts reach this one. The probe sockets must be reopened afterwards.

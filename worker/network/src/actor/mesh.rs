@@ -21,8 +21,8 @@ use super::start::kernel;
 use super::verify::compare;
 use crate::config::{NetworkScope, tag_of_link};
 use crate::ebpf::{
-    AttachPoint, BridgeInfo, DenyRules, EbpfError, FastPath, Hosts, MeshPort, MeshPrograms, MeshTables, PortEntry,
-    PortHalf, PublishedSets, VERDICTS_MAX, detach_from_link,
+    AttachPoint, BridgeInfo, CounterMap, DenyRules, EbpfError, FastPath, Hosts, MeshPort, MeshPrograms, MeshTables,
+    PortEntry, PortHalf, PublishedSets, VERDICTS_MAX, detach_from_link,
 };
 use crate::executor::Executor;
 use crate::firewall::{FamilyPort, HostRules, PortVerdict, Target};
@@ -97,6 +97,10 @@ impl MeshForwarding {
 
     pub(super) fn has_programs(&self) -> bool {
         self.programs.is_some()
+    }
+
+    pub(super) fn counters(&mut self) -> Option<&mut CounterMap> {
+        self.programs.as_mut().map(|programs| &mut programs.counters)
     }
 
     fn apply(&mut self, desired: &PublishedSets) -> Result<(), EbpfError> {

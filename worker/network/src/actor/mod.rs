@@ -22,6 +22,7 @@ mod macvlan;
 mod mesh;
 mod networks;
 mod nftables;
+mod port_counters;
 mod port_groups;
 mod port_reservation;
 mod probe_replies;

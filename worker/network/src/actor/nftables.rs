@@ -58,6 +58,10 @@ impl KnownRules {
         self.services_known
     }
 
+    pub(super) fn services(&self) -> &BTreeMap<PortKey, PortGroup> {
+        &self.services
+    }
+
     /// Returns the rules that were applied to the table.
     pub(super) fn applied(&self) -> &HostRules {
         &self.rules
@@ -101,7 +105,8 @@ impl DataPath<'_> {
         let desired = port_groups(services, self.swarm.node_id)?;
         let previous = std::mem::replace(&mut self.rules.services, desired);
         let previous_not_listening = std::mem::replace(&mut self.rules.not_listening, not_listening(services));
-        if !previous.iter().map(ports_of).eq(self.rules.services.iter().map(ports_of)) {
+        let ports_changed = !previous.iter().map(ports_of).eq(self.rules.services.iter().map(ports_of));
+        if ports_changed {
             self.check_new_ports();
         }
         // The previous run's entries are unknown, so the table is rebuilt.
@@ -110,6 +115,9 @@ impl DataPath<'_> {
             self.rules.services = previous;
             self.rules.not_listening = previous_not_listening;
             return Err(error);
+        }
+        if ports_changed || !self.rules.services_known {
+            self.update_counters();
         }
         (self.rules.services_known, self.rules.verdicts_current) = (true, true);
         self.update_mesh()?;
@@ -202,6 +210,7 @@ impl DataPath<'_> {
         }
         // Reset the state so that verification does not recreate the table.
         *self.rules = KnownRules::default();
+        self.update_counters();
         Ok(())
     }
 
@@ -247,6 +256,7 @@ impl DataPath<'_> {
         let found = self.read_chains()?;
         self.choose_mesh_backend(&found)?;
         self.check_loopback_nat(&found);
+        self.check_counters(&found);
         self.check_fallback_rules(&found)?;
         let mut changed = Vec::from_iter(self.ensure_isolation_table(&found));
         // `found` predates the update below, so compare it with the rules as they were before that update.

@@ -168,6 +168,16 @@ pub(super) struct Published {
     pub(super) address: Address,
 }
 
+/// One CPU's counters for a published port.
+#[derive(Debug, Clone, Copy, Default, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Traffic {
+    pub(super) connections: u64,
+    /// In bytes, as is `sent`.
+    pub(super) received: u64,
+    pub(super) sent: u64,
+}
+
 /// A bridge with containers that have published ports.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
@@ -266,4 +276,4 @@ const fn plain_size<T: FromBytes + IntoBytes>() -> usize {
 map_types!(Address: 16, SlotKey: 8, Slot: 24);
 map_types!(Space: 504, Service: 32, SocketFlow: 32, Choice: 32, Bridge: 16);
 map_types!(Tuple: 40, Flow: 48, Front: 20, Published: 40, Face: 40, Judged: 8, Verdicts: 196);
-map_types!(PortOf: 8, TunnelKey: 8, Tunnel: 20, Station: 12);
+map_types!(PortOf: 8, TunnelKey: 8, Tunnel: 20, Station: 12, Port: 4, Traffic: 24);

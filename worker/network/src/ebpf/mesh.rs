@@ -23,6 +23,7 @@ use super::mesh_maps::{
     PortKind, deny_rules_key, port_value, station_key, verdicts_value,
 };
 use super::pins::{EbpfError, Maps, Pins, ignore_missing, pin_classifier, program};
+use super::port_counters::CounterMap;
 use crate::config::Tag;
 use crate::limits::{FLOW_IDLE_OPENING, FLOW_IDLE_OPENING_UNDER_LOAD, FLOWS_HIGH_WATERMARK};
 
@@ -38,6 +39,7 @@ pub(crate) struct MeshPrograms {
     stations: HashMap<MapData, layout::Station, u32>,
     tunnels: HashMap<MapData, layout::TunnelKey, layout::Tunnel>,
     hosts: HashMap<MapData, layout::Station, [u8; 4]>,
+    pub(crate) counters: CounterMap,
     arrive: SchedClassifier,
     leave: SchedClassifier,
     relay: SchedClassifier,
@@ -79,11 +81,13 @@ const MAPS: Maps = Maps {
         "closing",
         "rests",
         "pieces",
+        "traffic",
     ],
     persistent: &[
         ("flows", size_of::<Tuple>(), size_of::<Flow>()),
         ("closing", size_of::<Tuple>(), size_of::<Flow>()),
         ("rests", 4, 64),
+        ("traffic", size_of::<layout::Port>(), size_of::<layout::Traffic>()),
     ],
 };
 const ARRIVE: &str = "arrive";
@@ -109,6 +113,7 @@ impl MeshPrograms {
             stations: pins.map("stations")?,
             tunnels: pins.map("tunnels")?,
             hosts: pins.map("hosts")?,
+            counters: CounterMap(pins.map("traffic")?),
             arrive: pins.classifier(ARRIVE)?,
             leave: pins.classifier(LEAVE)?,
             relay: pins.classifier(RELAY)?,

@@ -22,6 +22,7 @@ mod mesh;
 mod mesh_maps;
 mod notify;
 mod pins;
+mod port_counters;
 mod reply;
 mod vip_loader;
 mod vip_maps;
@@ -39,6 +40,7 @@ pub(super) use mesh_maps::{
 };
 pub(super) use notify::Notifier;
 pub(super) use pins::{EbpfError, remove_programs};
+pub(super) use port_counters::CounterMap;
 pub(super) use reply::attach_reply_program;
 pub(super) use vip_loader::{FlowTable, VipPrograms, remove_vip_programs};
 pub(super) use vip_maps::{NetnsEntry, NetworkNumber, TableChange, TablePlan, VipBackends, VipTables};

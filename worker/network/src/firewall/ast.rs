@@ -80,6 +80,8 @@ pub(crate) enum Hook {
 pub(crate) enum SetKind {
     /// Protocol and port.
     Ports,
+    /// Protocol and port, each with a counter of the packets that matched it.
+    PortCounters,
     /// Protocol and port -> chain.
     PortChains,
     /// Protocol and port -> port.
@@ -156,6 +158,8 @@ pub(crate) enum Match {
     Reply,
     Transport(PortProtocol),
     PortIn(&'static str),
+    /// The protocol and the connection's destination port before DNAT are in this set.
+    OriginalPortIn(&'static str),
     /// The destination's address is in this set.
     DestinationAmong(IpFamily, &'static str),
     SourceAmong(IpFamily, &'static str),
@@ -337,7 +341,7 @@ impl fmt::Display for IpFamily {
 impl fmt::Display for SetKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
-            Self::Ports | Self::Addresses(_) | Self::LinkPairs => "set",
+            Self::Ports | Self::PortCounters | Self::Addresses(_) | Self::LinkPairs => "set",
             Self::PortChains
             | Self::PortPorts
             | Self::PortTargets(_)
@@ -396,6 +400,7 @@ impl fmt::Display for Match {
             Self::Reply => write!(out, "ct direction reply"),
             Self::Transport(protocol) => write!(out, "meta l4proto {}", protocol_name(*protocol)),
             Self::PortIn(set) => write!(out, "meta l4proto . th dport @{set}"),
+            Self::OriginalPortIn(set) => write!(out, "meta l4proto . ct original proto-dst @{set}"),
             Self::DestinationAmong(family, set) => write!(out, "{family} daddr @{set}"),
             Self::DestinationPort(port) => write!(out, "th dport {port}"),
             Self::DestinationPorts(first, last) => write!(out, "th dport {first}-{last}"),

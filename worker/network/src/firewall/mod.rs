@@ -3,6 +3,7 @@
 //! - `ast`: the rule language, printed the way `nft` prints it.
 //! - `host`: the host's table. `local` adds its rules for host-local bridges.
 //! - `service_ports`: the host table's chains and map elements for the ports of services.
+//! - `port_counters`: the table that counts the traffic of published ports.
 //! - `probe_replies`: the rule that answers liveness probes.
 //! - `isolation`: the bridge-family table that isolates containers on the gateway bridge.
 //! - `forwarding`: the filter for hosts on which Shoal enabled IP forwarding.
@@ -25,6 +26,7 @@ mod host_deny_rules;
 mod ipv6_loopback;
 mod isolation;
 mod local;
+mod port_counters;
 mod probe_replies;
 mod service_ports;
 mod vip_dnat;
@@ -46,6 +48,7 @@ pub(super) use host_deny_rules::{Conditions, FoundRule, FoundTable, FoundVerdict
 pub(super) use ipv6_loopback::{loopback_reply_rules, loopback_reply_table};
 pub(super) use isolation::{ISOLATED_GROUP, LinkException, isolation_rules};
 pub(super) use local::LocalRange;
+pub(super) use port_counters::{COUNTER_SETS, counter_chains, counter_rules, counter_table};
 pub(super) use probe_replies::{PROBE_CHAIN, probe_reply_rules};
 pub(super) use service_ports::{FamilyPort, PortGroup, PortKey, REFUSED_PORTS, SERVICES, TARGET_PORTS};
 pub(super) use vip_dnat::{REFUSED, ResolverPorts, VIP_TABLE, VIPS, VipRules};

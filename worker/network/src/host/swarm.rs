@@ -15,10 +15,11 @@ use super::driver_options::DriverOptions;
 use super::error::HostNetworkError;
 use super::spec::{LocalNetworkRecord, LocalNetworkSpec, random_ipv6_subnet};
 use super::{HostNetworks, now};
+use crate::port_traffic::PortCounters;
 use crate::resolver::{NamedNetwork, Resolver, Scope, Zones};
 use crate::{
     AttachmentNetwork, Backend, Endpoint, EndpointRequest, LocalNetwork, NetworkError, NetworkPlanInput, Networks,
-    PublishedPort, PublishedService, SwarmConfig, VirtualService,
+    PortTraffic, PublishedPort, PublishedService, SwarmConfig, VirtualService,
 };
 
 /// The swarm scope of this host's networks, from joining a swarm until [`SwarmNetworks::teardown`].
@@ -54,6 +55,23 @@ impl HostNetworks {
         may_run: impl Fn(&str) -> bool,
     ) -> watch::Receiver<Option<RequestedAttachments>> {
         self.inner.attachments.join(stored, may_run)
+    }
+
+    /// Reads the traffic counters of the routing mesh's ports, sorted by protocol and port. There are none outside a
+    /// swarm, or without [`count_port_traffic`](crate::NetworkConfig::count_port_traffic).
+    ///
+    /// # Errors
+    /// Fails if the kernel's counters cannot be read.
+    pub async fn port_traffic(&self) -> Result<Vec<PortTraffic>, NetworkError> {
+        let Some(running) = self.inner.running.get() else { return Ok(Vec::new()) };
+        let counted = running.actor.port_counters().await?;
+        let state = self.state();
+        let named = counted.into_iter().filter_map(|((protocol, port), counters)| {
+            let service = state.service_ports.get(&(protocol, port))?.clone();
+            let PortCounters { connections, received_bytes, sent_bytes } = counters;
+            Some(PortTraffic { service, protocol, port, connections, received_bytes, sent_bytes })
+        });
+        Ok(named.collect())
     }
 
     /// Withdraws all attachments, so that standalone containers do not keep the node from leaving the swarm.

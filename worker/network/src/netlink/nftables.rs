@@ -22,7 +22,7 @@ mod legacy;
 mod query;
 mod xtables;
 
-pub(crate) use dnat_dump::{host_ports, published, translations};
+pub(crate) use dnat_dump::{element_counters, host_ports, published, translations};
 pub(crate) use dump::{chains, find_chain, generation, tables};
 pub(crate) use input_rules::input_rules;
 pub(crate) use legacy::{LegacyFilter, legacy_filters};
@@ -130,7 +130,7 @@ fn protocol_family(family: Family) -> NetfilterProtoFamily {
 
 fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
     let (key_type, key_length, data) = match kind {
-        SetKind::Ports => (TYPE_PORT, 8, None),
+        SetKind::Ports | SetKind::PortCounters => (TYPE_PORT, 8, None),
         SetKind::PortChains => (TYPE_PORT, 8, Some((DATA_VERDICT, 16))),
         SetKind::PortPorts => (TYPE_PORT, 8, Some((TYPE_SERVICE, 2))),
         SetKind::PortTargets(family) => (TYPE_PORT, 8, Some(target_type(family))),
@@ -150,6 +150,9 @@ fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
     let mut attributes = vec![number(3, flags), number(4, key_type), number(5, key_length)];
     if let Some((data_type, data_length)) = data {
         attributes.extend([number(6, data_type), number(7, data_length)]);
+    }
+    if kind == SetKind::PortCounters {
+        attributes.push(nest(SET_EXPRESSION, &[text(1, "counter")]));
     }
     attributes
 }
@@ -219,6 +222,8 @@ const LIST_ELEMENT: u16 = 1;
 const ACCEPT: u32 = 1;
 const SET_MAP: u32 = 8;
 const SET_DYNAMIC: u32 = 0x20;
+/// The attribute with the expression that each element of a set gets (Linux 5.7).
+const SET_EXPRESSION: u16 = 17;
 const VERDICT_GOTO: i32 = -4;
 const DATA_VERDICT: u32 = 0xffff_ff00;
 /// `inet_proto . inet_service` in `nft`'s type numbers (six bits each), so that `nft` can list these sets readably.

@@ -13,6 +13,7 @@ mod measure;
 mod mesh;
 mod paths;
 mod port_conflicts;
+mod port_counters;
 mod port_ranges;
 mod scopes;
 mod sctp;

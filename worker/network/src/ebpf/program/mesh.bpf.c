@@ -35,6 +35,21 @@
 #include "mesh_relayed.h"
 #include "mesh_tunnel.h"
 
+/* Counts a packet of a client that connected to this host. Only the flows of such clients have a set. */
+INLINE void count(struct __sk_buff *packet, const struct tuple *tuple, const struct flow *flow, int is_new)
+{
+	struct port port = { .port = tuple->back ? flow->port : tuple->to_port, .protocol = tuple->protocol };
+	struct traffic *counters = flow->set ? map_lookup(&traffic, &port) : 0;
+	if (!counters)
+		return;
+	if (tuple->back) {
+		counters->sent += packet->len - ETHERNET;
+	} else {
+		counters->connections += is_new;
+		counters->received += packet->len - ETHERNET;
+	}
+}
+
 /* Hands a frame to a task behind a bridge, as if the host had sent it. */
 INLINE int to_task(struct __sk_buff *packet, u32 link, const struct address *task, int is_apart)
 {
@@ -163,6 +178,8 @@ INLINE int leave_by(struct __sk_buff *packet, u32 link, struct station *station,
 		note(&tuple, known, flags);
 	if (error ? !rewrite_error(packet, &tuple, &flow) : !rewrite(packet, &tuple, &flow, inner_of(&tuple)))
 		return DROP;
+	if (!error)
+		count(packet, &tuple, &flow, 0);
 	return to_client(packet, &route, found);
 }
 
@@ -305,6 +322,7 @@ INLINE int leave_piece(struct __sk_buff *packet, u32 link, int from_local_task)
 	long found = find_route(packet, &route, sizeof(route), 0);
 	if (found != ROUTED && found != NO_NEIGHBOUR)
 		return NEXT;
+	count(packet, &tuple, &flow, 0);
 	int changed = ports_at ? rewrite(packet, &tuple, &flow, ports_at) : rewrite_sender(packet, &tuple.from, &flow.address);
 	return changed ? to_client(packet, &route, found) : DROP;
 }
@@ -372,6 +390,7 @@ SECTION("classifier") int arrive(struct __sk_buff *packet)
 	}
 	if (!rewrite(packet, &tuple, &flow, inner_of(&tuple)))
 		return DROP;
+	count(packet, &tuple, &flow, !known);
 	u32 link = flow.link;
 	struct face *face = map_lookup(&faces, &link);
 	if (face && tuple.protocol == UDP && !is_ipv6(&tuple.to) && !packet->gso_size &&
@@ -449,6 +468,7 @@ _Static_assert(sizeof(struct tuple) == 40, "update layout.rs");
 _Static_assert(sizeof(struct flow) == 48, "update layout.rs");
 _Static_assert(sizeof(struct front) == 20, "update layout.rs");
 _Static_assert(sizeof(struct published) == 40, "update layout.rs");
+_Static_assert(sizeof(struct traffic) == 24, "update layout.rs");
 _Static_assert(sizeof(struct face) == 40, "update layout.rs");
 _Static_assert(sizeof(struct judged) == 8, "update layout.rs");
 _Static_assert(sizeof(struct verdicts) == 196, "update layout.rs");

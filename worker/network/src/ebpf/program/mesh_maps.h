@@ -18,6 +18,7 @@ enum {
 	WITH_SOURCE = 16,
 	/* Of maps, and of what map_update returns. */
 	ARRAY = 2,
+	PERCPU_HASH = 5,
 	EXISTS = -17,
 	/* Of redirect: as if it had come by that link. */
 	INWARDS = 1,
@@ -195,6 +196,13 @@ struct published {
 	struct address address;
 };
 
+/* What this host has forwarded for a published port. Bytes are those of IP packets. */
+struct traffic {
+	u64 connections;
+	u64 received;
+	u64 sent;
+};
+
 struct face {
 	u8 mac[6];
 	/* Largest packet. */
@@ -291,7 +299,7 @@ struct route {
 };
 
 /* Bounds: the kernel reserves 16 bytes for each entry that there may be, 14 MiB in all, and the rest as it is used; of
- * `closing` it reserves the whole, 2 MiB. `flows`, `closing` and `rests` outlive this build: mesh.rs, MAPS. */
+ * `closing` it reserves the whole, 2 MiB. `flows`, `closing`, `rests` and `traffic` outlive this build: mesh.rs, MAPS. */
 
 struct {
 	NUMBER(type, HASH);
@@ -316,6 +324,15 @@ struct {
 	TYPE(key, struct judged);
 	TYPE(value, struct verdicts);
 } judgements SECTION(".maps");
+
+/* The ports that the daemon wants counted: limits.rs, COUNTED_PORTS_MAX. Both IP families use the key of IPv4. */
+struct {
+	NUMBER(type, PERCPU_HASH);
+	NUMBER(map_flags, NO_PREALLOC);
+	NUMBER(max_entries, 1024);
+	TYPE(key, struct port);
+	TYPE(value, struct traffic);
+} traffic SECTION(".maps");
 
 /* By the index of a bridge. */
 struct {

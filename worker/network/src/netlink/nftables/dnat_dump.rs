@@ -1,4 +1,5 @@
-//! Reads a table's DNAT targets back from its sets, chains and maps: which address or port goes to which tasks.
+//! Reads a table's DNAT targets back from its sets, chains and maps: which address or port goes to which tasks. Also
+//! reads the counters of ports.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -24,7 +25,15 @@ use crate::firewall::{PortKey, Target};
 const ELEMENT_KEY: u16 = 1;
 const ELEMENT_DATA: u16 = 2;
 const ELEMENT_FLAGS: u16 = 3;
+const ELEMENT_EXPRESSION: u16 = 7;
 const INTERVAL_END: u32 = 1;
+
+/// The value of an nftables counter.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Counter {
+    pub(crate) packets: u64,
+    pub(crate) bytes: u64,
+}
 
 /// Returns the sorted backends of each virtual IP. `sets` names the map of addresses with backends and the set of
 /// rejected addresses.
@@ -68,6 +77,25 @@ pub(crate) fn host_ports(
         Some((address_in(address), port_of(&key)?, target_of(&data?)?))
     };
     Ok(elements(channel, table, map)?.into_iter().filter_map(read).collect())
+}
+
+/// Returns the counter of each port in a set, or nothing if the set does not exist.
+pub(crate) fn element_counters(
+    channel: &mut Channel,
+    table: &str,
+    set: &str,
+) -> io::Result<BTreeMap<PortKey, Counter>> {
+    const EXPRESSION_DATA: u16 = 2;
+    const BYTES: u16 = 1;
+    const PACKETS: u16 = 2;
+    let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
+    let request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
+    let found = dump_elements(channel, request, |element| {
+        let counter = values(values(element, ELEMENT_EXPRESSION).next()?, EXPRESSION_DATA).next()?;
+        let number = |kind| values(counter, kind).find_map(<[u8]>::first_chunk).map(|bytes| u64::from_be_bytes(*bytes));
+        Some((port_of(&data_in(element, ELEMENT_KEY)?)?, Counter { packets: number(PACKETS)?, bytes: number(BYTES)? }))
+    })?;
+    Ok(found.into_iter().collect())
 }
 
 /// Returns the sorted backends of each key in the `forwarded` map, and an empty list for each key in `refused`.

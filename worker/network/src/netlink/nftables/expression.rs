@@ -111,6 +111,7 @@ impl Program {
                 self.load_port_key(FIRST);
                 self.add("lookup", vec![text(1, set), number(2, FIRST)]);
             }
+            Match::OriginalPortIn(set) => self.original_port_in(set),
             Match::DestinationAmong(family, set) => {
                 self.load_address(*family, Side::Destination);
                 self.add("lookup", vec![text(1, set), number(2, FIRST)]);
@@ -224,6 +225,12 @@ impl Program {
         for (operator, port) in [(AT_LEAST, first), (AT_MOST, last)] {
             self.add("cmp", vec![number(1, FIRST), number(2, operator), nest(3, &[bytes(1, &port.to_be_bytes())])]);
         }
+    }
+
+    fn original_port_in(&mut self, set: &str) {
+        self.load_meta(META_L4PROTO, FIRST);
+        self.add("ct", vec![number(2, CONNECTION_PORT), number(1, FIRST + 1), bytes(3, &[DIRECTION_ORIGINAL])]);
+        self.add("lookup", vec![text(1, set), number(2, FIRST)]);
     }
 
     fn add_in_link_pair(&mut self, set: &str) {
@@ -464,6 +471,8 @@ const DIRECTION_REPLY: u8 = 1;
 const CONNECTION_ZONE: u32 = 17;
 const CONNECTION_STATUS: u32 = 2;
 const CONNECTION_MARK: u32 = 3;
+/// `NFT_CT_PROTO_DST`.
+const CONNECTION_PORT: u32 = 12;
 const STATUS_DESTINATION_TRANSLATED: u32 = 1 << 5;
 
 const FIB_ADDRESS_TYPE: u32 = 3;
