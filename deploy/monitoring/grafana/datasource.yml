@@ -1,0 +1,12 @@
+# Connects Grafana to the stack's Prometheus.
+apiVersion: 1
+datasources:
+  - name: Prometheus
+    uid: prometheus
+    type: prometheus
+    access: proxy
+    url: http://prometheus:9090
+    isDefault: true
+    jsonData:
+      # The scrape interval, from which Grafana derives the window of each rate.
+      timeInterval: 15s
