@@ -1,0 +1,73 @@
+// The actions that the dashboard offers for a service and for a node.
+
+/** @import {Child} from '../dom.js' */
+/** @import {Service, SwarmNode} from '../types.js' */
+
+import { withoutDigest } from '../format.js';
+import { isJob } from '../health.js';
+import { actionButton } from './action-dialog.js';
+
+/**
+ * @param {Service} service
+ * @returns {Child}
+ */
+export function serviceActions(service) {
+  const { id, name, previousImage } = service;
+  return [
+    service.mode === 'replicated' && actionButton({
+      label: 'Scale',
+      title: `Scale ${name}`,
+      description: 'Changes the number of tasks.',
+      field: { label: 'Replicas', type: 'number', value: String(service.desired) },
+      action: (value) => ({ kind: 'scale', service: id, replicas: Number(value) }),
+      done: `Scaling ${name}`,
+    }),
+    actionButton({
+      label: 'Restart',
+      title: `Restart ${name}`,
+      description: isJob(service)
+        ? 'Forces an update of the job, as service update --force does.'
+        : 'Replaces every task in a rolling update, following the update settings of the service.',
+      action: () => ({ kind: 'restart', service: id }),
+      done: `Restarting ${name}`,
+    }),
+    actionButton({
+      label: 'Change image',
+      title: `Change the image of ${name}`,
+      description: 'Resolves the image to a digest, and updates the service to it.',
+      field: { label: 'Image', type: 'text', value: withoutDigest(service.image) },
+      action: (value) => ({ kind: 'image', service: id, image: value.trim() }),
+      done: `Updating ${name}`,
+    }),
+    previousImage !== null && actionButton({
+      label: 'Roll back',
+      title: `Roll back ${name}`,
+      description: `Undoes the last change to the service. The previous spec has the image ${withoutDigest(previousImage)}.`,
+      action: () => ({ kind: 'rollback', service: id }),
+      done: `Rolling back ${name}`,
+    }),
+  ];
+}
+
+/**
+ * @param {SwarmNode} node
+ * @returns {Child}
+ */
+export function nodeActions({ id, hostname, availability }) {
+  return [
+    availability !== 'drain' && actionButton({
+      label: 'Drain',
+      title: `Drain ${hostname}`,
+      description: 'Replaces its tasks on other nodes, and schedules no new ones on it. Local volumes stay on it.',
+      action: () => ({ kind: 'drain', node: id }),
+      done: `Draining ${hostname}`,
+    }),
+    availability !== 'active' && actionButton({
+      label: 'Activate',
+      title: `Activate ${hostname}`,
+      description: 'Lets the scheduler use the node again.',
+      action: () => ({ kind: 'activate', node: id }),
+      done: `Activated ${hostname}`,
+    }),
+  ];
+}

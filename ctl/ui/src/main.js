@@ -1,0 +1,72 @@
+// Starts the dashboard, and draws the screen that the URL names.
+
+/** @import {Screen} from './components/shell.js' */
+
+import { completeSignIn } from './api.js';
+import { actionDialog } from './components/action-dialog.js';
+import { shell, signedOut } from './components/shell.js';
+import { notFound } from './components/states.js';
+import { connect, connection } from './connection.js';
+import { mount } from './dom.js';
+import { onRedraw, redraw } from './redraw.js';
+import { forgetUnused } from './resource.js';
+import { segments, startRouter } from './router.js';
+import { eventsScreen } from './screens/events.js';
+import { networksScreen } from './screens/networks.js';
+import { nodeScreen } from './screens/node.js';
+import { nodesScreen } from './screens/nodes.js';
+import { overviewScreen } from './screens/overview.js';
+import { secretsOrConfigsScreen } from './screens/secrets-and-configs.js';
+import { serviceScreen } from './screens/service.js';
+import { servicesScreen, stackScreen } from './screens/services.js';
+import { volumesScreen } from './screens/volumes.js';
+import { store } from './store.js';
+import { currentTheme, setTheme } from './theme.js';
+
+/** @type {Map<string, (name?: string, tab?: string) => Screen | false>} */
+const ROUTES = new Map(Object.entries({
+  '': () => overviewScreen(),
+  services: (name, tab) => (name ? serviceScreen(name, tab) : servicesScreen()),
+  stacks: (name) => (name ? stackScreen(name) : servicesScreen()),
+  nodes: (name) => (name ? nodeScreen(name) : nodesScreen()),
+  networks: (name) => !name && networksScreen(),
+  volumes: (name) => !name && volumesScreen(),
+  secrets: (name) => !name && secretsOrConfigsScreen('secret'),
+  configs: (name) => !name && secretsOrConfigsScreen('config'),
+  events: (name) => !name && eventsScreen(),
+}));
+
+const show = mount(document.getElementById('app') ?? document.body);
+const isLinkExpired = completeSignIn();
+
+function draw() {
+  if (connection.state === 'signed-out') {
+    document.title = 'Sign in · Shoal';
+    show(signedOut(isLinkExpired));
+  } else {
+    const [section = '', name, tab] = segments();
+    const screen = store.session && (ROUTES.get(section)?.(name, tab) || notFound('Page', location.pathname));
+    document.title = screen ? `${screen.title} · Shoal` : 'Shoal';
+    show([shell(section === 'stacks' ? 'services' : section, screen), actionDialog()]);
+  }
+  forgetUnused();
+}
+
+/** @param {KeyboardEvent} event */
+function focusFilter(event) {
+  const filter = document.querySelector('input[type=search]');
+  if (event.key !== '/' || event.target instanceof HTMLInputElement || !(filter instanceof HTMLElement)) return;
+  event.preventDefault();
+  filter.focus();
+}
+
+setTheme(currentTheme());
+onRedraw(draw);
+startRouter();
+connect();
+document.addEventListener('keydown', focusFilter);
+// A hidden tab gets no animation frames, so it would otherwise keep its log stream open.
+document.addEventListener('visibilitychange', () => (document.hidden ? forgetUnused() : draw()));
+// Advances the relative times, and lets the screen repeat the requests that are due.
+setInterval(redraw, 500);
+draw();

@@ -1,0 +1,50 @@
+// The requests that several screens share, each with the rule for when it is repeated.
+
+/** @import {Resource} from './resource.js' */
+/** @import {Explanation, Network, SecretOrConfig, Service, Survival, Task} from './types.js' */
+
+import { load } from './resource.js';
+import { revisionOf, store } from './store.js';
+
+/**
+ * @param {Service} service
+ * @returns {Resource<Explanation>}
+ */
+export function explanation(service) {
+  return load(`/services/${service.id}/explain`, { revision: revisionOf(service), every: 5000, rest: 300 });
+}
+
+/**
+ * Returns the service's tasks, including the ended ones that the swarm still keeps.
+ * @param {Service} service
+ * @returns {Resource<Task[]>}
+ */
+export function taskHistory(service) {
+  return load(`/services/${service.id}/tasks`, { revision: revisionOf(service), rest: 500 });
+}
+
+/**
+ * The analysis is expensive for the leader, so it follows changes slowly.
+ * @returns {Resource<Survival>}
+ */
+export function survival() {
+  return load('/survive', { revision: store.revision, every: 30_000, rest: 3000 });
+}
+
+/** @returns {Resource<Network[]>} */
+export function networks() {
+  return load('/networks', { revision: lastEvent('network'), every: 30_000 });
+}
+
+/**
+ * @param {'secret' | 'config'} kind
+ * @returns {Resource<SecretOrConfig[]>}
+ */
+export function secretsOrConfigs(kind) {
+  return load(`/${kind}s`, { revision: lastEvent(kind), every: 30_000 });
+}
+
+/** @param {string} type */
+export function lastEvent(type) {
+  return store.events.findLast((event) => event.type === type)?.sequence;
+}

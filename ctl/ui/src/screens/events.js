@@ -1,0 +1,75 @@
+// The swarm's recent events, newest first, with filters.
+
+/** @import {Screen} from '../components/shell.js' */
+/** @import {SwarmEvent} from '../types.js' */
+
+import { filterInput, filterSelect, nodeLink, serviceLink } from '../components/elements.js';
+import { empty } from '../components/states.js';
+import { pagedTable } from '../components/table.js';
+import { h } from '../dom.js';
+import { clock, date, matches, withoutDigest } from '../format.js';
+import { redrawNow } from '../redraw.js';
+import { keep } from '../resource.js';
+import { parameter, url } from '../router.js';
+import { hostname, store } from '../store.js';
+
+/** @type {import('../components/table.js').Column<SwarmEvent>[]} */
+const COLUMNS = [
+  { title: 'Time', cell: (event) => h('time', { title: date(event.time) }, clock(event.time)), style: 'muted' },
+  { title: 'Type', cell: (event) => event.type, style: 'wide' },
+  { title: 'Object', cell: subject },
+  { title: 'Action', cell: (event) => event.action },
+  { title: 'Details', cell: (event) => details(event).join(', '), style: 'muted' },
+];
+
+/** @returns {Screen} */
+export function eventsScreen() {
+  const view = keep('events', () => ({ paused: /** @type {SwarmEvent[] | null} */ (null) }));
+  const events = view.paused ?? store.events;
+  const [type, action, query] = [parameter('type'), parameter('action'), parameter('q')];
+  const found = events
+    .filter((event) => (!type || event.type === type) && (!action || event.action === action))
+    .filter((event) => !query || matches(query, [event.name, event.type, event.action, ...details(event)]))
+    .reverse();
+  const choices = (/** @type {'type' | 'action'} */ field) => [...new Set(events.map((event) => event[field]))].sort();
+  const onclick = () => {
+    view.paused = view.paused ? null : store.events;
+    redrawNow();
+  };
+  return {
+    title: 'Events',
+    controls: [
+      filterSelect('type', 'Type', 'All types', choices('type')),
+      filterSelect('action', 'Action', 'All actions', choices('action')),
+      filterInput('Filter events'),
+      h('button', { type: 'button', onclick }, view.paused ? 'Resume' : 'Pause'),
+    ],
+    content: h('div.card.events', {}, found.length === 0
+      ? empty(events.length === 0 ? 'No recent events' : 'No event matches the filters')
+      : pagedTable('events', found, (event) => event.sequence, COLUMNS)),
+  };
+}
+
+/** @param {SwarmEvent} event */
+function subject({ type, id, name, attributes }) {
+  if (type === 'node' && store.nodes.has(id)) return nodeLink(id);
+  const service = store.services.get(type === 'task' ? attributes['service.id'] ?? '' : id);
+  if (type === 'service' && service) return serviceLink(service);
+  if (type !== 'task') return name || id.slice(0, 12);
+  // A task's name ends with its ID, and a global task's has its node's ID.
+  const node = attributes['node.id'];
+  const short = name.split('.').filter((part) => part !== id).map((part) => (part === node ? hostname(node) : part)).join('.');
+  return service ? h('a', { href: url('services', service.name, 'history'), title: name }, short) : short;
+}
+
+/** @param {SwarmEvent} event */
+function details({ type, attributes }) {
+  const changes = Object.keys(attributes).filter((key) => key.endsWith('.new')).map((key) => {
+    const field = key.slice(0, -'.new'.length);
+    const values = [attributes[`${field}.old`], attributes[key]].flatMap((value) => (value ? [withoutDigest(value)] : []));
+    return `${field.replace(/(.)state$/, '$1 state')} ${values.join(' → ')}`;
+  });
+  const { 'node.id': node, error, exitCode } = attributes;
+  return [...changes, type === 'task' && node && `on ${hostname(node)}`, exitCode && `exit code ${exitCode}`, error]
+    .flatMap((text) => text || []);
+}

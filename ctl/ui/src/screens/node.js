@@ -1,0 +1,81 @@
+// One node: its conditions, usage, resources, labels and tasks.
+
+/** @import {Screen} from '../components/shell.js' */
+/** @import {SwarmNode} from '../types.js' */
+
+import { nodeActions } from '../components/actions.js';
+import { usageCharts } from '../components/chart.js';
+import { badge, card, facts, meter, relativeTime, statusText, tags } from '../components/elements.js';
+import { problemItem } from '../components/problems.js';
+import { empty, failure, notFound } from '../components/states.js';
+import { consequenceList, domainOf, survivalStatus } from '../components/survival.js';
+import { pagedTable } from '../components/table.js';
+import { TASK_COLUMNS } from '../components/tasks.js';
+import { h } from '../dom.js';
+import { bytes, count, number } from '../format.js';
+import { nodeProblems, nodeStatus } from '../health.js';
+import { survival } from '../queries.js';
+import { allNodes, inNameOrder, store, tasksOf } from '../store.js';
+import { historyOf, loadOf, sampleNode } from '../usage.js';
+
+/**
+ * @param {string} reference An ID or a host name.
+ * @returns {Screen}
+ */
+export function nodeScreen(reference) {
+  const node = store.nodes.get(reference) ?? allNodes().find((node) => node.hostname === reference);
+  if (!node) return notFound('Node', reference);
+  const tasks = inNameOrder(tasksOf(node));
+  const { name, state, since, image, cpu, memory } = TASK_COLUMNS;
+  return {
+    title: node.hostname || node.id,
+    parents: h('a', { href: '/nodes' }, 'Nodes'),
+    status: badge(nodeStatus(node)),
+    controls: nodeActions(node),
+    content: [
+      nodeProblems(node).map((problem) => h('section.card', { 'aria-label': 'Problem' }, problemItem(problem, false))),
+      failure(sampleNode(node)),
+      node.state === 'ready' && usageCharts(historyOf(node), node),
+      h('div.columns', {}, card('Details', details(node)), card('Conditions', conditions(node))),
+      card('Tasks', tasks.length === 0
+        ? empty('No tasks on this node')
+        : pagedTable('tasks', tasks, (task) => task.id, [name, state, since, image, cpu, memory])),
+    ],
+  };
+}
+
+/** @param {SwarmNode} node */
+function details(node) {
+  const reserved = (/** @type {'cpus' | 'memory'} */ resource) =>
+    tasksOf(node).reduce((sum, task) => sum + (store.services.get(task.service)?.reservations[resource] ?? 0), 0);
+  return facts([
+    ['ID', h('code.plain', {}, node.id)],
+    ['Role', node.managerStatus ? `${node.role}, ${node.managerStatus}` : node.role],
+    ['Address', node.address],
+    ['Version', `${node.version} on ${node.platform}`],
+    ['CPU', [count(node.cpus, 'CPU'), h('span.muted', {}, `, ${number(reserved('cpus'))} reserved`)]],
+    ['Memory', [bytes(node.memory), h('span.muted', {}, `, ${bytes(reserved('memory'))} reserved`)]],
+    ['Labels', tags(node.labels)],
+    Object.keys(node.engineLabels).length > 0 && ['Engine labels', tags(node.engineLabels)],
+    ['Joined', relativeTime(node.createdAt)],
+  ]);
+}
+
+/** @param {SwarmNode} node */
+function conditions(node) {
+  const isReady = node.state === 'ready';
+  const pressure = (/** @type {string} */ resource) => {
+    if (!isReady) return statusText({ tone: 'neutral', label: 'unknown' });
+    return statusText(node.shortOf.includes(resource) ? { tone: 'warning', label: 'under pressure' } : { tone: 'good', label: 'none' });
+  };
+  const domain = isReady && domainOf(survival().data, node);
+  return facts([
+    ['State', statusText({ tone: isReady ? 'good' : 'bad', label: node.state })],
+    ['Availability', statusText({ tone: node.availability === 'active' ? 'good' : 'neutral', label: node.availability })],
+    ['CPU pressure', pressure('processors')],
+    ['Memory pressure', pressure('memory')],
+    ['Disk pressure', pressure('disk')],
+    ['Disk in use', meter('Disk', loadOf(node).disk)],
+    domain ? ['If it fails', [statusText(survivalStatus(domain)), h('div.muted', {}, consequenceList(domain))]] : false,
+  ]);
+}

@@ -1,0 +1,77 @@
+// The list of cluster volumes and of each node's volumes, and what uses them.
+
+/** @import {Screen} from '../components/shell.js' */
+/** @import {Child} from '../dom.js' */
+/** @import {Resource} from '../resource.js' */
+/** @import {ClusterVolume, NodeVolumes} from '../types.js' */
+
+import { card, filterInput, nodeLink, serviceLinks, tags } from '../components/elements.js';
+import { empty, failure, whenLoaded } from '../components/states.js';
+import { pagedTable } from '../components/table.js';
+import { h } from '../dom.js';
+import { compareText, count, matches } from '../format.js';
+import { lastEvent } from '../queries.js';
+import { load } from '../resource.js';
+import { parameter } from '../router.js';
+import { allServices } from '../store.js';
+
+/** @returns {Screen} */
+export function volumesScreen() {
+  // Other nodes' volumes produce no events here, so they are polled.
+  const local = load('/volumes', { revision: lastEvent('volume'), every: 5000 });
+  /** @type {Resource<ClusterVolume[]>} */
+  const cluster = load('/cluster-volumes', { revision: lastEvent('volume'), every: 30_000 });
+  return {
+    title: 'Volumes',
+    controls: filterInput('Filter volumes'),
+    content: [
+      failure(cluster.error),
+      clusterVolumes(cluster.data ?? []),
+      card('Volumes on nodes', whenLoaded(local, (response) => nodeVolumes(response.Nodes ?? []))),
+    ],
+  };
+}
+
+/**
+ * @param {string} type
+ * @param {string[]} sources
+ */
+function mountedBy(type, sources) {
+  return allServices().filter((service) => service.mounts.some((mount) => mount.type === type && sources.includes(mount.source)));
+}
+
+/** @param {ClusterVolume[]} volumes */
+function clusterVolumes(volumes) {
+  const found = volumes.filter((volume) => matches(parameter('q'), [volume.name, volume.driver, volume.group]));
+  return found.length > 0 && card('Cluster volumes', pagedTable('cluster volumes', found, (volume) => volume.name, [
+    { title: 'Volume', cell: (volume) => h('strong', {}, volume.name) },
+    { title: 'Driver', cell: (volume) => volume.driver, style: 'wide' },
+    { title: 'Availability', cell: (volume) => volume.availability },
+    { title: 'Used by', cell: (volume) => serviceLinks(mountedBy('cluster', [volume.name, `group:${volume.group}`])) },
+  ]));
+}
+
+/**
+ * @param {NodeVolumes[]} nodes
+ * @returns {Child}
+ */
+function nodeVolumes(nodes) {
+  const query = parameter('q');
+  const found = nodes
+    .flatMap((node) => (node.Volumes ?? []).map((volume) => ({ ...volume, node })))
+    .filter((volume) => matches(query, [volume.Name, volume.Driver, volume.node.Hostname]))
+    .sort((a, b) => compareText(a.Name, b.Name) || compareText(a.node.Hostname, b.node.Hostname));
+  const [silent, ...others] = nodes.filter((node) => node.Error);
+  const alsoSilent = others.length > 0 ? ` and ${count(others.length, 'other node')}` : '';
+  const nothing = query ? empty('No volume matches the filter') : empty('No volumes yet', 'shoal volume create NAME');
+  return [
+    silent && h('p.notice.warning', {}, `The volumes of ${silent.Hostname}${alsoSilent} are missing: ${silent.Error}`),
+    found.length === 0 ? nothing : pagedTable('volumes', found, (volume) => `${volume.node.NodeID} ${volume.Name}`, [
+      { title: 'Volume', cell: (volume) => h('strong', {}, volume.Name) },
+      { title: 'Node', cell: (volume) => nodeLink(volume.node.NodeID) },
+      { title: 'Driver', cell: (volume) => volume.Driver, style: 'wide' },
+      { title: 'Used by', cell: (volume) => serviceLinks(mountedBy('volume', [volume.Name])) },
+      { title: 'Containers', cell: (volume) => tags(volume.Containers ?? []), style: 'wide' },
+    ]),
+  ];
+}

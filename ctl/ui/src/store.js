@@ -1,0 +1,142 @@
+// Holds the swarm's nodes, services, tasks and events, and applies the server's snapshots and deltas to them.
+
+/** @import {Message, Service, Session, SwarmEvent, SwarmNode, Task} from './types.js' */
+
+import { compareText } from './format.js';
+
+/** Matches the server's history. */
+const EVENTS_MAX = 1000;
+
+export const store = {
+  /** @type {Session | null} `null` until the first snapshot. */
+  session: null,
+  /** @type {Map<string, SwarmNode>} */
+  nodes: new Map(),
+  /** @type {Map<string, Service>} */
+  services: new Map(),
+  /** @type {Map<string, Task>} */
+  tasks: new Map(),
+  /** @type {SwarmEvent[]} Oldest first. */
+  events: [],
+  /** Increases with every change to a node, a service or a task. */
+  revision: 0,
+  /** @type {Map<string, number>} For each service with too few running tasks, when this page first saw that. */
+  shortSince: new Map(),
+};
+
+/** @type {Map<string, Map<string, Task>>} Tasks by the ID of their service, and by the ID of their node. */
+const tasksByOwner = new Map();
+/** @type {Map<string, number>} */
+const serviceRevisions = new Map();
+/** @type {SwarmNode[] | null} */
+let nodesInOrder = null;
+/** @type {Service[] | null} */
+let servicesInOrder = null;
+
+/** @param {Exclude<Message, {type: 'status'}>} message */
+export function apply(message) {
+  const isSnapshot = message.type === 'snapshot';
+  const removed = isSnapshot ? { nodes: [], services: [], tasks: [] } : message.removed;
+  if (isSnapshot) {
+    store.session = message.session;
+    store.events = [];
+    for (const map of [store.nodes, store.services, store.tasks, store.shortSince, tasksByOwner, serviceRevisions]) {
+      map.clear();
+    }
+  }
+  const changed = [message.nodes, message.services, message.tasks, removed.nodes, removed.services, removed.tasks];
+  if (changed.some((list) => list.length > 0)) store.revision += 1;
+  if (isSnapshot || message.nodes.length + removed.nodes.length > 0) nodesInOrder = null;
+  if (isSnapshot || message.services.length + removed.services.length > 0) servicesInOrder = null;
+
+  for (const node of message.nodes) store.nodes.set(node.id, node);
+  for (const service of message.services) putService(service, isSnapshot ? 0 : Date.now());
+  for (const task of message.tasks) putTask(task);
+  for (const id of removed.tasks) removeTask(id);
+  for (const id of removed.nodes) store.nodes.delete(id);
+  for (const id of removed.services) for (const map of [store.services, store.shortSince, serviceRevisions]) map.delete(id);
+  store.events = store.events.concat(message.events).slice(-EVENTS_MAX);
+}
+
+/**
+ * @param {Service} service
+ * @param {number} time
+ */
+function putService(service, time) {
+  store.services.set(service.id, service);
+  serviceRevisions.set(service.id, store.revision);
+  if (service.running >= service.desired) store.shortSince.delete(service.id);
+  else if (!store.shortSince.has(service.id)) store.shortSince.set(service.id, time);
+}
+
+/** @param {Task} task */
+function putTask(task) {
+  removeTask(task.id);
+  store.tasks.set(task.id, task);
+  for (const owner of [task.service, task.node].filter(Boolean)) {
+    tasksByOwner.set(owner, (tasksByOwner.get(owner) ?? new Map()).set(task.id, task));
+  }
+  if (store.services.has(task.service)) serviceRevisions.set(task.service, store.revision);
+}
+
+/** @param {string} id */
+function removeTask(id) {
+  const task = store.tasks.get(id);
+  if (!task) return;
+  store.tasks.delete(id);
+  for (const owner of [task.service, task.node]) {
+    tasksByOwner.get(owner)?.delete(id);
+    if (tasksByOwner.get(owner)?.size === 0) tasksByOwner.delete(owner);
+  }
+  if (store.services.has(task.service)) serviceRevisions.set(task.service, store.revision);
+}
+
+/** Returns the nodes by host name. */
+export function allNodes() {
+  return (nodesInOrder ??= [...store.nodes.values()].sort((a, b) => compareText(a.hostname, b.hostname)));
+}
+
+/** Returns the services by name. */
+export function allServices() {
+  return (servicesInOrder ??= [...store.services.values()].sort((a, b) => compareText(a.name, b.name)));
+}
+
+/**
+ * Returns the current tasks of a service or a node, in no particular order.
+ * @param {{id: string}} owner
+ */
+export function tasksOf(owner) {
+  return [...(tasksByOwner.get(owner.id)?.values() ?? [])];
+}
+
+/**
+ * Returns a number that changes whenever the service or one of its tasks does.
+ * @param {Service} service
+ */
+export function revisionOf(service) {
+  return serviceRevisions.get(service.id) ?? 0;
+}
+
+/** @param {string} id */
+export function hostname(id) {
+  return store.nodes.get(id)?.hostname || id;
+}
+
+/**
+ * Returns `SERVICE.SLOT`, or `SERVICE.HOSTNAME` in a global service.
+ * @param {Task} task
+ */
+export function taskName(task) {
+  return `${store.services.get(task.service)?.name ?? task.service}.${task.slot || hostname(task.node)}`;
+}
+
+/**
+ * Returns the tasks by name, and newest first within a slot.
+ * @param {Task[]} tasks
+ */
+export function inNameOrder(tasks) {
+  return tasks
+    .map((task) => ({ task, name: taskName(task) }))
+    .sort((a, b) => compareText(a.name, b.name) || b.task.createdAt - a.task.createdAt)
+    .map(({ task }) => task);
+}

@@ -1,0 +1,197 @@
+// The JSON that `shoal ui` (ctl/src/ui) exchanges with this page. It is internal: both sides ship in one binary.
+//
+// Times are milliseconds since the Unix epoch, and sizes are bytes. Fields are never absent. A failed request returns
+// an error status with `{"message": "..."}`.
+
+/**
+ * One line of `GET /api/stream`. A snapshot comes first, and again whenever the server has reloaded the swarm.
+ * `status` has the reason why the daemon cannot be read, or `null` once it can; it is repeated as a heartbeat.
+ * @typedef {({type: 'snapshot', session: Session} & Objects)
+ *   | ({type: 'delta', removed: {nodes: string[], services: string[], tasks: string[]}} & Objects)
+ *   | {type: 'status', error: string | null}} Message
+ */
+
+/**
+ * `events` are the recent ones in a snapshot and the new ones in a delta, oldest first.
+ * @typedef {{nodes: SwarmNode[], services: Service[], tasks: Task[], events: SwarmEvent[]}} Objects
+ */
+
+/**
+ * @typedef {object} Session
+ * @property {string} connection The daemon's address, such as `unix:///var/run/shoal.sock`.
+ * @property {boolean} readOnly
+ * @property {string} version
+ */
+
+/**
+ * @typedef {object} SwarmNode
+ * @property {string} id
+ * @property {string} hostname
+ * @property {'manager' | 'worker'} role
+ * @property {'active' | 'pause' | 'drain'} availability
+ * @property {'ready' | 'down' | 'unknown' | 'disconnected'} state
+ * @property {string} message
+ * @property {string[]} shortOf Resources under pressure: `processors`, `memory` or `disk`.
+ * @property {string} address
+ * @property {'' | 'leader' | 'reachable' | 'unreachable' | 'unknown'} managerStatus Empty for a worker.
+ * @property {number} cpus
+ * @property {number} memory
+ * @property {string} platform Such as `linux/x86_64`.
+ * @property {string} version
+ * @property {Record<string, string>} labels
+ * @property {Record<string, string>} engineLabels
+ * @property {number} createdAt
+ */
+
+/**
+ * @typedef {object} Service
+ * @property {string} id
+ * @property {number} version The object's version, which changes with every write.
+ * @property {string} name
+ * @property {string} stack Empty if it belongs to none.
+ * @property {string} image
+ * @property {string | null} previousImage The image that a rollback restores; `null` without a previous spec.
+ * @property {'replicated' | 'global' | 'replicated-job' | 'global-job'} mode
+ * @property {number} running As in `service ls`, like `desired` and `completed`.
+ * @property {number} desired
+ * @property {number} completed
+ * @property {number | null} nextRun For a scheduled job.
+ * @property {Update | null} update
+ * @property {{published: number, target: number, protocol: string, mode: string}[]} ports
+ * @property {string[]} constraints
+ * @property {Record<string, string>} labels
+ * @property {{cpus: number, memory: number}} reservations Zero means none, as in `limits`.
+ * @property {{cpus: number, memory: number}} limits
+ * @property {string[]} networks IDs, like `secrets` and `configs`.
+ * @property {string[]} secrets
+ * @property {string[]} configs
+ * @property {{type: string, source: string, target: string}[]} mounts
+ * @property {number} updatedAt
+ */
+
+/**
+ * @typedef {object} Update
+ * @property {'updating' | 'paused' | 'completed' | 'rollback_started' | 'rollback_paused' | 'rollback_completed'} state
+ * @property {string} message
+ * @property {number} done Running tasks that have the current spec. Counted only until the update completes.
+ * @property {number | null} startedAt
+ */
+
+/**
+ * The stream has the tasks that should run or still run. `GET /api/services/{id}/tasks` also returns ended ones.
+ * @typedef {object} Task
+ * @property {string} id
+ * @property {string} service The service's ID.
+ * @property {number} slot Zero in a global service.
+ * @property {string} node The node's ID. Empty before the task is scheduled.
+ * @property {string} state
+ * @property {string} desired
+ * @property {string} error
+ * @property {string} image Without the digest.
+ * @property {number} since When it entered its state.
+ * @property {number} createdAt
+ */
+
+/**
+ * `sequence` increases with each event for as long as the server runs.
+ * @typedef {{sequence: number, time: number, type: string, action: string, id: string, name: string,
+ *   attributes: Record<string, string>}} SwarmEvent
+ */
+
+/**
+ * One line of `GET /api/services/{id}/logs`, which sends the last lines of each task and then follows.
+ * @typedef {{time: number, task: string, node: string, stream: 'stdout' | 'stderr', text: string}
+ *   | {error: string}} LogLine
+ */
+
+/**
+ * An entry of `GET /api/networks`.
+ * @typedef {{id: string, name: string, driver: string, scope: string, subnets: string[], ingress: boolean,
+ *   attachable: boolean, encrypted: boolean, internal: boolean}} Network
+ */
+
+/**
+ * An entry of `GET /api/secrets` or `GET /api/configs`. It never has the data.
+ * @typedef {{id: string, name: string, labels: Record<string, string>, createdAt: number}} SecretOrConfig
+ */
+
+/**
+ * An entry of `GET /api/cluster-volumes`.
+ * @typedef {{name: string, driver: string, group: string, availability: string}} ClusterVolume
+ */
+
+/**
+ * The body of `POST /api/plan`, which returns a Preview, and of `POST /api/apply`, which returns `{warnings: string[]}`.
+ * `apply` also takes the preview's `token`, and fails with 409 if the result would no longer be what was previewed.
+ * @typedef {{kind: 'scale', service: string, replicas: number}
+ *   | {kind: 'image', service: string, image: string}
+ *   | {kind: 'restart' | 'rollback', service: string}
+ *   | {kind: 'drain' | 'activate', node: string}} Action
+ */
+
+/** @typedef {{token: string, plan: Plan, warnings: string[]}} Preview */
+
+// The remaining responses are the daemon's, unchanged; see docs/reference/api.md. Fields without a value may be absent.
+
+/**
+ * `GET /api/services/{id}/explain`
+ * @typedef {{Notes?: string[], Tasks?: TaskExplanation[], LeftOut?: number, Nodes?: FilterResult[]}} Explanation
+ */
+
+/**
+ * @typedef {{TaskID: string, Name: string, State: string, Stage: string, Reason: string, Remedy?: string,
+ *   Alike?: number, Nodes?: FilterResult[]}} TaskExplanation
+ */
+
+/**
+ * @typedef {{NodeID: string, Hostname: string, Filter?: string, Reason?: string, Needed?: string, Free?: string,
+ *   Remedy?: string}} FilterResult
+ */
+
+/**
+ * An entry of `GET /api/services/{id}/endpoints`.
+ * @typedef {{TaskID: string, Name: string, State: string,
+ *   Traffic?: {Accepted?: number, Resets?: number, BytesReceived?: number, BytesSent?: number}}} Endpoint
+ */
+
+/** @typedef {{NodeID: string, Hostname: string}} HostName */
+
+/** @typedef {{Services?: ServicePlan[], Notes?: string[], Lasts?: number, Whole: boolean}} Plan */
+
+/**
+ * @typedef {{Name: string, Wanted: number, Before: number, Fewest: number, After: number, Update?: string,
+ *   Tasks?: {Name: string, Change: string, From?: HostName, To?: HostName}[], LeftOut?: number, Staying?: number,
+ *   Waiting?: TaskExplanation[]}} ServicePlan
+ */
+
+/**
+ * `GET /api/survive`
+ * @typedef {{Managers: number, ManagersReachable: number, ManagersExpendable: number, Domains?: Domain[]}} Survival
+ */
+
+/**
+ * @typedef {{Name: string, Hosts: HostName[], Survives: boolean, LosesQuorum?: boolean, Whole: boolean,
+ *   Losses?: {Name: string, Before: number, After: number, Reason: string, Remedy?: string}[], LeftOut?: number,
+ *   Volumes?: string[], Images?: string[]}} Domain
+ */
+
+/**
+ * An entry of `Nodes` in `GET /api/stats`, which takes the query of `/shoal/stats`. CPU times are nanoseconds.
+ * @typedef {{NodeID: string, Hostname: string, Error?: string, Read: string, CPUs: number, CPUTotal: number,
+ *   CPUBusy: number, MemoryTotal: number, MemoryUsed: number, DiskTotal: number, DiskUsed: number,
+ *   RunningTasks: number, Tasks?: TaskStats[]}} NodeStats
+ */
+
+/**
+ * @typedef {{TaskID: string, ServiceID: string, Name: string, ContainerID: string, CPUUsage: number,
+ *   MemoryUsed: number, MemoryLimit: number, NetworkReceived: number, NetworkSent: number, BlockRead: number,
+ *   BlockWritten: number, Pids: number}} TaskStats
+ */
+
+/**
+ * An entry of `Nodes` in `GET /api/volumes`, which takes the query of `/shoal/volumes`.
+ * @typedef {{NodeID: string, Hostname: string, Error?: string,
+ *   Volumes?: {Name: string, Driver: string, Containers?: string[]}[]}} NodeVolumes
+ */
+
+export {};
