@@ -17,7 +17,8 @@
  * @typedef {Record<string, unknown>} Props
  */
 
-/** @typedef {View | string | number | false | null | undefined | Child[]} Child */
+/** @typedef {View | string | number | false | null | undefined | Children} Child */
+/** @typedef {{[index: number]: Child, length: number}} Children An array. JSDoc has no recursive array types. */
 
 const SVG_TAGS = new Set(['svg', 'path', 'line']);
 
@@ -36,9 +37,9 @@ export function h(selector, props = {}, ...children) {
  * @returns {View[]}
  */
 function flatten(child) {
-  if (Array.isArray(child)) return child.flatMap(flatten);
   if (child === false || child === null || child === undefined || child === '') return [];
-  return [typeof child === 'object' ? child : { selector: '#text', props: { text: String(child) }, children: [] }];
+  if (typeof child !== 'object') return [{ selector: '#text', props: { text: String(child) }, children: [] }];
+  return 'selector' in child ? [child] : Array.from(child).flatMap(flatten);
 }
 
 /**

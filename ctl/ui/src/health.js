@@ -83,6 +83,7 @@ function isShort(service) {
   return tasksOf(service).some(isBehind);
 }
 
+/** The failures among the events `of`, cached until the events change. */
 let failures = { of: store.events, list: store.events };
 
 /** @param {Service} service */
