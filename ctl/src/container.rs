@@ -18,6 +18,7 @@ mod stats;
 mod streams;
 
 pub(crate) use command::{ContainerCommand, ContainerShortcut};
-pub(crate) use exec::ExecArgs;
+pub(crate) use copy::{CopyFlags, Transfer};
+pub(crate) use exec::{ExecArgs, ExecFlags};
 pub(crate) use list::ListArgs;
 pub(crate) use logs::LogsArgs;

@@ -63,6 +63,8 @@ pub(crate) enum Error {
     VersionTooOld { server: String },
     #[error("failed to {action}: Error response from daemon: {message}")]
     Api { action: &'static str, status: u16, message: String },
+    #[error("failed to {action}: the daemon does not support this command")]
+    Unsupported { action: &'static str },
     #[error("failed to {action}: the daemon responded with status {status} instead of upgrading the connection")]
     NotUpgraded { action: &'static str, status: u16 },
     #[error("failed to {action}: the connection was lost")]
@@ -127,6 +129,10 @@ pub(crate) enum Error {
     NotFound { kind: &'static str, name: String },
     #[error("{kind} not found: {name}")]
     Reference { kind: &'static str, name: String },
+    #[error("{message}")]
+    Task { message: String, hint: String },
+    #[error("{event}")]
+    Forward { event: String, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("nothing found in stack: {name}")]
     EmptyStack { name: String },
     #[error("swarm is not locked")]
@@ -192,6 +198,14 @@ impl Error {
     pub(crate) fn or_no_such(self, kind: &'static str, name: &str) -> Self {
         match self {
             Self::Api { status: 404, .. } => Self::NotFound { kind, name: name.to_owned() },
+            other => other,
+        }
+    }
+
+    /// Recognizes the response of a daemon that lacks one of Shoal's own routes.
+    pub(crate) fn or_unsupported(self) -> Self {
+        match self {
+            Self::Api { action, status: 404, message } if message == "page not found" => Self::Unsupported { action },
             other => other,
         }
     }
@@ -265,6 +279,7 @@ impl Error {
             Self::NoContext { .. } => "`docker context ls` lists the contexts; `--context default` uses none".into(),
             Self::ConfigFile { .. } => "correct the file, or use another directory with --config".into(),
             Self::VersionTooOld { .. } => "upgrade the daemon; `shoal version` shows the client and server versions".into(),
+            Self::Unsupported { .. } => "it is dockerd or an older shoald; `shoal version` shows which".into(),
             Self::Transport { .. } | Self::Body { .. } => {
                 "the daemon may be restarting: run the command again, and check its log if that also fails".into()
             }
@@ -273,7 +288,7 @@ impl Error {
             }
             Self::Api { action, status, message } => return api_hint(action, *status, message),
             Self::Stream { message, .. } => return image_hint(message),
-            Self::InvalidFlag { hint, .. } | Self::Usage { hint, .. } => hint.clone(),
+            Self::InvalidFlag { hint, .. } | Self::Usage { hint, .. } | Self::Task { hint, .. } => hint.clone(),
             Self::EnvironmentFile { line, .. } => format!("write line {line} as NAME=VALUE, or start it with #"),
             Self::EmptyStack { .. } => "`shoal stack ls` lists the existing ones".into(),
             Self::Template(_) | Self::Format(_) => "`--format json` prints every field".into(),

@@ -16,6 +16,7 @@ pub(crate) mod network_address;
 pub(crate) mod pair;
 pub(crate) mod pem;
 pub(crate) mod placement;
+pub(crate) mod port_mapping;
 pub(crate) mod publish;
 pub(crate) mod quantity;
 pub(crate) mod shell_split;

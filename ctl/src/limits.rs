@@ -85,6 +85,15 @@ pub(crate) const CONCURRENT_CONTAINERS_MAX: usize = 50;
 pub(crate) const INTERRUPTS_MAX: usize = 3;
 /// The time between two samples of `stats`, over which CPU usage is averaged. Matches Docker.
 pub(crate) const STATS_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of slots or nodes that an error about an unknown one lists: about a line of text.
+pub(crate) const SLOTS_LISTED_MAX: usize = 20;
+/// Concurrent connections of one `port-forward`; further ones wait in the listen queue. Over ssh each takes five file
+/// descriptors, of the usual 1,024.
+pub(crate) const FORWARDED_CONNECTIONS_MAX: usize = 128;
+/// The buffer for each direction of a forwarded connection: two TLS records.
+pub(crate) const FORWARD_BUFFER_BYTES: usize = 32 << 10;
+/// The minimum time between checks of why forwarded connections ended, so that short connections share one check.
+pub(crate) const FORWARD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The size of a chunk of an uploaded archive: about one socket buffer, so that small files share a write.
 pub(crate) const UPLOAD_CHUNK_BYTES: usize = 128 << 10;
 /// Chunks that wait for the connection: enough to read files while earlier ones are sent.

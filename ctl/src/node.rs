@@ -1,11 +1,14 @@
-//! `shoal node`: lists, inspects and updates the nodes of the swarm.
+//! `shoal node`: lists, inspects and updates the nodes of the swarm, and shows their resource usage.
 
 mod change;
 mod command;
 mod drain;
 mod list;
 mod name;
+mod samples;
 mod show;
+mod stats;
 
 pub(crate) use command::NodeCommand;
 pub(crate) use name::resolve;
+pub(crate) use samples::{SampleFlags, Samples};

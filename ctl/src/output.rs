@@ -12,6 +12,7 @@ pub(crate) mod reference;
 pub(crate) mod screen;
 pub(crate) mod table;
 pub(crate) mod template;
+pub(crate) mod usage_figures;
 
 pub(crate) use inspection::Inspection;
 pub(crate) use listing::{Listing, Row, Style};

@@ -1,11 +1,13 @@
 //! `shoal service`. `create` and `update` convert flags to specs (`flags`, `merge`, `spec`) and resolve names
-//! (`references`). `watch` waits for convergence, which `progress` evaluates. `list`, `tasks`, `endpoints`, `inspect`
-//! and `logs` show the current state.
+//! (`references`). `watch` waits for convergence, which `progress` evaluates. `list`, `tasks`, `endpoints`, `inspect`,
+//! `logs` and `stats` show the current state. `exec`, `copy` and `port_forward` reach the task that `selector` picks.
 
 mod api;
 mod command;
+mod copy;
 mod create;
 mod endpoints;
+mod exec;
 mod failure_logs;
 mod flags;
 mod host_access;
@@ -13,11 +15,14 @@ mod inspect;
 mod list;
 mod logs;
 mod merge;
+mod port_forward;
 mod pretty;
 mod progress;
 mod references;
 mod scale;
+mod selector;
 mod spec;
+mod stats;
 mod tasks;
 mod update;
 mod watch;

@@ -23,6 +23,19 @@ use crate::transport::stream::next_chunk;
 
 #[derive(Args, Debug)]
 pub(crate) struct CopyArgs {
+    #[command(flatten)]
+    flags: CopyFlags,
+    /// CONTAINER:PATH, a local path, or - for a tar archive on STDIN. End it with /. to copy a directory's contents
+    #[arg(value_name = "SOURCE")]
+    source: String,
+    /// CONTAINER:PATH, a local path, or - for a tar archive on STDOUT
+    #[arg(value_name = "DESTINATION")]
+    destination: String,
+}
+
+/// The flags that `cp` shares with `service cp`.
+#[derive(Args, Debug)]
+pub(crate) struct CopyFlags {
     /// Archive mode (copy all uid/gid information)
     #[arg(short, long)]
     archive: bool,
@@ -32,25 +45,48 @@ pub(crate) struct CopyArgs {
     /// Accepted for compatibility; a copy prints no progress
     #[arg(short = 'q', long = "quiet")]
     _quiet: bool,
-    /// CONTAINER:PATH, a local path, or - for a tar archive on STDIN. End it with /. to copy a directory's contents
-    #[arg(value_name = "SOURCE")]
-    source: String,
-    /// CONTAINER:PATH, a local path, or - for a tar archive on STDOUT
-    #[arg(value_name = "DESTINATION")]
-    destination: String,
 }
 
 pub(super) async fn copy(args: CopyArgs, client: &Client) -> Result<u8, Error> {
-    let invalid =
-        |message| Err(Error::usage(message, "write one side as CONTAINER:PATH and the other as a local path"));
-    match (in_container(&args.source), in_container(&args.destination)) {
-        _ if args.source.is_empty() || args.destination.is_empty() => invalid("a path cannot be empty"),
-        (Some((container, path)), None) => copy_out(&args, Remote { client, container }, path).await,
-        (None, Some((container, path))) => copy_in(&args, Remote { client, container }, path).await,
-        (Some(_), Some(_)) => invalid("copying between containers is not supported"),
-        (None, None) => invalid("must specify at least one container source"),
-    }?;
-    Ok(EXIT_SUCCESS)
+    Transfer::parse(&args.source, &args.destination, "CONTAINER")?.run(&args.flags, client).await
+}
+
+/// The two sides of a copy, and its direction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Transfer<'a> {
+    pub(crate) container: &'a str,
+    pub(crate) container_path: &'a str,
+    pub(crate) local_path: &'a str,
+    /// Whether the container is the destination.
+    pub(crate) is_upload: bool,
+}
+
+impl<'a> Transfer<'a> {
+    /// `placeholder` is the command's word for what precedes the colon.
+    pub(crate) fn parse(source: &'a str, destination: &'a str, placeholder: &str) -> Result<Self, Error> {
+        let invalid = |message| {
+            Err(Error::usage(message, format!("write one side as {placeholder}:PATH and the other as a local path")))
+        };
+        let ((container, container_path), local_path, is_upload) =
+            match (in_container(source), in_container(destination)) {
+                _ if source.is_empty() || destination.is_empty() => return invalid("a path cannot be empty"),
+                (Some(remote), None) => (remote, destination, false),
+                (None, Some(remote)) => (remote, source, true),
+                (Some(_), Some(_)) => return invalid("copying between containers is not supported"),
+                (None, None) => return invalid("must specify at least one container source"),
+            };
+        Ok(Self { container, container_path, local_path, is_upload })
+    }
+
+    pub(crate) async fn run(self, flags: &CopyFlags, client: &Client) -> Result<u8, Error> {
+        let remote = Remote { client, container: self.container };
+        if self.is_upload {
+            copy_in(flags, remote, self.local_path, self.container_path).await?;
+        } else {
+            copy_out(flags, remote, self.container_path, self.local_path).await?;
+        }
+        Ok(EXIT_SUCCESS)
+    }
 }
 
 /// Splits `CONTAINER:PATH`. A local path with a colon must start with a slash or a dot.
@@ -58,9 +94,9 @@ fn in_container(argument: &str) -> Option<(&str, &str)> {
     argument.split_once(':').filter(|_| !argument.starts_with(['/', '.']))
 }
 
-async fn copy_out(args: &CopyArgs, remote: Remote<'_>, source: &str) -> Result<(), Error> {
+async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, local: &str) -> Result<(), Error> {
     let mut path = source.to_owned();
-    if args.follow_link
+    if flags.follow_link
         && let Some(link) = remote.stat(source).await?.filter(PathStat::is_symlink)
     {
         path = link.link_target;
@@ -68,40 +104,40 @@ async fn copy_out(args: &CopyArgs, remote: Remote<'_>, source: &str) -> Result<(
     let response = remote.call(Method::GET, &path).response().await?;
     let is_dir = stat_of(&response)?.is_dir();
     let mut body = response.into_body();
-    if args.destination == "-" {
+    if local == "-" {
         while let Some(chunk) = next_chunk(&mut body, COPY).await? {
             print_bytes(&chunk)?;
         }
         return Ok(());
     }
-    let failed = Error::file("copy to", Path::new(&args.destination));
-    let (destination, existing) = match fs::canonicalize(&args.destination) {
+    let failed = Error::file("copy to", Path::new(local));
+    let (destination, existing) = match fs::canonicalize(local) {
         Ok(path) if path.is_dir() || path.is_file() => (path.to_string_lossy().into_owned(), Some(path.is_dir())),
         Ok(_) => return Err(failed(io::Error::other("it must be a directory or a regular file"))),
-        Err(error) if error.kind() == ErrorKind::NotFound => (args.destination.clone(), None),
+        Err(error) if error.kind() == ErrorKind::NotFound => (local.to_owned(), None),
         Err(error) => return Err(failed(error)),
     };
     let (directory, name) = placement(source, is_dir, &destination, existing)?;
-    let (directory, name, keep_owners) = (PathBuf::from(directory), name.to_owned(), args.archive);
+    let (directory, name, keep_owners) = (PathBuf::from(directory), name.to_owned(), flags.archive);
     let archive = SyncIoBridge::new(StreamReader::new(body.into_data_stream().map_err(io::Error::other)));
     let extracted = tokio::task::spawn_blocking(move || extract(archive, &directory, &name, keep_owners));
     extracted.await.map_err(|error| failed(error.into()))?
 }
 
-async fn copy_in(args: &CopyArgs, remote: Remote<'_>, destination: &str) -> Result<(), Error> {
+async fn copy_in(flags: &CopyFlags, remote: Remote<'_>, local: &str, destination: &str) -> Result<(), Error> {
     let put = |directory: &str| {
         let call = remote.call(Method::PUT, directory).query("noOverwriteDirNonDir", "true");
-        call.query_if("copyUIDGID", args.archive.then_some("true"))
+        call.query_if("copyUIDGID", flags.archive.then_some("true"))
     };
-    if args.source == "-" {
+    if local == "-" {
         let send = |out: &mut dyn io::Write| {
             io::copy(&mut io::stdin(), out).map(drop).map_err(|source| Error::Input { source })
         };
         return upload(put(destination), send).await.map(drop);
     }
-    let failed = Error::file("copy", Path::new(&args.source));
-    let mut source = PathBuf::from(&args.source);
-    if args.follow_link || source.ends_with("..") {
+    let failed = Error::file("copy", Path::new(local));
+    let mut source = PathBuf::from(local);
+    if flags.follow_link || source.ends_with("..") {
         source = fs::canonicalize(&source).map_err(failed)?;
     }
     let is_dir = source.symlink_metadata().map_err(failed)?.is_dir();
@@ -110,8 +146,7 @@ async fn copy_in(args: &CopyArgs, remote: Remote<'_>, destination: &str) -> Resu
         existing = remote.stat(&link.link_target).await?;
         destination = link.link_target;
     }
-    let named =
-        if Path::new(&args.source).ends_with("..") { source.to_string_lossy() } else { args.source.as_str().into() };
+    let named = if Path::new(local).ends_with("..") { source.to_string_lossy() } else { local.into() };
     let (directory, name) = placement(&named, is_dir, &destination, existing.map(|stat| stat.is_dir()))?;
     let (call, name) = (put(directory), PathBuf::from(name));
     let send = move |out: &mut dyn io::Write| {

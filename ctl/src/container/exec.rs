@@ -14,6 +14,16 @@ use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ExecArgs {
+    #[command(flatten)]
+    flags: ExecFlags,
+    /// The container, then the command and its arguments
+    #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["CONTAINER", "COMMAND"])]
+    container_and_command: Vec<String>,
+}
+
+/// The flags that `exec` shares with `service exec`.
+#[derive(Args, Debug)]
+pub(crate) struct ExecFlags {
     /// Detached mode: run command in the background
     #[arg(short, long)]
     detach: bool,
@@ -41,51 +51,53 @@ pub(crate) struct ExecArgs {
     /// Working directory inside the container
     #[arg(short, long, value_name = "string")]
     workdir: Option<String>,
-    /// The container, then the command and its arguments
-    #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["CONTAINER", "COMMAND"])]
-    container_and_command: Vec<String>,
 }
 
-/// Runs the command and returns its exit code.
-pub(crate) async fn exec(args: ExecArgs, client: &Client) -> Result<u8, Error> {
-    if args.tty && args.interactive && !args.detach && !stdin_is_terminal() {
-        return Err(FlagError::InputNoTerminal.into());
-    }
-    let spec = spec(&args)?;
-    let container = &args.container_and_command[0];
-    let path = format!("/containers/{container}/exec");
-    let created: IdResponse = client.post(path, EXEC).json(&spec).fetch().await?;
-    let start = ExecStartRequest { detach: args.detach, tty: args.tty, console_size: spec.console_size };
-    let call = client.post(format!("/exec/{}/start", created.id), EXEC).json(&start);
-    if args.detach {
-        call.done().await?;
-        return Ok(EXIT_SUCCESS);
-    }
-    let (_, connection) = call.hijack().await?;
-    let resize_path = format!("/exec/{}/resize", created.id);
-    Streams { tty: args.tty, interactive: args.interactive, resize_path, action: EXEC }
-        .relay(client, connection)
-        .await?;
-    let state: ExecInspect = client.get(format!("/exec/{}/json", created.id), EXEC).fetch().await?;
-    match state.exit_code {
-        Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(crate::error::EXIT_FAILED)),
-        // The user detached, and the command keeps running.
-        _ => Ok(EXIT_SUCCESS),
-    }
+pub(super) async fn exec(args: ExecArgs, client: &Client) -> Result<u8, Error> {
+    args.flags.run(client, &args.container_and_command[0], &args.container_and_command[1..]).await
 }
 
-fn spec(args: &ExecArgs) -> Result<ExecCreateRequest, Error> {
-    Ok(ExecCreateRequest {
-        user: args.user.clone().unwrap_or_default(),
-        privileged: args.privileged,
-        tty: args.tty,
-        console_size: if args.tty { size().map(|(rows, columns)| [rows.into(), columns.into()]) } else { None },
-        attach_stdin: args.interactive && !args.detach,
-        attach_stdout: !args.detach,
-        attach_stderr: !args.detach,
-        detach_keys: args.detach_keys.clone().unwrap_or_default(),
-        env: environment(&args.env_file, &args.env)?,
-        working_dir: args.workdir.clone().unwrap_or_default(),
-        cmd: args.container_and_command[1..].to_vec(),
-    })
+impl ExecFlags {
+    /// Runs the command and returns its exit code.
+    pub(crate) async fn run(&self, client: &Client, container: &str, command: &[String]) -> Result<u8, Error> {
+        if self.tty && self.interactive && !self.detach && !stdin_is_terminal() {
+            return Err(FlagError::InputNoTerminal.into());
+        }
+        let spec = self.spec(command)?;
+        let path = format!("/containers/{container}/exec");
+        let created: IdResponse = client.post(path, EXEC).json(&spec).fetch().await?;
+        let start = ExecStartRequest { detach: self.detach, tty: self.tty, console_size: spec.console_size };
+        let call = client.post(format!("/exec/{}/start", created.id), EXEC).json(&start);
+        if self.detach {
+            call.done().await?;
+            return Ok(EXIT_SUCCESS);
+        }
+        let (_, connection) = call.hijack().await?;
+        let resize_path = format!("/exec/{}/resize", created.id);
+        Streams { tty: self.tty, interactive: self.interactive, resize_path, action: EXEC }
+            .relay(client, connection)
+            .await?;
+        let state: ExecInspect = client.get(format!("/exec/{}/json", created.id), EXEC).fetch().await?;
+        match state.exit_code {
+            Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(crate::error::EXIT_FAILED)),
+            // The user detached, and the command keeps running.
+            _ => Ok(EXIT_SUCCESS),
+        }
+    }
+
+    fn spec(&self, command: &[String]) -> Result<ExecCreateRequest, Error> {
+        Ok(ExecCreateRequest {
+            user: self.user.clone().unwrap_or_default(),
+            privileged: self.privileged,
+            tty: self.tty,
+            console_size: if self.tty { size().map(|(rows, columns)| [rows.into(), columns.into()]) } else { None },
+            attach_stdin: self.interactive && !self.detach,
+            attach_stdout: !self.detach,
+            attach_stderr: !self.detach,
+            detach_keys: self.detach_keys.clone().unwrap_or_default(),
+            env: environment(&self.env_file, &self.env)?,
+            working_dir: self.workdir.clone().unwrap_or_default(),
+            cmd: command.to_vec(),
+        })
+    }
 }

@@ -6,7 +6,8 @@ use shoal_api::types::{ContainerStats, ContainerSummary, CpuStats};
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{CONCURRENT_CONTAINERS_MAX, STATS_INTERVAL};
-use crate::output::console::{is_terminal, print_formatted};
+use crate::output::console::{CLEAR_SCREEN, is_terminal, print_formatted};
+use crate::output::usage_figures::{in_and_out, percent, used_of};
 use crate::output::{Listing, Row, Style, human};
 use crate::transport::Client;
 
@@ -31,7 +32,7 @@ pub(crate) struct StatsArgs {
 
 pub(super) async fn stats(args: StatsArgs, client: &Client) -> Result<u8, Error> {
     let style = Style::new(args.format.as_deref(), false);
-    let clear = if is_terminal() && !args.no_stream { "\x1b[2J\x1b[H" } else { "" };
+    let clear = if is_terminal() && !args.no_stream { CLEAR_SCREEN } else { "" };
     let mut previous = sample(&args, client, args.containers.is_empty()).await?;
     loop {
         tokio::time::sleep(STATS_INTERVAL).await;
@@ -69,12 +70,6 @@ async fn sample(args: &StatsArgs, client: &Client, skip_removed: bool) -> Result
 }
 
 fn row(stats: &ContainerStats, before: &CpuStats, no_trunc: bool) -> Row {
-    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-    let pair =
-        |[first, second]: [u64; 2]| format!("{} / {}", human::size(signed(first), 3), human::size(signed(second), 3));
-    let percent =
-        |part: u64, whole: u64| format!("{:.2}%", if whole == 0 { 0.0 } else { 100.0 * part as f64 / whole as f64 });
-
     let (cpu, memory) = (&stats.cpu_stats, &stats.memory_stats);
     let used = cpu.cpu_usage.total_usage.saturating_sub(before.cpu_usage.total_usage);
     // A container that was not running has no earlier reading.
@@ -92,10 +87,10 @@ fn row(stats: &ContainerStats, before: &CpuStats, no_trunc: bool) -> Row {
         .with("ID", if no_trunc { &stats.id } else { human::short_id(&stats.id) })
         .with("Name", stats.name.trim_start_matches('/'))
         .with("CPUPerc", percent(used.saturating_mul(cpu.online_cpus.into()), elapsed))
-        .with("MemUsage", [resident, memory.limit].map(|bytes| human::size_binary(signed(bytes))).join(" / "))
+        .with("MemUsage", used_of(resident, memory.limit))
         .with("MemPerc", percent(resident, memory.limit))
-        .with("NetIO", pair(network))
-        .with("BlockIO", pair(block))
+        .with("NetIO", in_and_out(network))
+        .with("BlockIO", in_and_out(block))
         .with("PIDs", stats.pids_stats.current.to_string())
 }
 

@@ -6,6 +6,7 @@ use shoal_api::types::NodeRole;
 use super::change::{UpdateArgs, change_roles, update};
 use super::list::list;
 use super::show::{InspectArgs, TasksArgs, inspect, tasks};
+use super::stats::{NodeStatsArgs, stats};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::print_line;
@@ -27,6 +28,8 @@ pub(crate) enum NodeCommand {
     /// Remove one or more nodes from the swarm
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
+    /// Display a live stream of the resource usage of nodes
+    Stats(NodeStatsArgs),
     /// Update a node
     Update(UpdateArgs),
 }
@@ -56,6 +59,7 @@ impl NodeCommand {
             Self::Promote(args) => change_roles(client, &args.nodes, NodeRole::Manager).await,
             Self::Ps(args) => tasks(args, client).await,
             Self::Rm(args) => remove(args, client).await,
+            Self::Stats(args) => stats(args, client).await,
             Self::Update(args) => update(args, client).await,
         }
     }

@@ -9,6 +9,9 @@ use super::escape;
 use crate::error::Error;
 use crate::limits::CONFIRMATION_BYTES_MAX;
 
+/// Clears a terminal and moves the cursor to the top, before a live table is redrawn.
+pub(crate) const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
+
 /// Writes text to standard output. Newlines and tabs are kept, so values in `text` must already be escaped.
 pub(crate) fn print(text: &str) -> Result<(), Error> {
     print_bytes(escape::text(text).as_bytes())

@@ -4,14 +4,18 @@ use clap::{Args, Subcommand};
 use shoal_api::types::ServiceUpdateResponse;
 
 use super::api::{UpdateOptions, fetch, send};
+use super::copy::{ServiceCopyArgs, copy};
 use super::create::{CreateArgs, create};
 use super::endpoints::{EndpointsArgs, endpoints};
+use super::exec::{ServiceExecArgs, exec};
 use super::flags::WaitFlags;
 use super::inspect::{InspectArgs, inspect};
 use super::list::list;
 use super::logs::{LogsArgs, logs};
+use super::port_forward::{PortForwardArgs, port_forward};
 use super::progress::Goal;
 use super::scale::{ScaleArgs, scale};
+use super::stats::{ServiceStatsArgs, stats};
 use super::tasks::{TasksArgs, tasks};
 use super::update::{UpdateArgs, update};
 use super::watch::watch_for;
@@ -23,10 +27,14 @@ use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServiceCommand {
+    /// Copy files between a task on any node and the local file system
+    Cp(ServiceCopyArgs),
     /// Create a new service
     Create(Box<CreateArgs>),
     /// Show which tasks receive new connections to a service, and their traffic
     Endpoints(EndpointsArgs),
+    /// Execute a command in a running task on any node
+    Exec(ServiceExecArgs),
     /// Display detailed information on one or more services
     Inspect(InspectArgs),
     /// Fetch the logs of a service or task
@@ -36,6 +44,8 @@ pub(crate) enum ServiceCommand {
     Ls(ListFlags),
     /// Move a task with its local volumes to another node
     Move(ServiceMoveArgs),
+    /// Forward local ports to a task on any node
+    PortForward(PortForwardArgs),
     /// List the tasks of one or more services
     Ps(TasksArgs),
     /// Remove one or more services
@@ -45,6 +55,8 @@ pub(crate) enum ServiceCommand {
     Rollback(RollbackArgs),
     /// Scale one or multiple replicated services
     Scale(ScaleArgs),
+    /// Display a live stream of the resource usage of tasks
+    Stats(ServiceStatsArgs),
     /// Update a service
     Update(Box<UpdateArgs>),
 }
@@ -68,16 +80,20 @@ pub(crate) struct RollbackArgs {
 impl ServiceCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         match self {
+            Self::Cp(args) => copy(args, client).await,
             Self::Create(args) => create(*args, client).await,
             Self::Endpoints(args) => endpoints(args, client).await,
+            Self::Exec(args) => exec(args, client).await,
             Self::Inspect(args) => inspect(args, client).await,
             Self::Logs(args) => logs(args, client).await,
             Self::Ls(flags) => list(flags, client).await,
             Self::Move(args) => move_task(args, client).await,
+            Self::PortForward(args) => port_forward(args, client).await,
             Self::Ps(args) => tasks(args, client).await,
             Self::Rm(args) => remove(args, client).await,
             Self::Rollback(args) => rollback(args, client).await,
             Self::Scale(args) => scale(args, client).await,
+            Self::Stats(args) => stats(args, client).await,
             Self::Update(args) => update(*args, client).await,
         }
     }

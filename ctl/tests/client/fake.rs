@@ -42,6 +42,8 @@ pub(crate) enum FakeResponse {
     Json(u16, Value),
     /// A raw byte stream, after which the connection is closed.
     Bytes(Vec<u8>),
+    /// A header line and a body.
+    WithHeader(String, Vec<u8>),
     Hijacked(HijackHandler),
 }
 
@@ -134,6 +136,10 @@ fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> FakeResponse, recorde
                 drop(writer.shutdown(std::net::Shutdown::Write));
                 written
             }
+            FakeResponse::WithHeader(header, body) => {
+                let head = format!("HTTP/1.1 200 OK\r\n{header}\r\nContent-Length: {}\r\n\r\n", body.len());
+                writer.write_all(&[head.as_bytes(), &body].concat())
+            }
             FakeResponse::Hijacked(session) => {
                 let head = "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n";
                 writer.write_all(head.as_bytes()).unwrap();
@@ -153,7 +159,7 @@ fn read(reader: &mut BufReader<UnixStream>) -> Option<Request> {
     reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
     let mut words = line.split_whitespace();
     let (method, target) = (words.next()?.to_owned(), words.next()?.to_owned());
-    let mut length = 0;
+    let (mut length, mut is_chunked) = (0, false);
     loop {
         let mut header = String::new();
         reader.read_line(&mut header).ok()?;
@@ -161,15 +167,35 @@ fn read(reader: &mut BufReader<UnixStream>) -> Option<Request> {
         if header.is_empty() {
             break;
         }
+        is_chunked |= header == "transfer-encoding: chunked";
         if let Some(value) = header.strip_prefix("content-length:") {
             length = value.trim().parse().unwrap();
         }
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
+    if is_chunked {
+        body = read_chunks(reader)?;
+    }
     let target = match target.strip_prefix("/v1.").and_then(|rest| rest.find('/').map(|at| &rest[at..])) {
         Some(bare) => bare.to_owned(),
         None => target,
     };
     Some(Request { method, target, body })
+}
+
+fn read_chunks(reader: &mut BufReader<UnixStream>) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    loop {
+        let mut line = String::new();
+        reader.read_line(&mut line).ok()?;
+        let length = usize::from_str_radix(line.trim(), 16).ok()?;
+        // A line break follows each chunk, including the empty one at the end.
+        let mut chunk = vec![0; length + 2];
+        reader.read_exact(&mut chunk).ok()?;
+        if length == 0 {
+            return Some(body);
+        }
+        body.extend(&chunk[..length]);
+    }
 }

@@ -1,0 +1,71 @@
+//! The live table of `node stats` and `service stats`: samples `/shoal/stats` at a fixed interval, and leaves the rows
+//! to the command. A node that does not answer has an error in place of its figures.
+
+use std::collections::HashMap;
+use std::time::Instant;
+
+use clap::Args;
+use shoal_api::types::{NodeStats, SwarmStats};
+
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::limits::{STATS_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
+use crate::output::console::{CLEAR_SCREEN, is_terminal, note, print_formatted};
+use crate::output::{Listing, Style};
+use crate::service::is_transient;
+use crate::transport::call::Call;
+
+#[derive(Args, Debug)]
+pub(crate) struct SampleFlags {
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long, value_name = "string")]
+    format: Option<String>,
+    /// Print one result and exit
+    #[arg(long)]
+    no_stream: bool,
+}
+
+/// A node's latest sample, and the one before it if the node answered both times.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Samples<'a> {
+    pub(crate) now: &'a NodeStats,
+    pub(crate) before: Option<&'a NodeStats>,
+}
+
+impl SampleFlags {
+    /// Prints a listing after each sample but the first, which only provides the start of the CPU rates.
+    pub(crate) async fn watch<'a>(
+        &self,
+        request: impl Fn() -> Call<'a>,
+        listing: impl Fn(&[Samples<'_>]) -> Listing,
+    ) -> Result<u8, Error> {
+        let style = Style::new(self.format.as_deref(), false);
+        let clear = if is_terminal() && !self.no_stream { CLEAR_SCREEN } else { "" };
+        let mut previous: SwarmStats = request().fetch().await.map_err(Error::or_unsupported)?;
+        let mut sampled_at = Instant::now();
+        loop {
+            tokio::time::sleep(STATS_INTERVAL).await;
+            let current: SwarmStats = match request().fetch().await {
+                // The table stays on screen while the managers elect a leader.
+                Err(error) if is_transient(&error) && sampled_at.elapsed() < TRANSIENT_ERROR_TIMEOUT => continue,
+                result => result?,
+            };
+            print_formatted(&format!("{clear}{}", listing(&paired(&previous, &current)).render(&style)?))?;
+            // A template may leave out the error column.
+            if matches!(style, Style::Template(_) | Style::TableTemplate(_)) {
+                for node in current.nodes.iter().filter(|node| !node.error.is_empty()) {
+                    note(&format!("WARNING: no statistics from node {}: {}", node.hostname, node.error));
+                }
+            }
+            if self.no_stream {
+                return Ok(EXIT_SUCCESS);
+            }
+            (previous, sampled_at) = (current, Instant::now());
+        }
+    }
+}
+
+fn paired<'a>(previous: &'a SwarmStats, current: &'a SwarmStats) -> Vec<Samples<'a>> {
+    let answered = previous.nodes.iter().filter(|node| node.error.is_empty());
+    let earlier: HashMap<_, _> = answered.map(|node| (&node.node_id, node)).collect();
+    current.nodes.iter().map(|now| Samples { now, before: earlier.get(&now.node_id).copied() }).collect()
+}

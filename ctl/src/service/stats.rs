@@ -1,0 +1,87 @@
+//! `shoal service stats`: shows the resource usage of each running task, with the figures of `shoal stats`.
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use shoal_api::types::{NodeStats, TaskStats};
+
+use crate::error::Error;
+use crate::node::{SampleFlags, Samples};
+use crate::output::human::short_id;
+use crate::output::listing::Column;
+use crate::output::order::natural;
+use crate::output::usage_figures::{UNKNOWN, in_and_out, percent, used_of};
+use crate::output::{Listing, Row};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct ServiceStatsArgs {
+    #[command(flatten)]
+    flags: SampleFlags,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Names or IDs (default all services)
+    #[arg(value_name = "SERVICE", value_parser = NonEmptyStringValueParser::new())]
+    services: Vec<String>,
+}
+
+pub(super) async fn stats(args: ServiceStatsArgs, client: &Client) -> Result<u8, Error> {
+    let services = (!args.services.is_empty()).then(|| args.services.join(","));
+    let request =
+        || client.get("/shoal/stats", "read the statistics of the services").query_if("service", services.as_ref());
+    args.flags.watch(request, |nodes| listing(nodes, args.no_trunc)).await
+}
+
+/// Lists the tasks by name, and then the nodes that did not answer.
+fn listing(nodes: &[Samples<'_>], no_trunc: bool) -> Listing {
+    let mut tasks: Vec<_> =
+        nodes.iter().flat_map(|node| node.now.tasks.iter().map(move |task| (task, *node))).collect();
+    tasks.sort_by(|(left, _), (right, _)| natural(&left.name, &right.name));
+    let silent = nodes.iter().filter(|node| !node.now.error.is_empty()).map(|node| node_row(node.now));
+    let rows = tasks.into_iter().map(|(task, node)| task_row(task, node, no_trunc)).chain(silent).collect();
+    Listing { table: COLUMNS.to_vec(), extra_columns: EXTRA_COLUMNS.to_vec(), identifier: "ID", rows }
+}
+
+/// Returns a row that has every placeholder, but values only for those of the node.
+fn node_row(node: &NodeStats) -> Row {
+    let unknown = COLUMNS.iter().chain(&EXTRA_COLUMNS).fold(Row::default(), |row, (name, _)| row.with(name, UNKNOWN));
+    unknown.with("Node", &node.hostname).with("NodeID", &node.node_id).with("Error", &node.error)
+}
+
+fn task_row(task: &TaskStats, node: Samples<'_>, no_trunc: bool) -> Row {
+    let id = |id: &str| if no_trunc { id.to_owned() } else { short_id(id).to_owned() };
+    let limit = if task.memory_limit == 0 { node.now.memory_total } else { task.memory_limit };
+    node_row(node.now)
+        .with("ID", id(&task.task_id))
+        .with("ContainerID", id(&task.container_id))
+        .with("Name", &task.name)
+        .with("CPUPerc", cpu_percent(task, node).as_deref().unwrap_or(UNKNOWN))
+        .with("MemUsage", used_of(task.memory_used, limit))
+        .with("MemPerc", percent(task.memory_used, limit))
+        .with("NetIO", in_and_out([task.network_received, task.network_sent]))
+        .with("BlockIO", in_and_out([task.block_read, task.block_written]))
+        .with("PIDs", task.pids.to_string())
+}
+
+/// Returns the usage as a share of one CPU, or `None` for a task that is not in the earlier sample.
+fn cpu_percent(task: &TaskStats, Samples { now, before }: Samples<'_>) -> Option<String> {
+    let before = before?;
+    let earlier = before.tasks.iter().find(|earlier| earlier.task_id == task.task_id)?;
+    let used = task.cpu_usage.saturating_sub(earlier.cpu_usage);
+    Some(percent(used.saturating_mul(now.cpus.into()), now.cpu_total.saturating_sub(before.cpu_total)))
+}
+
+const COLUMNS: [Column; 10] = [
+    ("ID", "ID"),
+    ("Name", "NAME"),
+    ("Node", "NODE"),
+    ("CPUPerc", "CPU %"),
+    ("MemUsage", "MEM USAGE / LIMIT"),
+    ("MemPerc", "MEM %"),
+    ("NetIO", "NET I/O"),
+    ("BlockIO", "BLOCK I/O"),
+    ("PIDs", "PIDS"),
+    ("Error", "ERROR"),
+];
+
+const EXTRA_COLUMNS: [Column; 2] = [("ContainerID", "CONTAINER ID"), ("NodeID", "NODE ID")];
