@@ -9,6 +9,7 @@
 //! on.
 
 mod clock;
+mod commit_latency;
 mod mailbox;
 mod sessions;
 mod view;
@@ -38,6 +39,7 @@ use crate::wal::{LogError, LogStore, SnapshotWriter};
 use clock::Clock;
 use sessions::Sessions;
 
+pub use commit_latency::CommitLatency;
 pub(crate) use mailbox::{Inbox, Mailbox, Message, NodeAuth, PlaneRequest, RequestResult, SessionEvent, SwarmInfo};
 pub(crate) use sessions::SessionEvents;
 pub(crate) use view::View;
@@ -63,6 +65,7 @@ pub(crate) struct Driver {
 #[derive(Debug, Default)]
 pub(crate) struct DriverState {
     clock: Clock,
+    pub(crate) commits: commit_latency::CommitTimer,
     next_request: u64,
     pending: BTreeMap<RequestId, oneshot::Sender<RequestResult>>,
     sessions: Sessions,
@@ -301,6 +304,7 @@ impl Driver {
                 output => self.perform(output)?,
             }
         }
+        self.state.commits.applied(self.core.tables().index(), self.view.borrow().is_leader(), Instant::now());
         let voters = self.core.voters();
         self.view.send_if_modified(|view| std::mem::replace(&mut view.voters, voters) != view.voters);
         if std::mem::take(&mut self.state.swarm_info_changed) {
@@ -320,6 +324,7 @@ impl Driver {
         match output {
             Output::Persist(persist) => {
                 let (number, started) = (persist.number, Instant::now());
+                self.state.commits.writing(&persist, started);
                 self.log.append(persist)?;
                 self.state.writing += started.elapsed();
                 self.state.feedback.push(Input::Persisted { number });

@@ -25,6 +25,7 @@ mod handle;
 mod http;
 pub mod keys;
 mod leader_client;
+mod leader_snapshot;
 pub mod limits;
 mod log_broker;
 mod magic;
@@ -38,8 +39,10 @@ mod transport;
 pub mod wal;
 
 pub use config::{InitParameters, ManagerConfig, RestoreParameters};
+pub use driver::CommitLatency;
 pub use error::ManagerError;
 pub use handle::{LocalStatus, ManagerHandle, MemberStatus};
+pub use leader_snapshot::LeaderSnapshot;
 pub use log_broker::{LogLine, LogLines, LogStream};
 pub use manager::{Manager, ManagerExit};
 pub use member_file::MemberFileError;

@@ -44,6 +44,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
     let (changes, _) = broadcast::channel(CHANGES_KEPT);
     let (plugins, calls) = Plugins::new(config.plugins.clone(), mailbox.clone());
     tokio::spawn(calls.run());
+    let state = DriverState::default();
     let handle = ManagerHandle(Arc::new(Shared {
         node: config.node,
         cluster: config.cluster,
@@ -56,6 +57,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
         expired_ok_connector: ManagerConnector::new(&config.tls.client_allow_expired),
         leader: LeaderClient::new(connector.clone()),
         logs: Arc::default(),
+        commit_latency: Arc::clone(&state.commits.latency),
     }));
     let driver = Driver {
         core,
@@ -68,7 +70,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
         leadership,
         changes,
         stop: stop.clone(),
-        state: DriverState::default(),
+        state,
     };
     let supervisor = Supervisor { driver: spawn_driver(driver)?, server, handle: handle.clone(), stop: stop.clone() };
     Ok(Manager { handle, address, stop, supervisor: tokio::spawn(supervisor.run()) })
