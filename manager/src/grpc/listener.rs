@@ -159,8 +159,11 @@ impl Handshake {
         }
     }
 
-    /// Returns `None` if the connection was passed to the other protocol.
+    /// Returns `None` if the connection was passed to the other protocol, or was only a probe of the port.
     async fn accept_tls(&self, stream: TcpStream) -> io::Result<Option<Connection>> {
+        if stream.peek(&mut [0]).await? == 0 {
+            return Ok(None);
+        }
         stream.set_nodelay(true)?;
         let mut accepting = std::pin::pin!(self.acceptor.accept(stream));
         let mut cpu_permits = PollSemaphore::new(Arc::clone(&self.cpu_permits));
