@@ -26,6 +26,7 @@ pub mod state;
 mod sys;
 mod wire;
 
+pub use cgroup::meter;
 pub use init_process::resolve_user;
 pub use sys::make_read_only;
 #[doc(hidden)]

@@ -1,11 +1,13 @@
 //! cgroup v1 and v2 support. `hierarchy` detects the host's layout, `plan` converts a container's limits to a printable
 //! list of steps without I/O, `apply` executes them, `freezer` pauses a cgroup, and `usage` reads statistics.
-//! `oci_limits`, `oci_devices` and `scope` plan the same steps from an OCI configuration.
+//! `meter` samples them cheaply for the daemon. `oci_limits`, `oci_devices` and `scope` plan the same steps
+//! from an OCI configuration.
 
 mod apply;
 mod devices;
 mod freezer;
 mod hierarchy;
+pub mod meter;
 mod oci_devices;
 mod oci_limits;
 mod plan;

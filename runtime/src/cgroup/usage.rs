@@ -96,7 +96,7 @@ fn v2(location: &CgroupLocation) -> Stats {
 }
 
 /// Returns the number that follows `key` in a file of `key number` lines.
-fn keyed(text: &str, key: &str) -> Option<u64> {
+pub(super) fn keyed(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
@@ -107,7 +107,7 @@ fn counters(text: &str) -> BTreeMap<String, u64> {
 }
 
 /// Sums the number that follows `marker` on each per-device line. Returns `None` if no line matches.
-fn sum_over_devices(text: &str, marker: &str) -> Option<u64> {
+pub(super) fn sum_over_devices(text: &str, marker: &str) -> Option<u64> {
     let number = |line: &str| line.split_once(marker)?.1.split_whitespace().next()?.parse::<u64>().ok();
     text.lines().filter_map(number).reduce(u64::saturating_add)
 }
@@ -118,7 +118,7 @@ fn read(file: &Path) -> String {
 }
 
 /// cpuacct.stat counts in USER_HZ, which is 100 on every architecture that runs containers.
-const NANOS_PER_TICK: u64 = 10_000_000;
+pub(super) const NANOS_PER_TICK: u64 = 10_000_000;
 /// v1 reports "no limit" as the maximum page count. No real limit is near 2^62.
 const V1_NO_LIMIT: u64 = 1 << 62;
 

@@ -4,6 +4,7 @@ use std::fs;
 
 use shoal_runtime::client::{KeeperError, Stdio};
 use shoal_runtime::failure::Failure;
+use shoal_runtime::meter::Cgroups;
 use shoal_runtime::spec::{ExecSpec, Namespace};
 use shoal_runtime::state::Termination;
 
@@ -67,4 +68,24 @@ fn delete_kills_every_process_on_the_hosts_cgroup_version() {
     fixture.keeper.run(&spec).unwrap();
     fixture.wait_logged(&spec.id, "up");
     fixture.keeper.delete(&spec.id).unwrap();
+}
+
+#[test]
+fn a_meter_follows_a_container_until_it_is_deleted() {
+    let fixture = Fixture::new();
+    let spec = fixture.shell("c", "sleep 1000 & echo up; wait");
+    let pid = i32::try_from(fixture.keeper.run(&spec).unwrap().pid).unwrap();
+    fixture.wait_logged(&spec.id, "up");
+    let (cgroups, mut buffer) = (Cgroups::of_host().unwrap(), Vec::new());
+    assert!(cgroups.meter("other", pid).is_none());
+    let mut meter = cgroups.meter("c", pid).unwrap();
+    let first = meter.read(&mut buffer).unwrap();
+
+    fixture.keeper.pause(&spec.id).unwrap();
+    let paused = meter.read(&mut buffer).unwrap();
+    assert!(first.cpu_total > 0 && paused.cpu_total >= first.cpu_total, "{first:?} {paused:?}");
+    assert!(paused.working_set() > 0 && paused.pids == 2, "{paused:?}");
+
+    fixture.keeper.delete(&spec.id).unwrap();
+    meter.read(&mut buffer).unwrap_err();
 }

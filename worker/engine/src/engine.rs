@@ -32,6 +32,7 @@ use crate::moves::{Moves, move_of};
 use crate::plan::ETC_FILES;
 use crate::record::{RECORD_FILE, Roots};
 use crate::runtime_events::{follow_keeper, state_of};
+use crate::sampler::Sampler;
 use crate::stored::{SPEC_FILE, StoredSpec};
 use crate::threads::{self, Threads, Work};
 use crate::unreadable::UnreadableContainers;
@@ -94,6 +95,7 @@ pub(crate) struct Inner {
     pub(crate) open_files: OpenFiles,
     pub(crate) health: HealthStore,
     pub(crate) shippers: Shippers,
+    pub(crate) sampler: Sampler,
     pub(crate) start_permits: Semaphore,
     threads: Threads,
     /// The daemon's listening sockets, by the names under which the keeper holds them.
@@ -138,6 +140,7 @@ impl Engine {
             open_files: OpenFiles::default(),
             health: HealthStore::default(),
             shippers: Shippers::default(),
+            sampler: Sampler::default(),
             start_permits: Semaphore::new(CONCURRENT_STARTS),
             threads: Threads::new(),
             api_sockets: OnceLock::new(),

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
+use crate::probe::SharedProbe;
 use crate::restart_policy::RestartState;
 use crate::stored::StoredSpec;
 use crate::{ContainerError, ContainerRecord, ContainerView, RestartPolicy, RunState};
@@ -29,6 +30,8 @@ pub(crate) struct Entry {
     pub(crate) removing: bool,
     pub(crate) restart: RestartState,
     lock: Arc<tokio::sync::Mutex<()>>,
+    /// Set if the current run has been sampled.
+    probe: Option<SharedProbe>,
 }
 
 /// Keeps other containers from taking a name. Dropping it frees the name, unless the container has it by then.
@@ -56,11 +59,13 @@ impl Index {
         maps.names.insert(record.name.clone(), record.id.clone());
         if let Some(entry) = maps.entries.get_mut(&record.id) {
             entry.record = record;
+            entry.probe = None;
             entry.state.send_replace(state);
         } else {
             let restart = RestartState::with_count(stored.as_ref().map_or(0, |stored| stored.restart_count));
             let (id, state, stored) = (record.id.clone(), watch::Sender::new(state), stored.map(Arc::new));
-            let entry = Entry { record, state, stored, paused: false, removing: false, restart, lock: Arc::default() };
+            let lock = Arc::default();
+            let entry = Entry { record, state, stored, paused: false, removing: false, restart, lock, probe: None };
             maps.entries.insert(id, entry);
         }
     }
@@ -109,6 +114,19 @@ impl Index {
 
     pub(crate) fn all(&self) -> Vec<ContainerView> {
         self.maps().entries.values().map(Entry::view).collect()
+    }
+
+    /// The running containers with their probes, by ID.
+    pub(crate) fn probes(&self) -> Vec<(ContainerView, SharedProbe)> {
+        let mut maps = self.maps();
+        let running = maps.entries.values_mut().filter(|entry| entry.state.borrow().is_running());
+        running.map(|entry| (entry.view(), Arc::clone(entry.probe.get_or_insert_default()))).collect()
+    }
+
+    pub(crate) fn drop_probes(&self) {
+        let probes: Vec<_> = self.maps().entries.values_mut().filter_map(|entry| entry.probe.take()).collect();
+        // Closes their files after the lock is released.
+        drop(probes);
     }
 
     /// Finds a container by ID, name or unique ID prefix.
@@ -163,6 +181,7 @@ impl Index {
 impl Entry {
     pub(crate) fn set_state(&mut self, state: RunState) {
         self.paused = false;
+        self.probe = None;
         self.state.send_replace(state);
     }
 
@@ -221,6 +240,25 @@ mod tests {
         index.reserve_name("web", "a").unwrap();
         index.remove("b");
         index.reserve_name("db", "a").unwrap();
+    }
+
+    #[test]
+    fn a_probe_is_kept_until_the_run_ends_or_sampling_stops() {
+        let index = Index::default();
+        let running = RunState::Running { pid: 1, started_at: Default::default() };
+        let ends: [&dyn Fn(); 4] = [
+            &|| index.transition("a", |_| true, RunState::Lost),
+            &|| index.insert(ContainerRecord::example("a", "web"), RunState::Lost, None),
+            &|| drop(index.remove("a")),
+            &|| index.drop_probes(),
+        ];
+        for end in ends {
+            index.insert(ContainerRecord::example("a", "web"), running.clone(), None);
+            let probe = Arc::downgrade(&index.probes()[0].1);
+            assert!(Arc::ptr_eq(&probe.upgrade().unwrap(), &index.probes()[0].1));
+            end();
+            assert!(probe.upgrade().is_none());
+        }
     }
 
     #[test]

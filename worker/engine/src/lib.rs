@@ -29,6 +29,7 @@ mod files;
 mod health;
 mod held;
 mod history;
+mod host_usage;
 mod hosts_file;
 mod index;
 mod lifecycle;
@@ -41,12 +42,14 @@ mod moves;
 mod networks;
 mod pause;
 mod plan;
+mod probe;
 mod process;
 mod ps;
 mod record;
 mod restart;
 mod restart_policy;
 mod runtime_events;
+mod sampler;
 mod shutdown;
 mod spec;
 mod stats;
@@ -65,10 +68,12 @@ pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};
 pub use files::{ArchiveStream, CommitOptions, CopyOptions, PathStat};
 pub use health::{Health, HealthResult, HealthStatus};
 pub use held::{KEEPER_DIRECTORY, held_api_socket};
+pub use host_usage::{HostCpu, HostMemory, InterfaceCounters, TrafficCounters, host_interfaces};
 pub use lifecycle::WaitFor;
 pub use logs::{LogQuery, LogRecord, OutputStream};
 pub use moves::{FinalState, MoveContent, MoveManifest, MoveStage};
 pub use plan::{CDI_SPEC_DIRS, ContainerDefaults, mapped_nodes, resource_warnings};
+pub use probe::NetworkUsage;
 pub use process::process_problems;
 pub use ps::Process;
 pub use record::{
@@ -76,12 +81,13 @@ pub use record::{
     RunState,
 };
 pub use restart::Supervisor;
+pub use sampler::ContainerUsage;
 pub use shoal_runtime::defaults::{MASKED_PATHS, READONLY_PATHS, SHM_SIZE};
 pub use spec::{
     BlkioOptions, ContainerSpec, CpuOptions, DeviceMapping, DeviceRequest, HostNamespaces, ImageMount, IpcMode,
     MemoryFile, RestartPolicy, Sandbox,
 };
-pub use stats::{InterfaceCounters, StatsSample, TrafficCounters};
+pub use stats::StatsSample;
 pub use user_namespace::{USERNS_DIRECTORY, open_user_namespace};
 
 #[cfg(test)]

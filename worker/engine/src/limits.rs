@@ -95,3 +95,10 @@ pub(crate) const HOSTS_FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// How long a move waits for an exit that the container's owner has seen to be recorded. That normally takes microseconds.
 pub(crate) const MOVE_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the files of a sample stay open for the next one. Prometheus treats a series as stale after this time, so
+/// scrapes are more frequent.
+pub(crate) const PROBE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The share of the daemon's limit on open files that samples may keep open, at up to 13 for a container. The files of
+/// further containers are opened for each sample, which is slower but leaves descriptors for connections.
+pub(crate) const PROBE_FILES_PERCENT: usize = 60;

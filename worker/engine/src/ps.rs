@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use shoal_proto::model::Timestamp;
 
-use crate::stats::NANOS_PER_TICK;
+use crate::host_usage::NANOS_PER_TICK;
 use crate::{ContainerError, Engine, RunState};
 
 /// A process in a container. IDs are those of the host's namespaces.

@@ -1,0 +1,128 @@
+//! Reads the counters of one run of a container directly from the kernel, through files that stay open.
+//!
+//! An open file under `/proc/PID/net` keeps its network namespace alive, so a probe must not outlive the run.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use shoal_runtime::meter::{CgroupMeter, CgroupUsage, Cgroups, KernelFile};
+
+use crate::host_usage::{InterfaceCounters, interfaces};
+use crate::{ContainerRecord, Owner};
+
+/// Empty until the first sample, and after a sample whose files could not stay open.
+pub(crate) type SharedProbe = Arc<Mutex<Option<Probe>>>;
+
+/// The counters of a network namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NetworkUsage {
+    /// By name, without loopback.
+    pub interfaces: Vec<(String, InterfaceCounters)>,
+    /// Incoming TCP connections, including those over loopback. Counted only for a container that has an owner.
+    pub accepted: u64,
+}
+
+impl NetworkUsage {
+    /// The bytes received and the bytes sent, over all interfaces.
+    #[must_use]
+    pub fn bytes(&self) -> (u64, u64) {
+        let counters = || self.interfaces.iter().map(|(_, counters)| counters);
+        (counters().map(|link| link.received.bytes).sum(), counters().map(|link| link.sent.bytes).sum())
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Probe {
+    cgroup: CgroupMeter,
+    network: Option<NetworkProbe>,
+}
+
+#[derive(Debug)]
+struct NetworkProbe {
+    links: KernelFile,
+    protocols: Option<KernelFile>,
+    /// The received packets when `accepted` was read.
+    packets: u64,
+    accepted: u64,
+}
+
+impl Probe {
+    /// Returns `None` if the container has exited.
+    pub(crate) fn new(cgroups: &Cgroups, record: &ContainerRecord, pid: i32) -> Option<Self> {
+        let file = |name: &str| KernelFile::new(format!("/proc/{pid}/net/{name}"));
+        let network = record.network.namespace.is_some().then(|| NetworkProbe {
+            links: file("dev"),
+            protocols: (record.owner == Owner::Client).then(|| file("snmp")),
+            packets: 0,
+            accepted: 0,
+        });
+        Some(Self { cgroup: cgroups.meter(&record.id, pid)?, network })
+    }
+
+    /// Fails if the container has exited.
+    pub(crate) fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<(CgroupUsage, Option<NetworkUsage>)> {
+        let network = self.network.as_mut().map(|network| network.read(buffer)).transpose()?;
+        Ok((self.cgroup.read(buffer)?, network))
+    }
+
+    pub(crate) fn open_files(&self) -> usize {
+        let files = self.network.iter().flat_map(|network| network.protocols.iter().chain([&network.links]));
+        self.cgroup.open_files() + files.filter(|file| file.is_open()).count()
+    }
+}
+
+impl NetworkProbe {
+    fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<NetworkUsage> {
+        let (mut links, mut packets) = (Vec::new(), 0);
+        for (name, counters) in interfaces(self.links.read(buffer)?, |_| true) {
+            packets += counters.received.packets;
+            if name != "lo" {
+                links.push((name.to_owned(), counters));
+            }
+        }
+        // This file is the slowest, because the kernel sums a hundred counters over all CPUs. A new connection needs
+        // a packet.
+        if let Some(protocols) = self.protocols.as_mut().filter(|_| packets != self.packets) {
+            self.accepted = passive_opens(protocols.read(buffer)?).unwrap_or(self.accepted);
+            self.packets = packets;
+        }
+        Ok(NetworkUsage { interfaces: links, accepted: self.accepted })
+    }
+}
+
+/// Parses `/proc/net/snmp`, which has a line of names and a line of values for each protocol.
+fn passive_opens(text: &str) -> Option<u64> {
+    let mut lines = text.lines().filter(|line| line.starts_with("Tcp:")).map(str::split_ascii_whitespace);
+    let (_, value) = lines.next()?.zip(lines.next()?).find(|(name, _)| *name == "PassiveOpens")?;
+    value.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn connections_are_read_again_after_a_packet_on_any_interface() {
+        let directory = tempfile::tempdir().unwrap();
+        let (links, protocols) = (directory.path().join("dev"), directory.path().join("snmp"));
+        let mut probe = NetworkProbe {
+            links: KernelFile::new(&links),
+            protocols: Some(KernelFile::new(&protocols)),
+            packets: 0,
+            accepted: 0,
+        };
+        let mut read = |loopback_packets: u64, accepted: u64| {
+            let loopback = format!("lo: 9 {loopback_packets} 0 0 0 0 0 0 9 9 0 0");
+            fs::write(&links, format!("{loopback}\neth0: 10 1 0 0 0 0 0 0 20 1 0 0\neth1: 1 1 0 0 0 0 0 0 2 1 0 0\n"))
+                .unwrap();
+            fs::write(&protocols, format!("Ip: A\nIp: 1\nTcp: MaxConn PassiveOpens\nTcp: -1 {accepted}\n")).unwrap();
+            let usage = probe.read(&mut Vec::new()).unwrap();
+            (usage.bytes(), usage.accepted)
+        };
+        assert_eq!(read(0, 3), ((11, 22), 3));
+        assert_eq!(read(0, 4), ((11, 22), 3));
+        assert_eq!(read(1, 4), ((11, 22), 4));
+    }
+}

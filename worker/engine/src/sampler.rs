@@ -1,0 +1,91 @@
+//! Samples all running containers at once, without the keeper.
+//!
+//! Each container's probe is kept in its index entry, which drops it when the run ends. All probes are dropped when
+//! sampling stops, so a host that nobody monitors pays nothing.
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use rustix::process::{Resource, getrlimit};
+use shoal_proto::model::Timestamp;
+use shoal_runtime::meter::{CgroupUsage, Cgroups};
+use tokio::task::AbortHandle;
+
+use crate::index::Index;
+use crate::limits::{PROBE_FILES_PERCENT, PROBE_IDLE_TIMEOUT};
+use crate::probe::{NetworkUsage, Probe};
+use crate::{ContainerError, ContainerRecord, RunState};
+
+/// The counters of a running or paused container.
+#[derive(Debug, Clone)]
+pub struct ContainerUsage {
+    pub record: Arc<ContainerRecord>,
+    pub started_at: Timestamp,
+    pub paused: bool,
+    pub cgroup: CgroupUsage,
+    /// `None` if the container uses the network of the host or of another container.
+    pub network: Option<NetworkUsage>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Sampler {
+    /// Detected once, because that can mean reading the mount table.
+    cgroups: OnceLock<Cgroups>,
+    idle_timer: Mutex<Option<AbortHandle>>,
+}
+
+impl Sampler {
+    /// Calls `release` on a thread that may block, unless this is called again within [`PROBE_IDLE_TIMEOUT`].
+    pub(crate) fn when_idle(&self, release: impl FnOnce() + Send + 'static) {
+        let timer = tokio::spawn(async move {
+            tokio::time::sleep(PROBE_IDLE_TIMEOUT).await;
+            tokio::task::spawn_blocking(release);
+        });
+        let previous = self.idle_timer.lock().unwrap_or_else(PoisonError::into_inner).replace(timer.abort_handle());
+        if let Some(previous) = previous {
+            previous.abort();
+        }
+    }
+
+    pub(crate) fn sample(
+        &self,
+        index: &Index,
+        is_selected: impl Fn(&ContainerRecord) -> bool,
+    ) -> Result<Vec<ContainerUsage>, ContainerError> {
+        let cgroups = match self.cgroups.get() {
+            Some(cgroups) => cgroups,
+            None => {
+                let found =
+                    Cgroups::of_host().map_err(|error| ContainerError::file("read", "/sys/fs/cgroup", error))?;
+                self.cgroups.get_or_init(|| found)
+            }
+        };
+        let file_limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+        let mut files_left = file_limit.unwrap_or(usize::MAX) / 100 * PROBE_FILES_PERCENT;
+        let (mut samples, mut buffer) = (Vec::new(), Vec::new());
+        for (view, probe) in index.probes() {
+            let RunState::Running { pid, started_at } = view.state else { continue };
+            let mut probe = probe.lock().unwrap_or_else(PoisonError::into_inner);
+            if is_selected(&view.record) {
+                if probe.is_none() {
+                    *probe = Probe::new(cgroups, &view.record, pid);
+                }
+                match probe.as_mut().map(|probe| probe.read(&mut buffer)) {
+                    Some(Ok((cgroup, network))) => {
+                        let (record, paused) = (view.record, view.paused);
+                        samples.push(ContainerUsage { record, started_at, paused, cgroup, network });
+                    }
+                    Some(Err(error)) => {
+                        tracing::debug!(container = %view.record.id, %error, "failed to sample a container");
+                        *probe = None;
+                    }
+                    None => {}
+                }
+            }
+            match files_left.checked_sub(probe.as_ref().map_or(0, Probe::open_files)) {
+                Some(left) => files_left = left,
+                None => *probe = None,
+            }
+        }
+        Ok(samples)
+    }
+}
