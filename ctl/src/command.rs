@@ -27,6 +27,7 @@ use crate::swarm::SwarmCommand;
 use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text, dial_stdio};
 use crate::transport::select::ConnectionFlags;
 use crate::transport::{Client, Endpoint};
+use crate::ui::{UiArgs, ui};
 use crate::usage::{docker_error, unknown_command};
 use crate::volume::VolumeCommand;
 use generate::{CompletionArgs, ManArgs};
@@ -98,6 +99,8 @@ pub(crate) enum Command {
     Survive(SurviveArgs),
     /// Simulate a stack file on a hypothetical swarm: placement, updates and node failures
     Simulate(Box<SimulateArgs>),
+    /// Serve a web dashboard for the swarm on a loopback port
+    Ui(UiArgs),
     /// Check the daemon's host for problems, and show how to fix them
     Doctor(FormatArgs),
     /// Print the completion script for a shell
@@ -208,6 +211,7 @@ impl Command {
             Self::Plan(args) => plan(*args, client).await,
             Self::Survive(args) => survive(args, client).await,
             Self::Simulate(args) => simulate(*args),
+            Self::Ui(args) => ui(args, client).await,
             Self::Doctor(args) => doctor(args, client.endpoint().clone()).await,
             Self::Completion(args) => completion(&args),
             Self::Man(args) => man(args),

@@ -31,6 +31,7 @@ mod swarm;
 mod system;
 mod terminal;
 mod transport;
+mod ui;
 mod usage;
 mod volume;
 

@@ -27,7 +27,7 @@ mod tasks;
 mod update;
 mod watch;
 
-pub(crate) use api::{Credentials, UpdateOptions, send};
+pub(crate) use api::{Credentials, UpdateOptions, fetch, send, submit};
 pub(crate) use command::ServiceCommand;
 pub(crate) use create::CreateArgs;
 pub(crate) use flags::{HealthFlags, RegistryFlags, WaitFlags};
@@ -35,4 +35,5 @@ pub(crate) use host_access::{check_host_access, merge_devices, set_privileged_an
 pub(crate) use list::list_services;
 pub(crate) use references::{pin_image, with_tag};
 pub(crate) use tasks::{TaskListFlags, render_tasks};
+pub(crate) use update::set_replicas;
 pub(crate) use watch::{is_transient, watch_without_progress};

@@ -38,6 +38,17 @@ pub(crate) async fn send(
     spec: &ServiceSpec,
     options: UpdateOptions,
 ) -> Result<(), Error> {
+    submit(client, service, spec, options).await?.iter().for_each(|warning| note(warning));
+    Ok(())
+}
+
+/// Like [`send`], but returns the warnings.
+pub(crate) async fn submit(
+    client: &Client,
+    service: &Service,
+    spec: &ServiceSpec,
+    options: UpdateOptions,
+) -> Result<Vec<String>, Error> {
     let path = format!("/services/{}/update", service.id);
     let mut call = client.post(path, "update the service").query("version", service.version.index.to_string());
     if options.rollback {
@@ -52,6 +63,5 @@ pub(crate) async fn send(
         }
     }
     let response: ServiceUpdateResponse = call.json(spec).fetch().await?;
-    response.warnings.iter().for_each(|warning| note(warning));
-    Ok(())
+    Ok(response.warnings)
 }

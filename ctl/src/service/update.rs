@@ -181,7 +181,7 @@ impl ReferenceFlags {
     }
 }
 
-pub(super) fn set_replicas(mode: &mut ServiceMode, name: &str, replicas: u64) -> Result<(), FlagError> {
+pub(crate) fn set_replicas(mode: &mut ServiceMode, name: &str, replicas: u64) -> Result<(), FlagError> {
     if mode.global.is_some() || mode.global_job.is_some() {
         return Err(FlagError::NotScalable(name.to_owned()));
     }

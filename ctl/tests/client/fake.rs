@@ -44,6 +44,8 @@ pub(crate) enum FakeResponse {
     Bytes(Vec<u8>),
     /// A header line and a body.
     WithHeader(String, Vec<u8>),
+    /// A body that the handler writes over time.
+    Streamed(HijackHandler),
     Hijacked(HijackHandler),
 }
 
@@ -139,6 +141,11 @@ fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> FakeResponse, recorde
             FakeResponse::WithHeader(header, body) => {
                 let head = format!("HTTP/1.1 200 OK\r\n{header}\r\nContent-Length: {}\r\n\r\n", body.len());
                 writer.write_all(&[head.as_bytes(), &body].concat())
+            }
+            FakeResponse::Streamed(body) => {
+                writer.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n").unwrap();
+                body(writer);
+                return;
             }
             FakeResponse::Hijacked(session) => {
                 let head = "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n";

@@ -24,4 +24,6 @@ mod swarm_stats;
 mod tasks;
 mod tls;
 mod tls_proxy;
+mod ui;
+mod ui_harness;
 mod usage_errors;
