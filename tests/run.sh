@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs what the tests need, then runs them all: format, lints, units, golden scripts, simulation, clusters of real
-# daemons. As root, on a fresh Debian 12 or Ubuntu host with Rust; about 35 minutes on two cores.
+# daemons, and the dashboard in Chromium. As root, on a fresh Debian 12 or Ubuntu host with Rust; about 35 minutes on
+# two cores.
 #
 # With --quick, runs only the format check, Clippy and the fast tests that need no privileges (see
 # tests/scripts/quick-filter.sh). It installs nothing, and shares its build artifacts with the full run.
@@ -45,6 +46,9 @@ step tests
 # One failure must not hide another.
 cargo test --workspace --locked --no-fail-fast "${test_options[@]}"
 if ! $quick; then
+    step dashboard
+    # tests/scripts/lint.sh has installed the npm packages.
+    SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug npm --prefix ctl/ui test
     step Traefik
     traefik=$PWD/target/traefik-3.7.1
     if [ -x "$traefik/bin/traefik" ] || micromamba create --yes --quiet --prefix "$traefik" --channel conda-forge traefik=3.7.1; then

@@ -44,17 +44,18 @@ head -c 24 /dev/urandom | base64 | shoal secret create db-password - >/dev/null
 shoal stack deploy --detach=false --quiet --compose-file "$deploy/demo/keep/stack.yml" shop
 shoal stack services shop
 
-# The dashboard runs outside the hosts, where a browser can reach it.
+# The dashboard runs outside the hosts, where a browser can reach it. It prints a new link for each line of input.
 : >"$state/ui.log"
-shoal ui >>"$state/ui.log" 2>&1 &
+shoal ui <&0 >>"$state/ui.log" 2>&1 &
 until link=$(grep -o -m 1 'http://127\.0\.0\.1:[0-9]*/sign-in?token=[^[:space:]]*' "$state/ui.log"); do
     kill -0 $! 2>/dev/null || { cat "$state/ui.log" >&2; exit 1; }
     sleep 0.1
 done
 
+shown=$(wc -l <"$state/ui.log")
 say "the swarm is running"
 cat <<TEXT
-Open the dashboard. The link works once; for another browser, run 'shoal ui' again.
+Open the dashboard. The link works once; for another one, press Enter here or run 'shoal ui' again.
 
   $link
 
@@ -87,5 +88,5 @@ Press Ctrl-C to stop and remove everything.
 TEXT
 
 # A signal interrupts `wait`, but not a command in the foreground.
-sleep infinity &
+tail -n "+$((shown + 1))" -f "$state/ui.log" &
 wait $!

@@ -1,0 +1,268 @@
+// Uses the dashboard in Chromium, against a real swarm of one manager and two workers. The tests share the swarm and
+// run in order.
+
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { after, afterEach, before, describe, it } from 'node:test';
+
+import { button, launch, newPage, preview, region, screenLoaded, sees, tapResponses } from './browser.js';
+import { stopAll, waitFor } from './processes.js';
+import { REGISTRY, Sandbox } from './sandbox.js';
+
+const SECRET = `secret-${randomUUID()}`;
+
+/** Returns a text that would create elements and run a script if it were parsed as HTML. */
+const markup = (word) => `<img src=x onerror=alert(1)><b>${word}</b>`;
+
+/** The path and title of each screen, and a text that shows that it has its data. */
+const SCREENS = [
+  ['/', 'Overview', 'without a lasting loss'],
+  ['/services', 'Services', 'agent'],
+  ['/stacks/shop', 'shop', 'web'],
+  [`/stacks/${encodeURIComponent(markup('stack'))}`, markup('stack'), 'broken'],
+  ['/services/web', 'web', '3 of 3 running'],
+  ['/services/web/logs', 'web', markup('log')],
+  ['/services/web/history', 'web', 'web.1'],
+  ['/services/web/settings', 'web', 'db-password'],
+  ['/services/big', 'big', 'big.1 is pending'],
+  ['/services/broken/history', 'broken', markup('error')],
+  ['/nodes', 'Nodes', '10.98.0.3'],
+  ['/nodes/host3', 'host3', 'agent.host3'],
+  ['/networks', 'Networks', 'front'],
+  ['/volumes', 'Volumes', 'uploads'],
+  ['/secrets', 'Secrets', 'db-password'],
+  ['/configs', 'Configs', 'web-settings'],
+  ['/events', 'Events', 'update'],
+  ['/services/missing', 'Service not found', 'does not exist'],
+  ['/missing', 'Page not found', 'does not exist'],
+];
+
+const sandbox = new Sandbox();
+/** Everything that the page has received from the server, by URL. */
+const received = new Map();
+let browser, dashboard, page, faults;
+
+function createService(name, options, image, ...command) {
+  return sandbox.shoal('service', 'create', '--detach', '--init', '--name', name, ...options, `${REGISTRY}/${image}`, ...command);
+}
+
+async function createSwarm() {
+  await sandbox.init();
+  await sandbox.rename('host2', markup('host'));
+  for (const host of ['host2', 'host3']) await sandbox.joinWorker(host);
+  for (const tag of ['1', '2']) await sandbox.pushImage('web', tag);
+  await sandbox.shoal('node', 'update', '--label-add', `note=${markup('node label')}`, 'host3');
+  await sandbox.shoal('network', 'create', '--driver', 'overlay', 'front');
+  await sandbox.store('secret', 'db-password', SECRET, '--label', `note=${markup('secret label')}`);
+  await sandbox.store('config', 'web-settings', SECRET);
+  await createService('web', [
+    '--replicas=2', '--network=front', '--publish=8080:80', '--mount=source=uploads,target=/uploads',
+    '--secret=db-password', '--config=web-settings', `--env=PASSWORD=${SECRET}`,
+    '--label=com.docker.stack.namespace=shop', `--label=note=${markup('label')}`,
+    '--update-delay=2s', '--update-monitor=1s', '--rollback-monitor=1s', '--rollback-parallelism=0',
+  ], 'web:1', 'sh', '-c', 'echo "$0"; exec httpd -f', markup('log'));
+  await createService('agent', ['--mode=global', '--update-parallelism=0'], 'busybox:1', 'sleep', '1d');
+  const broken = ['--restart-condition=none', '--init=false', `--label=com.docker.stack.namespace=${markup('stack')}`];
+  await createService('broken', broken, 'busybox:1', markup('error'));
+}
+
+async function open(path, title) {
+  await page.goto(path);
+  await screenLoaded(page, title);
+}
+
+async function confirm(action) {
+  await button(page.getByRole('dialog'), action).click();
+  await page.getByRole('dialog').waitFor({ state: 'hidden' });
+}
+
+/** Returns one field of each task that should run, as the CLI shows it. */
+async function tasks(service, field) {
+  const lines = await sandbox.shoal('service', 'ps', '--filter=desired-state=running', `--format={{.${field}}}`, service);
+  return lines.split('\n');
+}
+
+function availability(host) {
+  return sandbox.shoal('node', 'inspect', '--format={{.Spec.Availability}}', host);
+}
+
+/** Chromium logs every failed request, which is no fault while a host or the server is gone. */
+function ignoreFailedRequests() {
+  faults.push(...faults.splice(0).filter((fault) => !fault.startsWith('console: Failed to load resource')));
+}
+
+describe('the dashboard', () => {
+  before(async () => {
+    browser = await launch();
+    await createSwarm();
+    dashboard = await sandbox.startDashboard();
+    ({ page, faults } = await newPage(browser, dashboard.origin));
+    await tapResponses(page, (url, text) => void received.set(url, (received.get(url) ?? '') + text));
+  });
+
+  afterEach(() => assert.deepEqual(faults?.splice(0) ?? [], []));
+
+  after(() => Promise.all([browser?.close(), stopAll()]));
+
+  it('signs in with a link that works once', async () => {
+    await open(dashboard.link, 'Overview');
+    assert.equal(page.url(), `${dashboard.origin}/`);
+    const cookies = await page.context().cookies();
+    assert.deepEqual(cookies.map(({ httpOnly, sameSite }) => ({ httpOnly, sameSite })), [{ httpOnly: true, sameSite: 'Strict' }]);
+    await sees(page.getByRole('article', { name: 'host3' }), 'agent');
+
+    const { page: other } = await newPage(browser, dashboard.origin);
+    await other.goto(dashboard.link);
+    await screenLoaded(other, 'This link is no longer valid');
+    await other.goto('/services');
+    await screenLoaded(other, 'Sign in to Shoal');
+    await other.context().close();
+  });
+
+  it('scales a service once its plan is confirmed', async () => {
+    await open('/services/web', 'web');
+    await sees(region(page, 'Tasks'), '2 of 2 running');
+    const plan = await preview(page, 'Scale', '3');
+    await sees(plan.getByRole('row', { name: 'web.3' }), 'starts');
+    assert.equal((await tasks('web', 'Name')).length, 2, 'the preview changed the service');
+    await confirm('Scale');
+    await sees(region(page, 'Tasks'), '3 of 3 running');
+    assert.equal((await tasks('web', 'Name')).length, 3);
+  });
+
+  it('changes the image, and shows the progress of the rolling update', async () => {
+    await open('/services/web', 'web');
+    await sees(await preview(page, 'Change image', `${REGISTRY}/web:2`), 'web.1');
+    await confirm('Change image');
+    await sees(region(page, 'Rollout'), /[12] of 3 tasks updated/);
+    await sees(region(page, 'Rollout'), 'update completed');
+    assert.deepEqual(await tasks('web', 'Image'), Array(3).fill(`${REGISTRY}/web:2`));
+  });
+
+  it('rolls back', async () => {
+    await open('/services/web', 'web');
+    await sees(await preview(page, 'Roll back'), 'web.1');
+    await confirm('Roll back');
+    await sees(region(page, 'Rollout'), 'rollback completed');
+    assert.deepEqual(await tasks('web', 'Image'), Array(3).fill(`${REGISTRY}/web:1`));
+  });
+
+  it('restarts a service with the keyboard', async () => {
+    const old = await tasks('agent', 'ID');
+    await open('/services/agent', 'agent');
+    await button(page, 'Restart').press('Enter');
+    await region(page, 'Plan').waitFor();
+    await button(page.getByRole('dialog'), 'Restart').press('Enter');
+    await waitFor('new tasks', async () => (await tasks('agent', 'ID')).filter((id) => !old.includes(id)).length === 3);
+  });
+
+  it('drains and activates a node', async () => {
+    await open(`/nodes/${await sandbox.shoal('node', 'inspect', '--format={{.ID}}', 'host3')}`, 'host3');
+    await sees(await preview(page, 'Drain'), 'agent');
+    assert.equal(await availability('host3'), 'active', 'the preview changed the node');
+    await confirm('Drain');
+    await sees(region(page, 'Tasks'), 'No tasks on this node');
+    assert.equal(await availability('host3'), 'drain');
+
+    await sees(await preview(page, 'Activate'), 'agent');
+    await confirm('Activate');
+    await sees(region(page, 'Tasks').getByRole('row', { name: 'agent.host3' }), 'running');
+    assert.equal(await availability('host3'), 'active');
+  });
+
+  it('explains a pending task', async () => {
+    await open('/', 'Overview');
+    await createService('big', ['--reserve-memory=100T'], 'busybox:1', 'sleep', '1d');
+    await sees(region(page, 'Problems'), 'insufficient resources on 3 nodes');
+    await region(page, 'Problems').getByRole('link', { name: 'big has 0 of 1 task running' }).click();
+    const explanation = region(page, 'Why tasks are not running');
+    await sees(explanation, 'big.1 is pending');
+    await sees(explanation.getByRole('row', { name: 'host3' }), 'reserve at most');
+  });
+
+  it('shows markup as text', async () => {
+    for (const [path, word] of [
+      ['/', 'host'],
+      ['/services', 'stack'],
+      ['/services/web/settings', 'label'],
+      ['/services/web/logs', 'log'],
+      ['/services/broken/history', 'error'],
+      ['/nodes', 'node label'],
+      ['/secrets', 'secret label'],
+      ['/events?q=broken', 'error'],
+      [`/services/${encodeURIComponent(markup('url'))}`, 'url'],
+    ]) {
+      await page.goto(path);
+      await sees(page.getByRole('main'), markup(word));
+      assert.equal(await page.locator('[onerror], b').count(), 0, `${path} has parsed markup`);
+    }
+  });
+
+  it('filters the logs by task', async () => {
+    await open('/services/web/logs', 'web');
+    const log = page.getByRole('log');
+    for (const task of ['web.1', 'web.2']) await sees(log, task);
+    await page.getByRole('combobox', { name: 'Task' }).selectOption('web.2');
+    await sees(log, 'web.2');
+    assert.equal(await log.getByText('web.1').count(), 0);
+  });
+
+  it('shows each screen at its URL, wide and narrow, without secret values', async () => {
+    for (const [path, title, text] of SCREENS) {
+      await page.setViewportSize({ width: 1280, height: 800 });
+      await open(path, title);
+      await sees(page.getByRole('main'), text);
+      assert.deepEqual(await page.getByRole('alert').allTextContents(), [], `${path} shows an error`);
+      assert.ok(!(await page.content()).includes(SECRET), `${path} shows a secret`);
+      await page.setViewportSize({ width: 390, height: 800 });
+      assert.ok(await page.evaluate(() => document.documentElement.scrollWidth) <= 390, `${path} overflows at 390 px`);
+    }
+    await page.setViewportSize({ width: 1280, height: 800 });
+  });
+
+  it('never receives the value of a secret, a config or an environment variable', () => {
+    assert.match(received.get(`${dashboard.origin}/api/secrets`), /db-password/);
+    assert.match(received.get(`${dashboard.origin}/api/stream`), /"snapshot"/);
+    for (const [url, text] of received) assert.ok(!text.includes(SECRET) && !text.includes(btoa(SECRET)), `${url} has a secret`);
+  });
+
+  it('offers no actions with --read-only', async () => {
+    const readOnly = await sandbox.startDashboard(['--read-only']);
+    const { page: viewer } = await newPage(browser, readOnly.origin);
+    await viewer.goto(readOnly.link);
+    await sees(viewer, 'Read-only');
+    for (const [path, title] of [['/services/web', 'web'], ['/nodes/host3', 'host3']]) {
+      await viewer.goto(path);
+      await screenLoaded(viewer, title);
+      assert.deepEqual(await viewer.getByRole('button').allTextContents(), []);
+    }
+    await viewer.context().close();
+    await readOnly.stop();
+  });
+
+  it('reports a host that is cut off, until it returns', async () => {
+    await open('/', 'Overview');
+    await sandbox.control('cut', 'host3');
+    const problem = region(page, 'Problems').getByRole('link', { name: 'host3 is down' });
+    await problem.waitFor();
+    await sees(region(page, 'Problems'), 'Check that shoald runs on host3');
+    await sees(page.getByRole('article', { name: 'host3' }), 'down', { exact: true });
+    await sandbox.control('heal', 'host3');
+    await problem.waitFor({ state: 'detached' });
+    ignoreFailedRequests();
+  });
+
+  it('keeps the last state and disables the actions when the daemon stops, and then the server', async () => {
+    await open('/services/web', 'web');
+    process.kill(sandbox.daemonPid('host1'));
+    const banner = page.getByRole('alert').filter({ hasText: 'Disconnected' });
+    await banner.waitFor();
+    await sees(region(page, 'Tasks'), 'web.1');
+    assert.ok(await button(page, 'Scale').isDisabled());
+
+    await dashboard.stop();
+    await sees(banner, 'shoal ui is not responding');
+    await sees(region(page, 'Tasks'), 'web.1');
+    ignoreFailedRequests();
+  });
+});
