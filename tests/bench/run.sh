@@ -12,6 +12,8 @@
 # Without daemons, each alone:
 #   decisions [--short] [PART...]  a manager's decisions; parts: scheduler pass snapshot
 #   managers                       three managers and a thousand workers
+# Alone, in Chromium:
+#   dashboard                      shoal ui with 1,000 simulated workers and 10,000 tasks
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 case "${1:-}" in
@@ -20,6 +22,9 @@ decisions)
     ;;
 managers)
     exec cargo test --release --locked -p shoal-manager --test swarm measures -- --ignored --nocapture --test-threads 1
+    ;;
+dashboard)
+    exec tests/bench/dashboard.sh "${@:2}"
     ;;
 esac
 missing=()
