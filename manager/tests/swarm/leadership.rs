@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use shoal_manager::ManagerExit;
-use shoal_proto::model::{ControlErrorKind, ControlRequest};
+use shoal_proto::model::{ControlErrorKind, ControlRequest, Timestamp};
 use tokio::task::JoinSet;
 
 use crate::host::{DEADLINE, Swarm, create, leader_of, service_names, with_deadline};
@@ -50,6 +50,24 @@ async fn delete_succeeds_even_if_its_reply_is_lost() {
     assert_eq!(service_names(&follower).await, [""; 0]);
     let error = follower.call(ControlRequest::RemoveService { reference: "web1".to_owned() }).await.unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::NotFound);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_leader_with_a_quorum_returns_a_snapshot() {
+    let swarm = Swarm::new();
+    let mut hosts = swarm.three_managers().await;
+    create(&hosts[0].handle(), "web").await.unwrap();
+    let (leader, followers) = leader_of(&hosts);
+    let handle = hosts[leader].handle();
+    let snapshot = handle.leader_snapshot().await.unwrap();
+    assert_eq!((snapshot.services.len(), snapshot.nodes().count(), snapshot.voters().0), (1, 3, 3));
+    assert_eq!(snapshot.analyze_node_loss(Timestamp(0)).unwrap().domains.len(), 3);
+    assert!(handle.commit_latency().buckets().iter().any(|(_, count)| *count > 0));
+    assert!(hosts[followers[0]].handle().leader_snapshot().await.is_none());
+    for follower in followers {
+        hosts[follower].kill().await;
+    }
+    assert!(handle.leader_snapshot().await.is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
