@@ -184,9 +184,11 @@ fn check_traffic(swarm: &Swarm, prometheus: &Prometheus) {
     }
     prometheus.expect_true(r#"sum(shoal_service_connections_total{service="shop_web"}) >= 6 + 3"#);
 
-    // New tasks reset no counter, and are not restarts.
+    // An update ends the old containers' series. It resets no counter of the service, and is not a restart.
     swarm.cli_ok("service update -d --force shop_web");
     prometheus.expect(r#"shoal_service_update_state{service="shop_web", state="completed"}"#, 1);
+    prometheus.expect(r#"count(container_last_seen{name=~"shop_web.+"})"#, 3);
+    prometheus.expect(r#"count(count_over_time(container_last_seen{name=~"shop_web.+"}[1h]))"#, 6);
     prometheus.expect(r#"sum(resets(shoal_service_connections_total{service="shop_web"}[1h]))"#, 0);
     prometheus.expect(&format!("shoal_published_port_connections_total{port}"), 6);
     prometheus.expect(r#"shoal_service_restarts_total{service="shop_web"}"#, 0);
