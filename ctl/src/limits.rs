@@ -149,5 +149,3 @@ pub(crate) const UI_LOG_LINES_PER_TASK_MAX: usize = 200;
 pub(crate) const UI_SURVIVE_AGE_MAX: Duration = Duration::from_secs(15);
 /// How long it is reused despite changes, as a multiple of its duration, so that it takes a fifth of the time at most.
 pub(crate) const UI_SURVIVE_REST_FACTOR: u32 = 4;
-/// Attempts to apply an action while a running update keeps changing the service's version.
-pub(crate) const UI_APPLY_ATTEMPTS_MAX: usize = 5;

@@ -100,6 +100,11 @@ impl<'a> Call<'a> {
         decode(&bytes).map(Some).map_err(|source| Error::InvalidResponse { action, source: source.into() })
     }
 
+    /// Sends the request and returns the response's body.
+    pub(crate) async fn bytes(self) -> Result<Bytes, Error> {
+        self.buffered().await.map(Response::into_body)
+    }
+
     /// Sends the request and checks for success, discarding the body.
     pub(crate) async fn done(self) -> Result<(), Error> {
         self.buffered().await.map(drop)

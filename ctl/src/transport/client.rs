@@ -3,7 +3,7 @@
 //! It negotiates the API version and builds calls. Each call opens its own connection, so a stream or a hijacked
 //! connection never blocks the next call. Only ssh connections are reused, because each one costs a login.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -19,19 +19,19 @@ use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, SSH_IDLE_WAIT};
 /// The sending side of an HTTP connection.
 pub(super) type Connection = SendRequest<RequestBody>;
 
-/// A client with a negotiated API version.
-#[derive(Debug)]
+/// A client with a negotiated API version. Clones share their idle connections.
+#[derive(Clone, Debug)]
 pub(crate) struct Client {
     endpoint: Endpoint,
     version: (u16, u16),
     /// Idle ssh connections: at most as many as there were concurrent calls.
-    idle: Mutex<Vec<Connection>>,
+    idle: Arc<Mutex<Vec<Connection>>>,
 }
 
 impl Client {
     /// Pings the daemon and negotiates the newest API version that both sides support.
     pub(crate) async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
-        let mut client = Self { endpoint, version: API_VERSION_MAX, idle: Mutex::default() };
+        let mut client = Self { endpoint, version: API_VERSION_MAX, idle: Arc::default() };
         let ping = match Call::unversioned(&client, Method::HEAD, "/_ping", "reach the daemon").buffered().await {
             // A failed ssh login, or a client certificate rejected under TLS 1.3, shows only in the first response.
             Err(Error::Transport { source, .. }) => return Err(client.endpoint.handshake_error(&source)),

@@ -45,6 +45,11 @@ impl Endpoint {
         matches!(self.host, Host::Unix(_))
     }
 
+    /// Returns the daemon's address, such as `unix:///var/run/shoal.sock`.
+    pub(crate) fn address(&self) -> String {
+        self.host.to_string()
+    }
+
     pub(crate) async fn dial(&self) -> Result<Box<dyn Stream>, Error> {
         let connect_error =
             |source| Error::Connect { host: self.host.to_string(), origin: self.origin.clone(), source };

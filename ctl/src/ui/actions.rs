@@ -1,0 +1,171 @@
+//! The dashboard's actions. `plan` previews one, and `apply` performs it if it is still the change that was previewed.
+//!
+//! Both build the change in the same way, from the object's current spec. The token is a digest of the specs before and
+//! after. It leaves out the object's version, which also changes with the progress of an update.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use shoal_api::types::{Node, NodeAvailability, NodeSpec, PlanRequest, Service, ServiceSpec};
+use shoal_syntax::reference::is_reference;
+
+use super::api::{App, checked_id};
+use super::failure::Failure;
+use crate::dry_run::request_plan;
+use crate::error::Error;
+use crate::service::{Credentials, RegistryFlags, UpdateOptions, fetch, pin_image, set_replicas, submit};
+use crate::transport::Client;
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+pub(super) enum Action {
+    Scale { service: String, replicas: u64 },
+    Image { service: String, image: String },
+    Restart { service: String },
+    Rollback { service: String },
+    Drain { node: String },
+    Activate { node: String },
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Confirmation {
+    token: String,
+    #[serde(flatten)]
+    action: Action,
+}
+
+/// An object as it was read, and its new spec.
+enum Change {
+    Service { current: Box<Service>, spec: Box<ServiceSpec>, rollback: bool },
+    Node { current: Box<Node>, spec: NodeSpec },
+}
+
+pub(super) async fn plan(
+    State(app): State<Arc<App>>,
+    body: Result<Json<Action>, JsonRejection>,
+) -> Result<Json<Value>, Failure> {
+    let Json(action) = body?;
+    let change = Change::new(&app.client, &action).await?;
+    let plan = request_plan(&app.client, &change.plan_request()).await?;
+    let mut warnings = Vec::new();
+    if let (Action::Image { .. }, Change::Service { spec, .. }) = (&action, &change)
+        && let Some(container) = spec.task_template.container_spec.as_ref().filter(|it| !it.image.contains('@'))
+    {
+        warnings.push(format!(
+            "image {} could not be accessed on a registry to record its digest: check its name. Each node will pull it \
+             independently, so nodes may run different versions.",
+            container.image
+        ));
+    }
+    Ok(Json(json!({ "token": change.token(&app), "plan": plan, "warnings": warnings })))
+}
+
+pub(super) async fn apply(
+    State(app): State<Arc<App>>,
+    body: Result<Json<Confirmation>, JsonRejection>,
+) -> Result<Json<Value>, Failure> {
+    let Json(Confirmation { token, action }) = body?;
+    let message = "the service, node or image has changed since the preview: preview the action again";
+    let change = Change::new(&app.client, &action).await?;
+    if change.token(&app) != token {
+        return Err(Failure::new(StatusCode::CONFLICT, message));
+    }
+    match change.send(&app.client).await {
+        // The daemon refuses the version only if the spec has been written since it was read.
+        Err(Error::Api { message: cause, .. }) if cause.contains("update out of sequence") => {
+            Err(Failure::new(StatusCode::CONFLICT, message))
+        }
+        result => Ok(Json(json!({ "warnings": result? }))),
+    }
+}
+
+impl Change {
+    async fn new(client: &Client, action: &Action) -> Result<Self, Failure> {
+        let service = match action {
+            Action::Drain { node } => return Self::availability(client, node, NodeAvailability::Drain).await,
+            Action::Activate { node } => return Self::availability(client, node, NodeAvailability::Active).await,
+            Action::Scale { service, .. }
+            | Action::Image { service, .. }
+            | Action::Restart { service }
+            | Action::Rollback { service } => service,
+        };
+        let current = Box::new(fetch(client, checked_id(service)?).await?);
+        let mut spec = Box::new(current.spec.clone());
+        match action {
+            Action::Scale { replicas, .. } => {
+                set_replicas(&mut spec.mode, &current.spec.name, *replicas).map_err(Error::from)?;
+            }
+            Action::Image { image, .. } => {
+                checked_image(image)?.clone_into(&mut spec.task_template.container_spec.get_or_insert_default().image);
+                pin_image(client, RegistryFlags::default(), &mut spec).await?;
+            }
+            Action::Restart { .. } => spec.task_template.force_update += 1,
+            Action::Rollback { .. } => {
+                let message = format!("service {} does not have a previous spec", current.spec.name);
+                spec = current.previous_spec.clone().ok_or(Failure::new(StatusCode::BAD_REQUEST, message))?;
+            }
+            Action::Drain { .. } | Action::Activate { .. } => {}
+        }
+        Ok(Self::Service { current, spec, rollback: matches!(action, Action::Rollback { .. }) })
+    }
+
+    async fn availability(client: &Client, id: &str, availability: NodeAvailability) -> Result<Self, Failure> {
+        let current: Node = client.get(format!("/nodes/{}", checked_id(id)?), "inspect the node").fetch().await?;
+        Ok(Self::Node { spec: NodeSpec { availability, ..current.spec.clone() }, current: Box::new(current) })
+    }
+
+    fn token(&self, app: &App) -> String {
+        let change = match self {
+            Self::Service { current, spec, rollback } => json!([current.id, current.spec, spec, rollback]),
+            Self::Node { current, spec } => json!([current.id, current.spec, spec]),
+        };
+        app.credentials.fingerprint(&change.to_string())
+    }
+
+    fn plan_request(&self) -> PlanRequest {
+        let mut request = PlanRequest::default();
+        match self {
+            Self::Service { spec, rollback, .. } => {
+                let planned = request.spec.insert(ServiceSpec::clone(spec));
+                // The daemon plans an update, so give it the pace of the rollback.
+                if *rollback {
+                    planned.update_config.clone_from(&spec.rollback_config);
+                }
+            }
+            Self::Node { current, spec } if spec.availability == NodeAvailability::Drain => {
+                request.drain.push(current.id.clone());
+            }
+            Self::Node { current, .. } => request.activate.push(current.id.clone()),
+        }
+        request
+    }
+
+    /// Sends the change at the version that was read. Returns the daemon's warnings.
+    async fn send(&self, client: &Client) -> Result<Vec<String>, Error> {
+        match self {
+            Self::Service { current, spec, rollback } => {
+                let options = UpdateOptions { rollback: *rollback, credentials: Credentials::FromSpec };
+                submit(client, current, if *rollback { &current.spec } else { spec }, options).await
+            }
+            Self::Node { current, spec } => {
+                let call = client.post(format!("/nodes/{}/update", current.id), "update the node");
+                call.query("version", current.version.index.to_string()).json(spec).done().await?;
+                Ok(Vec::new())
+            }
+        }
+    }
+}
+
+/// Checks an image reference, which becomes part of a path on the daemon.
+fn checked_image(image: &str) -> Result<&str, Failure> {
+    if is_reference(image) {
+        return Ok(image);
+    }
+    let message = format!("invalid reference format: {image:?}; expected a lowercase name such as nginx:1.27");
+    Err(Failure::new(StatusCode::BAD_REQUEST, message))
+}

@@ -1,0 +1,166 @@
+//! The state that the dashboard's handlers share, and the handlers that only read.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
+use serde::Deserialize;
+use shoal_api::types::{NetworkResource, VolumeListResponse};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::Instant;
+
+use super::access::Credentials;
+use super::failure::Failure;
+use super::feed::list_tasks;
+use super::hub::Hub;
+use super::view;
+use crate::error::Error;
+use crate::limits::{UI_STREAMS_MAX, UI_SURVIVE_AGE_MAX, UI_SURVIVE_REST_FACTOR};
+use crate::transport::{Client, Filters};
+
+pub(super) struct App {
+    pub(super) client: Client,
+    pub(super) hub: Arc<Hub>,
+    pub(super) credentials: Arc<Credentials>,
+    streams: Arc<Semaphore>,
+    /// The lock is held during an analysis, so that concurrent requests share it.
+    survival: Mutex<Option<Survival>>,
+}
+
+/// The last result of `survive`.
+struct Survival {
+    json: Bytes,
+    /// The model's revision when the analysis started.
+    revision: u64,
+    finished: Instant,
+    /// Until then, the result is used even if the swarm has changed.
+    rest_until: Instant,
+}
+
+impl App {
+    pub(super) fn new(client: Client, hub: Arc<Hub>, credentials: Arc<Credentials>) -> Self {
+        Self { client, hub, credentials, streams: Arc::new(Semaphore::new(UI_STREAMS_MAX)), survival: Mutex::default() }
+    }
+
+    /// Returns a response that streams JSON lines, unless too many are open.
+    pub(super) fn stream(&self, lines: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response, Failure> {
+        let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
+            Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many open streams: close some of the dashboard's tabs")
+        })?;
+        let lines = lines.map(move |line| {
+            let _held_by_the_stream = &permit;
+            Ok::<_, Infallible>(line)
+        });
+        Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+    }
+}
+
+/// Checks the ID or name of a service or node, so that it cannot select another route of the daemon.
+pub(super) fn checked_id(id: &str) -> Result<&str, Failure> {
+    let is_valid = id.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_valid { Ok(id) } else { Err(Failure::new(StatusCode::BAD_REQUEST, format!("invalid ID {id:?}"))) }
+}
+
+pub(super) async fn stream(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    app.stream(Arc::clone(&app.hub).subscribe())
+}
+
+pub(super) async fn tasks(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+    let filters = Filters::from([("service".to_owned(), [(checked_id(&id)?.to_owned(), true)].into())]);
+    Ok(Json(list_tasks(&app.client, &filters).await?).into_response())
+}
+
+pub(super) async fn explain(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+    let path = format!("/shoal/services/{}/explain", checked_id(&id)?);
+    Ok(json(app.client.get(path, "explain the service").bytes().await?))
+}
+
+pub(super) async fn endpoints(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+    let path = format!("/shoal/services/{}/endpoints", checked_id(&id)?);
+    Ok(json(app.client.get(path, "list the endpoints").bytes().await?))
+}
+
+pub(super) async fn networks(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    let networks: Vec<NetworkResource> = app.client.get("/networks", "list the networks").fetch().await?;
+    Ok(Json(networks.into_iter().map(view::Network::from).collect::<Vec<_>>()).into_response())
+}
+
+pub(super) async fn secrets(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    secrets_or_configs(&app.client, "/secrets", "list the secrets").await
+}
+
+pub(super) async fn configs(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    secrets_or_configs(&app.client, "/configs", "list the configs").await
+}
+
+async fn secrets_or_configs(client: &Client, path: &str, action: &'static str) -> Result<Response, Failure> {
+    let records: Vec<view::SecretOrConfigRecord> = client.get(path, action).fetch().await?;
+    Ok(Json(records.into_iter().map(view::SecretOrConfig::from).collect::<Vec<_>>()).into_response())
+}
+
+pub(super) async fn cluster_volumes(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    let list: VolumeListResponse = app.client.get("/volumes", "list the volumes").fetch().await?;
+    Ok(Json(list.volumes.into_iter().filter_map(view::ClusterVolume::new).collect::<Vec<_>>()).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct VolumesQuery {
+    node: Option<String>,
+}
+
+pub(super) async fn volumes(
+    State(app): State<Arc<App>>,
+    query: Result<Query<VolumesQuery>, QueryRejection>,
+) -> Result<Response, Failure> {
+    let Query(VolumesQuery { node }) = query?;
+    let call = app.client.get("/shoal/volumes", "list the volumes").query_if("node", node);
+    Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct StatsQuery {
+    node: Option<String>,
+    service: Option<String>,
+    tasks: Option<String>,
+}
+
+pub(super) async fn stats(
+    State(app): State<Arc<App>>,
+    query: Result<Query<StatsQuery>, QueryRejection>,
+) -> Result<Response, Failure> {
+    let Query(StatsQuery { node, service, tasks }) = query?;
+    let call = app.client.get("/shoal/stats", "read the resource usage");
+    let call = call.query_if("node", node).query_if("service", service).query_if("tasks", tasks);
+    Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
+}
+
+/// Returns the failure analysis. It is expensive for the leader, so a recent result is reused.
+pub(super) async fn survive(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    let mut cached = app.survival.lock().await;
+    let (revision, started) = (app.hub.model().revision(), Instant::now());
+    if let Some(last) = &*cached
+        && (started < last.rest_until || (last.revision == revision && last.finished.elapsed() < UI_SURVIVE_AGE_MAX))
+    {
+        return Ok(json(last.json.clone()));
+    }
+    let result = app.client.get("/shoal/survive", "analyze node failures").bytes().await?;
+    let finished = Instant::now();
+    let rest_until = finished + (finished - started) * UI_SURVIVE_REST_FACTOR;
+    *cached = Some(Survival { json: result.clone(), revision, finished, rest_until });
+    Ok(json(result))
+}
+
+fn json(bytes: Bytes) -> Response {
+    ([(CONTENT_TYPE, "application/json")], bytes).into_response()
+}

@@ -1,0 +1,197 @@
+//! Keeps the dashboard's model current: follows the daemon's events and refetches the objects that they name.
+//!
+//! It subscribes before it lists, so no change falls between the two. An occasional full reload repairs what no event
+//! reported. Requests are made one at a time, so that they share one ssh connection.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_api::types::{self, TaskState};
+use time::OffsetDateTime;
+use tokio::sync::Notify;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::failure::describe;
+use super::hub::Hub;
+use super::stale::{Selection, Stale};
+use super::view::{Node, Service, Task, TaskRecord};
+use crate::error::Error;
+use crate::limits::{
+    UI_COALESCE, UI_EVENT_SEED, UI_POLL_INTERVAL, UI_READ_SLOW, UI_READ_TIMEOUT, UI_RELOAD_INTERVAL_MIN,
+    UI_RELOAD_REST_FACTOR, UI_REST_MAX, UI_RETRY_MAX, UI_RETRY_MIN,
+};
+use crate::transport::stream::JsonStream;
+use crate::transport::{Client, Filters};
+
+/// Follows the daemon, and reconnects with backoff.
+pub(super) async fn follow(client: Client, hub: Arc<Hub>) -> Infallible {
+    let mut backoff = UI_RETRY_MIN;
+    loop {
+        let started = Instant::now();
+        let Err(error) = follow_once(&client, &hub).await;
+        // The daemon ends the stream of a client that lags. That is not worth showing if the next attempt succeeds.
+        if started.elapsed() > UI_RETRY_MAX {
+            backoff = UI_RETRY_MIN;
+        } else {
+            hub.publish(Some(describe(&error)));
+        }
+        back_off(&mut backoff).await;
+    }
+}
+
+async fn follow_once(client: &Client, hub: &Arc<Hub>) -> Result<Infallible, Error> {
+    let events = patiently(hub, subscribe(client, hub)).await?;
+    let wake = Arc::new(Notify::new());
+    // A task of its own keeps reading while a long list is decoded.
+    let reader = AbortOnDropHandle::new(tokio::spawn(read_events(events, Arc::clone(hub), Arc::clone(&wake))));
+    tokio::select! {
+        ended = reader => ended.unwrap_or_else(|error| Err(stream_error(&error.to_string()))),
+        failed = keep_current(client, hub, &wake) => failed,
+    }
+}
+
+async fn subscribe(client: &Client, hub: &Hub) -> Result<JsonStream, Error> {
+    let last = hub.model().last_event_time;
+    let since = match last.map(|time| time.saturating_add(1)) {
+        Some(nanos) => format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000),
+        None => (OffsetDateTime::now_utc() - UI_EVENT_SEED).unix_timestamp().to_string(),
+    };
+    // The daemon sends task events only if a `type` filter names them.
+    let filters = Filters::from([("type".to_owned(), EVENT_TYPES.map(|kind| (kind.to_owned(), true)).into())]);
+    let response = client.get("/events", ACTION).query("since", since).filters(&filters).response().await?;
+    Ok(JsonStream::new(response.into_body(), ACTION))
+}
+
+async fn read_events(mut events: JsonStream, hub: Arc<Hub>, wake: Arc<Notify>) -> Result<Infallible, Error> {
+    while let Some(event) = events.next().await? {
+        hub.model().observe(event);
+        wake.notify_one();
+    }
+    Err(stream_error("the daemon ended the event stream"))
+}
+
+/// Loads the swarm, and then refetches stale objects until the connection fails.
+async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infallible, Error> {
+    let (mut next_reload, mut next_poll, mut backoff) = (Instant::now(), Instant::now(), UI_RETRY_MIN);
+    loop {
+        let started = Instant::now();
+        if started >= next_poll {
+            next_poll = started + UI_POLL_INTERVAL;
+            if hub.has_subscribers() {
+                hub.model().mark_polled();
+            }
+        }
+        let stale = std::mem::take(&mut hub.model().stale);
+        let is_reload = started >= next_reload;
+        match patiently(hub, refetch(client, hub, if is_reload { Stale::ALL } else { stale })).await {
+            Ok(()) => hub.publish(None),
+            // The daemon still answers, for example that there is no leader, so keep the event stream.
+            Err(Error::Api { status, message, .. }) => {
+                // A 404 means that a service was removed between two requests.
+                if status != 404 || is_reload {
+                    hub.publish(Some(message));
+                }
+                next_reload = started;
+                back_off(&mut backoff).await;
+                continue;
+            }
+            Err(error) => return Err(error),
+        }
+        backoff = UI_RETRY_MIN;
+        let (finished, duration) = (Instant::now(), started.elapsed());
+        if is_reload {
+            next_reload = finished + UI_RELOAD_INTERVAL_MIN.max(duration * UI_RELOAD_REST_FACTOR);
+        }
+        tokio::select! {
+            () = wake.notified() => sleep(UI_COALESCE).await,
+            () = sleep_until(next_poll) => {}
+        }
+        // Rest as long as the requests took, so that a busy swarm's leader does not spend all its time on them.
+        sleep_until(finished + duration.min(UI_REST_MAX)).await;
+    }
+}
+
+async fn refetch(client: &Client, hub: &Hub, stale: Stale) -> Result<(), Error> {
+    let Stale { nodes, mut services, mut tasks } = stale;
+    if !nodes.is_empty() {
+        let call = client.get("/nodes", "list the nodes").filters(&nodes.filter("id"));
+        let listed: Vec<types::Node> = call.fetch().await?;
+        hub.model().set_nodes(&nodes, listed.into_iter().map(Node::from).collect());
+    }
+    if !tasks.ids.is_empty() {
+        let listed = match list_tasks(client, &tasks.filters()).await {
+            // One of the services was removed, and its tasks may be left.
+            Err(Error::Api { status: 404, .. }) => {
+                tasks.services = Selection::All;
+                list_tasks(client, &tasks.filters()).await?
+            }
+            result => result?,
+        };
+        hub.model().set_tasks(&tasks, listed, &mut services);
+    }
+    if !services.is_empty() {
+        let listed = list_services(client, &services).await?;
+        hub.model().set_services(&services, listed);
+    }
+    Ok(())
+}
+
+/// Lists services with their counts and the progress of their updates.
+async fn list_services(client: &Client, selection: &Selection) -> Result<Vec<Service>, Error> {
+    let call = client.get("/services", "list the services").query("status", "true").filters(&selection.filter("id"));
+    let listed: Vec<types::Service> = call.fetch().await?;
+    let mut services: Vec<Service> = listed.into_iter().map(Service::from).collect();
+    let mut updating = Selection::default();
+    services.iter().filter(|service| service.is_updating()).for_each(|service| updating.insert(&service.id));
+    if updating.is_empty() {
+        return Ok(services);
+    }
+    let mut filters = updating.filter("service");
+    filters.insert("_up-to-date".to_owned(), [("true".to_owned(), true)].into());
+    filters.insert("desired-state".to_owned(), [("running".to_owned(), true)].into());
+    let tasks = list_tasks(client, &filters).await?;
+    for service in services.iter_mut().filter(|service| service.is_updating()) {
+        if let Some(update) = &mut service.update {
+            let is_done = |task: &&Task| task.service == service.id && task.state == TaskState::Running;
+            update.done = tasks.iter().filter(is_done).count();
+        }
+    }
+    Ok(services)
+}
+
+pub(super) async fn list_tasks(client: &Client, filters: &Filters) -> Result<Vec<Task>, Error> {
+    let action = "list the tasks";
+    let bytes = client.get("/tasks", action).filters(filters).bytes().await?;
+    let records: Vec<TaskRecord> = block_in_place(|| serde_json::from_slice(&bytes))
+        .map_err(|source| Error::InvalidResponse { action, source: source.into() })?;
+    Ok(records.into_iter().map(Task::from).collect())
+}
+
+/// Waits for requests to the daemon. If they are slow, tells the browsers; if they hang, fails.
+async fn patiently<T>(hub: &Hub, requests: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let mut requests = pin!(requests);
+    if let Ok(result) = timeout(UI_READ_SLOW, &mut requests).await {
+        return result;
+    }
+    let known = hub.model().error.clone();
+    hub.publish(known.or_else(|| Some(NOT_RESPONDING.to_owned())));
+    timeout(UI_READ_TIMEOUT, requests).await.unwrap_or_else(|_| Err(stream_error(NOT_RESPONDING)))
+}
+
+async fn back_off(backoff: &mut Duration) {
+    sleep(*backoff).await;
+    *backoff = UI_RETRY_MAX.min(*backoff * 2);
+}
+
+fn stream_error(message: &str) -> Error {
+    Error::Stream { action: ACTION, message: message.to_owned() }
+}
+
+const ACTION: &str = "follow the swarm's events";
+const NOT_RESPONDING: &str = "the daemon is not responding";
+const EVENT_TYPES: [&str; 9] =
+    ["node", "service", "task", "network", "volume", "secret", "config", "container", "image"];

@@ -1,0 +1,118 @@
+//! The recent events that the dashboard shows. Routine ones are dropped, and those of tasks and containers cannot
+//! displace the rarer ones of nodes and services.
+
+use std::collections::VecDeque;
+
+use serde::Serialize;
+use shoal_api::types::{EventMessage, StringMap};
+
+use crate::limits::UI_EVENTS_MAX;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Event {
+    sequence: u64,
+    time: i64,
+    #[serde(rename = "type")]
+    kind: String,
+    action: String,
+    id: String,
+    name: String,
+    attributes: StringMap,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    frequent: VecDeque<Event>,
+    rare: VecDeque<Event>,
+    last_sequence: u64,
+}
+
+impl History {
+    pub(super) fn record(&mut self, event: EventMessage) {
+        if is_routine(&event) {
+            return;
+        }
+        let is_frequent = matches!(event.kind.as_str(), "task" | "container");
+        let mut attributes = event.actor.attributes;
+        self.last_sequence += 1;
+        let queue = if is_frequent { &mut self.frequent } else { &mut self.rare };
+        queue.push_back(Event {
+            sequence: self.last_sequence,
+            time: event.time_nano / 1_000_000,
+            kind: event.kind,
+            action: event.action,
+            id: event.actor.id,
+            name: attributes.remove("name").unwrap_or_default(),
+            attributes,
+        });
+        if self.frequent.len() + self.rare.len() > UI_EVENTS_MAX {
+            let longer = if self.frequent.len() > self.rare.len() { &mut self.frequent } else { &mut self.rare };
+            longer.pop_front();
+        }
+    }
+
+    pub(super) fn last_sequence(&self) -> u64 {
+        self.last_sequence
+    }
+
+    /// Returns the events whose sequence is greater than `after` and at most `last`, oldest first.
+    pub(super) fn between(&self, after: u64, last: u64) -> Vec<&Event> {
+        let all = self.frequent.iter().chain(&self.rare);
+        let mut events: Vec<&Event> = all.filter(|event| after < event.sequence && event.sequence <= last).collect();
+        events.sort_by_key(|event| event.sequence);
+        events
+    }
+}
+
+fn is_routine(event: &EventMessage) -> bool {
+    let (action, attributes) = (event.action.as_str(), &event.actor.attributes);
+    match event.kind.as_str() {
+        // A task passes through nine states before it runs.
+        "task" => !matches!(
+            attributes.get("state.new").map(String::as_str),
+            Some("running" | "complete" | "shutdown" | "failed" | "rejected" | "orphaned")
+        ),
+        // The events of a task's container repeat the task's, and only for this node. Those of exec contain commands.
+        "container" => {
+            attributes.contains_key("com.docker.swarm.task.id")
+                || !matches!(action, "create" | "start" | "die" | "oom" | "pause" | "unpause" | "rename" | "destroy")
+        }
+        _ => matches!(action, "connect" | "disconnect" | "mount" | "unmount"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_api::types::EventActor;
+
+    use super::*;
+
+    fn event(kind: &str, action: &str, (key, value): (&str, &str)) -> EventMessage {
+        let actor = EventActor { id: "id".into(), attributes: [(key.into(), value.into())].into() };
+        EventMessage { kind: kind.into(), action: action.into(), actor, ..EventMessage::default() }
+    }
+
+    #[test]
+    fn routine_events_are_dropped() {
+        let mut history = History::default();
+        history.record(event("task", "update", ("state.new", "preparing")));
+        history.record(event("container", "exec_start: sh -c secret", ("name", "c")));
+        history.record(event("container", "health_status: healthy", ("name", "c")));
+        history.record(event("container", "start", ("com.docker.swarm.task.id", "t")));
+        history.record(event("network", "connect", ("name", "n")));
+        history.record(event("container", "die", ("name", "c")));
+        history.record(event("task", "update", ("state.new", "failed")));
+        let kept: Vec<_> = history.between(0, u64::MAX).into_iter().map(|it| (&*it.action, &*it.name)).collect();
+        assert_eq!(kept, [("die", "c"), ("update", "")]);
+    }
+
+    #[test]
+    fn task_events_do_not_displace_the_others() {
+        let mut history = History::default();
+        history.record(event("node", "update", ("state.new", "down")));
+        (0..2 * UI_EVENTS_MAX).for_each(|_| history.record(event("task", "update", ("state.new", "running"))));
+        let events = history.between(0, u64::MAX);
+        assert_eq!((events.len(), events[0].kind.as_str()), (UI_EVENTS_MAX, "node"));
+        assert_eq!(events.last().unwrap().sequence, history.last_sequence());
+    }
+}

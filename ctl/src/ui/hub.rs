@@ -1,0 +1,116 @@
+//! Shares the dashboard's model between the feed that writes it and the browsers that follow it.
+//!
+//! Deltas are broadcast, and snapshots taken, while the model is locked, so a browser misses no change. A browser that
+//! falls behind gets a new snapshot.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use futures_util::stream::unfold;
+use tokio::sync::broadcast::{Receiver, Sender};
+use tokio::time::timeout;
+
+use super::model::Model;
+use super::view::Session;
+use crate::limits::{UI_DELTA_LAG_MAX, UI_HEARTBEAT_INTERVAL};
+
+#[derive(Debug)]
+pub(super) struct Hub {
+    pub(super) session: Session,
+    model: Mutex<Model>,
+    lines: Sender<Bytes>,
+}
+
+/// One browser's position in the stream.
+struct Subscriber {
+    hub: Arc<Hub>,
+    lines: Receiver<Bytes>,
+    needs_snapshot: bool,
+}
+
+impl Hub {
+    pub(super) fn new(session: Session) -> Self {
+        Self { session, model: Mutex::default(), lines: Sender::new(UI_DELTA_LAG_MAX) }
+    }
+
+    pub(super) fn model(&self) -> MutexGuard<'_, Model> {
+        self.model.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn has_subscribers(&self) -> bool {
+        self.lines.receiver_count() > 0
+    }
+
+    /// Sends the model's changes to the browsers. `error` is the reason why the model is not current.
+    pub(super) fn publish(&self, error: Option<String>) {
+        let mut model = self.model();
+        let is_first_load = !model.is_loaded && error.is_none();
+        let is_new_status = is_first_load || model.error != error;
+        model.is_loaded |= is_first_load;
+        model.error = error;
+        for line in model.take_delta().into_iter().chain(is_new_status.then(|| model.status())) {
+            let _no_subscribers = self.lines.send(line);
+        }
+    }
+
+    /// Returns the lines of `GET /api/stream`.
+    pub(super) fn subscribe(self: Arc<Self>) -> impl Stream<Item = Bytes> + Send + 'static {
+        let subscriber = Subscriber { lines: self.lines.subscribe(), hub: self, needs_snapshot: true };
+        unfold(subscriber, |mut subscriber| async move { Some((subscriber.next().await, subscriber)) })
+    }
+}
+
+impl Subscriber {
+    async fn next(&mut self) -> Bytes {
+        loop {
+            if let Some(snapshot) = self.take_snapshot() {
+                return snapshot;
+            }
+            match timeout(UI_HEARTBEAT_INTERVAL, self.lines.recv()).await {
+                Ok(Ok(line)) if !self.needs_snapshot => return line,
+                Ok(Ok(_)) if self.hub.model().is_loaded => {}
+                Ok(Err(_lagged)) => self.needs_snapshot = true,
+                Ok(Ok(_)) | Err(_) => return self.hub.model().status(),
+            }
+        }
+    }
+
+    /// Returns a snapshot and the status, if the browser needs them and the swarm has been loaded.
+    fn take_snapshot(&mut self) -> Option<Bytes> {
+        let model = self.hub.model();
+        if !self.needs_snapshot || !model.is_loaded {
+            return None;
+        }
+        self.needs_snapshot = false;
+        self.lines = self.lines.resubscribe();
+        Some([model.snapshot(&self.hub.session), model.status()].concat().into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt;
+
+    use super::*;
+
+    async fn next(lines: &mut (impl Stream<Item = Bytes> + Unpin)) -> String {
+        String::from_utf8(lines.next().await.unwrap().to_vec()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_browser_gets_a_snapshot_after_the_first_load_and_after_falling_behind() {
+        let hub = Arc::new(Hub::new(Session::default()));
+        let mut lines = Box::pin(Arc::clone(&hub).subscribe());
+        hub.publish(Some("no leader".into()));
+        assert_eq!(next(&mut lines).await, "{\"type\":\"status\",\"error\":\"no leader\"}\n");
+        hub.publish(None);
+        assert!(next(&mut lines).await.starts_with(r#"{"type":"snapshot""#));
+
+        (0..=UI_DELTA_LAG_MAX).for_each(|number| hub.publish(Some(number.to_string())));
+        let text = next(&mut lines).await;
+        assert!(text.starts_with(r#"{"type":"snapshot""#) && text.ends_with(&format!("\"{UI_DELTA_LAG_MAX}\"}}\n")));
+        hub.publish(None);
+        assert_eq!(next(&mut lines).await, "{\"type\":\"status\",\"error\":null}\n");
+    }
+}

@@ -1,0 +1,223 @@
+//! The dashboard's copy of the swarm: nodes, services, live tasks and recent events. It does no I/O.
+//!
+//! An event only marks objects as stale; their new state always comes from a list request. The model remembers which
+//! objects differ afterwards, so that a delta holds nothing else.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::Serialize;
+use shoal_api::types::{EventMessage, NodeRole, TaskState};
+
+use super::history::{Event, History};
+use super::stale::{Selection, Stale, TaskSelection};
+use super::view::{Mode, Node, Service, Session, Task, json_line};
+use crate::limits::UI_POLLED_TASKS_MAX;
+
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    nodes: Table<Node>,
+    services: Table<Service>,
+    tasks: Table<Task>,
+    history: History,
+    /// The sequence of the last event that was part of a delta.
+    sent_sequence: u64,
+    revision: u64,
+    pub(super) stale: Stale,
+    /// The time of the newest event, in nanoseconds since the Unix epoch.
+    pub(super) last_event_time: Option<i64>,
+    /// Whether the swarm has been read completely at least once.
+    pub(super) is_loaded: bool,
+    /// The reason why the daemon cannot be read.
+    pub(super) error: Option<String>,
+}
+
+#[derive(Debug)]
+struct Table<T> {
+    objects: BTreeMap<String, T>,
+    /// The objects that were added, changed or removed since the last delta.
+    changed: BTreeSet<String>,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+enum Message<'a> {
+    Snapshot {
+        session: &'a Session,
+        #[serde(flatten)]
+        objects: Objects<'a>,
+    },
+    Delta {
+        removed: Removed,
+        #[serde(flatten)]
+        objects: Objects<'a>,
+    },
+    Status {
+        error: Option<&'a str>,
+    },
+}
+
+#[derive(Serialize)]
+struct Objects<'a> {
+    nodes: Vec<&'a Node>,
+    services: Vec<&'a Service>,
+    tasks: Vec<&'a Task>,
+    events: Vec<&'a Event>,
+}
+
+#[derive(Serialize)]
+struct Removed {
+    nodes: Vec<String>,
+    services: Vec<String>,
+    tasks: Vec<String>,
+}
+
+impl Model {
+    /// Records an event, and marks the objects that it may have changed.
+    pub(super) fn observe(&mut self, event: EventMessage) {
+        let (id, attributes) = (&event.actor.id, &event.actor.attributes);
+        match (event.kind.as_str(), attributes.get("service.id")) {
+            ("node", _) => {
+                self.stale.nodes.insert(id);
+                if attributes.contains_key("state.new") || event.action == "remove" {
+                    self.mark_node_dependents();
+                }
+            }
+            ("service", _) => self.stale.services.insert(id),
+            ("task", Some(service)) => {
+                self.stale.tasks.insert(id, service);
+                self.stale.services.insert(service);
+            }
+            _ => {}
+        }
+        self.last_event_time = self.last_event_time.max(Some(event.time_nano));
+        self.history.record(event);
+    }
+
+    /// The daemon derives two things from a node's state, without events: tasks on a down node do not count as running,
+    /// and those of global services are shown as orphaned.
+    fn mark_node_dependents(&mut self) {
+        self.stale.services = Selection::All;
+        for service in self.services.objects.values().filter(|service| service.mode == Mode::Global) {
+            self.stale.tasks.ids = Selection::All;
+            self.stale.tasks.services.insert(&service.id);
+        }
+    }
+
+    /// Marks what can change without an event: the leader's view of the other managers, and the error and readiness of
+    /// the newest tasks that are not running yet.
+    pub(super) fn mark_polled(&mut self) {
+        let managers: Vec<&Node> = self.nodes.objects.values().filter(|node| node.role == NodeRole::Manager).collect();
+        if managers.len() > 1 {
+            managers.into_iter().for_each(|node| self.stale.nodes.insert(&node.id));
+        }
+        let mut waiting: Vec<&Task> =
+            self.tasks.objects.values().filter(|task| task.state < TaskState::Running).collect();
+        waiting.sort_by_key(|task| Reverse(task.since));
+        waiting.into_iter().take(UI_POLLED_TASKS_MAX).for_each(|task| self.stale.tasks.insert(&task.id, &task.service));
+    }
+
+    /// Replaces the selected nodes with the listed ones.
+    pub(super) fn set_nodes(&mut self, selection: &Selection, nodes: Vec<Node>) {
+        self.nodes.replace(|node| selection.contains(&node.id), nodes.into_iter().map(|node| (node.id.clone(), node)));
+    }
+
+    /// Replaces the selected services with the listed ones.
+    pub(super) fn set_services(&mut self, selection: &Selection, services: Vec<Service>) {
+        let listed = services.into_iter().map(|service| (service.id.clone(), service));
+        self.services.replace(|service| selection.contains(&service.id), listed);
+    }
+
+    /// Replaces the selected tasks with the listed ones that should run or still run. Adds the services of changed tasks
+    /// to `services`, because their counts may have changed too.
+    pub(super) fn set_tasks(&mut self, selection: &TaskSelection, tasks: Vec<Task>, services: &mut Selection) {
+        let live = tasks.into_iter().filter(|task| task.state.min(task.desired) <= TaskState::Running);
+        let is_selected = |task: &Task| selection.ids.contains(&task.id) && selection.services.contains(&task.service);
+        self.tasks.replace(is_selected, live.map(|task| (task.id.clone(), task)));
+        let changed = self.tasks.changed.iter().filter_map(|id| self.tasks.objects.get(id));
+        changed.for_each(|task| services.insert(&task.service));
+    }
+
+    /// Returns a number that increases whenever a node, service or task has changed.
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub(super) fn count_tasks(&self, service: &str) -> usize {
+        self.tasks.objects.values().filter(|task| task.service == service).count()
+    }
+
+    /// Encodes the whole model, except for the events that the next delta will have.
+    pub(super) fn snapshot(&self, session: &Session) -> Bytes {
+        let objects = Objects {
+            nodes: self.nodes.objects.values().collect(),
+            services: self.services.objects.values().collect(),
+            tasks: self.tasks.objects.values().collect(),
+            events: self.history.between(0, self.sent_sequence),
+        };
+        json_line(&Message::Snapshot { session, objects })
+    }
+
+    /// Encodes the changes since the last delta, if there are any.
+    pub(super) fn take_delta(&mut self) -> Option<Bytes> {
+        let is_same =
+            self.nodes.changed.is_empty() && self.services.changed.is_empty() && self.tasks.changed.is_empty();
+        let after = std::mem::replace(&mut self.sent_sequence, self.history.last_sequence());
+        if is_same && after == self.sent_sequence {
+            return None;
+        }
+        self.revision += u64::from(!is_same);
+        let (nodes, services, tasks) = (self.nodes.take(), self.services.take(), self.tasks.take());
+        let events = self.history.between(after, self.sent_sequence);
+        Some(json_line(&Message::Delta {
+            removed: Removed { nodes: nodes.1, services: services.1, tasks: tasks.1 },
+            objects: Objects { nodes: nodes.0, services: services.0, tasks: tasks.0, events },
+        }))
+    }
+
+    pub(super) fn status(&self) -> Bytes {
+        json_line(&Message::Status { error: self.error.as_deref() })
+    }
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self { objects: BTreeMap::new(), changed: BTreeSet::new() }
+    }
+}
+
+impl<T: PartialEq> Table<T> {
+    /// Stores the listed objects, and removes the selected ones that are not listed.
+    fn replace(&mut self, is_selected: impl Fn(&T) -> bool, listed: impl Iterator<Item = (String, T)>) {
+        let listed: BTreeMap<String, T> = listed.collect();
+        self.objects.retain(|id, object| {
+            let is_removed = is_selected(object) && !listed.contains_key(id);
+            if is_removed {
+                self.changed.insert(id.clone());
+            }
+            !is_removed
+        });
+        for (id, object) in listed {
+            if self.objects.get(&id) != Some(&object) {
+                self.changed.insert(id.clone());
+                self.objects.insert(id, object);
+            }
+        }
+    }
+
+    /// Returns the changed objects and the IDs of the removed ones, and forgets that they changed.
+    fn take(&mut self) -> (Vec<&T>, Vec<String>) {
+        let (mut changed, mut removed) = (Vec::new(), Vec::new());
+        for id in std::mem::take(&mut self.changed) {
+            match self.objects.get(&id) {
+                Some(object) => changed.push(object),
+                None => removed.push(id),
+            }
+        }
+        (changed, removed)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,116 @@
+//! The dashboard's HTTP server: its connections, its routes, and the checks and headers that apply to every request.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::http::header::SET_COOKIE;
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use super::access::{check_origin, is_prefetch};
+use super::api::{self, App};
+use super::failure::Failure;
+use super::{actions, assets, logs};
+use crate::limits::{UI_BODY_BYTES_MAX, UI_CONNECTIONS_MAX, UI_HEADER_TIMEOUT, UI_RETRY_MIN};
+
+pub(super) async fn serve(listener: TcpListener, app: App) -> Infallible {
+    let router = router(Arc::new(app));
+    let mut connections = JoinSet::new();
+    loop {
+        // The set keeps finished connections until they are joined, so this waits only if all are still open.
+        if connections.len() >= UI_CONNECTIONS_MAX {
+            connections.join_next().await;
+        }
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(UI_RETRY_MIN).await;
+            continue;
+        };
+        let _best_effort = stream.set_nodelay(true);
+        let service = TowerToHyperService::new(router.clone());
+        let mut builder = http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(UI_HEADER_TIMEOUT);
+        connections.spawn(builder.serve_connection(TokioIo::new(stream), service));
+    }
+}
+
+fn router(app: Arc<App>) -> Router {
+    Router::new()
+        .route("/sign-in", get(sign_in))
+        .route("/assets/{*path}", get(assets::asset))
+        .route("/api/stream", get(api::stream))
+        .route("/api/services/{id}/tasks", get(api::tasks))
+        .route("/api/services/{id}/explain", get(api::explain))
+        .route("/api/services/{id}/endpoints", get(api::endpoints))
+        .route("/api/services/{id}/logs", get(logs::logs))
+        .route("/api/networks", get(api::networks))
+        .route("/api/secrets", get(api::secrets))
+        .route("/api/configs", get(api::configs))
+        .route("/api/cluster-volumes", get(api::cluster_volumes))
+        .route("/api/volumes", get(api::volumes))
+        .route("/api/stats", get(api::stats))
+        .route("/api/survive", get(api::survive))
+        .route("/api/plan", post(actions::plan))
+        .route("/api/apply", post(actions::apply))
+        .fallback(assets::page)
+        .layer(DefaultBodyLimit::max(UI_BODY_BYTES_MAX))
+        .layer(from_fn_with_state(Arc::clone(&app), guard))
+        .with_state(app)
+}
+
+async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+    let checked = check(&app, &request);
+    let mut response = match checked {
+        Ok(()) => next.run(request).await,
+        Err(failure) => failure.into_response(),
+    };
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn check(app: &App, request: &Request) -> Result<(), Failure> {
+    check_origin(request.method(), request.headers())?;
+    if request.uri().path().starts_with("/api/") {
+        app.credentials.check(request.headers())?;
+    }
+    if app.hub.session.read_only && !matches!(*request.method(), Method::GET | Method::HEAD) {
+        return Err(Failure::new(StatusCode::FORBIDDEN, "the dashboard is read-only: start it without --read-only"));
+    }
+    Ok(())
+}
+
+async fn sign_in(State(app): State<Arc<App>>, request: Request) -> Response {
+    // An error status makes the browser discard a prefetched response, and request the link again when it is opened.
+    if request.method() != Method::GET || is_prefetch(request.headers()) {
+        return Failure::new(StatusCode::FORBIDDEN, "open this link in a browser to sign in").into_response();
+    }
+    let token = request.uri().query().and_then(|query| query.strip_prefix("token=")).unwrap_or_default();
+    match app.credentials.sign_in(token, request.headers()) {
+        Some((cookie, key)) => ([(SET_COOKIE, cookie)], Redirect::to(&format!("/#key={key}"))).into_response(),
+        None => Redirect::to("/#expired").into_response(),
+    }
+}
+
+const HEADERS: [(&str, &str); 6] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         frame-ancestors 'none'; base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    // With `no-referrer`, some browsers send `Origin: null` in a POST request.
+    ("referrer-policy", "same-origin"),
+    ("cache-control", "no-store"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+];

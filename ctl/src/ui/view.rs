@@ -1,0 +1,372 @@
+//! The objects that the page receives, and their conversion from the daemon's. `ctl/ui/src/types.js` documents the fields.
+//!
+//! Each field is copied by name, which keeps environment variables and the data of configs from the browser.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use shoal_api::types::{
+    self, MountType, NodeAvailability, NodeRole, NodeState, PortProtocol, PublishMode, Reachability, StringMap,
+    TaskState, Timestamp, UpdateState,
+};
+
+use crate::compose::STACK_LABEL;
+
+/// Encodes one line of a stream.
+pub(super) fn json_line(value: &impl Serialize) -> Bytes {
+    let mut line = serde_json::to_vec(value).unwrap_or_default();
+    line.push(b'\n');
+    line.into()
+}
+
+/// Returns milliseconds since the Unix epoch, or zero for an unset time.
+pub(super) fn milliseconds(time: Timestamp) -> i64 {
+    i64::try_from(time.unix_nanos().max(0) / 1_000_000).unwrap_or_default()
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Session {
+    pub(super) connection: String,
+    pub(super) read_only: bool,
+    pub(super) version: &'static str,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Node {
+    pub(super) id: String,
+    hostname: String,
+    pub(super) role: NodeRole,
+    availability: NodeAvailability,
+    state: NodeState,
+    message: String,
+    short_of: Vec<String>,
+    address: String,
+    manager_status: &'static str,
+    cpus: f64,
+    memory: i64,
+    platform: String,
+    version: String,
+    labels: StringMap,
+    engine_labels: StringMap,
+    created_at: i64,
+}
+
+impl From<types::Node> for Node {
+    fn from(node: types::Node) -> Self {
+        let types::Node { spec, description, status, .. } = node;
+        let manager_status = match node.manager_status.map(|manager| (manager.leader, manager.reachability)) {
+            None => "",
+            Some((true, _)) => "leader",
+            Some((false, Reachability::Reachable)) => "reachable",
+            Some((false, Reachability::Unreachable)) => "unreachable",
+            Some((false, Reachability::Unknown)) => "unknown",
+        };
+        let Resources { cpus, memory } =
+            Resources::new(description.resources.nano_cpus, description.resources.memory_bytes);
+        let platform = description.platform;
+        Self {
+            id: node.id,
+            hostname: description.hostname,
+            role: spec.role,
+            availability: spec.availability,
+            state: status.state,
+            message: status.message,
+            short_of: status.short_of,
+            address: status.addr,
+            manager_status,
+            cpus,
+            memory,
+            platform: format!("{}/{}", platform.os, platform.architecture).trim_matches('/').to_owned(),
+            version: description.engine.engine_version,
+            labels: spec.labels,
+            engine_labels: description.engine.labels,
+            created_at: milliseconds(node.created_at),
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Service {
+    pub(super) id: String,
+    version: u64,
+    name: String,
+    stack: String,
+    image: String,
+    previous_image: Option<String>,
+    pub(super) mode: Mode,
+    running: u64,
+    desired: u64,
+    completed: u64,
+    next_run: Option<i64>,
+    pub(super) update: Option<Update>,
+    ports: Vec<Port>,
+    constraints: Vec<String>,
+    labels: StringMap,
+    reservations: Resources,
+    limits: Resources,
+    networks: Vec<String>,
+    secrets: Vec<String>,
+    configs: Vec<String>,
+    mounts: Vec<Mount>,
+    updated_at: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Mode {
+    Replicated,
+    Global,
+    ReplicatedJob,
+    GlobalJob,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Update {
+    state: UpdateState,
+    message: String,
+    pub(super) done: usize,
+    started_at: Option<i64>,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+struct Port {
+    published: u32,
+    target: u32,
+    protocol: PortProtocol,
+    mode: PublishMode,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+struct Resources {
+    cpus: f64,
+    memory: i64,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+struct Mount {
+    #[serde(rename = "type")]
+    kind: MountType,
+    source: String,
+    target: String,
+}
+
+impl Service {
+    /// Returns whether an update or rollback has started and not completed.
+    pub(super) fn is_updating(&self) -> bool {
+        let state = self.update.as_ref().map(|update| update.state);
+        !matches!(state, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted))
+    }
+}
+
+impl From<types::Service> for Service {
+    fn from(service: types::Service) -> Self {
+        let types::ServiceSpec { name, labels, task_template: task, mode, networks, .. } = service.spec;
+        let container = task.container_spec.unwrap_or_default();
+        let resources = task.resources.unwrap_or_default();
+        let (reservations, limits) = (resources.reservations.unwrap_or_default(), resources.limits.unwrap_or_default());
+        let status = service.service_status.unwrap_or_default();
+        let update = |status: types::UpdateStatus| {
+            let started_at = status.started_at.map(milliseconds);
+            Some(Update { state: status.state?, message: status.message, done: 0, started_at })
+        };
+        let port = |port: types::PortConfig| Port {
+            published: port.published_port,
+            target: port.target_port,
+            protocol: port.protocol,
+            mode: port.publish_mode,
+        };
+        let mount = |mount: types::Mount| Mount {
+            kind: mount.kind.unwrap_or(MountType::Bind),
+            source: mount.source,
+            target: mount.target,
+        };
+        Self {
+            id: service.id,
+            version: service.version.index,
+            name,
+            stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+            image: container.image,
+            previous_image: service.previous_spec.map(|it| it.task_template.container_spec.unwrap_or_default().image),
+            mode: match mode {
+                types::ServiceMode { global: Some(_), .. } => Mode::Global,
+                types::ServiceMode { replicated_job: Some(_), .. } => Mode::ReplicatedJob,
+                types::ServiceMode { global_job: Some(_), .. } => Mode::GlobalJob,
+                _ => Mode::Replicated,
+            },
+            running: status.running_tasks,
+            desired: status.desired_tasks,
+            completed: status.completed_tasks,
+            next_run: service.job_status.and_then(|job| job.next_execution).map(milliseconds),
+            update: service.update_status.and_then(update),
+            ports: service.endpoint.ports.into_iter().map(port).collect(),
+            constraints: task.placement.unwrap_or_default().constraints,
+            labels,
+            reservations: Resources::new(reservations.nano_cpus, reservations.memory_bytes),
+            limits: Resources::new(limits.nano_cpus, limits.memory_bytes),
+            networks: if task.networks.is_empty() { networks } else { task.networks }
+                .into_iter()
+                .map(|network| network.target)
+                .collect(),
+            secrets: container.secrets.into_iter().map(|secret| secret.secret_id).collect(),
+            configs: container.configs.into_iter().map(|config| config.config_id).collect(),
+            mounts: container.mounts.into_iter().map(mount).collect(),
+            updated_at: milliseconds(service.updated_at),
+        }
+    }
+}
+
+impl Resources {
+    fn new(nano_cpus: i64, memory: i64) -> Self {
+        Self { cpus: nano_cpus as f64 / 1e9, memory }
+    }
+}
+
+#[derive(Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Task {
+    pub(super) id: String,
+    pub(super) service: String,
+    pub(super) slot: u64,
+    pub(super) node: String,
+    pub(super) state: TaskState,
+    pub(super) desired: TaskState,
+    pub(super) error: String,
+    pub(super) image: String,
+    pub(super) since: i64,
+    pub(super) created_at: i64,
+}
+
+/// The part of the daemon's task that the page needs. Skipping the rest makes a list of 10,000 much faster to decode.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct TaskRecord {
+    #[serde(rename = "ID")]
+    id: String,
+    #[serde(rename = "ServiceID")]
+    service: String,
+    #[serde(rename = "NodeID")]
+    node: String,
+    slot: u64,
+    status: TaskStatusRecord,
+    desired_state: TaskState,
+    created_at: Timestamp,
+    spec: TaskSpecRecord,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct TaskStatusRecord {
+    timestamp: Timestamp,
+    state: TaskState,
+    err: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct TaskSpecRecord {
+    container_spec: ContainerSpecRecord,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ContainerSpecRecord {
+    image: String,
+}
+
+impl From<TaskRecord> for Task {
+    fn from(task: TaskRecord) -> Self {
+        Self {
+            id: task.id,
+            service: task.service,
+            slot: task.slot,
+            node: task.node,
+            state: task.status.state,
+            desired: task.desired_state,
+            error: task.status.err,
+            image: task.spec.container_spec.image.split('@').next().unwrap_or_default().to_owned(),
+            since: milliseconds(task.status.timestamp),
+            created_at: milliseconds(task.created_at),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Network {
+    id: String,
+    name: String,
+    driver: String,
+    scope: String,
+    subnets: Vec<String>,
+    ingress: bool,
+    attachable: bool,
+    encrypted: bool,
+    internal: bool,
+}
+
+impl From<types::NetworkResource> for Network {
+    fn from(network: types::NetworkResource) -> Self {
+        Self {
+            id: network.id,
+            name: network.name,
+            driver: network.driver,
+            scope: network.scope,
+            subnets: network.ipam.config.into_iter().map(|config| config.subnet).collect(),
+            ingress: network.ingress,
+            attachable: network.attachable,
+            encrypted: network.options.contains_key("encrypted"),
+            internal: network.internal,
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SecretOrConfig {
+    id: String,
+    name: String,
+    labels: StringMap,
+    created_at: i64,
+}
+
+/// The daemon's secret or config, without its data.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct SecretOrConfigRecord {
+    #[serde(rename = "ID")]
+    id: String,
+    created_at: Timestamp,
+    spec: AnnotationsRecord,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct AnnotationsRecord {
+    name: String,
+    labels: StringMap,
+}
+
+impl From<SecretOrConfigRecord> for SecretOrConfig {
+    fn from(record: SecretOrConfigRecord) -> Self {
+        let AnnotationsRecord { name, labels } = record.spec;
+        Self { id: record.id, name, labels, created_at: milliseconds(record.created_at) }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct ClusterVolume {
+    name: String,
+    driver: String,
+    group: String,
+    availability: NodeAvailability,
+}
+
+impl ClusterVolume {
+    /// Returns `None` for a node's own volume.
+    pub(super) fn new(volume: types::Volume) -> Option<Self> {
+        let spec = volume.cluster_volume?.spec;
+        Some(Self { name: volume.name, driver: volume.driver, group: spec.group, availability: spec.availability })
+    }
+}
