@@ -10,10 +10,12 @@
 
 mod limits;
 mod listener;
+mod pausable;
 mod peers;
 mod stream;
 
 pub use listener::Listener;
+pub use pausable::PausableStream;
 pub use peers::{Caller, Credentials, Handler, PROTOCOL, PeerError, Peers};
 pub use stream::Stream;
 

@@ -22,5 +22,12 @@ pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// it allows for a slow disk.
 pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The pause between a pausable stream's probes of the other host. Each is an empty TCP connection.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a host may answer no probe before a pausable stream fails. It allows for two lost SYNs, and a user is
+/// waiting.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// The pause after a failed accept, which usually means that file descriptors ran out.
 pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);

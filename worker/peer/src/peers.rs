@@ -133,6 +133,12 @@ impl Peers {
         }
     }
 
+    /// Returns, within four seconds, whether `node` is listening at `address` (host:port).
+    pub async fn is_at(&self, node: NodeId, address: &str) -> bool {
+        let Some(credentials) = self.state().credentials.clone() else { return false };
+        matches!(timeout(OPEN_TIMEOUT, dial(&*credentials, node, address)).await, Ok(Ok(_)))
+    }
+
     /// Serves, in a new task, a connection whose handshake selected [`PROTOCOL`]. A caller that is not a node of this
     /// swarm, or that exceeds the limit on streams, is disconnected.
     pub fn accept(&self, connection: TlsStream<TcpStream>) {

@@ -16,7 +16,7 @@ use crate::limits::{KEEP_ALIVE_INTERVAL, MESSAGE_BYTES_MAX, SILENCE_TIMEOUT};
 
 /// A stream to another node. Raw writes are buffered until they are flushed.
 #[derive(Debug)]
-pub struct Stream(Box<TlsStream<TcpStream>>);
+pub struct Stream(pub(crate) Box<TlsStream<TcpStream>>);
 
 impl Stream {
     /// Wraps a connection, and makes the kernel end it if the peer vanishes.

@@ -7,9 +7,10 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use shoal_proto::model::{Id, NodeId, Role};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
 
-use crate::{Caller, Credentials, Handler, Listener, PeerError, Peers, Stream};
+use crate::{Caller, Credentials, Handler, Listener, PausableStream, PeerError, Peers, Stream};
 
 const A: u128 = 0;
 const B: u128 = 1;
@@ -102,7 +103,52 @@ async fn both_ends_must_be_the_expected_nodes_of_one_swarm() {
     }
     assert!(matches!(a.connect(id(B), &address, "unknown").await, Err(PeerError::Refused { .. })));
 
+    assert!(a.is_at(id(B), &address).await && !a.is_at(id(A), &address).await);
+
     b.set_credentials(None);
     assert!(matches!(a.connect(id(B), &address, "echo").await, Err(PeerError::Unreachable { .. })));
     assert!(matches!(b.connect(id(A), &address, "echo").await, Err(PeerError::NotInSwarm)));
+}
+
+/// Passes its streams to the test.
+struct Collect(mpsc::Sender<Stream>);
+
+#[async_trait::async_trait]
+impl Handler for Collect {
+    async fn handle(&self, _: Caller, stream: Stream) {
+        self.0.send(stream).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_pausable_stream_tells_a_half_close_from_a_dropped_end() {
+    let authority = authority();
+    let ((a, _), (b, listener)) = (start(&authority, A).await, start(&authority, B).await);
+    let (sender, mut streams) = mpsc::channel(1);
+    b.serve("collect", Arc::new(Collect(sender)));
+    let address = listener.address().to_string();
+    let mut open = async || {
+        let caller = PausableStream::opened(a.connect(id(B), &address, "collect").await.unwrap()).unwrap();
+        let (server, closed) = PausableStream::accepted(streams.recv().await.unwrap()).unwrap();
+        (caller, server, tokio::spawn(closed))
+    };
+
+    let (mut caller, mut server, closed) = open().await;
+    assert_eq!(rustix::net::sockopt::tcp_user_timeout(server.socket()), Ok(0));
+    caller.write_all(b"question").await.unwrap();
+    caller.shutdown().await.unwrap();
+    let mut text = String::new();
+    server.read_to_string(&mut text).await.unwrap();
+    assert_eq!(text, "question");
+    server.write_all(b"answer").await.unwrap();
+    server.flush().await.unwrap();
+    caller.read_exact(&mut [0; 6]).await.unwrap();
+    assert!(!closed.is_finished() && server.write(&[]).await.is_ok());
+    drop(caller);
+    closed.await.unwrap();
+    assert!(server.write(&[]).await.is_err());
+
+    let (mut caller, server, _closed) = open().await;
+    drop(server);
+    assert_eq!(caller.read(&mut [0]).await.unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
 }

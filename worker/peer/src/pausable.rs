@@ -1,0 +1,122 @@
+//! A stream whose reader may pause for any length of time, as a user's pager does.
+//!
+//! The TCP user timeout of a [`Stream`] cannot tell a closed receive window from a vanished host, so it is turned off.
+//! The caller probes the other host instead. Shutting down the writing half sends only TLS's close_notify, and TCP's
+//! FIN means that the stream was dropped. Reading fails if the other end dropped the stream without shutting it down.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use rustix::net::{Shutdown, shutdown, sockopt};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsStream;
+
+use crate::Stream;
+use crate::limits::{PROBE_INTERVAL, PROBE_TIMEOUT};
+
+/// A byte stream to another node. Writes are buffered until they are flushed.
+#[derive(Debug)]
+pub struct PausableStream {
+    tls: Box<TlsStream<TcpStream>>,
+    probes: JoinSet<()>,
+}
+
+impl PausableStream {
+    /// Converts a stream that this node opened. It fails within seconds once the other host stops responding.
+    ///
+    /// # Errors
+    /// Fails if the connection is lost or file descriptors have run out.
+    pub fn opened(stream: Stream) -> io::Result<Self> {
+        let mut stream = Self::new(stream)?;
+        let (address, socket) = (stream.socket().peer_addr()?, stream.socket().as_fd().try_clone_to_owned()?);
+        stream.probes.spawn(async move {
+            while timeout(PROBE_TIMEOUT, host_responds(address)).await.is_ok() {}
+            let _already_closed = shutdown(socket, Shutdown::Both);
+        });
+        Ok(stream)
+    }
+
+    /// Converts a stream that this node accepted, and moves it to the current runtime.
+    ///
+    /// The future completes when the caller has dropped its end. Until then it keeps the socket open, because the
+    /// kernel soon discards the unsent data of a closed socket.
+    ///
+    /// # Errors
+    /// Fails if file descriptors have run out.
+    pub fn accepted(stream: Stream) -> io::Result<(Self, impl Future<Output = ()> + Send)> {
+        let mut stream = Self::new(stream)?;
+        let (moved, socket) = (duplicate(stream.socket())?, duplicate(stream.socket())?);
+        *stream.tls.get_mut().0 = moved;
+        let closed = async move {
+            while socket.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
+                // Clears the readiness, and leaves the data to the stream's reader.
+                let _cleared = socket.try_io(Interest::READABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+            }
+            let _already_closed = shutdown(&socket, Shutdown::Write);
+        };
+        Ok((stream, closed))
+    }
+
+    fn new(stream: Stream) -> io::Result<Self> {
+        let stream = Self { tls: stream.0, probes: JoinSet::new() };
+        sockopt::set_tcp_user_timeout(stream.socket(), 0)?;
+        Ok(stream)
+    }
+
+    pub(crate) fn socket(&self) -> &TcpStream {
+        self.tls.get_ref().0
+    }
+}
+
+fn duplicate(socket: &TcpStream) -> io::Result<TcpStream> {
+    TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())
+}
+
+/// Returns when the host accepts or refuses a connection. Its kernel does that even if its daemon is overloaded.
+async fn host_responds(address: SocketAddr) {
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        if TcpStream::connect(address).await.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+        {
+            return;
+        }
+    }
+}
+
+impl Drop for PausableStream {
+    fn drop(&mut self) {
+        // Closing the descriptor sends no FIN while a duplicate is open.
+        let _already_closed = shutdown(self.socket(), Shutdown::Write);
+    }
+}
+
+impl AsyncRead for PausableStream {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tls).poll_read(context, into)
+    }
+}
+
+impl AsyncWrite for PausableStream {
+    /// As on a Unix socket, an empty write fails if the caller has gone.
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if bytes.is_empty() {
+            return Pin::new(self.tls.get_mut().0).poll_write(context, bytes);
+        }
+        Pin::new(&mut self.tls).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tls).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.tls.get_mut().1.send_close_notify();
+        self.poll_flush(context)
+    }
+}
