@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustls::client::ResolvesClientCert;
-use shoal_manager_core::store::StoreSnapshot;
+use shoal_manager_core::store::{StoreSnapshot, Tables};
 use shoal_manager_core::{Answer, ChangeSet, Leadership, Member, removal_reply};
 use shoal_proto::codec::encode;
 use shoal_proto::grpc::{LeaveRequest, LogsWanted, LogsWantedOfNode};
@@ -24,7 +24,7 @@ use tonic::Status;
 
 pub(crate) use self::attempt::NO_LEADER;
 use self::attempt::{Attempt, RequestFailure, forwarded_attempt, leave_attempt, local_attempt, unavailable};
-use crate::driver::{Mailbox, Message, PlaneRequest, View};
+use crate::driver::{CommitLatency, Mailbox, Message, PlaneRequest, View};
 use crate::encryption::DataKey;
 use crate::error::ManagerError;
 use crate::keys::UnlockKey;
@@ -51,6 +51,7 @@ pub(crate) struct Shared {
     pub(crate) expired_ok_connector: ManagerConnector,
     pub(crate) leader: LeaderClient,
     pub(crate) logs: Arc<Subscriptions>,
+    pub(crate) commit_latency: Arc<CommitLatency>,
 }
 
 /// This manager's view of the Raft group.
@@ -117,6 +118,11 @@ impl ManagerHandle {
     /// Looks up a node in this manager's store. Works without a leader.
     pub async fn known_node(&self, node: NodeId) -> Option<Arc<Node>> {
         self.0.mailbox.node(node).await.ok().flatten()
+    }
+
+    /// Returns this manager's copy of the store, which may lag behind the leader's. Works without a leader.
+    pub async fn tables(&self) -> Option<Tables> {
+        self.0.mailbox.snapshot(0).await.ok().flatten().map(StoreSnapshot::into_tables)
     }
 
     /// Returns a snapshot of the store for a backup, including every write acknowledged before the call.

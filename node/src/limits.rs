@@ -1,5 +1,7 @@
 //! The node's limits and timeouts, each with its reason.
 
+pub(crate) mod metrics;
+
 use std::time::Duration;
 
 /// How long the API holds clients while the node loads or rejoins its swarm. That is enough to read a log of a few
@@ -146,3 +148,28 @@ pub(crate) const PLUGIN_LOG_BYTES: u64 = 1 << 20;
 
 /// Characters of a plugin's last line of output that an error quotes.
 pub(crate) const PLUGIN_OUTPUT_CHARS_MAX: usize = 500;
+
+/// Requests and streams that a node serves to managers at once. Each has two descriptors and about 200 KiB of buffers.
+/// They do not count towards the limit on the streams of images and moves.
+pub(crate) const FORWARDED_STREAMS_MAX: usize = 512;
+
+/// How long a worker remembers that a manager answered at a listed address. Each check costs every manager a handshake,
+/// and a change of the list ends it sooner.
+pub(crate) const MANAGER_CHECK_LIFETIME: Duration = Duration::from_secs(300);
+
+/// How long a manager waits to be authorized by a node, whose check takes up to four seconds.
+pub(crate) const AUTHORIZATION_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Time to connect to a port inside a container. Only a full backlog or a packet filter delays that.
+pub(crate) const PORT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a manager waits for all nodes' stats. A node needs milliseconds, and clients ask every few seconds.
+pub(crate) const NODE_STATS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a manager waits for all nodes' volumes. A node waits up to 5 s for its volume plugins.
+pub(crate) const NODE_VOLUMES_TIMEOUT: Duration = Duration::from_secs(7);
+/// Nodes that one request asks concurrently. Each takes a connection, and a silent one keeps it until the deadline.
+pub(crate) const NODES_ASKED_AT_ONCE: usize = 256;
+
+/// How long the traffic metrics remember a service or task after it was last seen on this node. That spans an update
+/// that stops a task before it starts the next.
+pub(crate) const SERVICE_TRAFFIC_RETENTION: Duration = Duration::from_secs(15 * 60);

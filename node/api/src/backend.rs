@@ -23,6 +23,8 @@ use crate::query::{
     ContainerListQuery, ImageListQuery, ImageRemoveQuery, LogsQuery, NetworkInspectQuery, PullRequest,
     ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery, SwarmUpdateQuery, TerminalSize,
 };
+use crate::remote::RemoteBackend;
+use crate::swarm_usage::SwarmUsageBackend;
 use crate::types::{
     AuthConfig, AuthStatus, BackupRequest, BackupSummary, Config, ConfigSpec, ContainerInspect, ContainerSummary,
     DistributionInspect, DoctorReport, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest, Filters,
@@ -49,9 +51,11 @@ pub trait Backend:
     + LifecycleBackend
     + FilesBackend
     + UsageBackend
+    + SwarmUsageBackend
     + NetworkBackend
     + PluginBackend
     + MoveBackend
+    + RemoteBackend
 {
 }
 
@@ -68,9 +72,11 @@ impl<T> Backend for T where
         + LifecycleBackend
         + FilesBackend
         + UsageBackend
+        + SwarmUsageBackend
         + NetworkBackend
         + PluginBackend
         + MoveBackend
+        + RemoteBackend
 {
 }
 

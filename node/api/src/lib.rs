@@ -34,7 +34,11 @@ mod process;
 #[cfg(feature = "server")]
 mod query;
 #[cfg(feature = "server")]
+mod remote;
+#[cfg(feature = "server")]
 mod server;
+#[cfg(feature = "server")]
+mod swarm_usage;
 #[cfg(feature = "server")]
 mod usage;
 
@@ -68,8 +72,13 @@ pub use query::{
     SwarmUpdateQuery, TerminalSize, TokenRotation,
 };
 #[cfg(feature = "server")]
+pub use remote::{RemoteBackend, RemoteContainer, RemoteNode};
+#[cfg(feature = "server")]
 pub use server::{
-    ListenAccess, ListenAddress, ListenError, Listener, ServerTls, TlsError, TlsFiles, serve, serve_with_idle_timeout,
+    ListenAccess, ListenAddress, ListenError, Listener, PeerServer, ServerTls, TlsError, TlsFiles, get_from_node,
+    serve, serve_with_idle_timeout,
 };
+#[cfg(feature = "server")]
+pub use swarm_usage::{SwarmUsageBackend, TaskStatsQuery};
 #[cfg(feature = "server")]
 pub use usage::{BuildCachePruneQuery, DiskUsageQuery, PruneQuery, UsageBackend};

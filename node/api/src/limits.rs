@@ -84,3 +84,15 @@ pub(crate) const WEBSOCKET_MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Largest compiled regular expression of a `name` filter, in bytes. It is compiled for each object in the list.
 pub(crate) const NAME_PATTERN_BYTES_MAX: usize = 64 << 10;
+
+/// Execs on other nodes that a manager remembers. Clients read the exit code as soon as an exec has ended.
+pub(crate) const REMOTE_EXECS_MAX: usize = 4096;
+
+/// Largest JSON document that is read from another node: the usage of many thousands of tasks or volumes.
+pub(crate) const NODE_RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+/// Largest stdcopy frame from another node, which is buffered whole. It holds one read, or one log line and its details.
+pub(crate) const RELAYED_FRAME_BYTES_MAX: usize = 4 << 20;
+
+/// How long a manager may take to send its request. It connects only when it has one.
+pub(crate) const FORWARDED_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

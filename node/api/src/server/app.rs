@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::remote_execs::RemoteExecs;
 use crate::backend::Backend;
 
 /// The state shared by all request handlers.
@@ -16,9 +17,14 @@ pub(super) struct App {
     /// Aborts all remaining work immediately.
     pub(super) abort: CancellationToken,
     pub(super) tasks: TaskTracker,
+    pub(super) remote_execs: RemoteExecs,
 }
 
 impl App {
+    pub(super) fn new(backend: Arc<dyn Backend>, shutdown: CancellationToken, abort: CancellationToken) -> Self {
+        Self { backend, shutdown, abort, tasks: TaskTracker::new(), remote_execs: RemoteExecs::default() }
+    }
+
     /// Runs `work` to completion even if the request that started it is gone. It is aborted only at the shutdown
     /// deadline.
     pub(super) fn spawn<T: Send + 'static>(

@@ -102,6 +102,6 @@ impl AttachOptions {
             },
         };
         let (target, detach_keys) = (AttachTarget::Container(id), tty.then_some(self.detach_keys));
-        Ok((Session { target, streams, history: history.boxed(), framed: !tty, detach_keys }, running))
+        Ok((Session { target: Some(target), streams, history: history.boxed(), framed: !tty, detach_keys }, running))
     }
 }

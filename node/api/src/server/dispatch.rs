@@ -12,6 +12,9 @@ use hyper::body::Incoming;
 use tower::ServiceExt as _;
 
 use super::app::App;
+use super::forwarded_route::{ForwardedRoute, Target};
+use super::image_transfer::upload;
+use super::relay::Relay;
 use super::version::{self, ApiVersion};
 use super::{response, routes, unimplemented};
 use crate::error::ApiError;
@@ -23,12 +26,22 @@ pub(super) struct Dispatcher {
     router: Router,
     app: App,
     headers: HeaderMap,
+    origin: Origin,
+}
+
+/// The sender of a dispatcher's requests.
+#[derive(Clone, Copy)]
+pub(super) enum Origin {
+    /// A client of this daemon. Its requests may be forwarded to other nodes.
+    Client,
+    /// A manager on another node. Its requests are restricted, and are not forwarded again.
+    Manager,
 }
 
 impl Dispatcher {
-    pub(super) fn new(app: App) -> Self {
+    pub(super) fn new(app: App, origin: Origin) -> Self {
         let headers = common_headers(&app.backend.server_version());
-        Self { router: routes::router(app.clone()), app, headers }
+        Self { router: routes::router(app.clone()), app, headers, origin }
     }
 
     /// Handles one request. Errors become HTTP responses, so this never fails.
@@ -81,11 +94,12 @@ impl Dispatcher {
     async fn call(self, request: Request<Body>) -> Response {
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
-        let routed = async move { self.router.oneshot(request).await.into_response() };
+        let app = self.app.clone();
+        let routed = self.run_or_forward(request);
         let response = if method == Method::GET || method == Method::HEAD {
             routed.await
         } else {
-            match self.app.spawn(routed).await {
+            match app.spawn(routed).await {
                 Ok(Some(response)) => response,
                 Ok(None) => ApiError::unavailable("the daemon is stopping").into_response(),
                 Err(error) => {
@@ -97,6 +111,40 @@ impl Dispatcher {
         };
         tracing::debug!(%method, path, status = response.status().as_u16(), "request handled");
         response
+    }
+
+    async fn run_or_forward(self, request: Request<Body>) -> Response {
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let relay = match self.origin {
+            Origin::Client => Relay::find(&self.app, &method, uri.path()).await,
+            Origin::Manager => check_forwarded(&self.app, &method, uri.path()).await.map(|()| None),
+        };
+        match relay {
+            Ok(None) => self.router.oneshot(request).await.into_response(),
+            Ok(Some(relay)) => relay.run(&self.app, request).await.into_response(),
+            Err(rejection) => {
+                // Drains the body.
+                drop(upload(&self.app, request.into_body()));
+                rejection.into_response()
+            }
+        }
+    }
+}
+
+/// Refuses a manager's request unless it has a forwarded route and names this node, a task's container by its full ID,
+/// or an exec in such a container.
+async fn check_forwarded(app: &App, method: &Method, path: &str) -> Result<(), ApiError> {
+    let route = ForwardedRoute::parse(method, path)
+        .ok_or_else(|| ApiError::forbidden(format!("{method} {path} is not available to other nodes")))?;
+    match route.target {
+        Target::Container(id) if !app.backend.is_task_container(id) => {
+            Err(ApiError::not_found(format!("No such container: {id}")))
+        }
+        Target::Exec(id) => match app.backend.inspect_exec(id).await {
+            Ok(exec) if app.backend.is_task_container(&exec.container_id) => Ok(()),
+            _ => Err(ApiError::not_found(format!("No such exec instance: {id}"))),
+        },
+        Target::Container(_) | Target::Node => Ok(()),
     }
 }
 

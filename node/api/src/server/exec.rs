@@ -57,7 +57,7 @@ pub(super) async fn start(
         ExecStarted::Detached => return response::empty(StatusCode::OK),
     };
     let detach_keys = detach_keys.filter(|_| matches!(streams.output, ExecOutput::Terminal(_)));
-    let (target, history) = (AttachTarget::Exec(id), stream::empty().boxed());
+    let (target, history) = (Some(AttachTarget::Exec(id)), stream::empty().boxed());
     Ok(hijack.respond(&app, Session { target, streams, history, framed: !tty, detach_keys }))
 }
 

@@ -5,6 +5,7 @@
 //! and carries only output, as a body that ends when the connection closes. In both cases the process is already
 //! running when the headers are sent, and its output is held back until the client has read them.
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -13,13 +14,15 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::FutureExt as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use tokio::io::copy_bidirectional_with_sizes;
 use tokio_util::io::ReaderStream;
 
 use super::app::App;
 use super::header_wait::HeaderWait;
 use super::session::Session;
-use super::stdcopy::{MULTIPLEXED, RAW};
+use super::stdcopy::{Framed, MULTIPLEXED, RAW};
 use super::version::{self, ApiVersion};
+use crate::buildkit::UpgradedConnection;
 use crate::error::ApiError;
 use crate::limits::EXEC_CHUNK_BYTES;
 
@@ -34,15 +37,24 @@ impl<S: Sync> FromRequestParts<S> for Hijack {
     type Rejection = std::convert::Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
-        Ok(Self {
-            upgrade: parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(header::UPGRADE)),
-            header_wait: parts.extensions.remove(),
-            version: parts.extensions.remove().unwrap_or(version::MAX),
-        })
+        Ok(Self::take(parts))
     }
 }
 
 impl Hijack {
+    pub(super) fn take(parts: &mut Parts) -> Self {
+        Self {
+            upgrade: parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(header::UPGRADE)),
+            header_wait: parts.extensions.remove(),
+            version: parts.extensions.remove().unwrap_or(version::MAX),
+        }
+    }
+
+    /// Returns whether the client asked for an upgrade.
+    pub(super) fn is_upgrade(&self) -> bool {
+        self.upgrade.is_some()
+    }
+
     /// Refuses a request for stdin on a connection that cannot carry it.
     pub(super) fn check_stdin(&self, stdin: bool) -> Result<(), ApiError> {
         if stdin && self.upgrade.is_none() {
@@ -63,7 +75,7 @@ impl Hijack {
     pub(super) fn respond(self, app: &App, session: Session) -> Response {
         let content_type = if session.framed && !self.version.before(42) { MULTIPLEXED } else { RAW };
         let content_type = (header::CONTENT_TYPE, content_type);
-        let header_wait = self.header_wait;
+        let (header_wait, framed) = (self.header_wait, Extension(Framed(session.framed)));
         let headers_read = async move {
             if let Some(header_wait) = header_wait {
                 header_wait.wait().await;
@@ -79,7 +91,7 @@ impl Hijack {
                 ReaderStream::with_capacity(output, EXEC_CHUNK_BYTES)
             };
             let headers = [content_type, (header::CONNECTION, "close")];
-            let mut response = (headers, Body::from_stream(body.flatten_stream())).into_response();
+            let mut response = (headers, framed, Body::from_stream(body.flatten_stream())).into_response();
             // Turns off chunked encoding, which clients that read the socket itself would take for output.
             *response.version_mut() = Version::HTTP_10;
             return response;
@@ -93,6 +105,19 @@ impl Hijack {
             session.run(shared, Box::pin(from_client), Box::pin(to_client), headers_read).await;
         });
         let headers = [content_type, (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
+        (StatusCode::SWITCHING_PROTOCOLS, headers, framed).into_response()
+    }
+
+    /// Returns a 101 response, and then copies bytes between the client and `server` until both have closed their
+    /// writing halves, either fails, or the daemon stops.
+    pub(super) fn tunnel(self, app: &App, mut server: impl UpgradedConnection + 'static) -> Response {
+        let copy = async move {
+            let mut client = TokioIo::new(self.upgrade?.await.ok()?);
+            let copied = copy_bidirectional_with_sizes(&mut client, &mut server, EXEC_CHUNK_BYTES, EXEC_CHUNK_BYTES);
+            copied.await.inspect_err(|error| tracing::debug!(%error, "a forwarded connection broke")).ok()
+        };
+        app.spawn(app.shutdown.clone().run_until_cancelled_owned(copy));
+        let headers = [(header::CONTENT_TYPE, RAW), (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
         (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
     }
 }

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::params::Params;
 use super::response;
-use super::stdcopy::{FrameStream, MULTIPLEXED, RAW, frame};
+use super::stdcopy::{FrameStream, Framed, MULTIPLEXED, RAW, frame};
 use super::version::ApiVersion;
 use crate::backend::{LogFeed, LogRecord};
 use crate::error::ApiError;
@@ -60,7 +60,9 @@ pub(super) fn stream(
         Ok(if tty { text } else { frame(stream, &text) })
     });
     let content_type = if tty || version.before(42) { RAW } else { MULTIPLEXED };
-    response::streaming(content_type, chunks, shutdown)
+    let mut response = response::streaming(content_type, chunks, shutdown);
+    response.extensions_mut().insert(Framed(!tty));
+    response
 }
 
 fn line(record: &LogRecord, line_format: LineFormat) -> Bytes {

@@ -2,7 +2,8 @@
 //!
 //! [`serve`] accepts connections. `dispatch` strips the API version from the path, reads bodies and adds the common
 //! response headers. `routes` is the routing table. Each API area has a module of handlers. `unimplemented` lists the
-//! Docker endpoints that Shoal does not have and rejects them by name.
+//! Docker endpoints that Shoal does not have and rejects them by name. On a manager, `relay` forwards requests for
+//! the containers of tasks to their nodes, where [`PeerServer`] serves them.
 
 mod app;
 mod attach;
@@ -19,6 +20,7 @@ mod dry_run;
 mod events;
 mod exec;
 mod files;
+mod forwarded_route;
 mod header_wait;
 mod hijack;
 mod idle;
@@ -30,9 +32,14 @@ mod listen;
 mod logs;
 mod moves;
 mod networks;
+mod node_client;
 mod nodes;
 mod params;
+mod peer_server;
 mod plugins;
+mod port_forward;
+mod relay;
+mod remote_execs;
 mod request_body;
 mod request_line;
 mod response;
@@ -43,6 +50,7 @@ mod services;
 mod session;
 mod stdcopy;
 mod swarm;
+mod swarm_usage;
 mod system;
 mod tasks;
 mod tls;
@@ -53,5 +61,7 @@ mod version_gates;
 mod websocket;
 
 pub use listen::{ListenAccess, ListenAddress, ListenError, Listener};
+pub use node_client::get_from_node;
+pub use peer_server::PeerServer;
 pub use serve::{serve, serve_with_idle_timeout};
 pub use tls::{ServerTls, TlsError, TlsFiles};

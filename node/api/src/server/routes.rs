@@ -7,7 +7,8 @@ use axum::routing::{get, post};
 use super::app::App;
 use super::{
     backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files, images,
-    lifecycle, moves, networks, nodes, plugins, secrets, services, swarm, system, tasks, usage,
+    lifecycle, moves, networks, nodes, plugins, port_forward, secrets, services, swarm, swarm_usage, system, tasks,
+    usage,
 };
 use crate::error::ApiError;
 
@@ -25,6 +26,7 @@ pub(super) fn router(app: App) -> Router {
         .merge(network_routes())
         .merge(plugins::routes())
         .merge(moves::routes())
+        .merge(swarm_usage::routes())
         .fallback(page_not_found)
         .method_not_allowed_fallback(page_not_found)
         .with_state(app)
@@ -99,6 +101,7 @@ fn container_routes() -> Router<App> {
         .route("/containers/prune", post(usage::prune_containers))
         .route("/containers/{id}/logs", get(containers::logs))
         .route("/containers/{id}/exec", post(exec::create))
+        .route("/shoal/containers/{id}/forward", post(port_forward::connect))
         .route("/exec/{id}/start", post(exec::start))
         .route("/exec/{id}/resize", post(exec::resize))
         .route("/exec/{id}/json", get(exec::inspect))

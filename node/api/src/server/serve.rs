@@ -17,10 +17,9 @@ use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::app::App;
-use super::dispatch::Dispatcher;
+use super::dispatch::{Dispatcher, Origin};
 use super::header_wait::HeaderWait;
 use super::idle::{Activity, Admission, ConnectionLimit};
 use super::listen::Listener;
@@ -42,11 +41,11 @@ pub async fn serve_with_idle_timeout(
     shutdown: CancellationToken,
     idle_timeout: Duration,
 ) {
-    let app = App { backend, shutdown, abort: CancellationToken::new(), tasks: TaskTracker::new() };
+    let app = App::new(backend, shutdown, CancellationToken::new());
     for listener in listeners {
         let acceptor = Acceptor {
             listener,
-            dispatcher: Dispatcher::new(app.clone()),
+            dispatcher: Dispatcher::new(app.clone(), Origin::Client),
             app: app.clone(),
             limit: ConnectionLimit::new(),
             idle_timeout,

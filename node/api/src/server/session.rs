@@ -22,7 +22,8 @@ use crate::process::{AttachTarget, ByteReader, ByteWriter, ExecOutput, ExecStrea
 
 /// A process and how to present it to the client.
 pub(super) struct Session {
-    pub(super) target: AttachTarget,
+    /// `None` if the process is on another node, whose own session this one relays.
+    pub(super) target: Option<AttachTarget>,
     pub(super) streams: ExecStreams,
     /// Earlier output, which is sent first.
     pub(super) history: BoxStream<'static, Result<LogRecord, ApiError>>,
@@ -46,7 +47,7 @@ impl Session {
             ExecOutput::Terminal(terminal) => (true, Some(terminal), None),
             ExecOutput::Pipes { stdout, stderr } => (false, stdout, stderr),
         };
-        let is_exec = matches!(self.target, AttachTarget::Exec(_));
+        let is_exec = matches!(self.target, Some(AttachTarget::Exec(_)));
         // Closing an exec's pipes early would kill it with SIGPIPE, so they stay open while it is silent.
         let input_ended = (is_terminal || !is_exec).then(CancellationToken::new);
         let mut input = Input { from_client, stdin, detach_keys: self.detach_keys, ended: input_ended.clone() };
@@ -59,7 +60,9 @@ impl Session {
         let ended = tokio::select! {
             ended = copy_output => ended,
             () = input.copy_until_detach() => {
-                app.backend.report_detach(&self.target);
+                if let Some(target) = &self.target {
+                    app.backend.report_detach(target);
+                }
                 Ok(())
             }
         };

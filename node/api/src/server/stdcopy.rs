@@ -2,8 +2,17 @@
 //! (stream ID, three zero bytes, big-endian length) followed by the payload.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::backend::OutputStream;
+use crate::limits::RELAYED_FRAME_BYTES_MAX;
+
+/// A response extension that says whether the stream is framed. Before API 1.42, the content type does not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Framed(pub(super) bool);
+
+/// The response header by which a node tells a manager that the stream is framed.
+pub(super) const FRAMED_HEADER: &str = "shoal-framed";
 
 /// The stream ID in a frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +40,17 @@ pub(super) fn frame(stream: FrameStream, payload: &[u8]) -> Bytes {
     frame.put_u32(u32::try_from(payload.len()).unwrap_or(u32::MAX));
     frame.put_slice(payload);
     frame.freeze()
+}
+
+/// Returns a decoder that splits a stream into whole frames, each with its header.
+pub(super) fn frame_codec() -> LengthDelimitedCodec {
+    LengthDelimitedCodec::builder()
+        .length_field_offset(4)
+        .length_field_length(4)
+        .length_adjustment(HEADER_BYTES as isize)
+        .num_skip(0)
+        .max_frame_length(RELAYED_FRAME_BYTES_MAX)
+        .new_codec()
 }
 
 /// Content type of a framed stream.

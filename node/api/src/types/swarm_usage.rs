@@ -84,7 +84,7 @@ pub struct NodeVolumes {
     #[serde(rename = "NodeID")]
     pub node_id: String,
     pub hostname: String,
-    /// Why the node's volumes could not be listed.
+    /// Why `volumes` is missing or may be incomplete.
     #[serde(skip_serializing_if = "unset")]
     pub error: String,
     #[serde(skip_serializing_if = "unset")]

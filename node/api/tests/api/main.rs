@@ -9,6 +9,7 @@ mod docker_cli;
 mod fake;
 mod fidelity;
 mod files;
+mod forwarding;
 mod idle;
 mod routes;
 mod streams;

@@ -9,9 +9,11 @@ mod images;
 mod lifecycle;
 mod moves;
 mod plugins;
+mod remote;
 mod secrets;
 mod services;
 mod swarm;
+mod swarm_usage;
 mod system;
 mod usage;
 
@@ -20,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use shoal_api::types::{Config, EventMessage, ExecInspect, Secret, Service, Task, Timestamp};
-use shoal_api::{ApiError, ListenAccess, ListenAddress, LogRecord, serve};
+use shoal_api::{ApiError, ListenAccess, ListenAddress, LogRecord, RemoteNode, serve};
 use tokio::sync::{Semaphore, broadcast};
 use tokio_util::sync::CancellationToken;
 
@@ -45,6 +47,10 @@ struct State {
     past_events: Vec<EventMessage>,
     execs: BTreeMap<String, containers::Exec>,
     loaded: Vec<u8>,
+    /// The node of the container `remote`.
+    other_node: Option<Arc<dyn RemoteNode>>,
+    /// The container is not a task's.
+    is_standalone: bool,
     next: u64,
     /// Number of stats samples taken so far.
     stats_samples: u64,

@@ -1,0 +1,41 @@
+//! The backend trait for reaching the containers of tasks on other nodes, and the ports inside containers.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use crate::buildkit::UpgradedConnection;
+use crate::error::ApiError;
+
+/// Finds containers across the swarm, and connects to their ports.
+#[async_trait]
+pub trait RemoteBackend: Send + Sync + 'static {
+    /// Finds the container of a task on another node. Returns `None` if this node should answer for `reference`.
+    async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError>;
+
+    /// Returns whether `id` is the full ID of a task's container on this node.
+    fn is_task_container(&self, id: &str) -> bool;
+
+    /// Connects to a TCP port in the network namespace of a container on this node.
+    async fn connect_to_port(&self, container: &str, port: u16) -> Result<Box<dyn UpgradedConnection>, ApiError>;
+}
+
+/// The container of a task on another node.
+#[derive(Clone, Debug)]
+pub struct RemoteContainer {
+    /// The full ID.
+    pub id: String,
+    pub node: Arc<dyn RemoteNode>,
+}
+
+/// Another node of the swarm.
+#[async_trait]
+pub trait RemoteNode: std::fmt::Debug + Send + Sync + 'static {
+    /// Returns the hostname, escaped for use in messages.
+    fn name(&self) -> &str;
+
+    /// Opens a connection to the node's [`PeerServer`](crate::PeerServer). Errors name the node.
+    ///
+    /// Reading must fail, rather than reach EOF, if the node goes away.
+    async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError>;
+}

@@ -1,0 +1,59 @@
+//! Sends API requests to another node, each on its own connection.
+
+use axum::body::Body;
+use axum::http::{HeaderValue, Request, Response, header};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+
+use crate::error::ApiError;
+use crate::limits::NODE_RESPONSE_BYTES_MAX;
+use crate::remote::RemoteNode;
+use crate::types::ErrorResponse;
+
+/// Fetches a JSON document from one of the routes that a node serves to managers.
+///
+/// # Errors
+/// Fails if the node is unreachable, refuses, or sends something else. The message names the node.
+pub async fn get_from_node<T: DeserializeOwned>(node: &dyn RemoteNode, path_and_query: &str) -> Result<T, ApiError> {
+    let request = Request::get(path_and_query).body(Body::empty()).map_err(|error| ApiError::from_source(&error))?;
+    let (head, body) = send(node, request).await?.into_parts();
+    let document = read_whole(node, body).await?;
+    if head.status.is_success() {
+        return decode(node, &document);
+    }
+    let ErrorResponse { message } = decode(node, &document)?;
+    Err(ApiError::unavailable(format!("node {} returned an error: {}", node.name(), message.escape_debug())))
+}
+
+/// The connection closes when the response, or the stream that it was upgraded to, is dropped.
+pub(super) async fn send(node: &dyn RemoteNode, mut request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
+    request.headers_mut().insert(header::HOST, HeaderValue::from_static("shoal"));
+    let socket = TokioIo::new(node.connect().await?);
+    let (mut sender, connection) = http1::handshake(socket).await.map_err(|_| connection_lost(node))?;
+    tokio::spawn(connection.with_upgrades());
+    sender.send_request(request).await.map_err(|_| connection_lost(node))
+}
+
+pub(super) async fn read_whole(node: &dyn RemoteNode, body: Incoming) -> Result<Bytes, ApiError> {
+    match Limited::new(body, NODE_RESPONSE_BYTES_MAX).collect().await {
+        Ok(whole) => Ok(whole.to_bytes()),
+        Err(error) if error.is::<hyper::Error>() => Err(connection_lost(node)),
+        Err(_) => Err(invalid_response(node, &format!("it exceeds the limit of {NODE_RESPONSE_BYTES_MAX} bytes"))),
+    }
+}
+
+pub(super) fn decode<T: DeserializeOwned>(node: &dyn RemoteNode, document: &[u8]) -> Result<T, ApiError> {
+    serde_json::from_slice(document).map_err(|error| invalid_response(node, &error.to_string()))
+}
+
+pub(super) fn invalid_response(node: &dyn RemoteNode, problem: &str) -> ApiError {
+    ApiError::system(format!("invalid response from node {}: {problem}", node.name()))
+}
+
+pub(super) fn connection_lost(node: &dyn RemoteNode) -> ApiError {
+    ApiError::unavailable(format!("lost the connection to node {}: check its state with 'shoal node ls'", node.name()))
+}

@@ -1,0 +1,66 @@
+//! Serves the requests that managers forward to this node. The daemon authenticates and authorizes each connection, so
+//! a connection carries only one request.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
+
+use axum::http::HeaderValue;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio_util::sync::CancellationToken;
+
+use super::app::App;
+use super::dispatch::{Dispatcher, Origin};
+use super::stdcopy::{FRAMED_HEADER, Framed};
+use crate::backend::Backend;
+use crate::buildkit::UpgradedConnection;
+use crate::limits::FORWARDED_REQUEST_TIMEOUT;
+
+/// The part of the API that managers may use on this node: the containers of tasks, and the node's usage.
+#[derive(Clone)]
+pub struct PeerServer {
+    dispatcher: Dispatcher,
+    stop: CancellationToken,
+}
+
+impl PeerServer {
+    /// `stop` breaks all connections at once. A stream that ended gracefully would look complete to its client.
+    #[must_use]
+    pub fn new(backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
+        let app = App::new(backend, CancellationToken::new(), stop.clone());
+        Self { dispatcher: Dispatcher::new(app, Origin::Manager), stop }
+    }
+
+    /// Serves one request. A connection that is upgraded stays in use after the future completes.
+    pub fn serve(self, connection: Box<dyn UpgradedConnection>) -> BoxFuture<'static, ()> {
+        let Self { dispatcher, stop } = self;
+        let service = service_fn(move |request| {
+            let dispatcher = dispatcher.clone();
+            async move {
+                let mut response = dispatcher.handle(request).await;
+                if response.extensions().get() == Some(&Framed(true)) {
+                    response.headers_mut().insert(FRAMED_HEADER, HeaderValue::from_static("1"));
+                }
+                Ok::<_, Infallible>(response)
+            }
+        });
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .timer(TokioTimer::new())
+            .header_read_timeout(FORWARDED_REQUEST_TIMEOUT)
+            .serve_connection(TokioIo::new(connection), service)
+            .with_upgrades()
+            .unwrap_or_else(|error| tracing::debug!(%error, "connection error in a forwarded request"));
+        stop.run_until_cancelled_owned(connection).map(drop).boxed()
+    }
+}
+
+impl fmt::Debug for PeerServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PeerServer")
+    }
+}

@@ -1,0 +1,179 @@
+//! Forwards a request for a task's container, or for an exec in it, to the task's node, and relays the response.
+//!
+//! The other node does all the work, at the client's API version. Only known headers pass in either direction. If the
+//! connection breaks, logs and execs end with a message that names the node, and other responses break too.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
+use axum::response::Response;
+use bytes::{Bytes, BytesMut};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use tokio_util::codec::{BytesCodec, FramedRead};
+use tokio_util::io::StreamReader;
+
+use super::app::App;
+use super::forwarded_route::{Action, ForwardedRoute, Target};
+use super::hijack::Hijack;
+use super::image_transfer::upload;
+use super::node_client::{self, connection_lost};
+use super::remote_execs::RemoteExec;
+use super::response::HandlerResult;
+use super::session::Session;
+use super::stdcopy::{self, FRAMED_HEADER, FrameStream};
+use super::version::{self, ApiVersion};
+use crate::error::ApiError;
+use crate::limits::EXEC_CHUNK_BYTES;
+use crate::process::{ByteReader, ByteWriter, ExecOutput, ExecStreams};
+use crate::remote::RemoteNode;
+use crate::types::{IdResponse, PathStat};
+
+/// A request that belongs to another node.
+pub(super) struct Relay {
+    node: Arc<dyn RemoteNode>,
+    /// Names a container by its full ID.
+    path: String,
+    action: Action,
+    exec: Option<Arc<RemoteExec>>,
+}
+
+impl Relay {
+    /// Returns `None` if the request is for this node.
+    pub(super) async fn find(app: &App, method: &Method, path: &str) -> Result<Option<Self>, ApiError> {
+        let Some(ForwardedRoute { target, action }) = ForwardedRoute::parse(method, path) else { return Ok(None) };
+        Ok(match target {
+            Target::Container(reference) => app.backend.locate_container(reference).await?.map(|container| {
+                let path = path.replacen(reference, &container.id, 1);
+                Self { node: container.node, path, action, exec: None }
+            }),
+            Target::Exec(id) => app.remote_execs.get(id).map(|exec| Self {
+                node: Arc::clone(&exec.node),
+                path: path.to_owned(),
+                action,
+                exec: Some(exec),
+            }),
+            Target::Node => None,
+        })
+    }
+
+    pub(super) async fn run(self, app: &App, request: Request<Body>) -> HandlerResult {
+        if self.exec.as_ref().is_some_and(|exec| exec.is_lost.load(Ordering::Relaxed)) {
+            return Err(connection_lost(&*self.node));
+        }
+        let (request, hijack) = self.rewrite(app, request)?;
+        let answer = node_client::send(&*self.node, request).await?;
+        let (status, action) = (answer.status(), self.action);
+        let mut headers = HeaderMap::new();
+        copy_headers(answer.headers(), &mut headers, &["content-type", PathStat::HEADER]);
+        let is_framed = answer.headers().contains_key(FRAMED_HEADER);
+        let shutdown = app.shutdown.clone().cancelled_owned();
+        let respond = |body: Body| {
+            let mut response = Response::new(body);
+            *response.status_mut() = status;
+            response
+        };
+        let mut response = match (action, status) {
+            (Action::PortForward, StatusCode::SWITCHING_PROTOCOLS) => hijack.tunnel(app, self.upgrade(answer).await?),
+            (Action::StartExec, StatusCode::SWITCHING_PROTOCOLS) => {
+                let (output, stdin) = tokio::io::split(self.upgrade(answer).await?);
+                hijack.respond(app, self.session(Some(Box::pin(stdin)), Box::pin(output), is_framed))
+            }
+            // Output without an upgrade. A detached exec has no content.
+            (Action::StartExec, StatusCode::OK) if headers.contains_key(header::CONTENT_TYPE) => {
+                hijack.respond(app, self.session(None, body_reader(answer), is_framed))
+            }
+            (Action::CreateExec, StatusCode::CREATED) => respond(self.record_exec(app, answer).await?.into()),
+            (Action::Logs, StatusCode::OK) => {
+                respond(Body::from_stream(self.output(body_reader(answer), is_framed).take_until(shutdown)))
+            }
+            (Action::Stats, StatusCode::OK) => {
+                respond(Body::from_stream(answer.into_body().into_data_stream().take_until(shutdown)))
+            }
+            _ => respond(Body::new(answer.into_body())),
+        };
+        response.headers_mut().extend(headers);
+        Ok(response)
+    }
+
+    /// Returns the request for the other node, and the client's connection.
+    fn rewrite(&self, app: &App, request: Request<Body>) -> Result<(Request<Body>, Hijack), ApiError> {
+        let (mut parts, body) = request.into_parts();
+        let version = parts.extensions.get::<ApiVersion>().copied().unwrap_or(version::MAX);
+        let hijack = Hijack::take(&mut parts);
+        let body = if self.action == Action::Upload { Body::from_stream(upload(app, body)) } else { body };
+        let uri = format!("/v{version}{}?{}", self.path, parts.uri.query().unwrap_or_default());
+        let request = Request::builder().method(parts.method).uri(uri).body(body);
+        let mut request = request.map_err(|error| ApiError::from_source(&error))?;
+        copy_headers(&parts.headers, request.headers_mut(), &["content-type"]);
+        if hijack.is_upgrade() && matches!(self.action, Action::StartExec | Action::PortForward) {
+            request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+            request.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("tcp"));
+        }
+        Ok((request, hijack))
+    }
+
+    async fn upgrade(&self, answer: Response<Incoming>) -> Result<TokioIo<Upgraded>, ApiError> {
+        hyper::upgrade::on(answer).await.map(TokioIo::new).map_err(|_| connection_lost(&*self.node))
+    }
+
+    async fn record_exec(&self, app: &App, answer: Response<Incoming>) -> Result<Bytes, ApiError> {
+        let document = node_client::read_whole(&*self.node, answer.into_body()).await?;
+        let IdResponse { id } = node_client::decode(&*self.node, &document)?;
+        if id.len() != 64 {
+            return Err(node_client::invalid_response(&*self.node, "the exec ID is malformed"));
+        }
+        app.remote_execs.insert(id, Arc::clone(&self.node));
+        Ok(document)
+    }
+
+    /// The session passes bytes on unchanged: the other node adds the frames and looks for the detach keys.
+    fn session(self, stdin: Option<ByteWriter>, output: ByteReader, is_framed: bool) -> Session {
+        let stdout: ByteReader = Box::pin(StreamReader::new(self.output(output, is_framed)));
+        let output = ExecOutput::Pipes { stdout: Some(stdout), stderr: None };
+        let streams = ExecStreams { stdin, output, finished: Box::pin(async {}) };
+        Session { target: None, streams, history: stream::empty().boxed(), framed: false, detach_keys: None }
+    }
+
+    /// Returns the node's output, followed by a message if the connection breaks. Frames are passed on only when they
+    /// are complete, so that the message starts at a frame boundary.
+    fn output(self, reader: ByteReader, is_framed: bool) -> impl Stream<Item = io::Result<Bytes>> + Send {
+        // Both streams end after their first error.
+        let chunks = if is_framed {
+            FramedRead::with_capacity(reader, stdcopy::frame_codec(), EXEC_CHUNK_BYTES).left_stream()
+        } else {
+            FramedRead::with_capacity(reader, BytesCodec::new(), EXEC_CHUNK_BYTES).right_stream()
+        };
+        chunks.map(move |chunk| Ok(chunk.map_or_else(|_| self.report_loss(is_framed), BytesMut::freeze)))
+    }
+
+    fn report_loss(&self, is_framed: bool) -> Bytes {
+        let error = connection_lost(&*self.node);
+        let (stream, text) = match &self.exec {
+            Some(exec) => {
+                exec.is_lost.store(true, Ordering::Relaxed);
+                (FrameStream::Stderr, format!("{error}\n"))
+            }
+            None => (FrameStream::SystemError, format!("Error grabbing logs: {error}\n")),
+        };
+        if is_framed { stdcopy::frame(stream, text.as_bytes()) } else { format!("\r\n{}\r\n", text.trim_end()).into() }
+    }
+}
+
+fn body_reader(answer: Response<Incoming>) -> ByteReader {
+    Box::pin(StreamReader::new(answer.into_body().into_data_stream().map_err(io::Error::other)))
+}
+
+fn copy_headers(from: &HeaderMap, to: &mut HeaderMap, names: &[&str]) {
+    for (name, value) in from {
+        if names.iter().any(|wanted| name.as_str().eq_ignore_ascii_case(wanted)) {
+            to.insert(name, value.clone());
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Remembers the node of each exec that was created through this manager, because later requests name only the exec.
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::limits::REMOTE_EXECS_MAX;
+use crate::remote::RemoteNode;
+
+/// An exec on another node.
+#[derive(Debug)]
+pub(super) struct RemoteExec {
+    id: String,
+    pub(super) node: Arc<dyn RemoteNode>,
+    /// Its stream broke. The process may still be running, which clients would take for exit code 0.
+    pub(super) is_lost: AtomicBool,
+}
+
+/// The most recent execs, oldest first.
+#[derive(Clone, Default)]
+pub(super) struct RemoteExecs(Arc<Mutex<VecDeque<Arc<RemoteExec>>>>);
+
+impl RemoteExecs {
+    /// At the limit, forgets the oldest exec that no request is using.
+    pub(super) fn insert(&self, id: String, node: Arc<dyn RemoteNode>) {
+        let mut execs = self.lock();
+        if execs.len() >= REMOTE_EXECS_MAX {
+            let unused = execs.iter().position(|exec| Arc::strong_count(exec) == 1);
+            execs.remove(unused.unwrap_or_default());
+        }
+        execs.push_back(Arc::new(RemoteExec { id, node, is_lost: AtomicBool::new(false) }));
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<Arc<RemoteExec>> {
+        self.lock().iter().rfind(|exec| exec.id == id).cloned()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<RemoteExec>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ApiError, UpgradedConnection};
+
+    #[derive(Debug)]
+    struct Unreachable;
+
+    #[async_trait::async_trait]
+    impl RemoteNode for Unreachable {
+        fn name(&self) -> &'static str {
+            "node"
+        }
+
+        async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError> {
+            Err(ApiError::unavailable("unreachable"))
+        }
+    }
+
+    #[test]
+    fn the_oldest_unused_exec_is_forgotten() {
+        let execs = RemoteExecs::default();
+        execs.insert("attached".to_owned(), Arc::new(Unreachable));
+        let _attached = execs.get("attached").unwrap();
+        (0..REMOTE_EXECS_MAX).for_each(|number| execs.insert(number.to_string(), Arc::new(Unreachable)));
+        assert_eq!(execs.lock().len(), REMOTE_EXECS_MAX);
+        assert_eq!(["attached", "0", "1"].map(|id| execs.get(id).is_some()), [true, false, true]);
+    }
+}

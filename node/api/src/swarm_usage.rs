@@ -1,0 +1,28 @@
+//! The backend trait for the resource usage and the volumes of all nodes of a swarm.
+
+use async_trait::async_trait;
+
+use crate::error::ApiError;
+use crate::types::{NodeStats, NodeVolumes, SwarmStats, SwarmVolumes};
+
+/// The `swarm_` methods need a manager, and collect what the `node_` methods return on each node. Nodes and services
+/// are given by name or ID, and an empty list selects all.
+#[async_trait]
+pub trait SwarmUsageBackend: Send + Sync + 'static {
+    /// If `tasks` names services, only the nodes that run them are sampled.
+    async fn swarm_stats(&self, nodes: Vec<String>, tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError>;
+
+    async fn node_stats(&self, tasks: TaskStatsQuery) -> Result<NodeStats, ApiError>;
+
+    async fn swarm_volumes(&self, nodes: Vec<String>) -> Result<SwarmVolumes, ApiError>;
+
+    async fn node_volumes(&self) -> Result<NodeVolumes, ApiError>;
+}
+
+/// Which tasks a sample lists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskStatsQuery {
+    pub services: Vec<String>,
+    /// `false` omits all tasks.
+    pub listed: bool,
+}

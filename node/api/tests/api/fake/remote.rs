@@ -1,0 +1,65 @@
+//! The fake's side of forwarding: the container `remote` is on another fake, and port 7 echoes its input after EOF.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use shoal_api::{ApiError, PeerServer, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::{CONTAINER_ID, Fake};
+
+#[async_trait]
+impl RemoteBackend for Fake {
+    async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError> {
+        let node = self.lock().other_node.clone().filter(|_| reference == "remote");
+        Ok(node.map(|node| RemoteContainer { id: CONTAINER_ID.to_owned(), node }))
+    }
+
+    fn is_task_container(&self, id: &str) -> bool {
+        id == CONTAINER_ID && !self.lock().is_standalone
+    }
+
+    async fn connect_to_port(&self, _: &str, port: u16) -> Result<Box<dyn UpgradedConnection>, ApiError> {
+        if port != 7 {
+            return Err(ApiError::unavailable(format!("nothing listens on port {port}")));
+        }
+        let (client, mut server) = tokio::io::duplex(1024);
+        tokio::spawn(async move {
+            let mut input = Vec::new();
+            server.read_to_end(&mut input).await.unwrap();
+            server.write_all(&input).await.unwrap();
+        });
+        Ok(Box::new(client))
+    }
+}
+
+impl Fake {
+    pub(crate) fn set_other_node(&self, node: Arc<dyn RemoteNode>) {
+        self.lock().other_node = Some(node);
+    }
+
+    pub(crate) fn make_standalone(&self) {
+        self.lock().is_standalone = true;
+    }
+
+    /// Returns this fake as a manager sees it.
+    pub(crate) fn into_node(self: Arc<Self>) -> Arc<dyn RemoteNode> {
+        Arc::new(FakeNode(PeerServer::new(self, Default::default())))
+    }
+}
+
+#[derive(Debug)]
+struct FakeNode(PeerServer);
+
+#[async_trait]
+impl RemoteNode for FakeNode {
+    fn name(&self) -> &str {
+        "host2"
+    }
+
+    async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError> {
+        let (client, server) = tokio::io::duplex(1024);
+        tokio::spawn(self.0.clone().serve(Box::new(server)));
+        Ok(Box::new(client))
+    }
+}

@@ -1,0 +1,165 @@
+//! A manager's access to other nodes: finds the node of a task's container, and connects to its peer service.
+//!
+//! The lookup uses this manager's copy of the store, so it works without a quorum.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use serde::de::DeserializeOwned;
+use shoal_api::{ApiError, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection};
+use shoal_engine::{ContainerError, Owner};
+use shoal_peer::{PausableStream, PeerError, Peers};
+use shoal_proto::model::{Node, NodeId, NodeState, SHORT_ID, Task, TaskId, container_id};
+use tokio::time::timeout;
+
+use super::Daemon;
+use super::peer_service::{Refusal, SERVICE};
+use super::port_forward;
+use crate::limits::AUTHORIZATION_TIMEOUT;
+
+#[async_trait]
+impl RemoteBackend for Daemon {
+    async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError> {
+        let Some(wanted) = Reference::parse(reference) else { return Ok(None) };
+        let Some(manager) = self.swarm.view().manager.clone() else { return Ok(None) };
+        if !matches!(self.worker.containers().inspect(reference), Err(ContainerError::NotFound(_))) {
+            return Ok(None);
+        }
+        let Some(tables) = manager.tables().await else { return Ok(None) };
+        let task = match wanted {
+            Reference::Name(id) => tables.task(id).filter(|task| task.name() == reference),
+            Reference::IdPrefix => tables.tasks().find(|task| has_container_prefix(task, reference)),
+        };
+        let node = task.and_then(|task| tables.node(task.node?)).filter(|node| node.id != manager.node());
+        let (Some(task), Some(node)) = (task, node) else { return Ok(None) };
+        let peer = PeerNode::new(&self.peers, node);
+        if node.status.state != NodeState::Down {
+            return Ok(Some(RemoteContainer { id: container_id(task.id), node: Arc::new(peer) }));
+        }
+        Err(match wanted {
+            // The name is also the task's, and `docker inspect` goes on to tasks only after a 404.
+            Reference::Name(_) => {
+                ApiError::not_found(format!("No such container: {reference}: its node {} is down", peer.name))
+            }
+            Reference::IdPrefix => {
+                ApiError::unavailable(format!("container {reference} is on node {}, which is down", peer.name))
+            }
+        })
+    }
+
+    fn is_task_container(&self, id: &str) -> bool {
+        let view = self.worker.containers().inspect(id);
+        view.is_ok_and(|view| view.record.id == id && view.record.owner == Owner::Client)
+    }
+
+    async fn connect_to_port(&self, container: &str, port: u16) -> Result<Box<dyn UpgradedConnection>, ApiError> {
+        Ok(Box::new(port_forward::connect(self.worker.containers(), container, port).await?))
+    }
+}
+
+impl Daemon {
+    /// Fetches a JSON document from another node. Errors name the node. Only connecting has a deadline.
+    pub(super) async fn get_from_node<T: DeserializeOwned>(
+        &self,
+        node: &Node,
+        path_and_query: &str,
+    ) -> Result<T, ApiError> {
+        shoal_api::get_from_node(&PeerNode::new(&self.peers, node), path_and_query).await
+    }
+}
+
+/// A reference that can name a task's container on another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reference {
+    /// `SERVICE.SLOT.TASK`.
+    Name(TaskId),
+    /// Long enough not to match by chance: the containers of other nodes must not shadow images or networks.
+    IdPrefix,
+}
+
+impl Reference {
+    fn parse(text: &str) -> Option<Self> {
+        if let Some((_, task)) = text.rsplit_once('.') {
+            return task.parse().ok().map(Self::Name);
+        }
+        let is_hex = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        (is_hex && (SHORT_ID..=64).contains(&text.len())).then_some(Self::IdPrefix)
+    }
+}
+
+/// Computes the ID only if the task's status does not have it yet, as on a follower that lags.
+fn has_container_prefix(task: &Task, prefix: &str) -> bool {
+    match &task.status.container_id {
+        Some(id) => id.starts_with(prefix),
+        None => task.node.is_some() && container_id(task.id).starts_with(prefix),
+    }
+}
+
+#[derive(Debug)]
+struct PeerNode {
+    peers: Peers,
+    id: NodeId,
+    name: String,
+    address: Option<String>,
+}
+
+impl PeerNode {
+    fn new(peers: &Peers, node: &Node) -> Self {
+        let name = match node.description.hostname.as_str() {
+            "" => node.id.to_string(),
+            hostname => hostname.escape_debug().to_string(),
+        };
+        Self { peers: peers.clone(), id: node.id, name, address: node.description.peer_address.clone() }
+    }
+
+    async fn open(&self) -> Result<PausableStream, String> {
+        let address = self.address.as_deref().ok_or(
+            "it does not listen for other nodes; upgrade shoald there, or look in its log for a port that is in use",
+        )?;
+        let mut stream = self.peers.connect(self.id, address, SERVICE).await.map_err(|error| match error {
+            PeerError::Refused { .. } => "its version of shoald lacks this feature; upgrade it".to_owned(),
+            PeerError::Unreachable { source, .. } => format!(
+                "{source}; check that it is running, and that firewalls allow TCP to {} from this manager",
+                address.escape_debug()
+            ),
+            PeerError::NotInSwarm => error.to_string(),
+        })?;
+        let answer = timeout(AUTHORIZATION_TIMEOUT, stream.receive::<Refusal>()).await;
+        match answer.map_err(|_| "it did not respond in time")?.map_err(|error| error.to_string())? {
+            Some(reason) => Err(format!("it refused the request: {}", reason.escape_debug())),
+            None => PausableStream::opened(stream).map_err(|error| error.to_string()),
+        }
+    }
+}
+
+#[async_trait]
+impl RemoteNode for PeerNode {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError> {
+        match self.open().await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(cause) => Err(ApiError::unavailable(format!("failed to reach node {}: {cause}", self.name))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Id;
+
+    use super::*;
+
+    #[test]
+    fn only_full_names_and_long_prefixes_are_looked_up() {
+        let task = TaskId::from_random(u128::MAX);
+        let id = container_id(task);
+        assert_eq!(Reference::parse(&format!("my.web.1.{task}")), Some(Reference::Name(task)));
+        assert_eq!([&id[..12], &id].map(Reference::parse), [Some(Reference::IdPrefix); 2]);
+        for other in ["", "web", "web.1", "alpine:3.20", &task.to_string(), &id[..11], &format!("{id}0")] {
+            assert_eq!(Reference::parse(other), None, "{other}");
+        }
+    }
+}
