@@ -40,8 +40,9 @@ mod simulation;
 mod standalone_inspect;
 mod task;
 mod task_spec;
+mod task_usage;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod usage;
 mod validation;
 mod volume;
@@ -70,6 +71,11 @@ pub use secret::{config, config_spec, secret, secret_spec};
 pub use service::{Defaults, add_mesh_address, keep_bindings, service, service_spec, service_spec_lenient};
 pub use simulation::{simulation, simulation_config};
 pub use task::task;
+#[cfg(test)]
+pub use task_usage::example_task_usage;
+pub use task_usage::{
+    SERVICE_ID_LABEL, SERVICE_NAME_LABEL, STACK_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL, label, task_stats,
+};
 pub use usage::container_stats;
 pub use validation::{ValidationError, timestamp};
 pub use volume::{cluster_volume, task_volumes, volume_spec};

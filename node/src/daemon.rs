@@ -29,7 +29,7 @@ use crate::roots::{RootError, Roots};
 use crate::settings::{Settings, SettingsError};
 use crate::swarm::{SwarmHandle, SwarmNode, SwarmNodeConfig};
 use crate::systemd::{self, Notifier};
-use crate::{allocator, docker_socket, doctor, panics};
+use crate::{allocator, docker_socket, doctor, metrics, panics};
 
 /// The daemon failed to start or to reload its configuration.
 #[derive(Debug, thiserror::Error)]
@@ -190,6 +190,9 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
     let clients = serve_clients(listeners, Arc::clone(&backend), swarm.clone(), notifier.clone(), stopping.clone());
     let api = requests.spawn(clients);
+    requests.spawn(Arc::clone(&backend).serve_managers(stopping.clone()));
+    let metrics = metrics::serve(Arc::clone(&settings), swarm.clone(), worker.clone());
+    requests.spawn(stopping.clone().run_until_cancelled_owned(metrics));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
         reloader.reload(&worker);
@@ -246,6 +249,7 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
         cgroup_parent: settings.cgroup_parent.clone(),
         vip_translation: settings.vip_translation,
         mesh_forwarding: settings.mesh_forwarding,
+        count_port_traffic: settings.metrics_addr.is_some(),
         bridges: settings.bridges.clone(),
         containers: settings.containers.clone(),
         default_ulimits: settings.protection.ulimits.clone(),

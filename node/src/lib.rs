@@ -20,6 +20,7 @@ pub mod identity;
 pub mod limits;
 mod listeners;
 pub mod logging;
+mod metrics;
 mod mount_table;
 mod panics;
 pub mod pidfile;

@@ -12,7 +12,8 @@ use tokio::runtime::{Builder, Runtime};
 use crate::allocator::release_unused_memory;
 use crate::limits::{REQUEST_THREADS_MAX, RUNTIME_THREADS_MAX};
 
-const REQUEST_THREAD_NAME: &str = "api";
+/// A panic on a thread with this name does not abort the daemon.
+pub(crate) const REQUEST_THREAD_NAME: &str = "api";
 
 /// Creates the runtime for API requests.
 ///

@@ -13,6 +13,7 @@ mod error;
 mod file;
 mod flags;
 mod json_text;
+mod metrics;
 mod network_defaults;
 mod protection;
 mod registry;
@@ -27,6 +28,7 @@ pub(crate) use api::DEFAULT_SOCKET;
 pub use error::{FileError, SettingsError};
 pub use flags::{CLEANUP, DOCTOR, MAN, MAN_DIRECTORY, SIMULATE, command, write_man_page};
 use flags::{FLAGS, Support};
+pub use metrics::MetricsAddress;
 pub use network_defaults::NetworkDefaults;
 pub use protection::ContainerProtection;
 use value::Values;
@@ -46,6 +48,8 @@ pub struct Settings {
     /// Directory for runtime state: sockets, namespaces and the keeper (the container supervisor).
     pub exec_root: PathBuf,
     pub api: ApiSettings,
+    /// `None` turns metrics off.
+    pub metrics_addr: Option<MetricsAddress>,
     /// `--validate`: check the settings and exit.
     pub validate_only: bool,
     pub pidfile: PathBuf,
@@ -128,6 +132,7 @@ impl Settings {
             data_root: path("data-root", "/var/lib/shoal"),
             exec_root: path("exec-root", DEFAULT_EXEC_ROOT),
             api: ApiSettings::parse(values)?,
+            metrics_addr: MetricsAddress::parse(values, &mut warnings),
             validate_only: values.flag("validate")?,
             pidfile: path("pidfile", "/run/shoald.pid"),
             config_file,
@@ -327,6 +332,7 @@ mod tests {
         let text = r#"{
             "builder": {"gc": {"enabled": true, "policy": [{"keepStorage": "10GB", "filter": ["unused-for=2200h"]}]}},
             "data-root": "", "log-level": "", "log-driver": null, "host-gateway-ip": "", "mtu": "1400",
+            "metrics-addr": "localhost:9323",
             "default-address-pools": [{"base": "10.61.0.0/16", "size": 24}, {"base": "fd00:61::/48", "size": 64}],
             "dns": ["192.0.2.53", "2001:db8::53"], "dns-search": ["example.org"], "dns-opts": ["ndots:2"],
             "proxies": {"http-proxy": "http://a:3128", "https-proxy": "http://user:secret@b:3128", "no-proxy": "c"}
@@ -337,6 +343,7 @@ mod tests {
         assert_eq!(settings.dns.nameservers, ["192.0.2.53", "2001:db8::53"]);
         assert_eq!(settings.dns.search, ["example.org"]);
         assert_eq!(settings.dns.options, ["ndots:2"]);
+        assert_eq!(settings.metrics_addr, Some(MetricsAddress { host: "127.0.0.1".to_owned(), port: 9323 }));
         let proxies = &settings.registries.proxies;
         assert_eq!(
             [&proxies.http, &proxies.https, &proxies.no_proxy],

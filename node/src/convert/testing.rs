@@ -1,4 +1,4 @@
-//! Sample swarm objects for this module's tests.
+//! Sample swarm objects for unit tests.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ fn meta() -> Meta {
 }
 
 /// Returns a ready worker node.
-pub(super) fn node() -> Node {
+pub(crate) fn node() -> Node {
     Node {
         id: NodeId::from_random(1),
         meta: meta(),
@@ -36,7 +36,7 @@ pub(super) fn node() -> Node {
 }
 
 /// Returns a service named `web` that runs `web:1`.
-pub(super) fn service() -> Service {
+pub(crate) fn service() -> Service {
     let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
     spec.labels.insert("tier".to_owned(), "front".to_owned());
     spec.task.container.image = "web:1".to_owned();
@@ -55,7 +55,7 @@ pub(super) fn service() -> Service {
 }
 
 /// Returns a task of [`service`] on [`node`].
-pub(super) fn task(state: TaskState) -> Task {
+pub(crate) fn task(state: TaskState) -> Task {
     Task {
         id: TaskId::from_random(3),
         meta: meta(),

@@ -10,9 +10,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use shoal_manager::ca::Identity;
+use shoal_manager::ca::{Identity, Validity};
 use shoal_manager::keys::{DataKeys, KeyError, is_encrypted_pem};
-use shoal_proto::model::Sensitive;
+use shoal_proto::model::{Sensitive, Timestamp};
 
 use super::Credentials;
 use super::tls::{certified_key, roots};
@@ -71,6 +71,18 @@ impl CertificateFiles {
         }
         let path = self.directory.join(CERTIFICATE);
         Identity::from_pem(&read(&path)?).map(Some).map_err(invalid(&path))
+    }
+
+    /// Returns when the certificate and the root CA expire. Does not need the private key, and changes no file.
+    ///
+    /// # Errors
+    /// Fails if either is missing or invalid.
+    pub fn expiry(&self) -> Result<[Timestamp; 2], FilesError> {
+        let of = |name: &str| {
+            let path = self.directory.join(name);
+            Validity::from_pem(&read(&path)?).map(|validity| validity.not_after).map_err(invalid(&path))
+        };
+        Ok([of(CERTIFICATE)?, of(ROOT)?])
     }
 
     /// Loads the credentials, or returns `None` if the node has none. `keys` decrypts an encrypted private key.

@@ -1,0 +1,131 @@
+//! The Prometheus endpoint of `--metrics-addr`.
+//!
+//! Everything is read when a scrape arrives. Between scrapes, only `history` does any work, and only on managers. This
+//! module reads the daemon's state, `server` speaks HTTP, and the others convert what was read to series. A source that
+//! does not answer in time is left out, so a node without a quorum still serves its own series.
+
+mod containers;
+mod family;
+mod format;
+mod history;
+mod local_node;
+mod node_loss;
+mod pending;
+mod server;
+mod services;
+mod swarm_nodes;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use prometheus_client::registry::Registry;
+use shoal_network::PortTraffic;
+use shoal_proto::model::Role;
+use shoal_worker::WorkerHandle;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::identity::CertificateFiles;
+use crate::limits::metrics::SOURCE_TIMEOUT;
+use crate::settings::Settings;
+use crate::swarm::SwarmHandle;
+use containers::ContainerMetrics;
+use history::History;
+use local_node::{LocalNodeSeries, RaftSample};
+use node_loss::NodeLossCache;
+use services::ServiceSeries;
+use swarm_nodes::SwarmNodeSeries;
+
+/// Serves metrics until the future is dropped. Returns at once if they are off. A failure is logged and does not stop
+/// the daemon. Run it on the request runtime, so that a scrape cannot delay heartbeats.
+pub(crate) async fn serve(settings: Arc<Settings>, swarm: SwarmHandle, worker: WorkerHandle) {
+    let Some(address) = &settings.metrics_addr else { return };
+    let Some(listener) = server::listen(address).await else { return };
+    if let Ok(address) = listener.local_addr() {
+        tracing::info!("serving metrics on http://{address}/metrics");
+    }
+    // Until then, a manager would report that it is not one.
+    swarm.wait_until_loaded().await;
+    let history = History::default();
+    let sources = Sources {
+        swarm: swarm.clone(),
+        worker,
+        certificates: CertificateFiles::new(&settings.data_root.join("swarm")),
+        containers: ContainerMetrics::default(),
+        history: history.clone(),
+        node_loss: Mutex::default(),
+    };
+    tokio::join!(server::serve(listener, sources), history.follow(&swarm));
+}
+
+/// The parts of the daemon that a scrape reads.
+struct Sources {
+    swarm: SwarmHandle,
+    worker: WorkerHandle,
+    certificates: CertificateFiles,
+    containers: ContainerMetrics,
+    history: History,
+    node_loss: Mutex<NodeLossCache>,
+}
+
+#[async_trait]
+impl server::Source for Sources {
+    async fn read(&self) -> Registry {
+        let (leader, ports, containers) =
+            tokio::join!(self.leader(), self.ports(), self.containers.collect(self.worker.containers()));
+        let mut registry = Registry::default();
+        // Read last, because leadership may have changed during the wait.
+        registry.register_collector(Box::new(self.local_node(ports).await));
+        if let Some((services, nodes)) = leader {
+            registry.register_collector(Box::new(services));
+            registry.register_collector(Box::new(nodes));
+        }
+        registry.register_collector(Box::new(containers));
+        registry
+    }
+}
+
+impl Sources {
+    /// Returns the swarm-wide series if this node is the leader.
+    async fn leader(&self) -> Option<(ServiceSeries, SwarmNodeSeries)> {
+        let snapshot = match self.swarm.view().manager.clone() {
+            Some(manager) => timeout(SOURCE_TIMEOUT, manager.leader_snapshot()).await.ok()?,
+            None => None,
+        };
+        let mut cache = self.node_loss.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(snapshot) = snapshot.map(Arc::new) else {
+            cache.clear();
+            return None;
+        };
+        let node_loss = cache.get(&snapshot);
+        let pending = snapshot.pending_tasks().map(|task| &**task);
+        let services = ServiceSeries::new(&snapshot.services, pending, &self.history, &node_loss);
+        let nodes = SwarmNodeSeries::new(snapshot.nodes().cloned(), snapshot.voters(), node_loss);
+        Some((services, nodes))
+    }
+
+    async fn ports(&self) -> Vec<PortTraffic> {
+        match timeout(SOURCE_TIMEOUT, self.worker.networks().port_traffic()).await {
+            Ok(Ok(ports)) => ports,
+            failure => {
+                tracing::debug!(?failure, "failed to read the counters of published ports");
+                Vec::new()
+            }
+        }
+    }
+
+    async fn local_node(&self, ports: Vec<PortTraffic>) -> LocalNodeSeries {
+        // The files are readable even while the manager is locked.
+        let files = self.certificates.clone();
+        let expiry = spawn_blocking(move || files.expiry().ok()).await.ok().flatten();
+        let view = self.swarm.view();
+        let raft = view.manager.as_ref().map(RaftSample::read);
+        LocalNodeSeries {
+            hostname: self.worker.refresh_hostname(),
+            id: view.node.map(|id| id.to_string()).unwrap_or_default(),
+            expiry,
+            raft: raft.or_else(|| (view.role == Role::Manager).then(RaftSample::default)),
+            ports,
+        }
+    }
+}

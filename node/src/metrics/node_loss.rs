@@ -1,0 +1,149 @@
+//! Keeps the result of the node-loss analysis, which is too slow to run during a scrape.
+//!
+//! A scrape returns the last result and, if that is stale, starts one new analysis in the background. It runs on a
+//! snapshot and on its own thread, so it neither delays the leader nor uses one of the leader's dry runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use shoal_manager::LeaderSnapshot;
+use shoal_proto::model::{NodeId, ServiceId, Survival};
+
+use crate::limits::metrics::{ANALYSIS_AGE_FACTOR, ANALYSIS_AGE_MIN};
+use crate::panics::REQUEST_THREAD_NAME;
+use crate::swarm::now;
+
+/// What survives the loss of a node. An object is missing if the analysis could not tell.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct NodeLoss {
+    /// Whether the service keeps its tasks, whichever node is lost.
+    pub(super) services: BTreeMap<ServiceId, bool>,
+    /// Whether all services keep their tasks, and the managers their quorum, if this node is lost.
+    pub(super) nodes: BTreeMap<NodeId, bool>,
+}
+
+impl NodeLoss {
+    fn new(survival: &Survival, services: impl Iterator<Item = ServiceId>) -> Self {
+        let mut result = Self::default();
+        if survival.domains.iter().all(|domain| domain.is_complete && domain.omitted == 0) {
+            result.services.extend(services.map(|service| (service, true)));
+        }
+        for domain in &survival.domains {
+            result.services.extend(domain.losses.iter().map(|loss| (loss.service, false)));
+            if domain.is_complete || domain.loses_quorum {
+                result.nodes.extend(domain.hosts.iter().map(|host| (host.node, domain.survives())));
+            }
+        }
+        result
+    }
+}
+
+#[derive(Debug)]
+struct Analysis {
+    result: Arc<NodeLoss>,
+    /// The log index and the voter counts that it is based on.
+    input: (u64, (usize, usize)),
+    stale_at: Instant,
+}
+
+/// The last analysis and the one in progress.
+#[derive(Debug, Default)]
+pub(super) struct NodeLossCache {
+    last: Option<Analysis>,
+    running: Option<JoinHandle<Analysis>>,
+}
+
+impl NodeLossCache {
+    /// Returns the last result, which is empty until the first analysis ends.
+    pub(super) fn get(&mut self, snapshot: &Arc<LeaderSnapshot>) -> Arc<NodeLoss> {
+        if let Some(finished) = self.running.take_if(|thread| thread.is_finished()) {
+            self.last = finished.join().ok();
+        }
+        let is_fresh = |last: &Analysis| Instant::now() < last.stale_at || last.input == input(snapshot);
+        if self.running.is_none() && !self.last.as_ref().is_some_and(is_fresh) {
+            let snapshot = Arc::clone(snapshot);
+            // Not the runtime's blocking pool, which the daemon waits for when it stops. With this name, a panic ends
+            // only the thread.
+            let thread = std::thread::Builder::new().name(REQUEST_THREAD_NAME.to_owned());
+            let started = thread.spawn(move || analyze(&snapshot));
+            self.running = started.inspect_err(|error| tracing::warn!(%error, "failed to start a thread")).ok();
+        }
+        self.last.as_ref().map(|last| Arc::clone(&last.result)).unwrap_or_default()
+    }
+
+    /// Drops the result when this node is not the leader, so that it is not served after a later election.
+    pub(super) fn clear(&mut self) {
+        self.last = None;
+        drop(self.running.take_if(|thread| thread.is_finished()));
+    }
+}
+
+fn input(snapshot: &LeaderSnapshot) -> (u64, (usize, usize)) {
+    (snapshot.index(), snapshot.voters())
+}
+
+fn analyze(snapshot: &LeaderSnapshot) -> Analysis {
+    let started = Instant::now();
+    let services = snapshot.services.iter().map(|view| view.service.id);
+    let result = snapshot.analyze_node_loss(now()).map(|survival| NodeLoss::new(&survival, services));
+    let stale_at = started + ANALYSIS_AGE_MIN.max(started.elapsed() * ANALYSIS_AGE_FACTOR);
+    Analysis { result: Arc::new(result.unwrap_or_default()), input: input(snapshot), stale_at }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{DomainSurvival, HostName, Id, ServiceLoss};
+
+    use super::*;
+
+    fn domain(node: u128, lost_services: &[u128]) -> DomainSurvival {
+        let loss = |service: &u128| ServiceLoss {
+            service: ServiceId::from_random(*service),
+            name: String::new(),
+            before: 1,
+            after: 0,
+            reason: String::new(),
+            remedy: String::new(),
+        };
+        DomainSurvival {
+            name: String::new(),
+            hosts: vec![HostName { node: NodeId::from_random(node), hostname: String::new() }],
+            managers: 0,
+            loses_quorum: false,
+            losses: lost_services.iter().map(loss).collect(),
+            omitted: 0,
+            volumes: Vec::new(),
+            images: Vec::new(),
+            is_complete: true,
+        }
+    }
+
+    /// Returns the results for services 1 and 2, and for nodes 1 and 2.
+    fn results(domains: [DomainSurvival; 2]) -> [[Option<bool>; 2]; 2] {
+        let domains = domains.into();
+        let survival =
+            Survival { by: String::new(), domains, managers: 1, managers_reachable: 1, managers_expendable: 0 };
+        let loss = NodeLoss::new(&survival, [1, 2].map(ServiceId::from_random).into_iter());
+        [
+            [1, 2].map(|id| loss.services.get(&ServiceId::from_random(id)).copied()),
+            [1, 2].map(|id| loss.nodes.get(&NodeId::from_random(id)).copied()),
+        ]
+    }
+
+    #[test]
+    fn a_loss_counts_against_its_service_and_its_node() {
+        assert_eq!(results([domain(1, &[2]), domain(2, &[])]), [[Some(true), Some(false)], [Some(false), Some(true)]]);
+        let manager = DomainSurvival { loses_quorum: true, ..domain(1, &[]) };
+        assert_eq!(results([manager, domain(2, &[])]), [[Some(true); 2], [Some(false), Some(true)]]);
+    }
+
+    #[test]
+    fn an_incomplete_analysis_reports_only_what_it_found() {
+        let skipped = DomainSurvival { is_complete: false, ..domain(2, &[]) };
+        assert_eq!(results([domain(1, &[2]), skipped]), [[None, Some(false)], [Some(false), None]]);
+        let truncated = DomainSurvival { omitted: 1, ..domain(1, &[2]) };
+        assert_eq!(results([truncated, domain(2, &[])]), [[None, Some(false)], [Some(false), Some(true)]]);
+    }
+}
