@@ -1,0 +1,185 @@
+//! API backend for the resource usage and the volumes of this node, and for collecting them from all nodes.
+//!
+//! A node that fails or is silent gets an entry with an error, and delays the response only until a common deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use nix::sys::statvfs::statvfs;
+use serde::de::DeserializeOwned;
+use shoal_api::types::{NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes};
+use shoal_api::{ApiError, SwarmUsageBackend, TaskStatsQuery};
+use shoal_engine::events::now;
+use shoal_engine::{ContainerRecord, HostCpu, HostMemory, Owner};
+use shoal_proto::model::{Node, NodeState, TaskFilter, TaskState};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
+
+use super::Daemon;
+use super::containers::container_error;
+use super::control::ControlClient;
+use super::volumes::volume_error;
+use crate::convert::{self, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, label};
+use crate::limits::{NODE_STATS_TIMEOUT, NODE_VOLUMES_TIMEOUT, NODES_ASKED_AT_ONCE};
+
+#[async_trait]
+impl SwarmUsageBackend for Daemon {
+    async fn swarm_stats(&self, nodes: Vec<String>, mut tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError> {
+        let control = self.control()?;
+        let mut nodes = select_nodes(&control, &nodes).await?;
+        if !tasks.services.is_empty() {
+            for service in &mut tasks.services {
+                *service = control.service(service).await?.service.id.to_string();
+            }
+            keep_nodes_that_run(&control, tasks.services.clone(), &mut nodes).await?;
+        }
+        let path = format!("/shoal/node/stats?service={}&tasks={}", tasks.services.join(","), tasks.listed);
+        let results = self.ask_nodes(nodes, &path, || self.node_stats(tasks.clone()), NODE_STATS_TIMEOUT).await;
+        let nodes = results.into_iter().map(|(node, result)| NodeStats {
+            node_id: node.id.to_string(),
+            hostname: node.description.hostname,
+            ..result.unwrap_or_else(|error| NodeStats { error, ..NodeStats::default() })
+        });
+        Ok(SwarmStats { nodes: nodes.collect() })
+    }
+
+    async fn node_stats(&self, TaskStatsQuery { services, listed }: TaskStatsQuery) -> Result<NodeStats, ApiError> {
+        let engine = self.worker.containers();
+        let is_selected = move |record: &ContainerRecord| {
+            let references = [SERVICE_ID_LABEL, SERVICE_NAME_LABEL].map(|key| label(record, key));
+            record.owner == Owner::Client
+                && (services.is_empty() || services.iter().any(|service| references.contains(&service.as_str())))
+        };
+        let samples = if listed { engine.usage(is_selected).await.map_err(container_error)? } else { Vec::new() };
+        let mut tasks: Vec<_> = samples.iter().map(convert::task_stats).collect();
+        tasks.sort_by(|a, b| a.name.cmp(&b.name));
+        let running_tasks = engine.owned().iter().filter(|(_, _, state)| state.is_running()).count() as u64;
+        let ((node_id, hostname), data_root) = (self.own_names(), self.settings.data_root.clone());
+        let read_host = move || {
+            let (cpu, memory) =
+                (HostCpu::read().map_err(container_error)?, HostMemory::read().map_err(container_error)?);
+            let read = convert::timestamp(now());
+            let disk = statvfs(&data_root).map_err(|error| ApiError::from_source(&error))?;
+            Ok(NodeStats {
+                node_id,
+                hostname,
+                error: String::new(),
+                read,
+                cpus: cpu.online_cpus,
+                cpu_total: cpu.total,
+                cpu_busy: cpu.busy,
+                memory_total: memory.total,
+                memory_used: memory.used,
+                disk_total: disk.blocks().saturating_mul(disk.fragment_size()),
+                disk_used: disk.blocks().saturating_sub(disk.blocks_free()).saturating_mul(disk.fragment_size()),
+                running_tasks,
+                tasks,
+            })
+        };
+        spawn_blocking(read_host).await.map_err(|error| ApiError::from_source(&error))?
+    }
+
+    async fn swarm_volumes(&self, nodes: Vec<String>) -> Result<SwarmVolumes, ApiError> {
+        let nodes = select_nodes(&self.control()?, &nodes).await?;
+        let results = self.ask_nodes(nodes, "/shoal/node/volumes", || self.node_volumes(), NODE_VOLUMES_TIMEOUT).await;
+        let nodes = results.into_iter().map(|(node, result)| NodeVolumes {
+            node_id: node.id.to_string(),
+            hostname: node.description.hostname,
+            ..result.unwrap_or_else(|error| NodeVolumes { error, ..NodeVolumes::default() })
+        });
+        Ok(SwarmVolumes { nodes: nodes.collect() })
+    }
+
+    async fn node_volumes(&self) -> Result<NodeVolumes, ApiError> {
+        let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for view in self.worker.containers().list() {
+            for volume in view.record.mounts.iter().filter_map(|mount| mount.volume()) {
+                users.entry(volume.to_owned()).or_default().insert(view.record.name.clone());
+            }
+        }
+        let store = self.worker.volumes();
+        let local = store.list().map_err(volume_error)?;
+        let (of_plugins, mut warnings) = store.list_in_plugins(&users.keys().cloned().collect()).await;
+        warnings.extend(store.unreadable());
+        let local = local.into_iter().map(|volume| (volume.name, "local".to_owned()));
+        let all: BTreeSet<_> =
+            local.chain(of_plugins.into_iter().map(|it| (it.volume.name, it.volume.driver))).collect();
+        let volumes = all.into_iter().map(|(name, driver)| {
+            let containers = users.get(&name).into_iter().flatten().cloned().collect();
+            NodeVolume { name, driver, containers }
+        });
+        let (node_id, hostname) = self.own_names();
+        Ok(NodeVolumes { node_id, hostname, error: warnings.join("; "), volumes: volumes.collect() })
+    }
+}
+
+impl Daemon {
+    /// Returns this node's ID, which is empty outside a swarm, and its hostname.
+    fn own_names(&self) -> (String, String) {
+        let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+        (self.swarm.view().node.map(|node| node.to_string()).unwrap_or_default(), hostname)
+    }
+
+    /// Gets `path` from each node, or calls `local` for this one. The results are sorted by hostname.
+    async fn ask_nodes<'a, T: DeserializeOwned + Send>(
+        &self,
+        nodes: Vec<Node>,
+        path: &str,
+        local: impl Fn() -> BoxFuture<'a, Result<T, ApiError>> + Sync,
+        timeout: Duration,
+    ) -> Vec<(Node, Result<T, String>)> {
+        let (own, deadline, local) = (self.swarm.view().node, Instant::now() + timeout, &local);
+        let ask = |node: Node| async move {
+            let hostname = &node.description.hostname;
+            let response = if Some(node.id) == own {
+                timeout_at(deadline, local()).await
+            } else if node.status.state == NodeState::Down {
+                Ok(Err(ApiError::unavailable(format!("node {hostname} is down"))))
+            } else {
+                timeout_at(deadline, self.get_from_node(&node, path)).await
+            };
+            let result = match response {
+                Ok(result) => result.map_err(|error| error.to_string()),
+                Err(_) => Err(format!("node {hostname} did not respond within {} s", timeout.as_secs())),
+            };
+            (node, result)
+        };
+        let mut results: Vec<_> = stream::iter(nodes).map(ask).buffer_unordered(NODES_ASKED_AT_ONCE).collect().await;
+        results.sort_by_cached_key(|(node, _)| (node.description.hostname.clone(), node.id));
+        results
+    }
+}
+
+/// Resolves names and IDs. Without any, it returns all nodes.
+async fn select_nodes(control: &ControlClient, references: &[String]) -> Result<Vec<Node>, ApiError> {
+    if references.is_empty() {
+        return Ok(control.nodes().await?.into_iter().map(|view| view.node).collect());
+    }
+    let mut nodes = BTreeMap::new();
+    for reference in references {
+        let node = control.node(reference).await?.node;
+        nodes.insert(node.id, node);
+    }
+    Ok(nodes.into_values().collect())
+}
+
+async fn keep_nodes_that_run(
+    control: &ControlClient,
+    services: Vec<String>,
+    nodes: &mut Vec<Node>,
+) -> Result<(), ApiError> {
+    let tasks = control.tasks(TaskFilter { services, ..TaskFilter::default() }).await?;
+    let started = || tasks.iter().filter(|task| matches!(task.status.state, TaskState::Starting | TaskState::Running));
+    let with_task: BTreeSet<_> = started().filter_map(|task| task.node).collect();
+    let wanted = started().filter(|task| task.desired < TaskState::Shutdown);
+    let with_wanted_task: BTreeSet<_> = wanted.filter_map(|task| task.node).collect();
+    // A node that is down cannot report that its replaced tasks have stopped.
+    nodes.retain(|node| match node.status.state {
+        NodeState::Down => with_wanted_task.contains(&node.id),
+        _ => with_task.contains(&node.id),
+    });
+    Ok(())
+}
