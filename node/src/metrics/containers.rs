@@ -1,0 +1,245 @@
+//! The series of this node's containers, under cAdvisor's names so that existing dashboards work, and the traffic of
+//! its services.
+
+mod labels;
+mod service_traffic;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Mutex, PoisonError};
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use shoal_engine::events::now;
+use shoal_engine::{ContainerError, ContainerUsage, Engine, HostCpu, HostMemory, InterfaceCounters, host_interfaces};
+use shoal_proto::model::Timestamp;
+
+use super::family::{Family, NO_LABELS, unix_seconds};
+use labels::ContainerLabels;
+use service_traffic::{ServiceTotals, ServiceTraffic};
+
+/// What the series need to remember between scrapes.
+#[derive(Debug)]
+pub(super) struct ContainerMetrics(Mutex<ServiceTraffic>);
+
+impl Default for ContainerMetrics {
+    fn default() -> Self {
+        Self(Mutex::new(ServiceTraffic::new(now())))
+    }
+}
+
+impl ContainerMetrics {
+    /// Samples the containers and the host. The series of whatever cannot be read are omitted.
+    pub(super) async fn collect(&self, engine: &Engine) -> ContainerSeries {
+        let samples = logged(engine.usage(|_| true).await).unwrap_or_default();
+        let read = now();
+        let services = self.0.lock().unwrap_or_else(PoisonError::into_inner).update(&samples, read);
+        let host = tokio::task::spawn_blocking(Host::read).await.ok().and_then(logged);
+        ContainerSeries { samples, services, host, read }
+    }
+}
+
+fn logged<T>(outcome: Result<T, ContainerError>) -> Option<T> {
+    outcome.inspect_err(|error| tracing::warn!(%error, "failed to sample resource usage for metrics")).ok()
+}
+
+#[derive(Debug)]
+struct Host {
+    cpus: u32,
+    memory: u64,
+    interfaces: BTreeMap<String, InterfaceCounters>,
+}
+
+impl Host {
+    fn read() -> Result<Self, ContainerError> {
+        Ok(Self {
+            cpus: HostCpu::read()?.online_cpus,
+            memory: HostMemory::read()?.total,
+            interfaces: host_interfaces()?,
+        })
+    }
+}
+
+/// The values of one scrape.
+#[derive(Debug)]
+pub(super) struct ContainerSeries {
+    samples: Vec<ContainerUsage>,
+    services: Vec<ServiceTotals>,
+    host: Option<Host>,
+    read: Timestamp,
+}
+
+impl Collector for ContainerSeries {
+    fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
+        let labels: Vec<_> = self.samples.iter().map(|sample| ContainerLabels::new(&sample.record)).collect();
+        let containers = || labels.iter().map(ContainerLabels::as_one_label).zip(&self.samples);
+        let values = |value: Value| containers().filter_map(move |(labels, sample)| Some(([labels], value(sample)?)));
+        for (family, nanos) in TIMES {
+            family.counter(&mut out, values(nanos).map(|(labels, nanos)| (labels, nanos as f64 / 1e9)))?;
+        }
+        for (family, value) in COUNTERS {
+            family.counter(&mut out, values(value))?;
+        }
+        for (family, value) in GAUGES {
+            family.gauge(&mut out, values(value))?;
+        }
+        LAST_SEEN.gauge(&mut out, containers().map(|(labels, _)| ([labels], unix_seconds(self.read))))?;
+        let frozen = |sample: &ContainerUsage| if sample.paused { sample.cgroup.pids } else { 0 };
+        STATE.gauge(&mut out, containers().map(|(labels, sample)| ([labels, ("state", "stopped")], frozen(sample))))?;
+        for (family, bytes) in NETWORK {
+            let of_containers = containers().flat_map(|(labels, sample)| {
+                let interfaces = sample.network.iter().flat_map(|network| &network.interfaces);
+                interfaces.map(move |(name, counters)| ([labels, ("interface", name.as_str())], bytes(counters)))
+            });
+            // cAdvisor reports the host's interfaces as those of the root cgroup.
+            let of_host = self.host.iter().flat_map(|host| &host.interfaces);
+            let of_host =
+                of_host.map(|(name, counters)| ([("id", "/"), ("interface", name.as_str())], bytes(counters)));
+            family.counter(&mut out, of_containers.chain(of_host))?;
+        }
+        CPU_CORES.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.cpus)))?;
+        MEMORY.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.memory)))?;
+        for (index, family) in SERVICE_TRAFFIC.iter().enumerate() {
+            let totals = self.services.iter();
+            let totals = totals.map(|it| ([("service", &it.service), ("stack", &it.stack)], it.traffic[index]));
+            family.counter(&mut out, totals)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns `None` if the container does not have the series.
+type Value = fn(&ContainerUsage) -> Option<u64>;
+
+/// Counters whose values are converted from nanoseconds.
+const TIMES: [(Family, Value); 4] = [
+    (Family::new("container_cpu_usage_seconds", "CPU time used."), |it| Some(it.cgroup.cpu_total)),
+    (Family::new("container_cpu_user_seconds", "CPU time used in user space."), |it| Some(it.cgroup.cpu_user)),
+    (Family::new("container_cpu_system_seconds", "CPU time used in the kernel."), |it| Some(it.cgroup.cpu_kernel)),
+    (Family::new("container_cpu_cfs_throttled_seconds", "Time spent waiting because of the CPU limit."), |it| {
+        Some(it.cgroup.throttling?.throttled_time)
+    }),
+];
+
+const COUNTERS: [(Family, Value); 7] = [
+    (Family::new("container_cpu_cfs_periods", "Periods of the CPU limit in which the container ran."), |it| {
+        Some(it.cgroup.throttling?.periods)
+    }),
+    (Family::new("container_cpu_cfs_throttled_periods", "Periods in which the CPU limit was reached."), |it| {
+        Some(it.cgroup.throttling?.throttled_periods)
+    }),
+    (Family::new("container_oom_events", "Processes killed for lack of memory."), |it| Some(it.cgroup.oom_kills)),
+    (Family::new("container_fs_reads", "Reads from block devices."), |it| Some(it.cgroup.reads)),
+    (Family::new("container_fs_writes", "Writes to block devices."), |it| Some(it.cgroup.writes)),
+    (Family::new("container_fs_reads_bytes", "Bytes read from block devices."), |it| Some(it.cgroup.bytes_read)),
+    (Family::new("container_fs_writes_bytes", "Bytes written to block devices."), |it| Some(it.cgroup.bytes_written)),
+];
+
+const GAUGES: [(Family, Value); 9] = [
+    (Family::new("container_memory_usage_bytes", "Memory in use, with page cache."), |it| Some(it.cgroup.memory_usage)),
+    (Family::new("container_memory_working_set_bytes", "Memory in use, without inactive page cache."), |it| {
+        Some(it.cgroup.working_set())
+    }),
+    (Family::new("container_memory_rss", "Anonymous memory in bytes."), |it| Some(it.cgroup.memory_anonymous)),
+    (Family::new("container_memory_cache", "Page cache in bytes."), |it| Some(it.cgroup.memory_cache)),
+    (Family::new("container_spec_memory_limit_bytes", "The memory limit, or 0 without one."), |it| {
+        it.record.resources.limits.memory_bytes.try_into().ok()
+    }),
+    (Family::new("container_spec_cpu_quota", "The CPU limit in microseconds per period."), |it| {
+        Some(it.cgroup.throttling?.quota_us)
+    }),
+    (Family::new("container_spec_cpu_period", "The period of the CPU limit in microseconds."), |it| {
+        Some(it.cgroup.throttling?.period_us)
+    }),
+    (Family::new("container_threads", "Processes and threads."), |it| Some(it.cgroup.pids)),
+    (Family::new("container_start_time_seconds", "When the container started, in Unix time."), |it| {
+        unix_seconds(it.started_at).try_into().ok()
+    }),
+];
+
+type Bytes = fn(&InterfaceCounters) -> u64;
+
+const NETWORK: [(Family, Bytes); 2] = [
+    (Family::new("container_network_receive_bytes", "Bytes received."), |counters| counters.received.bytes),
+    (Family::new("container_network_transmit_bytes", "Bytes sent."), |counters| counters.sent.bytes),
+];
+
+/// In the order of [`ServiceTotals::traffic`].
+const SERVICE_TRAFFIC: [Family; 3] = [
+    Family::new("shoal_service_connections", "TCP connections accepted by the service's tasks on this node."),
+    Family::new("shoal_service_receive_bytes", "Bytes received by the service's tasks on this node."),
+    Family::new("shoal_service_transmit_bytes", "Bytes sent by the service's tasks on this node."),
+];
+
+const LAST_SEEN: Family = Family::new("container_last_seen", "When the container was sampled, in Unix time.");
+const STATE: Family =
+    Family::new("container_tasks_state", "Threads by state. Only those of a paused container are counted, as stopped.");
+const CPU_CORES: Family = Family::new("machine_cpu_cores", "The host's logical CPUs.");
+const MEMORY: Family = Family::new("machine_memory_bytes", "The host's memory.");
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use shoal_engine::{NetworkUsage, Owner};
+    use shoal_runtime::meter::Throttling;
+
+    use super::*;
+    use crate::convert::example_task_usage;
+    use crate::metrics::family::text;
+
+    fn encode(samples: Vec<ContainerUsage>) -> String {
+        let read = Timestamp(9_000_000_000);
+        let services = ServiceTraffic::new(Timestamp(0)).update(&samples, read);
+        let interfaces = [("ens3".to_owned(), InterfaceCounters::default())].into();
+        text(ContainerSeries { samples, services, host: Some(Host { cpus: 2, memory: 4096, interfaces }), read })
+    }
+
+    #[test]
+    fn a_task_has_cadvisors_names_and_labels() {
+        let mut task = example_task_usage("t1");
+        task.cgroup.throttling = Some(Throttling { throttled_periods: 4, ..Throttling::default() });
+        task.paused = true;
+        let labels = concat!(
+            r#"container_label_com_docker_stack_namespace="shop",container_label_com_docker_swarm_node_id="n1","#,
+            r#"container_label_com_docker_swarm_service_id="s1","#,
+            r#"container_label_com_docker_swarm_service_name="shop_web","#,
+            r#"container_label_com_docker_swarm_task_id="t1","#,
+            r#"container_label_com_docker_swarm_task_name="shop_web.1.t1","#,
+            r#"id="/docker/ct1",image="web:1",name="shop_web.1.t1""#
+        );
+        let text = encode(vec![task]).replace(labels, "LABELS");
+        for line in [
+            "container_cpu_usage_seconds_total{LABELS} 1.5",
+            "container_cpu_cfs_throttled_periods_total{LABELS} 4",
+            "container_memory_working_set_bytes{LABELS} 900",
+            "container_last_seen{LABELS} 9",
+            r#"container_tasks_state{LABELS,state="stopped"} 3"#,
+            r#"container_network_transmit_bytes_total{LABELS,interface="eth0"} 20"#,
+            r#"container_network_receive_bytes_total{id="/",interface="ens3"} 0"#,
+            "machine_cpu_cores 2",
+            r#"shoal_service_connections_total{service="shop_web",stack="shop"} 5"#,
+            r#"shoal_service_receive_bytes_total{service="shop_web",stack="shop"} 10"#,
+            r#"shoal_service_transmit_bytes_total{service="shop_web",stack="shop"} 20"#,
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} is not in:\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_standalone_container_has_only_composes_labels_and_they_stay_text() {
+        let (mut container, hostile) = (example_task_usage("t1"), "a\"} 1\nb\\");
+        let record = Arc::make_mut(&mut container.record);
+        (record.owner, record.name) = (Owner::User { prepared: true }, hostile.to_owned());
+        for key in ["com.docker.compose.project", "private"] {
+            record.config.labels.insert(key.to_owned(), hostile.to_owned());
+        }
+        let interfaces = vec![(hostile.to_owned(), InterfaceCounters::default())];
+        container.network = Some(NetworkUsage { interfaces, accepted: 0 });
+        let text = encode(vec![container]).replace(r#"a\"} 1\nb\\"#, "TEXT");
+        let labels = r#"container_label_com_docker_compose_project="TEXT",id="/docker/ct1",image="web:1",name="TEXT""#;
+        let line = format!("\ncontainer_network_receive_bytes_total{{{labels},interface=\"TEXT\"}} 0\n");
+        assert!(text.contains(&line), "{text}");
+        assert!(!text.contains("shoal_service") && !text.contains("cfs"), "{text}");
+    }
+}

@@ -1,0 +1,102 @@
+//! Adds up the traffic of each service from successive samples of its tasks, so that a total does not drop when a task
+//! ends. Traffic after a task's last sample is not counted. No I/O.
+
+use std::collections::{BTreeMap, HashMap};
+
+use shoal_engine::{ContainerUsage, Owner};
+use shoal_proto::model::Timestamp;
+
+use crate::convert::{SERVICE_NAME_LABEL, STACK_LABEL, label};
+use crate::limits::SERVICE_TRAFFIC_RETENTION;
+
+/// Accepted connections, received bytes and sent bytes.
+type Traffic = [u64; 3];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ServiceTotals {
+    pub(super) service: String,
+    pub(super) stack: String,
+    pub(super) traffic: Traffic,
+}
+
+#[derive(Debug)]
+pub(super) struct ServiceTraffic {
+    /// Older tasks count only from their first sample. An earlier daemon has reported their traffic, and Prometheus
+    /// would count it again.
+    created_at: Timestamp,
+    /// By container ID.
+    tasks: HashMap<String, Seen>,
+    /// By service name and stack.
+    services: BTreeMap<(String, String), Seen>,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
+    traffic: Traffic,
+    at: Timestamp,
+}
+
+impl ServiceTraffic {
+    pub(super) fn new(created_at: Timestamp) -> Self {
+        Self { created_at, tasks: HashMap::new(), services: BTreeMap::new() }
+    }
+
+    pub(super) fn update(&mut self, samples: &[ContainerUsage], now: Timestamp) -> Vec<ServiceTotals> {
+        for sample in samples.iter().filter(|sample| sample.record.owner == Owner::Client) {
+            let (record, Some(network)) = (&sample.record, &sample.network) else { continue };
+            let (received, sent) = network.bytes();
+            let current = [network.accepted, received, sent];
+            let traffic = if sample.started_at < self.created_at { current } else { Traffic::default() };
+            let task = self.tasks.entry(record.id.clone()).or_insert(Seen { traffic, at: now });
+            let key = (label(record, SERVICE_NAME_LABEL).to_owned(), label(record, STACK_LABEL).to_owned());
+            let service = self.services.entry(key).or_default();
+            for ((total, last), current) in service.traffic.iter_mut().zip(&mut task.traffic).zip(current) {
+                // A task that is exiting can lack its interfaces.
+                *total += current.saturating_sub(*last);
+                *last = current.max(*last);
+            }
+            (task.at, service.at) = (now, now);
+        }
+        // A task that is missing from one sample must not be counted again from its start.
+        let is_recent = |seen: &Seen| now.since(seen.at) < SERVICE_TRAFFIC_RETENTION;
+        self.tasks.retain(|_, seen| is_recent(seen));
+        self.services.retain(|_, seen| is_recent(seen));
+        let services = self.services.iter().map(|(key, seen)| (key.clone(), seen.traffic));
+        services.map(|((service, stack), traffic)| ServiceTotals { service, stack, traffic }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_engine::NetworkUsage;
+
+    use super::*;
+    use crate::convert::example_task_usage;
+
+    fn task(id: &str, accepted: u64) -> ContainerUsage {
+        ContainerUsage { network: Some(NetworkUsage { interfaces: Vec::new(), accepted }), ..example_task_usage(id) }
+    }
+
+    fn connections(traffic: &mut ServiceTraffic, samples: &[ContainerUsage], minute: i64) -> Vec<u64> {
+        traffic.update(samples, Timestamp(minute * 60_000_000_000)).iter().map(|totals| totals.traffic[0]).collect()
+    }
+
+    #[test]
+    fn a_total_outlives_its_tasks_and_then_expires() {
+        let mut traffic = ServiceTraffic::new(Timestamp(0));
+        assert_eq!(connections(&mut traffic, &[task("a", 5), task("b", 2)], 1), [7]);
+        assert_eq!(connections(&mut traffic, &[task("b", 0)], 2), [7]);
+        assert_eq!(connections(&mut traffic, &[], 3), [7]);
+        assert_eq!(connections(&mut traffic, &[task("b", 3), task("c", 1)], 4), [9]);
+        assert!(connections(&mut traffic, &[], 60).is_empty());
+        assert!(traffic.tasks.is_empty());
+    }
+
+    #[test]
+    fn traffic_from_before_the_daemon_started_and_on_the_hosts_network_is_not_counted() {
+        let mut traffic = ServiceTraffic::new(Timestamp(task("a", 0).started_at.0 + 1));
+        assert!(connections(&mut traffic, &[ContainerUsage { network: None, ..task("host", 0) }], 1).is_empty());
+        assert_eq!(connections(&mut traffic, &[task("a", 100)], 2), [0]);
+        assert_eq!(connections(&mut traffic, &[task("a", 103)], 3), [3]);
+    }
+}
