@@ -1,8 +1,14 @@
 //! Reads the memory and CPU usage of processes from /proc.
 
 use std::fs;
+use std::thread::park_timeout;
+use std::time::Duration;
 
-use shoal_cluster_tests::{Engine, Swarm};
+use nix::time::{ClockId, clock_gettime};
+use nix::unistd::Pid;
+use shoal_cluster_tests::{Engine, Swarm, wait_for};
+
+use crate::measurement::WAIT_TIMEOUT;
 
 /// Returns the proportional set size of a process in KiB, or zero if it has exited.
 pub(crate) fn proportional_kib(pid: &str) -> u64 {
@@ -43,10 +49,8 @@ fn field(text: &str, name: &str) -> u64 {
 
 /// Returns the user and system CPU time of a process, without its children's.
 pub(crate) fn cpu_seconds(pid: &str) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // utime and stime are fields 14 and 15, in hundredths of a second. Field 2, the name, ends with ')'.
-    let times = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11).take(2);
-    times.filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / 100.0
+    let clock = pid.parse().ok().and_then(|pid| ClockId::pid_cpu_clock_id(Pid::from_raw(pid)).ok());
+    clock.and_then(|clock| clock_gettime(clock).ok()).map_or(0.0, |time| Duration::from(time).as_secs_f64())
 }
 
 /// Returns the PIDs of the engine's processes on all hosts, excluding the containers' own processes.
@@ -65,4 +69,16 @@ pub(crate) fn engine_processes(engine: Engine, swarm: &Swarm) -> Vec<String> {
 pub(crate) fn mib(kib: u64) -> f64 {
     // These sizes are small enough for an f64 to represent exactly.
     f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / 1024.0
+}
+
+/// Waits until the daemon and the keeper are idle for half a second, and returns their CPU time so far.
+pub(crate) fn settle(swarm: &Swarm) -> f64 {
+    let pids = engine_processes(Engine::Shoal, swarm);
+    let total = || pids.iter().map(|pid| cpu_seconds(pid)).sum::<f64>();
+    wait_for("the daemon is idle", WAIT_TIMEOUT, || {
+        let before = total();
+        park_timeout(Duration::from_millis(500));
+        let after = total();
+        if after - before < 0.025 { Ok(after) } else { Err(format!("used {:.2} s", after - before)) }
+    })
 }

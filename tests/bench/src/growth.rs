@@ -4,10 +4,10 @@
 use std::thread::park_timeout;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Engine, HttpPoller, Swarm, wait_for};
+use shoal_cluster_tests::{Client, Engine, HttpPoller, Swarm};
 
-use crate::footprint::{cpu_seconds, engine_processes, mib, resident_kib};
-use crate::measurement::{WAIT_TIMEOUT, wait_containers};
+use crate::footprint::{engine_processes, mib, resident_kib, settle};
+use crate::measurement::wait_containers;
 use crate::table::Row;
 
 const IDLE: Row = Row { name: "idle manager with its helper processes, RSS", unit: "MiB", target: "at most 35" };
@@ -106,16 +106,4 @@ fn cpu_of(swarm: &Swarm, work: impl FnOnce()) -> f64 {
     let before = settle(swarm);
     work();
     settle(swarm) - before
-}
-
-/// Waits until the daemon and the keeper are idle for half a second, and returns their CPU time so far.
-fn settle(swarm: &Swarm) -> f64 {
-    let pids = engine_processes(Engine::Shoal, swarm);
-    let total = || pids.iter().map(|pid| cpu_seconds(pid)).sum::<f64>();
-    wait_for("the daemon is idle", WAIT_TIMEOUT, || {
-        let before = total();
-        park_timeout(Duration::from_millis(500));
-        let after = total();
-        if after - before < 0.025 { Ok(after) } else { Err(format!("used {:.2} s", after - before)) }
-    })
 }

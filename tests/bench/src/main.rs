@@ -11,6 +11,7 @@ mod image_fan_out;
 mod interrupt;
 mod measure;
 mod measurement;
+mod metrics;
 mod moves;
 mod oci_runtime;
 mod table;

@@ -9,6 +9,7 @@ use crate::footprint::{engine_processes, mib, proportional_kib};
 use crate::growth;
 use crate::image_fan_out::IMAGE_FAN_OUT;
 use crate::measurement::{Measurement, WAIT_TIMEOUT, wait_containers};
+use crate::metrics::METRICS;
 use crate::moves::MOVES;
 use crate::table::Row;
 
@@ -22,6 +23,7 @@ pub(crate) const ALL: &[Measurement] = &[
     ENCRYPTION,
     IMAGE_FAN_OUT,
     MOVES,
+    METRICS,
 ];
 
 const SCALE_UP: Row =

@@ -1,0 +1,86 @@
+//! What a Prometheus scrape costs a host with 1,000 containers, and what the endpoint costs without scrapes.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::thread::park_timeout;
+use std::time::Duration;
+
+use shoal_cluster_tests::{Client, Engine, Swarm, in_netns};
+
+use crate::footprint::{cpu_seconds, engine_processes, settle};
+use crate::interrupt;
+use crate::measurement::{Measurement, wait_containers};
+use crate::table::Row;
+
+pub(crate) const METRICS: Measurement = Measurement { name: "metrics", run: metrics };
+
+const FIRST: Row = Row { name: "CPU for the first scrape, 1,000 idle tasks", unit: "ms", target: "" };
+const SCRAPE: Row = Row { name: "CPU per scrape, 1,000 idle tasks, mean of 20", unit: "ms", target: "at most 100" };
+const SIZE: Row = Row { name: "size of a scrape, 1,000 tasks", unit: "MB", target: "" };
+const IDLE_WITHOUT: Row = Row { name: "idle CPU, 1,000 tasks, without --metrics-addr", unit: "ms/s", target: "" };
+const IDLE_WITH: Row = Row { name: "idle CPU, 1,000 tasks, with --metrics-addr", unit: "ms/s", target: "the same" };
+
+const TASKS: usize = 1000;
+const SCRAPES: u32 = 20;
+const PORT: u16 = 9323;
+const IDLE_TIME: Duration = Duration::from_secs(30);
+
+fn metrics(engine: Engine) -> Vec<(Row, f64)> {
+    // dockerd has no metrics for containers, and the target is absolute.
+    if engine == Engine::Docker {
+        return Vec::new();
+    }
+    interrupt::watch();
+    let mut swarm = Swarm::with_flags(Client::Docker, 1, 0, &["--debug=false"]);
+    let registry = swarm.start_registry();
+    let image = registry.push_idle("idle", "1");
+    swarm.cli_ok(&format!("pull {image}"));
+    // Each task has its own network namespace, with an interface on the default bridge, and the labels of a stack.
+    let label = "--container-label com.docker.stack.namespace=shop";
+    swarm.cli_ok(&format!("service create -d --name shop_app --replicas {TASKS} {label} {image}"));
+    wait_containers(&swarm.hosts[0], TASKS);
+
+    // Both idle figures are those of a daemon that has adopted the containers.
+    let mut idle = |flag: Option<String>| {
+        swarm.hosts[0].restart_with_all(flag);
+        swarm.wait_ready(1);
+        wait_containers(&swarm.hosts[0], TASKS);
+        milliseconds(&swarm, || park_timeout(IDLE_TIME)) / IDLE_TIME.as_secs_f64()
+    };
+    let (without, with) = (idle(None), idle(Some(format!("--metrics-addr=0.0.0.0:{PORT}"))));
+
+    let mut bytes = 0;
+    let first = milliseconds(&swarm, || bytes = scrape(&swarm));
+    // The pauses between the scrapes let the CPU's caches go cold, as they do between real ones.
+    let total: f64 = (0..SCRAPES).map(|_| milliseconds(&swarm, || bytes = scrape(&swarm))).sum();
+    let mean = total / f64::from(SCRAPES);
+    vec![(FIRST, first), (SCRAPE, mean), (SIZE, bytes as f64 / 1e6), (IDLE_WITHOUT, without), (IDLE_WITH, with)]
+}
+
+/// Returns the CPU time that the daemon and the keeper use while `work` runs.
+fn milliseconds(swarm: &Swarm, work: impl FnOnce()) -> f64 {
+    interrupt::check();
+    settle(swarm);
+    let pids = engine_processes(Engine::Shoal, swarm);
+    let total = || pids.iter().map(|pid| cpu_seconds(pid)).sum::<f64>();
+    let before = total();
+    work();
+    (total() - before) * 1000.0
+}
+
+/// Scrapes from another host, checks that no task is missing, and returns the size of the response.
+fn scrape(swarm: &Swarm) -> usize {
+    let server = swarm.hosts[0].port(PORT);
+    let response = in_netns(&swarm.external_namespace(), || {
+        let mut connection = TcpStream::connect(server)?;
+        connection.write_all(b"GET /metrics HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n")?;
+        let mut response = String::new();
+        connection.read_to_string(&mut response).map(|_| response)
+    });
+    let response = response.unwrap_or_else(|error| panic!("failed to scrape {server}: {error}"));
+    for name in ["container_cpu_usage_seconds_total", "container_network_receive_bytes_total"] {
+        let series = response.lines().filter(|line| line.starts_with(name) && line.contains("shop_app"));
+        assert_eq!(series.count(), TASKS, "series of {name}");
+    }
+    response.len()
+}
