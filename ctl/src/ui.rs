@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
+use rustix::io::retry_on_intr;
 use tokio::net::TcpListener;
 
 use crate::error::Error;
@@ -87,7 +87,7 @@ fn print_links_on_enter(credentials: &Credentials, port: u16) {
     let stdin = std::io::stdin();
     let mut buffer = [0; 256];
     // A background job that reads from its terminal is stopped by SIGTTIN, so never block in `read`.
-    while let Ok(_) | Err(Errno::INTR) = poll(&mut [PollFd::new(&stdin, PollFlags::IN)], None) {
+    while retry_on_intr(|| poll(&mut [PollFd::new(&stdin, PollFlags::IN)], None)).is_ok() {
         if rustix::termios::tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != rustix::process::getpgrp()) {
             std::thread::sleep(UI_BACKGROUND_WAIT);
             continue;
