@@ -7,6 +7,8 @@ import { redraw } from './redraw.js';
 import { apply } from './store.js';
 
 const RETRY_MS = 1000;
+/** Four of the server's heartbeats. */
+const SILENCE_MS = 20_000;
 
 export const connection = {
   /** @type {'connecting' | 'live' | 'disconnected' | 'signed-out'} */
@@ -33,12 +35,27 @@ export function connect() {
 /** @param {AbortSignal} signal */
 async function run(signal) {
   while (!signal.aborted) {
-    const error = await follow('/stream', signal, receive).catch((error) => error);
+    const error = await followUntilSilent(signal).catch((error) => error);
     if (signal.aborted) return;
     if (error instanceof ApiError && error.status === 401) return set('signed-out', '');
     set('disconnected', error instanceof ApiError ? error.message : 'The connection to shoal ui was lost.');
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
+}
+
+/**
+ * Gives up on a stream without heartbeats, because a tunnel can die without closing its connections.
+ * @param {AbortSignal} signal
+ */
+async function followUntilSilent(signal) {
+  const silence = new AbortController();
+  let timer = setTimeout(() => silence.abort(), SILENCE_MS);
+  const receiveInTime = (/** @type {Message} */ message) => {
+    clearTimeout(timer);
+    timer = setTimeout(() => silence.abort(), SILENCE_MS);
+    receive(message);
+  };
+  await follow('/stream', AbortSignal.any([signal, silence.signal]), receiveInTime);
 }
 
 /** @param {Message} message */

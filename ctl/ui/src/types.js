@@ -4,8 +4,8 @@
 // an error status with `{"message": "..."}`.
 
 /**
- * One line of `GET /api/stream`. A snapshot comes first, and again whenever the server has reloaded the swarm.
- * `status` has the reason why the daemon cannot be read, or `null` once it can; it is repeated as a heartbeat.
+ * One line of `GET /api/stream`. Deltas follow a snapshot. A page that falls behind gets another snapshot.
+ * `status` has the reason why the daemon cannot be read, or `null` once it can; it is repeated after 5 s of silence.
  * @typedef {({type: 'snapshot', session: Session} & Objects)
  *   | ({type: 'delta', removed: {nodes: string[], services: string[], tasks: string[]}} & Objects)
  *   | {type: 'status', error: string | null}} Message

@@ -65,7 +65,7 @@ function nodeVolumes(nodes) {
   const alsoSilent = others.length > 0 ? ` and ${count(others.length, 'other node')}` : '';
   const nothing = query ? empty('No volume matches the filter') : empty('No volumes yet', 'shoal volume create NAME');
   return [
-    silent && h('p.notice.warning', {}, `The volumes of ${silent.Hostname}${alsoSilent} are missing: ${silent.Error}`),
+    silent && h('p.notice.warning', {}, `The list is incomplete for ${silent.Hostname}${alsoSilent}: ${silent.Error}`),
     found.length === 0 ? nothing : pagedTable('volumes', found, (volume) => `${volume.node.NodeID} ${volume.Name}`, [
       { title: 'Volume', cell: (volume) => h('strong', {}, volume.Name) },
       { title: 'Node', cell: (volume) => nodeLink(volume.node.NodeID) },
