@@ -127,7 +127,8 @@ export function hostname(id) {
  * @param {Task} task
  */
 export function taskName(task) {
-  return `${store.services.get(task.service)?.name ?? task.service}.${task.slot || hostname(task.node)}`;
+  const service = store.services.get(task.service);
+  return `${service?.name ?? task.service}.${service?.mode.startsWith('global') ? hostname(task.node) : task.slot}`;
 }
 
 /**

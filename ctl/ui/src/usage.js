@@ -6,7 +6,7 @@
 
 import { keep, load } from './resource.js';
 
-export const HISTORY_MS = 5 * 60_000;
+const HISTORY_MS = 5 * 60_000;
 const SAMPLE_MS = 2000;
 /** Rates are not computed across a longer gap, and older values are not shown as current. */
 const STALE_MS = 60_000;

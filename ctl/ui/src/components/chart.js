@@ -3,8 +3,7 @@
 /** @import {Point} from '../usage.js' */
 
 import { h } from '../dom.js';
-import { bytes, duration, percent } from '../format.js';
-import { HISTORY_MS } from '../usage.js';
+import { bytes, clock, duration, percent } from '../format.js';
 import { card } from './elements.js';
 
 /** The time axis starts this short and grows with the history, so that a new graph is not mostly empty. */
@@ -44,7 +43,7 @@ function ceiling(samples, minimum) {
 function chart(title, samples, top, format, unit) {
   const latest = samples.at(-1);
   const end = latest?.time ?? 0;
-  const span = Math.min(HISTORY_MS, Math.ceil((end - (samples[0]?.time ?? 0) + 1) / SPAN_MIN_MS) * SPAN_MIN_MS);
+  const span = Math.max(SPAN_MIN_MS, end - (samples[0]?.time ?? 0));
   /** @type {[x: number, y: number][][]} */
   const runs = [];
   samples.forEach(({ time, value }, index) => {
@@ -62,6 +61,5 @@ function chart(title, samples, top, format, unit) {
       h('path.area', { d: area }),
       h('path.line', { d: line })),
     h('div.chart-times', {},
-      h('span', {}, `${span % 60_000 === 0 ? duration(span) : `${span / 1000} s`} ago`),
-      h('span', {}, 'now'))), current ?? h('span.muted', {}, 'Sampling…'));
+      latest && [h('time', {}, clock(end - span)), h('time', {}, clock(end))])), current ?? h('span.muted', {}, 'Sampling…'));
 }

@@ -17,7 +17,9 @@ const PER_PAGE = { services: 5, tasks: 8 };
  * @returns {Child}
  */
 export function planView(plan, warnings) {
-  const notes = [...warnings, ...(plan.Notes ?? []), ...(plan.Whole ? [] : ['The plan ran out of time and is incomplete.'])];
+  // This note describes the plan, but in a dialog it would read as if the change had been made.
+  const notes = [...warnings, ...(plan.Notes ?? []).filter((note) => !/^service \S+ is updated$/.test(note))];
+  if (!plan.Whole) notes.push('The plan ran out of time and is incomplete.');
   const { shown, pager } = paged('changed services', plan.Services ?? [], PER_PAGE.services);
   const delayMs = (plan.Lasts ?? 0) / 1e6;
   return [

@@ -33,7 +33,7 @@ export function problemItem({ tone, subject, title, cause, fix, explain }, isLin
  * @param {string} cause
  * @param {string | undefined} fix
  */
-function causeAndFix(cause, fix) {
+export function causeAndFix(cause, fix) {
   return h('dl.cause', {},
     h('dt', {}, 'Cause'), h('dd', {}, sentence(cause)),
     fix && [h('dt', {}, 'Fix'), h('dd', {}, sentence(fix))]);

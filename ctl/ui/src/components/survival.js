@@ -1,10 +1,12 @@
 // Shows which hosts the swarm can lose, from the analysis behind `shoal survive`.
 
+/** @import {Child} from '../dom.js' */
 /** @import {Status} from '../health.js' */
 /** @import {Domain, Survival, SwarmNode} from '../types.js' */
 
 import { h } from '../dom.js';
-import { count, sentence } from '../format.js';
+import { count } from '../format.js';
+import { causeAndFix } from './problems.js';
 
 /**
  * @param {Survival | undefined} survival
@@ -23,12 +25,15 @@ export function survivalStatus(domain) {
   return domain.Survives && domain.Whole ? { tone: 'good', label: 'Can be lost' } : { tone: 'neutral', label: 'Not analysed' };
 }
 
-/** @param {Domain} domain */
+/**
+ * @param {Domain} domain
+ * @returns {Child[]}
+ */
 function consequences(domain) {
   return [
     ...(domain.LosesQuorum ? ['The managers would lose their quorum. Keep three or five managers reachable.'] : []),
     ...(domain.Losses ?? []).map(({ Name, Before, After, Reason, Remedy }) =>
-      `${Name} would keep ${After} of ${count(Before, 'task')}: ${Reason}. ${sentence(Remedy ?? '')}`),
+      [`${Name} would keep ${After} of ${count(Before, 'task')}.`, causeAndFix(Reason, Remedy)]),
     ...(domain.LeftOut ? [`${count(domain.LeftOut, 'more service')} would lose tasks.`] : []),
     ...(domain.Volumes ?? []).map((volume) => `It has the only copy of the volume ${volume}.`),
     ...(domain.Images ?? []).map((image) => `It has the only copy of the image ${image}.`),
@@ -37,7 +42,7 @@ function consequences(domain) {
 
 /** @param {Domain} domain */
 export function consequenceList(domain) {
-  const texts = consequences(domain);
-  if (texts.length > 0) return h('ul.consequences', {}, texts.map((text) => h('li', {}, text)));
-  return domain.Whole ? 'Its tasks would start on other nodes, and no data would be lost.' : 'The analysis ran out of time.';
+  const items = consequences(domain);
+  if (items.length > 0) return h('ul.consequences', {}, items.map((item) => h('li', {}, item)));
+  return h('p.muted', {}, domain.Whole ? 'No service would lose tasks or volumes for good.' : 'The analysis ran out of time.');
 }

@@ -3,7 +3,7 @@
 /** @import {Screen} from '../components/shell.js' */
 /** @import {SwarmEvent} from '../types.js' */
 
-import { filterInput, filterSelect, nodeLink, serviceLink } from '../components/elements.js';
+import { filterInput, filterSelect, nodeLink, serviceLink, statusText } from '../components/elements.js';
 import { empty } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { h } from '../dom.js';
@@ -13,12 +13,15 @@ import { keep } from '../resource.js';
 import { parameter, url } from '../router.js';
 import { hostname, store } from '../store.js';
 
+/** @type {Map<string, import('../health.js').Tone>} */
+const TONES = new Map([['running', 'good'], ['ready', 'good'], ['failed', 'bad'], ['rejected', 'bad'], ['down', 'bad'], ['oom', 'bad']]);
+
 /** @type {import('../components/table.js').Column<SwarmEvent>[]} */
 const COLUMNS = [
   { title: 'Time', cell: (event) => h('time', { title: date(event.time) }, clock(event.time)), style: 'muted' },
   { title: 'Type', cell: (event) => event.type, style: 'wide' },
   { title: 'Object', cell: subject },
-  { title: 'Action', cell: (event) => event.action },
+  { title: 'Action', cell: (event) => statusText({ tone: TONES.get(actionOf(event)) ?? 'neutral', label: actionOf(event) }) },
   { title: 'Details', cell: (event) => details(event).join(', '), style: 'muted' },
 ];
 
@@ -28,10 +31,10 @@ export function eventsScreen() {
   const events = view.paused ?? store.events;
   const [type, action, query] = [parameter('type'), parameter('action'), parameter('q')];
   const found = events
-    .filter((event) => (!type || event.type === type) && (!action || event.action === action))
-    .filter((event) => !query || matches(query, [event.name, event.type, event.action, ...details(event)]))
+    .filter((event) => (!type || event.type === type) && (!action || actionOf(event) === action))
+    .filter((event) => !query || matches(query, [event.name, event.type, actionOf(event), ...details(event)]))
     .reverse();
-  const choices = (/** @type {'type' | 'action'} */ field) => [...new Set(events.map((event) => event[field]))].sort();
+  const choices = (/** @type {(event: SwarmEvent) => string} */ field) => [...new Set(events.map(field))].sort();
   const onclick = () => {
     view.paused = view.paused ? null : store.events;
     redrawNow();
@@ -39,8 +42,8 @@ export function eventsScreen() {
   return {
     title: 'Events',
     controls: [
-      filterSelect('type', 'Type', 'All types', choices('type')),
-      filterSelect('action', 'Action', 'All actions', choices('action')),
+      filterSelect('type', 'Type', 'All types', choices((event) => event.type)),
+      filterSelect('action', 'Action', 'All actions', choices(actionOf)),
       filterInput('Filter events'),
       h('button', { type: 'button', onclick }, view.paused ? 'Resume' : 'Pause'),
     ],
@@ -48,6 +51,14 @@ export function eventsScreen() {
       ? empty(events.length === 0 ? 'No recent events' : 'No event matches the filters')
       : pagedTable('events', found, (event) => event.sequence, COLUMNS)),
   };
+}
+
+/**
+ * Returns the new state of a task or a node, which says more than the action `update`.
+ * @param {SwarmEvent} event
+ */
+function actionOf(event) {
+  return event.attributes['state.new'] ?? event.action;
 }
 
 /** @param {SwarmEvent} event */
@@ -64,7 +75,8 @@ function subject({ type, id, name, attributes }) {
 
 /** @param {SwarmEvent} event */
 function details({ type, attributes }) {
-  const changes = Object.keys(attributes).filter((key) => key.endsWith('.new')).map((key) => {
+  const keys = Object.keys(attributes).filter((key) => key.endsWith('.new') && key !== 'state.new' && type !== 'task');
+  const changes = keys.map((key) => {
     const field = key.slice(0, -'.new'.length);
     const values = [attributes[`${field}.old`], attributes[key]].flatMap((value) => (value ? [withoutDigest(value)] : []));
     return `${field.replace(/(.)state$/, '$1 state')} ${values.join(' → ')}`;

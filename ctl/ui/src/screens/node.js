@@ -76,6 +76,6 @@ function conditions(node) {
     ['Memory pressure', pressure('memory')],
     ['Disk pressure', pressure('disk')],
     ['Disk in use', meter('Disk', loadOf(node).disk)],
-    domain ? ['If it fails', [statusText(survivalStatus(domain)), h('div.muted', {}, consequenceList(domain))]] : false,
+    domain ? ['If it fails', [statusText(survivalStatus(domain)), consequenceList(domain)]] : false,
   ]);
 }

@@ -49,7 +49,7 @@ function totals(analysis) {
   const sum = (/** @type {'running' | 'desired'} */ field) => longRunning.reduce((total, service) => total + service[field], 0);
   const drained = nodes.filter((node) => node.availability === 'drain').length;
   const updating = services.filter(isUpdating).length;
-  const spare = analysis && (analysis.ManagersExpendable ? `${analysis.ManagersExpendable} more can fail` : 'none can fail');
+  const spare = analysis && (analysis.ManagersExpendable ? `${analysis.ManagersExpendable} can fail` : 'none can fail');
   const complete = longRunning.filter((service) => service.running >= service.desired);
   return h('div.totals', {},
     total('Nodes ready', '/nodes', nodes.filter((node) => node.state === 'ready').length, nodes.length, drained > 0 && `${drained} drained`),
@@ -139,7 +139,7 @@ function failures(analysis) {
   return [
     h('p.card-text', {}, summary, unknown > 0 && ` The analysis ran out of time for ${count(unknown, 'host')}.`),
     needed.length > 0 && table(shown, (domain) => domain.Name, [
-      { title: 'Cannot be lost', cell: (domain) => domain.Hosts.map((host) => nodeLink(host.NodeID)), style: 'nowrap' },
+      { title: 'Cannot be lost', cell: (domain) => domain.Hosts.map((host) => nodeLink(host.NodeID)), style: 'nowrap top' },
       { title: 'Why', cell: consequenceList },
     ]),
     pager,
