@@ -13,8 +13,10 @@ use prometheus_client::encoding::DescriptorEncoder;
 use shoal_engine::events::now;
 use shoal_engine::{ContainerError, ContainerUsage, Engine, HostCpu, HostMemory, InterfaceCounters, host_interfaces};
 use shoal_proto::model::Timestamp;
+use tokio::time::timeout;
 
 use super::family::{Family, NO_LABELS, unix_seconds};
+use crate::limits::metrics::SOURCE_TIMEOUT;
 use labels::ContainerLabels;
 use service_traffic::{ServiceTotals, ServiceTraffic};
 
@@ -31,7 +33,8 @@ impl Default for ContainerMetrics {
 impl ContainerMetrics {
     /// Samples the containers and the host. The series of whatever cannot be read are omitted.
     pub(super) async fn collect(&self, engine: &Engine) -> ContainerSeries {
-        let samples = logged(engine.usage(|_| true).await).unwrap_or_default();
+        let samples = logged(timeout(SOURCE_TIMEOUT, engine.usage(|_| true)).await);
+        let samples = samples.and_then(logged).unwrap_or_default();
         let read = now();
         let services = self.0.lock().unwrap_or_else(PoisonError::into_inner).update(&samples, read);
         let host = tokio::task::spawn_blocking(Host::read).await.ok().and_then(logged);
@@ -39,7 +42,7 @@ impl ContainerMetrics {
     }
 }
 
-fn logged<T>(outcome: Result<T, ContainerError>) -> Option<T> {
+fn logged<T>(outcome: Result<T, impl fmt::Display>) -> Option<T> {
     outcome.inspect_err(|error| tracing::warn!(%error, "failed to sample resource usage for metrics")).ok()
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-use crate::probe::SharedProbe;
+use crate::meter::SharedMeter;
 use crate::restart_policy::RestartState;
 use crate::stored::StoredSpec;
 use crate::{ContainerError, ContainerRecord, ContainerView, RestartPolicy, RunState};
@@ -31,7 +31,7 @@ pub(crate) struct Entry {
     pub(crate) restart: RestartState,
     lock: Arc<tokio::sync::Mutex<()>>,
     /// Set if the current run has been sampled.
-    probe: Option<SharedProbe>,
+    meter: Option<SharedMeter>,
 }
 
 /// Keeps other containers from taking a name. Dropping it frees the name, unless the container has it by then.
@@ -59,13 +59,13 @@ impl Index {
         maps.names.insert(record.name.clone(), record.id.clone());
         if let Some(entry) = maps.entries.get_mut(&record.id) {
             entry.record = record;
-            entry.probe = None;
+            entry.meter = None;
             entry.state.send_replace(state);
         } else {
             let restart = RestartState::with_count(stored.as_ref().map_or(0, |stored| stored.restart_count));
             let (id, state, stored) = (record.id.clone(), watch::Sender::new(state), stored.map(Arc::new));
             let lock = Arc::default();
-            let entry = Entry { record, state, stored, paused: false, removing: false, restart, lock, probe: None };
+            let entry = Entry { record, state, stored, paused: false, removing: false, restart, lock, meter: None };
             maps.entries.insert(id, entry);
         }
     }
@@ -116,17 +116,17 @@ impl Index {
         self.maps().entries.values().map(Entry::view).collect()
     }
 
-    /// The running containers with their probes, by ID.
-    pub(crate) fn probes(&self) -> Vec<(ContainerView, SharedProbe)> {
+    /// The running containers with their meters, by ID.
+    pub(crate) fn meters(&self) -> Vec<(ContainerView, SharedMeter)> {
         let mut maps = self.maps();
         let running = maps.entries.values_mut().filter(|entry| entry.state.borrow().is_running());
-        running.map(|entry| (entry.view(), Arc::clone(entry.probe.get_or_insert_default()))).collect()
+        running.map(|entry| (entry.view(), Arc::clone(entry.meter.get_or_insert_default()))).collect()
     }
 
-    pub(crate) fn drop_probes(&self) {
-        let probes: Vec<_> = self.maps().entries.values_mut().filter_map(|entry| entry.probe.take()).collect();
+    pub(crate) fn drop_meters(&self) {
+        let meters: Vec<_> = self.maps().entries.values_mut().filter_map(|entry| entry.meter.take()).collect();
         // Closes their files after the lock is released.
-        drop(probes);
+        drop(meters);
     }
 
     /// Finds a container by ID, name or unique ID prefix.
@@ -181,7 +181,7 @@ impl Index {
 impl Entry {
     pub(crate) fn set_state(&mut self, state: RunState) {
         self.paused = false;
-        self.probe = None;
+        self.meter = None;
         self.state.send_replace(state);
     }
 
@@ -243,21 +243,21 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_is_kept_until_the_run_ends_or_sampling_stops() {
+    fn a_meter_is_kept_until_the_run_ends_or_sampling_stops() {
         let index = Index::default();
         let running = RunState::Running { pid: 1, started_at: Default::default() };
         let ends: [&dyn Fn(); 4] = [
             &|| index.transition("a", |_| true, RunState::Lost),
             &|| index.insert(ContainerRecord::example("a", "web"), RunState::Lost, None),
             &|| drop(index.remove("a")),
-            &|| index.drop_probes(),
+            &|| index.drop_meters(),
         ];
         for end in ends {
             index.insert(ContainerRecord::example("a", "web"), running.clone(), None);
-            let probe = Arc::downgrade(&index.probes()[0].1);
-            assert!(Arc::ptr_eq(&probe.upgrade().unwrap(), &index.probes()[0].1));
+            let meter = Arc::downgrade(&index.meters()[0].1);
+            assert!(Arc::ptr_eq(&meter.upgrade().unwrap(), &index.meters()[0].1));
             end();
-            assert!(probe.upgrade().is_none());
+            assert!(meter.upgrade().is_none());
         }
     }
 

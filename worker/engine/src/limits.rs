@@ -5,14 +5,18 @@ use std::time::Duration;
 /// Containers that are created or started concurrently. Each occupies a blocking thread and a keeper slot, and more
 /// than a few per CPU only compete with each other.
 pub(crate) const CONCURRENT_STARTS: usize = 16;
-/// Threads that the engine blocks at a time, apart from execs and signals. Most of them wait for the keeper, which has
-/// one thread, so removing a thousand containers gains nothing from more. Starting containers can take only half.
+/// Threads that the engine blocks at a time, apart from execs, signals and samples. Most of them wait for the keeper,
+/// which has one thread, so removing a thousand containers gains nothing from more. Starting containers can take only
+/// half.
 pub(crate) const GENERAL_THREADS: usize = 2 * CONCURRENT_STARTS;
 /// Execs and health checks that are being started at a time. A few containers whose file server is unreachable must
 /// leave enough for the others.
 pub(crate) const EXEC_THREADS: usize = 32;
 /// Signals that are being sent at a time. The keeper answers each at once.
 pub(crate) const SIGNAL_THREADS: usize = 4;
+/// Samples of all containers that are being taken at a time: a scrape and an API request. More would wait for the same
+/// meters.
+pub(crate) const SAMPLE_THREADS: usize = 2;
 /// Exits queued for the supervisor. It takes them immediately, except while it restores networks at startup.
 pub(crate) const EXIT_QUEUE: usize = 256;
 /// The delay before the first automatic restart, as in Docker. It doubles with each restart.
@@ -98,7 +102,7 @@ pub(crate) const MOVE_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the files of a sample stay open for the next one. Prometheus treats a series as stale after this time, so
 /// scrapes are more frequent.
-pub(crate) const PROBE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const METER_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The share of the daemon's limit on open files that samples may keep open, at up to 13 for a container. The files of
 /// further containers are opened for each sample, which is slower but leaves descriptors for connections.
-pub(crate) const PROBE_FILES_PERCENT: usize = 60;
+pub(crate) const METER_FILES_PERCENT: usize = 60;

@@ -1,6 +1,6 @@
 //! Samples all running containers at once, without the keeper.
 //!
-//! Each container's probe is kept in its index entry, which drops it when the run ends. All probes are dropped when
+//! Each container's meter is kept in its index entry, which drops it when the run ends. All meters are dropped when
 //! sampling stops, so a host that nobody monitors pays nothing.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -11,8 +11,8 @@ use shoal_runtime::meter::{CgroupUsage, Cgroups};
 use tokio::task::AbortHandle;
 
 use crate::index::Index;
-use crate::limits::{PROBE_FILES_PERCENT, PROBE_IDLE_TIMEOUT};
-use crate::probe::{NetworkUsage, Probe};
+use crate::limits::{METER_FILES_PERCENT, METER_IDLE_TIMEOUT};
+use crate::meter::{ContainerMeter, NetworkUsage};
 use crate::{ContainerError, ContainerRecord, RunState};
 
 /// The counters of a running or paused container.
@@ -34,10 +34,10 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    /// Calls `release` on a thread that may block, unless this is called again within [`PROBE_IDLE_TIMEOUT`].
+    /// Calls `release` on a thread that may block, unless this is called again within [`METER_IDLE_TIMEOUT`].
     pub(crate) fn when_idle(&self, release: impl FnOnce() + Send + 'static) {
         let timer = tokio::spawn(async move {
-            tokio::time::sleep(PROBE_IDLE_TIMEOUT).await;
+            tokio::time::sleep(METER_IDLE_TIMEOUT).await;
             tokio::task::spawn_blocking(release);
         });
         let previous = self.idle_timer.lock().unwrap_or_else(PoisonError::into_inner).replace(timer.abort_handle());
@@ -60,30 +60,30 @@ impl Sampler {
             }
         };
         let file_limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
-        let mut files_left = file_limit.unwrap_or(usize::MAX) / 100 * PROBE_FILES_PERCENT;
+        let mut files_left = file_limit.unwrap_or(usize::MAX) / 100 * METER_FILES_PERCENT;
         let (mut samples, mut buffer) = (Vec::new(), Vec::new());
-        for (view, probe) in index.probes() {
+        for (view, meter) in index.meters() {
             let RunState::Running { pid, started_at } = view.state else { continue };
-            let mut probe = probe.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut meter = meter.lock().unwrap_or_else(PoisonError::into_inner);
             if is_selected(&view.record) {
-                if probe.is_none() {
-                    *probe = Probe::new(cgroups, &view.record, pid);
+                if meter.is_none() {
+                    *meter = ContainerMeter::new(cgroups, &view.record, pid);
                 }
-                match probe.as_mut().map(|probe| probe.read(&mut buffer)) {
+                match meter.as_mut().map(|meter| meter.read(&mut buffer)) {
                     Some(Ok((cgroup, network))) => {
                         let (record, paused) = (view.record, view.paused);
                         samples.push(ContainerUsage { record, started_at, paused, cgroup, network });
                     }
                     Some(Err(error)) => {
                         tracing::debug!(container = %view.record.id, %error, "failed to sample a container");
-                        *probe = None;
+                        *meter = None;
                     }
                     None => {}
                 }
             }
-            match files_left.checked_sub(probe.as_ref().map_or(0, Probe::open_files)) {
+            match files_left.checked_sub(meter.as_ref().map_or(0, ContainerMeter::open_files)) {
                 Some(left) => files_left = left,
-                None => *probe = None,
+                None => *meter = None,
             }
         }
         Ok(samples)

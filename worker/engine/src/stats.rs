@@ -9,6 +9,7 @@ use shoal_runtime::state::Stats;
 use crate::engine::runtime_id;
 use crate::events::now;
 use crate::host_usage::{HostCpu, InterfaceCounters, interfaces};
+use crate::threads::Work;
 use crate::{ContainerError, ContainerRecord, ContainerUsage, Engine, RunState};
 
 /// A container's resource usage at one point in time, with the host totals that a client needs to compute percentages.
@@ -50,9 +51,9 @@ impl Engine {
         let engine = Arc::downgrade(&self.inner);
         self.inner.sampler.when_idle(move || {
             if let Some(engine) = engine.upgrade() {
-                engine.index.drop_probes();
+                engine.index.drop_meters();
             }
         });
-        self.blocking(move |inner| inner.sampler.sample(&inner.index, is_selected)).await
+        self.blocking_as(Work::Sample, move |inner| inner.sampler.sample(&inner.index, is_selected)).await
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use crate::ContainerError;
-use crate::limits::{EXEC_THREADS, GENERAL_THREADS, SIGNAL_THREADS};
+use crate::limits::{EXEC_THREADS, GENERAL_THREADS, SAMPLE_THREADS, SIGNAL_THREADS};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Work {
@@ -17,14 +17,17 @@ pub(crate) enum Work {
     Exec,
     /// Sends a signal, which waits only for the keeper.
     Signal,
+    /// Reads the counters of containers, which waits only for the kernel.
+    Sample,
 }
 
 #[derive(Debug)]
-pub(crate) struct Threads([Arc<Semaphore>; 3]);
+pub(crate) struct Threads([Arc<Semaphore>; 4]);
 
 impl Threads {
     pub(crate) fn new() -> Self {
-        Self([GENERAL_THREADS, EXEC_THREADS, SIGNAL_THREADS].map(|threads| Arc::new(Semaphore::new(threads))))
+        let bounds = [GENERAL_THREADS, EXEC_THREADS, SIGNAL_THREADS, SAMPLE_THREADS];
+        Self(bounds.map(|threads| Arc::new(Semaphore::new(threads))))
     }
 
     pub(crate) async fn run<T: Send + 'static>(
@@ -74,6 +77,7 @@ mod tests {
         threads.run(Work::General, || Ok(())).await.unwrap();
         let _general: Vec<_> = (0..GENERAL_THREADS).map(|_| stick(Work::General)).collect();
         threads.run(Work::Signal, || Ok(())).await.unwrap();
+        threads.run(Work::Sample, || Ok(())).await.unwrap();
 
         assert_eq!(threads.0[Work::Exec as usize].available_permits(), 0);
         drop(execs);

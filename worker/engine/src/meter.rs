@@ -1,6 +1,6 @@
 //! Reads the counters of one run of a container directly from the kernel, through files that stay open.
 //!
-//! An open file under `/proc/PID/net` keeps its network namespace alive, so a probe must not outlive the run.
+//! An open file under `/proc/PID/net` keeps its network namespace alive, so a meter must not outlive the run.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -11,14 +11,14 @@ use crate::host_usage::{InterfaceCounters, interfaces};
 use crate::{ContainerRecord, Owner};
 
 /// Empty until the first sample, and after a sample whose files could not stay open.
-pub(crate) type SharedProbe = Arc<Mutex<Option<Probe>>>;
+pub(crate) type SharedMeter = Arc<Mutex<Option<ContainerMeter>>>;
 
 /// The counters of a network namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkUsage {
     /// By name, without loopback.
     pub interfaces: Vec<(String, InterfaceCounters)>,
-    /// Incoming TCP connections, including those over loopback. Counted only for a container that has an owner.
+    /// Incoming TCP connections, including those over loopback. Counted only if the owner is [`Owner::Client`].
     pub accepted: u64,
 }
 
@@ -32,13 +32,13 @@ impl NetworkUsage {
 }
 
 #[derive(Debug)]
-pub(crate) struct Probe {
+pub(crate) struct ContainerMeter {
     cgroup: CgroupMeter,
-    network: Option<NetworkProbe>,
+    network: Option<NetworkMeter>,
 }
 
 #[derive(Debug)]
-struct NetworkProbe {
+struct NetworkMeter {
     links: KernelFile,
     protocols: Option<KernelFile>,
     /// The received packets when `accepted` was read.
@@ -46,11 +46,11 @@ struct NetworkProbe {
     accepted: u64,
 }
 
-impl Probe {
+impl ContainerMeter {
     /// Returns `None` if the container has exited.
     pub(crate) fn new(cgroups: &Cgroups, record: &ContainerRecord, pid: i32) -> Option<Self> {
         let file = |name: &str| KernelFile::new(format!("/proc/{pid}/net/{name}"));
-        let network = record.network.namespace.is_some().then(|| NetworkProbe {
+        let network = record.network.namespace.is_some().then(|| NetworkMeter {
             links: file("dev"),
             protocols: (record.owner == Owner::Client).then(|| file("snmp")),
             packets: 0,
@@ -71,7 +71,7 @@ impl Probe {
     }
 }
 
-impl NetworkProbe {
+impl NetworkMeter {
     fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<NetworkUsage> {
         let (mut links, mut packets) = (Vec::new(), 0);
         for (name, counters) in interfaces(self.links.read(buffer)?, |_| true) {
@@ -107,7 +107,7 @@ mod tests {
     fn connections_are_read_again_after_a_packet_on_any_interface() {
         let directory = tempfile::tempdir().unwrap();
         let (links, protocols) = (directory.path().join("dev"), directory.path().join("snmp"));
-        let mut probe = NetworkProbe {
+        let mut meter = NetworkMeter {
             links: KernelFile::new(&links),
             protocols: Some(KernelFile::new(&protocols)),
             packets: 0,
@@ -118,7 +118,7 @@ mod tests {
             fs::write(&links, format!("{loopback}\neth0: 10 1 0 0 0 0 0 0 20 1 0 0\neth1: 1 1 0 0 0 0 0 0 2 1 0 0\n"))
                 .unwrap();
             fs::write(&protocols, format!("Ip: A\nIp: 1\nTcp: MaxConn PassiveOpens\nTcp: -1 {accepted}\n")).unwrap();
-            let usage = probe.read(&mut Vec::new()).unwrap();
+            let usage = meter.read(&mut Vec::new()).unwrap();
             (usage.bytes(), usage.accepted)
         };
         assert_eq!(read(0, 3), ((11, 22), 3));
