@@ -11,14 +11,17 @@ mod history;
 mod local_node;
 mod node_loss;
 mod pending;
+mod recent;
 mod server;
 mod services;
 mod swarm_nodes;
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use async_trait::async_trait;
 use prometheus_client::registry::Registry;
+use shoal_manager::LeaderSnapshot;
 use shoal_network::PortTraffic;
 use shoal_proto::model::Role;
 use shoal_worker::WorkerHandle;
@@ -33,6 +36,7 @@ use containers::ContainerMetrics;
 use history::History;
 use local_node::{LocalNodeSeries, RaftSample};
 use node_loss::NodeLossCache;
+use recent::Recent;
 use services::ServiceSeries;
 use swarm_nodes::SwarmNodeSeries;
 
@@ -53,6 +57,7 @@ pub(crate) async fn serve(settings: Arc<Settings>, swarm: SwarmHandle, worker: W
         certificates: CertificateFiles::new(&settings.data_root.join("swarm")),
         containers: ContainerMetrics::default(),
         history: history.clone(),
+        snapshot: Recent::new(),
         node_loss: Mutex::default(),
     };
     tokio::join!(server::serve(listener, sources), history.follow(&swarm));
@@ -65,6 +70,7 @@ struct Sources {
     certificates: CertificateFiles,
     containers: ContainerMetrics,
     history: History,
+    snapshot: Recent<LeaderSnapshot>,
     node_loss: Mutex<NodeLossCache>,
 }
 
@@ -88,12 +94,11 @@ impl server::Source for Sources {
 impl Sources {
     /// Returns the swarm-wide series if this node is the leader.
     async fn leader(&self) -> Option<(ServiceSeries, SwarmNodeSeries)> {
-        let snapshot = match self.swarm.view().manager.clone() {
-            Some(manager) => timeout(SOURCE_TIMEOUT, manager.leader_snapshot()).await.ok()?,
-            None => None,
-        };
+        let manager = self.swarm.view().manager.clone();
+        let take = async { manager.as_ref()?.leader_snapshot().await };
+        let snapshot = timeout(SOURCE_TIMEOUT, self.snapshot.get(Instant::now(), take)).await.ok()?;
         let mut cache = self.node_loss.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(snapshot) = snapshot.map(Arc::new) else {
+        let Some(snapshot) = snapshot else {
             cache.clear();
             return None;
         };

@@ -20,9 +20,13 @@ pub(crate) const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 /// Interval between attempts to bind an address that the host does not have yet: less than a scrape interval.
 pub(crate) const BIND_RETRY: Duration = Duration::from_secs(10);
 
-/// How long a scrape waits for the manager or the network actor before it omits their series. A leader that has lost
-/// its quorum steps down within this time.
+/// How long a scrape waits for the manager, the engine or the network actor before it omits their series. A leader
+/// that has lost its quorum steps down within this time.
 pub(crate) const SOURCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long scrapes reuse a snapshot of the swarm. Taking one occupies the thread that handles heartbeats, and any client
+/// can scrape without pause.
+pub(crate) const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The age at which a scrape starts a new node-loss analysis: a usual scrape interval.
 pub(crate) const ANALYSIS_AGE_MIN: Duration = Duration::from_secs(15);

@@ -1,8 +1,9 @@
 //! Remembers what the store does not keep: how often each service's tasks were restarted, and the results of scheduled
 //! jobs that have left the run history.
 //!
-//! Every manager follows its own change feed, so a new leader knows as much as the old one. Nothing is stored, and a
-//! manager that restarts begins again.
+//! Every manager follows its own change feed, so a new leader knows the results of jobs. Restarts count only on the
+//! leader, which serves them: a manager that leads again would otherwise report those of the leaders in between a second
+//! time. Nothing is stored, and a manager that restarts begins again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -66,16 +67,16 @@ impl History {
         let (mut changes, since) = (manager.subscribe_changes(), now());
         loop {
             match changes.recv().await {
-                Ok(set) => self.apply(&set, since),
+                Ok(set) => self.apply(&set, manager.local_status().is_leader.then_some(since)),
                 Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "metrics missed some swarm changes"),
                 Err(RecvError::Closed) => return,
             }
         }
     }
 
-    /// Restarts before `since` are not counted. A starting manager replays old log entries, which would look like a
-    /// burst of restarts.
-    fn apply(&self, set: &ChangeSet, since: Timestamp) {
+    /// Restarts before `since` are not counted, and none are without it. A starting manager replays old log entries,
+    /// which would look like a burst of restarts.
+    fn apply(&self, set: &ChangeSet, since: Option<Timestamp>) {
         let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // A snapshot lists every service that still exists.
         let mut previous = if set.resynced { std::mem::take(&mut *services) } else { BTreeMap::new() };
@@ -89,7 +90,7 @@ impl History {
                     services.remove(&removed.id);
                 }
                 Change::Task(Difference { before: Some(before), after: Some(after) })
-                    if after.meta.updated_at >= since && causes_restart(before, after) =>
+                    if since.is_some_and(|since| after.meta.updated_at >= since) && causes_restart(before, after) =>
                 {
                     services.entry(after.service).or_default().restarts += 1;
                 }
@@ -167,11 +168,12 @@ mod tests {
     }
 
     #[test]
-    fn replayed_restarts_are_not_counted() {
+    fn replayed_restarts_and_those_under_another_leader_are_not_counted() {
         let (history, written) = (History::default(), task(TaskState::Failed).meta.updated_at);
-        history.apply(&failure(), Timestamp(written.0 + 1));
+        history.apply(&failure(), Some(Timestamp(written.0 + 1)));
+        history.apply(&failure(), None);
         assert_eq!(history.of(service().id).restarts, 0);
-        history.apply(&failure(), written);
+        history.apply(&failure(), Some(written));
         assert_eq!(history.of(service().id).restarts, 1);
     }
 
@@ -184,8 +186,8 @@ mod tests {
             (set(vec![Change::Service(changed(Some(service()), None))]), 0),
         ] {
             let history = History::default();
-            history.apply(&failure(), Timestamp(0));
-            history.apply(&change, Timestamp(0));
+            history.apply(&failure(), Some(Timestamp(0)));
+            history.apply(&change, None);
             assert_eq!(history.of(service().id).restarts, restarts);
         }
     }
@@ -194,7 +196,7 @@ mod tests {
     fn results_outlast_the_run_history() {
         let history = History::default();
         let before = job(&[(10, RunOutcome::Complete), (20, RunOutcome::Failed)]);
-        history.apply(&set(vec![Change::Service(changed(Some(before), Some(job(&[]))))]), Timestamp(0));
+        history.apply(&set(vec![Change::Service(changed(Some(before), Some(job(&[]))))]), None);
         let found = history.of(service().id);
         assert_eq!(found.last_success, Some(Timestamp(10)));
         assert_eq!(found.last_run, Some(RunEnd { at: Timestamp(20), outcome: RunOutcome::Failed }));
