@@ -3,15 +3,16 @@
 # Only the leader serves the series about the swarm and its services. At an election they disappear for a scrape or
 # two, and return with another `instance`. The rules therefore read them as
 #
-#     last_over_time(max by (LABELS) (SERIES)[1m:])
+#     last_over_time(max by (LABELS) (SERIES)[1m:15s])
 #
 # The aggregation removes `instance`, so that an alert keeps its identity. The subquery bridges the gap, so that the
-# alert neither resolves nor starts its `for` period again.
+# alert neither resolves nor starts its `for` period again. Its step is the scrape interval; the default would be the
+# global `evaluation_interval`, which can be too long to find a sample.
 groups:
   - name: shoal-nodes
     rules:
       - alert: ShoalNodeDown
-        expr: last_over_time(max by (node, node_id) (shoal_swarm_node_state{state="down"})[1m:]) == 1
+        expr: last_over_time(max by (node, node_id) (shoal_swarm_node_state{state="down"})[1m:15s]) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -47,7 +48,7 @@ groups:
 
       # A swarm with one manager has chosen to tolerate no failure.
       - alert: ShoalQuorumAtRisk
-        expr: last_over_time(max(shoal_swarm_manager_failure_tolerance and shoal_swarm_managers > 1)[1m:]) == 0
+        expr: last_over_time(max(shoal_swarm_manager_failure_tolerance and shoal_swarm_managers > 1)[1m:15s]) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -72,7 +73,7 @@ groups:
           description: Run `shoal swarm ca --rotate`.
 
       - alert: ShoalMixedVersions
-        expr: last_over_time(count(count by (version) (shoal_swarm_node_info))[1m:]) > 1
+        expr: last_over_time(count(count by (version) (shoal_swarm_node_info))[1m:15s]) > 1
         for: 1h
         labels: {severity: info}
         annotations:
@@ -83,8 +84,9 @@ groups:
     rules:
       - alert: ShoalReplicasShort
         expr: >-
-          last_over_time(max by (service, stack) (shoal_service_replicas_desired - shoal_service_replicas_running)[1m:])
-          > 0
+          last_over_time(
+            max by (service, stack) (shoal_service_replicas_desired - shoal_service_replicas_running)[1m:15s]
+          ) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -92,7 +94,7 @@ groups:
           description: Run `shoal explain {{ $labels.service }}`.
 
       - alert: ShoalTasksPending
-        expr: last_over_time(max by (service, stack, reason) (shoal_service_tasks_pending)[1m:]) > 0
+        expr: last_over_time(max by (service, stack, reason) (shoal_service_tasks_pending)[1m:15s]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -112,7 +114,10 @@ groups:
             Run `shoal service ps --no-trunc {{ $labels.service }}` and `shoal service logs {{ $labels.service }}`.
 
       - alert: ShoalUpdatePaused
-        expr: last_over_time(max by (service, stack) (shoal_service_update_state{state=~"paused|rollback_paused"})[1m:])
+        expr: >-
+          last_over_time(
+            max by (service, stack) (shoal_service_update_state{state=~"paused|rollback_paused"})[1m:15s]
+          )
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -123,7 +128,9 @@ groups:
 
       - alert: ShoalUpdateStuck
         expr: >-
-          last_over_time(max by (service, stack) (shoal_service_update_state{state=~"updating|rollback_started"})[1m:])
+          last_over_time(
+            max by (service, stack) (shoal_service_update_state{state=~"updating|rollback_started"})[1m:15s]
+          )
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -131,7 +138,7 @@ groups:
           description: Run `shoal explain {{ $labels.service }}`.
 
       - alert: ShoalScheduledJobFailed
-        expr: last_over_time(max by (service, stack) (shoal_job_last_run_failed)[1m:]) == 1
+        expr: last_over_time(max by (service, stack) (shoal_job_last_run_failed)[1m:15s]) == 1
         labels: {severity: warning}
         annotations:
           summary: The last run of job {{ $labels.service }} failed.
@@ -143,7 +150,9 @@ groups:
       - alert: ShoalServiceWouldNotSurviveNodeLoss
         expr: >-
           last_over_time(
-            max by (service, stack) (shoal_service_survives_node_loss and on () count(shoal_swarm_node_info) > 1)[5m:]
+            max by (service, stack) (
+              shoal_service_survives_node_loss and on () count(shoal_swarm_node_info) > 1
+            )[5m:15s]
           ) == 0
         for: 30m
         labels: {severity: info}

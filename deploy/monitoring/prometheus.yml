@@ -1,6 +1,5 @@
 # Scrapes every node of the swarm. Each daemon must serve metrics on port 9323 of its node's address.
 global:
-  scrape_interval: 15s
   evaluation_interval: 15s
 
 rule_files:
@@ -8,6 +7,7 @@ rule_files:
 
 scrape_configs:
   - job_name: shoal
+    scrape_interval: 15s
     # While the swarm has no quorum, the request fails and Prometheus keeps the nodes that it knows.
     dockerswarm_sd_configs:
       - host: unix:///var/run/shoal.sock

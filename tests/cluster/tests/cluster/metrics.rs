@@ -20,6 +20,8 @@ const OBSERVER: usize = 2;
 const MANUAL: &str = "../../docs/monitoring.md";
 /// A label value with every character that the exposition formats escape.
 const AWKWARD: &str = "say \"hi\"\\\nup 1";
+/// The restarts of the service `crash`, summed over all managers that have led.
+const CRASHES: &str = r#"sum(max_over_time(shoal_service_restarts_total{service="crash"}[1h]))"#;
 
 #[test]
 fn shipped_files_are_valid_and_every_alert_is_tested_and_documented() {
@@ -63,7 +65,7 @@ fn deploy_monitoring(swarm: &Swarm, shell: &str) -> Prometheus {
     for name in ["prometheus.yml", "alerts.yml"] {
         let shorten = |line: &str| match line.split_once(": ") {
             Some((key, _)) if key.ends_with("_interval") || key.trim() == "for" => format!("{key}: 2s\n"),
-            _ => format!("{line}\n"),
+            _ => line.replace(":15s]", ":2s]") + "\n",
         };
         write(name, read(name).lines().map(shorten).collect());
     }
@@ -145,7 +147,7 @@ fn check_services(prometheus: &Prometheus) {
     prometheus.expect(r#"shoal_service_replicas_running{service="shop_web"}"#, 3);
     prometheus.expect(r#"shoal_service_replicas_running{service="shop_big"}"#, 0);
     prometheus.expect(r#"shoal_service_tasks_pending{service="shop_big", reason="resources"}"#, 2);
-    prometheus.expect(r#"shoal_service_restarts_total{service="crash"}"#, 3);
+    prometheus.expect(CRASHES, 3);
     prometheus.expect(r#"shoal_service_restarts_total{service="shop_web"}"#, 0);
     prometheus.expect_true(r#"abs(time() - shoal_job_last_success_timestamp_seconds{service="good"}) < 3600"#);
     prometheus.expect(r#"shoal_job_last_run_failed{service="good"}"#, 0);
@@ -261,6 +263,7 @@ fn check_partition(swarm: &Swarm, prometheus: &Prometheus) {
     prometheus.expect(&format!(r#"sum(shoal_raft_leader{{hostname!="{name}"}})"#), 1);
     prometheus.expect(&firing("ShoalTasksPending", pending), 1);
     assert_eq!(active_since(), before, "the election restarted an alert");
+    prometheus.expect(CRASHES, 3);
 }
 
 /// Returns the query for the number of firing alerts with this name and these labels.
