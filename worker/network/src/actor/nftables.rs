@@ -13,7 +13,8 @@ use crate::config::NetworkScope;
 use crate::error::protocol_name;
 use crate::firewall::{
     Change, FamilyPort, FoundTable, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, IpFamily, LinkException, PortGroup,
-    PortKey, REFUSED_PORTS, SERVICES, SourceRange, TARGET_PORTS, Target, isolation_rules, probe_reply_rules, verdicts,
+    PortKey, REFUSED_PORTS, SERVICES, SourceRange, TARGET_PORTS, Target, Transaction, isolation_rules,
+    probe_reply_rules, verdicts,
 };
 use crate::netlink::{
     FoundChain, LegacyFilter, chains, generation, host_ports, input_rules, legacy_filters, published,
@@ -313,20 +314,26 @@ impl DataPath<'_> {
         Ok(())
     }
 
+    /// Commits a transaction that is not empty, and counts it so that verification does not take it for another
+    /// process's change.
+    pub(super) fn commit_own(&mut self, transaction: &Transaction) -> std::io::Result<()> {
+        self.executor.commit(transaction).map_err(|failure| failure.error)?;
+        self.rules.commits = self.rules.commits.wrapping_add(1);
+        Ok(())
+    }
+
     fn write_table(&mut self, desired: HostRules) -> Result<(), NetworkError> {
         let table = self.tag.table();
         if self.rules.in_sync {
             let steps = self.rules.rules.difference(&desired, &table);
             let mut steps = steps.iter().filter(|step| !step.changes.is_empty());
-            let count = steps.clone().count() as u32;
-            match steps.try_for_each(|step| self.executor.commit(step)) {
+            match steps.try_for_each(|step| self.commit_own(step)) {
                 Ok(()) => {
                     self.rules.rules = desired;
-                    self.rules.commits = self.rules.commits.wrapping_add(count);
                     return Ok(());
                 }
-                Err(failure) => {
-                    tracing::warn!(table, error = %failure.error, "the nftables table was modified externally; rebuilding it");
+                Err(error) => {
+                    tracing::warn!(table, %error, "the nftables table was modified externally; rebuilding it");
                 }
             }
         }

@@ -82,6 +82,6 @@ impl DataPath<'_> {
         if ports.is_empty() && present.iter().all(BTreeSet::is_empty) {
             return Ok(());
         }
-        self.executor.commit(&counter_rules(&table, &present, ports)).map_err(|failure| failure.error)
+        self.commit_own(&counter_rules(&table, &present, ports))
     }
 }

@@ -35,7 +35,7 @@
 #include "mesh_relayed.h"
 #include "mesh_tunnel.h"
 
-/* Counts a packet of a client that connected to this host. Only the flows of such clients have a set. */
+/* Counts a packet if its client connected to this host. `flow->set` is zero in all other flows. */
 INLINE void count(struct __sk_buff *packet, const struct tuple *tuple, const struct flow *flow, int is_new)
 {
 	struct port port = { .port = tuple->back ? flow->port : tuple->to_port, .protocol = tuple->protocol };

@@ -299,7 +299,7 @@ struct route {
 };
 
 /* Bounds: the kernel reserves 16 bytes for each entry that there may be, 14 MiB in all, and the rest as it is used; of
- * `closing` it reserves the whole, 2 MiB. `flows`, `closing`, `rests` and `traffic` outlive this build: mesh.rs, MAPS. */
+ * `closing` it reserves the whole, 2 MiB. An upgrade keeps the maps that `MAPS` in mesh.rs lists as persistent. */
 
 struct {
 	NUMBER(type, HASH);
@@ -325,7 +325,7 @@ struct {
 	TYPE(value, struct verdicts);
 } judgements SECTION(".maps");
 
-/* The ports that the daemon wants counted: limits.rs, COUNTED_PORTS_MAX. Both IP families use the key of IPv4. */
+/* Holds the counters of published ports. Its size is `COUNTED_PORTS_MAX` in limits.rs. IPv6 uses the IPv4 key. */
 struct {
 	NUMBER(type, PERCPU_HASH);
 	NUMBER(map_flags, NO_PREALLOC);
