@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -30,29 +31,36 @@ pub(super) const SERVICE: &str = "api";
 pub(super) type Refusal = Option<String>;
 
 impl Daemon {
-    /// Serves managers on the current runtime until `stop` is cancelled, which breaks their streams.
+    /// Serves managers on the current runtime until `stop` is cancelled, which aborts their streams.
     pub async fn serve_managers(self: Arc<Self>, stop: CancellationToken) {
         // The handler outlives the daemon, so it must not hold the backend.
         let (queue, mut accepted) = mpsc::channel(FORWARDED_STREAMS_MAX);
         self.peers.serve(SERVICE, Arc::new(Enqueue(queue)));
-        let gate = Arc::new(Gate { swarm: self.swarm.clone(), peers: self.peers.clone(), found: Mutex::default() });
+        let check =
+            Arc::new(ManagerCheck { swarm: self.swarm.clone(), peers: self.peers.clone(), found: Mutex::default() });
         let server = PeerServer::new(self, stop.clone());
         let mut streams = JoinSet::new();
         while let Some(Some((caller, mut stream))) = stop.run_until_cancelled(accepted.recv()).await {
             while streams.try_join_next().is_some() {}
             if streams.len() < FORWARDED_STREAMS_MAX {
-                streams.spawn(serve(Arc::clone(&gate), server.clone(), caller, stream));
+                streams.spawn(serve(Arc::clone(&check), server.clone(), caller, stream));
             } else {
-                refuse(&mut stream, &format!("it already serves {FORWARDED_STREAMS_MAX} streams; close some")).await;
+                let reason = format!(
+                    "it already serves {FORWARDED_STREAMS_MAX} streams; end some execs, followed logs or forwarded \
+                     connections on it"
+                );
+                refuse(&mut stream, &reason).await;
             }
         }
     }
 }
 
-async fn serve(gate: Arc<Gate>, server: PeerServer, caller: Caller, mut stream: Stream) -> io::Result<()> {
-    if !gate.admits(caller).await {
+async fn serve(check: Arc<ManagerCheck>, server: PeerServer, caller: Caller, mut stream: Stream) -> io::Result<()> {
+    if !check.is_current_manager(caller.node, stream.peer_address()?.ip()).await {
         tracing::warn!(node = %caller.node, "refused a request from a node that is not a current manager");
-        refuse(&mut stream, "the caller is not at the address of any current manager").await;
+        let reason = "it could not reach this manager at the advertised address of any current manager; check that \
+                      this is still a manager, and that the node can connect to its TCP port 2377";
+        refuse(&mut stream, reason).await;
         return Ok(());
     }
     stream.send(&Refusal::None).await?;
@@ -81,14 +89,14 @@ impl Handler for Enqueue {
 }
 
 /// Decides whether the holder of a manager's certificate is a current manager.
-struct Gate {
+struct ManagerCheck {
     swarm: SwarmHandle,
     peers: Peers,
     found: Mutex<FoundManagers>,
 }
 
-impl Gate {
-    async fn admits(&self, Caller { node, .. }: Caller) -> bool {
+impl ManagerCheck {
+    async fn is_current_manager(&self, node: NodeId, source: IpAddr) -> bool {
         let view = self.swarm.view();
         if let Some(manager) = &view.manager {
             return manager.local_status().members.iter().any(|status| status.member.node == node);
@@ -96,7 +104,9 @@ impl Gate {
         if self.found().in_list(&view.managers, Instant::now()).contains(&node) {
             return true;
         }
-        let is_listed = is_at_any(&self.peers, node, &view.managers).await;
+        // Other managers log the failed handshake, so they are tried only for a caller with several addresses or NAT.
+        let (likely, others) = split_by_ip(&view.managers, source);
+        let is_listed = is_at_any(&self.peers, node, &likely).await || is_at_any(&self.peers, node, &others).await;
         if is_listed {
             self.found().in_list(&view.managers, Instant::now()).insert(node);
         }
@@ -108,7 +118,13 @@ impl Gate {
     }
 }
 
-async fn is_at_any(peers: &Peers, node: NodeId, addresses: &[String]) -> bool {
+/// Returns the addresses (host:port) that have this IP address, and the others.
+fn split_by_ip(addresses: &[String], ip: IpAddr) -> (Vec<&str>, Vec<&str>) {
+    let has_ip = |address: &&str| address.parse().is_ok_and(|address: SocketAddr| address.ip() == ip.to_canonical());
+    addresses.iter().map(String::as_str).partition(has_ip)
+}
+
+async fn is_at_any(peers: &Peers, node: NodeId, addresses: &[&str]) -> bool {
     let checks = FuturesUnordered::new();
     for address in addresses {
         checks.push(peers.is_at(node, address));
@@ -139,6 +155,15 @@ mod tests {
     use shoal_proto::model::Id;
 
     use super::*;
+
+    #[test]
+    fn the_source_address_of_the_caller_is_tried_first() {
+        let list = ["10.0.0.1:2377", "10.0.0.11:2377", "manager:2377"].map(str::to_owned);
+        for source in ["10.0.0.1", "::ffff:10.0.0.1"] {
+            let expected = (vec!["10.0.0.1:2377"], vec!["10.0.0.11:2377", "manager:2377"]);
+            assert_eq!(split_by_ip(&list, source.parse().unwrap()), expected);
+        }
+    }
 
     #[test]
     fn a_manager_is_checked_again_after_a_demotion_and_after_a_while() {

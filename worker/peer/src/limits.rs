@@ -22,7 +22,7 @@ pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// it allows for a slow disk.
 pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause between a pausable stream's probes of the other host. Each is an empty TCP connection.
+/// The pause between probes of an address that has pausable streams. Each is an empty TCP connection.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a host may answer no probe before a pausable stream fails. It allows for two lost SYNs, and a user is

@@ -4,17 +4,20 @@
 //! The caller probes the other host instead. Shutting down the writing half sends only TLS's close_notify, and TCP's
 //! FIN means that the stream was dropped. Reading fails if the other end dropped the stream without shutting it down.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::pin::Pin;
+use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
 
 use rustix::net::{Shutdown, shutdown, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_rustls::TlsStream;
 
 use crate::Stream;
@@ -36,7 +39,10 @@ impl PausableStream {
         let mut stream = Self::new(stream)?;
         let (address, socket) = (stream.socket().peer_addr()?, stream.socket().as_fd().try_clone_to_owned()?);
         stream.probes.spawn(async move {
-            while timeout(PROBE_TIMEOUT, host_responds(address)).await.is_ok() {}
+            let (probe, mut last) = (Probe::shared(address), Instant::now());
+            while let Ok(next) = timeout_at(last + PROBE_TIMEOUT, probe.response_after(last)).await {
+                last = next;
+            }
             let _already_closed = shutdown(socket, Shutdown::Both);
         });
         Ok(stream)
@@ -78,14 +84,33 @@ fn duplicate(socket: &TcpStream) -> io::Result<TcpStream> {
     TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())
 }
 
-/// Returns when the host accepts or refuses a connection. Its kernel does that even if its daemon is overloaded.
-async fn host_responds(address: SocketAddr) {
-    loop {
-        sleep(PROBE_INTERVAL).await;
-        if TcpStream::connect(address).await.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-        {
-            return;
+/// Checks that a host is alive, for all streams to one address.
+struct Probe {
+    address: SocketAddr,
+    /// The stream that holds the lock connects, and the others use its result.
+    last_response: Mutex<Option<Instant>>,
+}
+
+impl Probe {
+    fn shared(address: SocketAddr) -> Arc<Self> {
+        static PROBES: std::sync::Mutex<BTreeMap<SocketAddr, Arc<Probe>>> = std::sync::Mutex::new(BTreeMap::new());
+        let mut probes = PROBES.lock().unwrap_or_else(PoisonError::into_inner);
+        probes.retain(|_, probe| Arc::strong_count(probe) > 1);
+        Arc::clone(probes.entry(address).or_insert_with(|| Arc::new(Self { address, last_response: Mutex::default() })))
+    }
+
+    /// Returns a time after `previous` at which the host accepted or refused a connection. Its kernel does that even if
+    /// its daemon is overloaded.
+    async fn response_after(&self, previous: Instant) -> Instant {
+        sleep_until(previous + PROBE_INTERVAL).await;
+        let mut last_response = self.last_response.lock().await;
+        if let Some(time) = last_response.filter(|time| *time > previous) {
+            return time;
         }
+        while TcpStream::connect(self.address).await.is_err_and(|it| it.kind() != io::ErrorKind::ConnectionRefused) {
+            sleep(PROBE_INTERVAL).await;
+        }
+        *last_response.insert(Instant::now())
     }
 }
 
@@ -118,5 +143,20 @@ impl AsyncWrite for PausableStream {
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.tls.get_mut().1.send_close_notify();
         self.poll_flush(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn streams_to_one_address_share_a_probe() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let [first, second] = [listener.local_addr().unwrap(); 2].map(Probe::shared);
+        let previous = Instant::now() - PROBE_INTERVAL;
+        let response = first.response_after(previous).await;
+        assert!(response > previous);
+        assert_eq!(second.response_after(previous).await, response);
     }
 }

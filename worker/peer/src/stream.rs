@@ -1,6 +1,7 @@
 //! An open stream to another node: a byte stream that can also carry length-prefixed MessagePack messages.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -33,6 +34,14 @@ impl Stream {
     /// Returns the peer's DER certificate, which the handshake verified, if it presented one.
     pub(crate) fn certificate(&self) -> Option<&[u8]> {
         Some(self.0.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    /// Returns the address of the other end of the connection.
+    ///
+    /// # Errors
+    /// Fails if the connection is lost.
+    pub fn peer_address(&self) -> io::Result<SocketAddr> {
+        self.0.get_ref().0.peer_addr()
     }
 
     /// Sends one message and flushes the stream.
