@@ -38,8 +38,8 @@ impl RunningTask {
         match error {
             Error::Api { status: 404, message, .. } if message.contains("No such container") => Error::Task {
                 message: format!("cannot reach {self}: {message}"),
-                hint: "try again if the task has just ended; Docker and older releases of shoald reach only the \
-                       tasks on their own node"
+                hint: "the task has probably just ended, so try again; if it is still running, connect to its node or \
+                       to a manager with a current release of shoald"
                     .into(),
             },
             other => other,

@@ -54,7 +54,9 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
 async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value, Error> {
     for kind in KINDS.iter().filter(|kind| wanted.is_none_or(|wanted| wanted == kind.name)) {
         let path = format!("{}{name}{}", kind.prefix, kind.suffix);
-        match client.get(path, "inspect the object").fetch().await {
+        match client.get(path, "inspect the object").fetch::<Value>().await {
+            // The container of a task on another node, by name. Without `--type`, that name means the task.
+            Ok(object) if wanted.is_none() && kind.name == "container" && object.get("ServiceID").is_some() => {}
             Ok(object) => return Ok(object),
             Err(Error::Api { status: 404, .. }) => {}
             Err(Error::Api { status: 503, .. }) if kind.manager_only => {}

@@ -71,7 +71,7 @@ pub(crate) const BACKUP_CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of undecodable fields that one error names. The body is decoded again for each.
 pub(crate) const UNREADABLE_FIELDS_MAX: usize = 8;
 
-/// How often an attach whose client has closed its input checks whether the client is still connected. It bounds how
+/// How often an attach or a tunnel checks whether a client that has closed its input is still connected. It bounds how
 /// long a silent container holds the descriptors of a client that has gone.
 pub(crate) const DISCONNECT_POLL: Duration = Duration::from_secs(1);
 
@@ -96,3 +96,7 @@ pub(crate) const RELAYED_FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// How long a manager may take to send its request. It connects only when it has one.
 pub(crate) const FORWARDED_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long another node may take to start its response, or to finish one that is read whole. It only frees the
+/// connections to a stalled daemon, so it allows for the slowest route: measuring a large container for `inspect --size`.
+pub(crate) const FORWARDED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 
 use crate::buildkit::UpgradedConnection;
 use crate::error::ApiError;
+use crate::types::Task;
 
 /// Finds containers across the swarm, and connects to their ports.
 #[async_trait]
@@ -26,6 +27,8 @@ pub struct RemoteContainer {
     /// The full ID.
     pub id: String,
     pub node: Arc<dyn RemoteNode>,
+    /// The task, if the reference was the name that it shares with its container.
+    pub named_task: Option<Task>,
 }
 
 /// Another node of the swarm.

@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
-use shoal_api::{ApiError, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection};
+use shoal_api::{ApiError, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection, types};
 use shoal_engine::{ContainerError, Owner};
 use shoal_peer::{PausableStream, PeerError, Peers};
-use shoal_proto::model::{Node, NodeId, NodeState, SHORT_ID, Task, TaskId, container_id};
+use shoal_proto::model::{Network, Node, NodeId, NodeState, SHORT_ID, Task, TaskId, Volume, container_id};
 use tokio::time::timeout;
 
 use super::Daemon;
 use super::peer_service::{Refusal, SERVICE};
 use super::port_forward;
+use crate::convert;
 use crate::limits::AUTHORIZATION_TIMEOUT;
 
 #[async_trait]
@@ -34,7 +35,14 @@ impl RemoteBackend for Daemon {
         let (Some(task), Some(node)) = (task, node) else { return Ok(None) };
         let peer = PeerNode::new(&self.peers, node);
         if node.status.state != NodeState::Down {
-            return Ok(Some(RemoteContainer { id: container_id(task.id), node: Arc::new(peer) }));
+            let named_task = matches!(wanted, Reference::Name(_)).then(|| {
+                let networks = task.attachments.iter().filter_map(|attachment| tables.network(attachment.network));
+                let networks = networks.map(|network| (network.id, Network::clone(network))).collect();
+                let volumes: Vec<_> = tables.task_volumes(task).map(|volume| Volume::clone(volume)).collect();
+                let volumes = convert::task_volumes(task, &volumes);
+                types::Task { volumes, ..convert::task(Task::clone(task), &networks) }
+            });
+            return Ok(Some(RemoteContainer { id: container_id(task.id), node: Arc::new(peer), named_task }));
         }
         Err(match wanted {
             // The name is also the task's, and `docker inspect` goes on to tasks only after a 404.
@@ -87,12 +95,11 @@ impl Reference {
     }
 }
 
-/// Computes the ID only if the task's status does not have it yet, as on a follower that lags.
+/// The ID that the worker reported only saves hashing most tasks: it is not trusted, and a follower may lack it.
 fn has_container_prefix(task: &Task, prefix: &str) -> bool {
-    match &task.status.container_id {
-        Some(id) => id.starts_with(prefix),
-        None => task.node.is_some() && container_id(task.id).starts_with(prefix),
-    }
+    task.node.is_some()
+        && task.status.container_id.as_ref().is_none_or(|reported| reported.starts_with(prefix))
+        && container_id(task.id).starts_with(prefix)
 }
 
 #[derive(Debug)]
@@ -124,8 +131,8 @@ impl PeerNode {
             ),
             PeerError::NotInSwarm => error.to_string(),
         })?;
-        let answer = timeout(AUTHORIZATION_TIMEOUT, stream.receive::<Refusal>()).await;
-        match answer.map_err(|_| "it did not respond in time")?.map_err(|error| error.to_string())? {
+        let response = timeout(AUTHORIZATION_TIMEOUT, stream.receive::<Refusal>()).await;
+        match response.map_err(|_| "it did not respond in time")?.map_err(|error| error.to_string())? {
             Some(reason) => Err(format!("it refused the request: {}", reason.escape_debug())),
             None => PausableStream::opened(stream).map_err(|error| error.to_string()),
         }
@@ -148,9 +155,18 @@ impl RemoteNode for PeerNode {
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::Id;
+    use shoal_proto::model::{Id, TaskState};
 
     use super::*;
+
+    #[test]
+    fn a_worker_cannot_claim_the_id_of_another_container() {
+        let mut task = convert::testing::task(TaskState::Running);
+        let (own, other) = (container_id(task.id), container_id("other"));
+        assert!(has_container_prefix(&task, &own[..12]));
+        task.status.container_id = Some(other.clone());
+        assert!(!has_container_prefix(&task, &other));
+    }
 
     #[test]
     fn only_full_names_and_long_prefixes_are_looked_up() {

@@ -102,11 +102,11 @@ impl SwarmUsageBackend for Daemon {
         }
         let store = self.worker.volumes();
         let local = store.list().map_err(volume_error)?;
-        let (of_plugins, mut warnings) = store.list_in_plugins(&users.keys().cloned().collect()).await;
+        let (plugin_volumes, mut warnings) = store.list_in_plugins(&users.keys().cloned().collect()).await;
         warnings.extend(store.unreadable());
         let local = local.into_iter().map(|volume| (volume.name, "local".to_owned()));
         let all: BTreeSet<_> =
-            local.chain(of_plugins.into_iter().map(|it| (it.volume.name, it.volume.driver))).collect();
+            local.chain(plugin_volumes.into_iter().map(|it| (it.volume.name, it.volume.driver))).collect();
         let volumes = all.into_iter().map(|(name, driver)| {
             let containers = users.get(&name).into_iter().flatten().cloned().collect();
             NodeVolume { name, driver, containers }

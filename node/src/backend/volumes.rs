@@ -21,7 +21,7 @@ impl Daemon {
         let volumes = self.worker.volumes().list().map_err(|error| container_error(error.into()))?;
         let mut used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();
         let wants_plugins = filters.matches("driver", |driver| driver != "local");
-        let (of_plugins, mut warnings) =
+        let (plugin_volumes, mut warnings) =
             if wants_plugins { self.worker.volumes().list_in_plugins(&used).await } else { Default::default() };
         let cluster_volumes = match self.control() {
             Ok(control) if wants_plugins => control.volumes().await,
@@ -34,7 +34,7 @@ impl Daemon {
         let taken =
             cluster_volumes.iter().filter(|volume| !volume.users.is_empty()).map(|volume| volume.spec.name.clone());
         used.extend(taken);
-        let all = volumes.into_iter().map(api_volume).chain(of_plugins.into_iter().map(api_plugin_volume));
+        let all = volumes.into_iter().map(api_volume).chain(plugin_volumes.into_iter().map(api_plugin_volume));
         let all = all.chain(cluster_volumes.into_iter().map(convert::cluster_volume));
         let is_match = |volume: &Volume| {
             filters.matches_name("name", &volume.name)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types;
-use shoal_proto::model::{Network, NetworkId, Task, TaskState, TaskStatus};
+use shoal_proto::model::{Network, NetworkId, Task, TaskId, TaskState, TaskStatus, container_id};
 
 use super::generic_resource::api_generic_resources;
 use super::network::attached_network;
@@ -36,7 +36,7 @@ pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task 
         service_id: task.service.to_string(),
         slot: task.display_slot(),
         node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
-        status: status(task.status),
+        status: status(task.id, task.status),
         desired_state: state(task.desired),
         generic_resources: api_generic_resources(&task.generic),
         job_iteration: task.job_iteration.map(version),
@@ -44,11 +44,12 @@ pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task 
     }
 }
 
-fn status(status: TaskStatus) -> types::TaskStatus {
+fn status(task: TaskId, status: TaskStatus) -> types::TaskStatus {
     let effective = status.effective_state();
     let known = status.container_id.is_some() || status.pid.is_some() || status.exit.is_some();
     let container = types::ContainerStatus {
-        container_id: status.container_id.unwrap_or_default(),
+        // Clients act on this ID, so a worker must not be able to name another container with it.
+        container_id: status.container_id.map(|_| container_id(task)).unwrap_or_default(),
         pid: status.pid.map_or(0, i64::from),
         exit_code: status.exit.map_or(0, |exit| i64::from(exit.code)),
     };
@@ -78,5 +79,19 @@ pub(super) fn state(state: TaskState) -> types::TaskState {
         TaskState::Rejected => types::TaskState::Rejected,
         TaskState::Remove => types::TaskState::Remove,
         TaskState::Orphaned => types::TaskState::Orphaned,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::convert::testing;
+
+    #[test]
+    fn the_container_id_is_derived_rather_than_reported() {
+        let mut running = testing::task(TaskState::Running);
+        running.status.container_id = Some("db".to_owned());
+        let expected = container_id(running.id);
+        assert_eq!(task(running, &BTreeMap::new()).status.container_status.unwrap().container_id, expected);
     }
 }

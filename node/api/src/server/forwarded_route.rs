@@ -21,11 +21,13 @@ pub(super) enum Target<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Plain,
+    Inspect,
     Logs,
     Stats,
     Upload,
     CreateExec,
     StartExec,
+    InspectExec,
     PortForward,
 }
 
@@ -34,7 +36,8 @@ impl<'a> ForwardedRoute<'a> {
     pub(super) fn parse(method: &Method, path: &'a str) -> Option<Self> {
         let segments: Vec<&str> = path.strip_prefix('/')?.splitn(5, '/').collect();
         let (target, action) = match (method.as_str(), segments.as_slice()) {
-            ("GET", &["containers", id, "json" | "top" | "archive"]) | ("HEAD", &["containers", id, "archive"]) => {
+            ("GET", &["containers", id, "json"]) => (Target::Container(id), Action::Inspect),
+            ("GET", &["containers", id, "top" | "archive"]) | ("HEAD", &["containers", id, "archive"]) => {
                 (Target::Container(id), Action::Plain)
             }
             ("GET", &["containers", id, "logs"]) => (Target::Container(id), Action::Logs),
@@ -43,7 +46,8 @@ impl<'a> ForwardedRoute<'a> {
             ("POST", &["containers", id, "exec"]) => (Target::Container(id), Action::CreateExec),
             ("POST", &["shoal", "containers", id, "forward"]) => (Target::Container(id), Action::PortForward),
             ("POST", &["exec", id, "start"]) => (Target::Exec(id), Action::StartExec),
-            ("POST", &["exec", id, "resize"]) | ("GET", &["exec", id, "json"]) => (Target::Exec(id), Action::Plain),
+            ("POST", &["exec", id, "resize"]) => (Target::Exec(id), Action::Plain),
+            ("GET", &["exec", id, "json"]) => (Target::Exec(id), Action::InspectExec),
             ("GET", &["shoal", "node", "stats" | "volumes"]) => (Target::Node, Action::Plain),
             _ => return None,
         };

@@ -5,6 +5,9 @@
 //! and carries only output, as a body that ends when the connection closes. In both cases the process is already
 //! running when the headers are sent, and its output is held back until the client has read them.
 
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
@@ -14,7 +17,8 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::FutureExt as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::copy_bidirectional_with_sizes;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
+use tokio::time::timeout;
 use tokio_util::io::ReaderStream;
 
 use super::app::App;
@@ -24,7 +28,7 @@ use super::stdcopy::{Framed, MULTIPLEXED, RAW};
 use super::version::{self, ApiVersion};
 use crate::buildkit::UpgradedConnection;
 use crate::error::ApiError;
-use crate::limits::EXEC_CHUNK_BYTES;
+use crate::limits::{DISCONNECT_POLL, EXEC_CHUNK_BYTES};
 
 /// The connection of a request, before it is handed over to a process.
 pub(super) struct Hijack {
@@ -99,7 +103,7 @@ impl Hijack {
         let shared = app.clone();
         app.spawn(async move {
             let (from_client, to_client) = match upgrade.await {
-                Ok(upgraded) => tokio::io::split(TokioIo::new(upgraded)),
+                Ok(upgraded) => split(TokioIo::new(upgraded)),
                 Err(error) => return tracing::debug!(%error, "the client disconnected before the upgrade"),
             };
             session.run(shared, Box::pin(from_client), Box::pin(to_client), headers_read).await;
@@ -109,15 +113,44 @@ impl Hijack {
     }
 
     /// Returns a 101 response, and then copies bytes between the client and `server` until both have closed their
-    /// writing halves, either fails, or the daemon stops.
-    pub(super) fn tunnel(self, app: &App, mut server: impl UpgradedConnection + 'static) -> Response {
+    /// writing halves, either fails or disconnects, or the daemon stops.
+    pub(super) fn tunnel(self, app: &App, server: impl UpgradedConnection + 'static) -> Response {
         let copy = async move {
-            let mut client = TokioIo::new(self.upgrade?.await.ok()?);
-            let copied = copy_bidirectional_with_sizes(&mut client, &mut server, EXEC_CHUNK_BYTES, EXEC_CHUNK_BYTES);
-            copied.await.inspect_err(|error| tracing::debug!(%error, "a forwarded connection broke")).ok()
+            let (from_client, to_client) = split(TokioIo::new(self.upgrade?.await.ok()?));
+            let (from_server, to_server) = split(server);
+            let is_half_closed = AtomicBool::new(false);
+            let copied = tokio::try_join!(
+                copy_direction(from_client, to_server, &is_half_closed),
+                copy_direction(from_server, to_client, &is_half_closed),
+            );
+            copied.inspect_err(|error| tracing::debug!(%error, "a forwarded connection was aborted")).ok()
         };
         app.spawn(app.shutdown.clone().run_until_cancelled_owned(copy));
         let headers = [(header::CONTENT_TYPE, RAW), (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
         (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
     }
+}
+
+/// Copies one direction of a tunnel to its end. Once the other direction has ended, an empty write shows whether that
+/// EOF was a disconnect, as in a [`Session`].
+async fn copy_direction(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    is_half_closed: &AtomicBool,
+) -> io::Result<()> {
+    let mut chunk = vec![0; EXEC_CHUNK_BYTES];
+    loop {
+        match timeout(DISCONNECT_POLL, from.read(&mut chunk)).await {
+            Ok(Ok(0)) => break,
+            Ok(length) => {
+                to.write_all(&chunk[..length?]).await?;
+                to.flush().await?;
+            }
+            Err(_) if is_half_closed.load(Ordering::Relaxed) => to.write(&[]).await.map(drop)?,
+            Err(_) => {}
+        }
+    }
+    to.shutdown().await?;
+    is_half_closed.store(true, Ordering::Relaxed);
+    Ok(())
 }

@@ -28,7 +28,7 @@ pub struct PeerServer {
 }
 
 impl PeerServer {
-    /// `stop` breaks all connections at once. A stream that ended gracefully would look complete to its client.
+    /// `stop` aborts all connections at once. A stream that ended gracefully would look complete to its client.
     #[must_use]
     pub fn new(backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
         let app = App::new(backend, CancellationToken::new(), stop.clone());

@@ -1,7 +1,9 @@
 //! Forwards a request for a task's container, or for an exec in it, to the task's node, and relays the response.
 //!
 //! The other node does all the work, at the client's API version. Only known headers pass in either direction. If the
-//! connection breaks, logs and execs end with a message that names the node, and other responses break too.
+//! connection is lost, logs and execs end with a message that names the node, and other responses are aborted.
+//!
+//! Clients use the IDs in a response for their next request, so the other node cannot choose them freely.
 
 use std::io;
 use std::sync::Arc;
@@ -16,6 +18,8 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use serde_json::{Map, Value};
+use tokio::time::timeout;
 use tokio_util::codec::{BytesCodec, FramedRead};
 use tokio_util::io::StreamReader;
 
@@ -25,15 +29,15 @@ use super::hijack::Hijack;
 use super::image_transfer::upload;
 use super::node_client::{self, connection_lost};
 use super::remote_execs::RemoteExec;
-use super::response::HandlerResult;
+use super::response::{self, HandlerResult};
 use super::session::Session;
 use super::stdcopy::{self, FRAMED_HEADER, FrameStream};
 use super::version::{self, ApiVersion};
 use crate::error::ApiError;
-use crate::limits::EXEC_CHUNK_BYTES;
+use crate::limits::{EXEC_CHUNK_BYTES, FORWARDED_RESPONSE_TIMEOUT};
 use crate::process::{ByteReader, ByteWriter, ExecOutput, ExecStreams};
 use crate::remote::RemoteNode;
-use crate::types::{IdResponse, PathStat};
+use crate::types::{ExecInspect, IdResponse, PathStat, Task};
 
 /// A request that belongs to another node.
 pub(super) struct Relay {
@@ -42,6 +46,10 @@ pub(super) struct Relay {
     path: String,
     action: Action,
     exec: Option<Arc<RemoteExec>>,
+    /// The full ID of the container or exec.
+    id: String,
+    /// The name in the request and its task, if a container is inspected by name.
+    named_task: Option<(String, Task)>,
 }
 
 impl Relay {
@@ -51,13 +59,17 @@ impl Relay {
         Ok(match target {
             Target::Container(reference) => app.backend.locate_container(reference).await?.map(|container| {
                 let path = path.replacen(reference, &container.id, 1);
-                Self { node: container.node, path, action, exec: None }
+                let task = container.named_task.filter(|_| action == Action::Inspect);
+                let named_task = task.map(|task| (reference.to_owned(), task));
+                Self { node: container.node, path, action, exec: None, id: container.id, named_task }
             }),
             Target::Exec(id) => app.remote_execs.get(id).map(|exec| Self {
                 node: Arc::clone(&exec.node),
                 path: path.to_owned(),
                 action,
                 exec: Some(exec),
+                id: id.to_owned(),
+                named_task: None,
             }),
             Target::Node => None,
         })
@@ -65,41 +77,70 @@ impl Relay {
 
     pub(super) async fn run(self, app: &App, request: Request<Body>) -> HandlerResult {
         if self.exec.as_ref().is_some_and(|exec| exec.is_lost.load(Ordering::Relaxed)) {
-            return Err(connection_lost(&*self.node));
+            // The stream has reported the loss, and clients would print an error from here as well.
+            return match self.action {
+                Action::InspectExec => {
+                    response::json(&ExecInspect { id: self.id, exit_code: Some(1), ..ExecInspect::default() })
+                }
+                _ => Err(connection_lost(&*self.node)),
+            };
         }
+        // The response to an upload follows its last byte, however slow the client is.
+        if self.action == Action::Upload {
+            return self.exchange(app, request).await;
+        }
+        let (node, name) = (Arc::clone(&self.node), self.named_task.as_ref().map(|(name, _)| name.clone()));
+        let result = timeout(FORWARDED_RESPONSE_TIMEOUT, self.exchange(app, request)).await.unwrap_or_else(|_| {
+            Err(ApiError::unavailable(format!(
+                "node {} did not respond within {} seconds: check its daemon",
+                node.name(),
+                FORWARDED_RESPONSE_TIMEOUT.as_secs()
+            )))
+        });
+        result.map_err(|error| match name {
+            // The name is also the task's, and `docker inspect` goes on to tasks only after a 404.
+            Some(name) => ApiError::not_found(format!("No such container: {name}: {error}")),
+            None => error,
+        })
+    }
+
+    async fn exchange(self, app: &App, request: Request<Body>) -> HandlerResult {
         let (request, hijack) = self.rewrite(app, request)?;
-        let answer = node_client::send(&*self.node, request).await?;
-        let (status, action) = (answer.status(), self.action);
+        let response = node_client::send(&*self.node, request).await?;
+        let (status, action) = (response.status(), self.action);
         let mut headers = HeaderMap::new();
-        copy_headers(answer.headers(), &mut headers, &["content-type", PathStat::HEADER]);
-        let is_framed = answer.headers().contains_key(FRAMED_HEADER);
+        copy_headers(response.headers(), &mut headers, &["content-type", PathStat::HEADER]);
+        let is_framed = response.headers().contains_key(FRAMED_HEADER);
         let shutdown = app.shutdown.clone().cancelled_owned();
         let respond = |body: Body| {
             let mut response = Response::new(body);
             *response.status_mut() = status;
             response
         };
-        let mut response = match (action, status) {
-            (Action::PortForward, StatusCode::SWITCHING_PROTOCOLS) => hijack.tunnel(app, self.upgrade(answer).await?),
+        // Docker's client decodes the body of any response that is not an error.
+        let is_error = status >= StatusCode::BAD_REQUEST;
+        let mut relayed = match (action, status) {
+            (Action::PortForward, StatusCode::SWITCHING_PROTOCOLS) => hijack.tunnel(app, self.upgrade(response).await?),
             (Action::StartExec, StatusCode::SWITCHING_PROTOCOLS) => {
-                let (output, stdin) = tokio::io::split(self.upgrade(answer).await?);
+                let (output, stdin) = tokio::io::split(self.upgrade(response).await?);
                 hijack.respond(app, self.session(Some(Box::pin(stdin)), Box::pin(output), is_framed))
             }
             // Output without an upgrade. A detached exec has no content.
             (Action::StartExec, StatusCode::OK) if headers.contains_key(header::CONTENT_TYPE) => {
-                hijack.respond(app, self.session(None, body_reader(answer), is_framed))
+                hijack.respond(app, self.session(None, body_reader(response), is_framed))
             }
-            (Action::CreateExec, StatusCode::CREATED) => respond(self.record_exec(app, answer).await?.into()),
+            (Action::Inspect, _) if !is_error => respond(self.inspect(response).await?.into()),
+            (Action::CreateExec, _) if !is_error => respond(self.record_exec(app, response).await?.into()),
             (Action::Logs, StatusCode::OK) => {
-                respond(Body::from_stream(self.output(body_reader(answer), is_framed).take_until(shutdown)))
+                respond(Body::from_stream(self.output(body_reader(response), is_framed).take_until(shutdown)))
             }
             (Action::Stats, StatusCode::OK) => {
-                respond(Body::from_stream(answer.into_body().into_data_stream().take_until(shutdown)))
+                respond(Body::from_stream(response.into_body().into_data_stream().take_until(shutdown)))
             }
-            _ => respond(Body::new(answer.into_body())),
+            _ => respond(Body::new(response.into_body())),
         };
-        response.headers_mut().extend(headers);
-        Ok(response)
+        relayed.headers_mut().extend(headers);
+        Ok(relayed)
     }
 
     /// Returns the request for the other node, and the client's connection.
@@ -119,18 +160,36 @@ impl Relay {
         Ok((request, hijack))
     }
 
-    async fn upgrade(&self, answer: Response<Incoming>) -> Result<TokioIo<Upgraded>, ApiError> {
-        hyper::upgrade::on(answer).await.map(TokioIo::new).map_err(|_| connection_lost(&*self.node))
+    async fn upgrade(&self, response: Response<Incoming>) -> Result<TokioIo<Upgraded>, ApiError> {
+        hyper::upgrade::on(response).await.map(TokioIo::new).map_err(|_| connection_lost(&*self.node))
     }
 
-    async fn record_exec(&self, app: &App, answer: Response<Incoming>) -> Result<Bytes, ApiError> {
-        let document = node_client::read_whole(&*self.node, answer.into_body()).await?;
+    async fn record_exec(&self, app: &App, response: Response<Incoming>) -> Result<Bytes, ApiError> {
+        let document = node_client::read_whole(&*self.node, response.into_body()).await?;
         let IdResponse { id } = node_client::decode(&*self.node, &document)?;
-        if id.len() != 64 {
+        if id.len() != 64 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(node_client::invalid_response(&*self.node, "the exec ID is malformed"));
         }
-        app.remote_execs.insert(id, Arc::clone(&self.node));
-        Ok(document)
+        app.remote_execs.insert(id.clone(), Arc::clone(&self.node));
+        response::json_line(&IdResponse { id })
+    }
+
+    /// Returns the node's document with the ID that this manager knows. Inspecting by name also serves clients that
+    /// expect the task. Its fields come first, because Go ignores the case of keys and keeps the last of `ID` and `Id`.
+    async fn inspect(&self, response: Response<Incoming>) -> Result<Bytes, ApiError> {
+        let container = node_client::read_whole(&*self.node, response.into_body()).await?;
+        let container: Map<String, Value> = node_client::decode(&*self.node, &container)?;
+        let mut document = match self.named_task.as_ref().map(|(_, task)| serde_json::to_value(task)) {
+            Some(Ok(Value::Object(task))) => task,
+            _ => Map::new(),
+        };
+        document.insert("Id".to_owned(), self.id.clone().into());
+        for (key, value) in container {
+            if key.is_ascii() && !key.eq_ignore_ascii_case("id") {
+                document.entry(key).or_insert(value);
+            }
+        }
+        response::json_line(&document)
     }
 
     /// The session passes bytes on unchanged: the other node adds the frames and looks for the detach keys.
@@ -141,7 +200,7 @@ impl Relay {
         Session { target: None, streams, history: stream::empty().boxed(), framed: false, detach_keys: None }
     }
 
-    /// Returns the node's output, followed by a message if the connection breaks. Frames are passed on only when they
+    /// Returns the node's output, followed by a message if the connection is lost. Frames are passed on only when they
     /// are complete, so that the message starts at a frame boundary.
     fn output(self, reader: ByteReader, is_framed: bool) -> impl Stream<Item = io::Result<Bytes>> + Send {
         // Both streams end after their first error.
@@ -166,8 +225,8 @@ impl Relay {
     }
 }
 
-fn body_reader(answer: Response<Incoming>) -> ByteReader {
-    Box::pin(StreamReader::new(answer.into_body().into_data_stream().map_err(io::Error::other)))
+fn body_reader(response: Response<Incoming>) -> ByteReader {
+    Box::pin(StreamReader::new(response.into_body().into_data_stream().map_err(io::Error::other)))
 }
 
 fn copy_headers(from: &HeaderMap, to: &mut HeaderMap, names: &[&str]) {

@@ -12,7 +12,7 @@ use crate::remote::RemoteNode;
 pub(super) struct RemoteExec {
     id: String,
     pub(super) node: Arc<dyn RemoteNode>,
-    /// Its stream broke. The process may still be running, which clients would take for exit code 0.
+    /// Its stream was aborted. The process may still be running, which clients would take for exit code 0.
     pub(super) is_lost: AtomicBool,
 }
 

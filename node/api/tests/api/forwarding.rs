@@ -2,10 +2,11 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::Value;
-use shoal_api::types::{IdResponse, decode};
+use shoal_api::types::{ContainerInspect, ExecInspect, IdResponse, decode};
 use shoal_api::{ApiError, RemoteNode, UpgradedConnection, get_from_node};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -161,7 +162,7 @@ impl RemoteNode for FailingNode {
 }
 
 #[tokio::test]
-async fn a_broken_stream_ends_with_a_whole_frame_that_names_the_node() {
+async fn an_aborted_stream_ends_with_a_whole_frame_that_names_the_node() {
     let manager = TestServer::start().await;
     manager.fake.set_other_node(Arc::new(FailingNode));
     let id = create_exec(&manager.socket, "true", false).await;
@@ -172,6 +173,82 @@ async fn a_broken_stream_ends_with_a_whole_frame_that_names_the_node() {
         assert_eq!((frames.len(), &frames[0], frames[1].0), (2, &(1, b"a\n".to_vec()), stream));
         assert!(String::from_utf8_lossy(&frames[1].1).contains("lost the connection to node host2"));
     }
-    let (status, message) = wire::send(&manager.socket, &format!("GET /exec/{id}/json"), &[], b"").await.error();
-    assert!(status == 503 && message.contains("host2"), "{message}");
+    let state = wire::send(&manager.socket, &format!("GET /exec/{id}/json"), &[], b"").await;
+    let state: ExecInspect = decode(&state.body).unwrap();
+    assert_eq!((state.id, state.running, state.exit_code), (id, false, Some(1)));
+}
+
+#[tokio::test]
+async fn a_tunnel_to_a_silent_program_closes_when_its_client_has_gone() {
+    let (manager, other) = start().await;
+    let mut client = UnixStream::connect(&manager.socket).await.unwrap();
+    let line = "POST /shoal/containers/remote/forward?port=9";
+    client.write_all(&wire::request(line, &["Connection: Upgrade", "Upgrade: tcp"], b"")).await.unwrap();
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(client.read_u8().await.unwrap());
+    }
+    drop(client);
+    let (mut program, mut poll) = (other.take_silent_connection(), tokio::time::interval(Duration::from_millis(50)));
+    let closed = async {
+        while program.write(&[]).await.is_ok() {
+            poll.tick().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), closed).await.unwrap();
+}
+
+/// Responds to every request with this status and body, or is unreachable.
+#[derive(Debug)]
+struct FixedNode(Option<(u16, String)>);
+
+#[async_trait]
+impl RemoteNode for FixedNode {
+    fn name(&self) -> &str {
+        "host2"
+    }
+
+    async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError> {
+        let (status, body) = self.0.clone().ok_or_else(|| ApiError::unavailable("failed to reach node host2"))?;
+        let (client, mut server) = tokio::io::duplex(4096);
+        tokio::spawn(async move {
+            server.read_u8().await.unwrap();
+            server.write_all(format!("HTTP/1.1 {status} OK\r\n\r\n{body}").as_bytes()).await.unwrap();
+            server.shutdown().await.unwrap();
+            server.read_to_end(&mut Vec::new()).await.unwrap();
+        });
+        Ok(Box::new(client))
+    }
+}
+
+#[tokio::test]
+async fn a_node_cannot_direct_a_client_to_another_object() {
+    let manager = TestServer::start().await;
+    let send = async |status, body: String, line| {
+        manager.fake.set_other_node(Arc::new(FixedNode(Some((status, body)))));
+        wire::send(&manager.socket, line, &[], b"").await
+    };
+    let (create, expected) = ("POST /containers/remote/exec", format!("{{\"Id\":\"{CONTAINER_ID}\"}}\n"));
+    for status in [200, 201, 300] {
+        let path = format!(r#"{{"Id":"{:x<64}"}}"#, "../containers/db/stop?");
+        assert!(send(status, path, create).await.error().1.contains("the exec ID is malformed"));
+        let twice = format!(r#"{{"Id":"{CONTAINER_ID}","ID":"db"}}"#);
+        assert_eq!(send(status, twice, create).await.text(), expected);
+        let other = r#"{"Id":"db","iD":"db"}"#.to_owned();
+        assert_eq!(send(status, other, "GET /containers/remote/json").await.text(), expected);
+    }
+}
+
+#[tokio::test]
+async fn inspecting_by_name_adds_the_task_or_lets_the_client_go_on_to_it() {
+    let (manager, _) = start().await;
+    let get = async |path: &str| wire::send(&manager.socket, &format!("GET /containers/{path}"), &[], b"").await;
+    let both = get("remote.1.t1/json").await;
+    assert!(both.text().starts_with(r#"{"ID":"t1","#) && both.text().contains(r#""Slot":1"#), "{}", both.text());
+    assert_eq!(decode::<ContainerInspect>(&both.body).unwrap(), decode(&get("remote/json").await.body).unwrap());
+
+    manager.fake.set_other_node(Arc::new(FixedNode(None)));
+    let (status, message) = get("remote.1.t1/json").await.error();
+    assert_eq!((status, &*message), (404, "No such container: remote.1.t1: failed to reach node host2"));
+    assert_eq!([get("remote/json").await.error().0, get("remote.1.t1/top").await.error().0], [503; 2]);
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use serde_json::{Value, from_str, json};
 use shoal_cluster_tests::{
     Client, CommandOutput, EchoConnection, Follower, Host, Swarm, hold_for, run, sized, wait_for,
 };
@@ -19,6 +20,7 @@ const LARGE_BYTES: usize = 16 << 20;
 
 /// The task of the service `web`, which runs an echo server on the last host.
 struct Task {
+    id: String,
     name: String,
     container: String,
 }
@@ -26,11 +28,12 @@ struct Task {
 fn start_task(swarm: &Swarm, image: &str) -> Task {
     let constraint = format!("--constraint=node.hostname==host{}", swarm.hosts.len());
     let script = format!("echo started; exec {}", EchoConnection::SERVER);
-    swarm.cli(0, &["service", "create", "-d", "--name=web", &constraint, "--entrypoint=sh", image, "-c", &script]).ok();
+    let create = ["service", "create", "-d", "--name=web", "--mount=type=volume,src=data,dst=/data", &constraint];
+    swarm.cli(0, &[&create[..], &["--entrypoint=sh", image, "-c", &script]].concat()).ok();
     let line = swarm.wait_running(0, "web", 1, &[]).remove(0);
     let id = line.split(' ').next().unwrap_or_default();
     let container = swarm.cli_ok(&format!("inspect --format {{{{.Status.ContainerStatus.ContainerID}}}} {id}"));
-    Task { name: format!("web.1.{id}"), container }
+    Task { id: id.to_owned(), name: format!("web.1.{id}"), container }
 }
 
 /// Runs a program that calls a client of `host`. The client's path is its next argument.
@@ -64,6 +67,8 @@ fn a_manager_reaches_a_task_on_another_node() {
     exec_works(manager, Client::Docker, &["exec"], &task.name);
     exec_works(manager, Client::Shoal, &["service", "exec"], "web.1");
     reading_works(manager, &task);
+    the_name_also_means_the_task(manager, &task);
+    volumes_are_listed(manager, &task);
     copying_works(manager, &task, swarm.directory());
     port_forwarding_works(manager);
 
@@ -115,6 +120,31 @@ fn reading_works(manager: &Host, task: &Task) {
     };
     sample(&["service", "stats", "--format", "{{.Name}} {{.Node}}{{.Error}}"], &["web.1 host3"]);
     sample(&["node", "stats", "--format", "{{.Hostname}} {{.Tasks}}{{.Error}}"], &["host1 0", "host2 0", "host3 1"]);
+}
+
+fn the_name_also_means_the_task(manager: &Host, task: &Task) {
+    let inspect =
+        |client, arguments: &[&str]| manager.client(client, &[&["inspect"], arguments].concat()).ok().to_owned();
+    let template = "--format={{.Status.State}} {{.NodeID}} {{.Slot}}";
+    assert_eq!(inspect(Client::Docker, &[template, &task.name]), inspect(Client::Docker, &[template, &task.id]));
+    assert_eq!(inspect(Client::Docker, &["--format={{.ID}}", &task.name]), task.container);
+    let [both, only_task] =
+        [&task.name, &task.id].map(|name| from_str::<Value>(&inspect(Client::Docker, &[name])).unwrap());
+    for (key, value) in only_task[0].as_object().unwrap() {
+        assert_eq!(&both[0][key], value, "{key}");
+    }
+    assert_eq!(inspect(Client::Shoal, &[&task.name]), inspect(Client::Shoal, &[&task.id]));
+}
+
+fn volumes_are_listed(manager: &Host, task: &Task) {
+    wait_for("the other node lists its volume", TIMEOUT, || {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "--noproxy", "*", "--unix-socket"]).arg(manager.socket());
+        let output = run(curl.arg("http://localhost/shoal/volumes"), TIMEOUT);
+        let node = &from_str::<Value>(output.ok()).unwrap()["Nodes"][2];
+        let expected = json!([{"Name": "data", "Driver": "local", "Containers": [task.name]}]);
+        if node["Hostname"] == "host3" && node["Volumes"] == expected { Ok(()) } else { Err(output.out) }
+    });
 }
 
 fn copying_works(manager: &Host, task: &Task, directory: &Path) {
@@ -202,6 +232,9 @@ fn streams_end_with_the_name_of_a_node_that_goes_away() {
     let streams = open_streams(&swarm.hosts[0]);
     assert_eq!(swarm.hosts[1].stop(), Some(0));
     assert_ended(streams);
+    assert_eq!(swarm.cli(0, &["inspect", "--format={{.ID}}", &task.name]).ok(), task.id);
+    let error = swarm.cli(0, &["container", "inspect", &task.name]).expect_failure();
+    assert!(error.contains("No such container") && error.contains("node host2"), "{error}");
     swarm.hosts[1].start_daemon();
     wait_for("the task is reachable again", TIMEOUT, || {
         let output = swarm.cli(0, &["exec", &task.name, "true"]);

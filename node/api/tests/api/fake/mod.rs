@@ -51,6 +51,8 @@ struct State {
     other_node: Option<Arc<dyn RemoteNode>>,
     /// The container is not a task's.
     is_standalone: bool,
+    /// The container's end of the last connection to port 9.
+    silent_connection: Option<tokio::io::DuplexStream>,
     next: u64,
     /// Number of stats samples taken so far.
     stats_samples: u64,

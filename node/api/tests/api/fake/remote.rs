@@ -1,18 +1,21 @@
-//! The fake's side of forwarding: the container `remote` is on another fake, and port 7 echoes its input after EOF.
+//! The fake's side of forwarding: the container `remote`, which its task calls `remote.1.t1`, is on another fake.
+//! Port 7 echoes its input after EOF, and port 9 is silent.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use shoal_api::types::Task;
 use shoal_api::{ApiError, PeerServer, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::{CONTAINER_ID, Fake};
 
 #[async_trait]
 impl RemoteBackend for Fake {
     async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError> {
-        let node = self.lock().other_node.clone().filter(|_| reference == "remote");
-        Ok(node.map(|node| RemoteContainer { id: CONTAINER_ID.to_owned(), node }))
+        let named_task = (reference == "remote.1.t1").then(|| Task { id: "t1".into(), slot: 1, ..Task::default() });
+        let node = self.lock().other_node.clone().filter(|_| reference == "remote" || named_task.is_some());
+        Ok(node.map(|node| RemoteContainer { id: CONTAINER_ID.to_owned(), node, named_task }))
     }
 
     fn is_task_container(&self, id: &str) -> bool {
@@ -20,10 +23,14 @@ impl RemoteBackend for Fake {
     }
 
     async fn connect_to_port(&self, _: &str, port: u16) -> Result<Box<dyn UpgradedConnection>, ApiError> {
+        let (client, mut server) = tokio::io::duplex(1024);
+        if port == 9 {
+            self.lock().silent_connection = Some(server);
+            return Ok(Box::new(client));
+        }
         if port != 7 {
             return Err(ApiError::unavailable(format!("nothing listens on port {port}")));
         }
-        let (client, mut server) = tokio::io::duplex(1024);
         tokio::spawn(async move {
             let mut input = Vec::new();
             server.read_to_end(&mut input).await.unwrap();
@@ -36,6 +43,10 @@ impl RemoteBackend for Fake {
 impl Fake {
     pub(crate) fn set_other_node(&self, node: Arc<dyn RemoteNode>) {
         self.lock().other_node = Some(node);
+    }
+
+    pub(crate) fn take_silent_connection(&self) -> DuplexStream {
+        self.lock().silent_connection.take().unwrap()
     }
 
     pub(crate) fn make_standalone(&self) {
