@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::thread::park_timeout;
 use std::time::Duration;
 
@@ -16,17 +17,21 @@ pub(crate) const METRICS: Measurement = Measurement { name: "metrics", run: metr
 
 const FIRST: Row = Row { name: "CPU for the first scrape, 1,000 idle tasks", unit: "ms", target: "" };
 const SCRAPE: Row = Row { name: "CPU per scrape, 1,000 idle tasks, mean of 20", unit: "ms", target: "at most 100" };
+const STATS: Row = Row { name: "CPU for one stats request per task instead", unit: "ms", target: "" };
+const RATIO: Row = Row { name: "scrape / stats requests", unit: "ratio", target: "" };
 const SIZE: Row = Row { name: "size of a scrape, 1,000 tasks", unit: "MB", target: "" };
 const IDLE_WITHOUT: Row = Row { name: "idle CPU, 1,000 tasks, without --metrics-addr", unit: "ms/s", target: "" };
 const IDLE_WITH: Row = Row { name: "idle CPU, 1,000 tasks, with --metrics-addr", unit: "ms/s", target: "the same" };
 
 const TASKS: usize = 1000;
 const SCRAPES: u32 = 20;
+/// Lets the daemon's and the CPU's caches go cold, as they do between real scrapes.
+const SCRAPE_PAUSE: Duration = Duration::from_secs(1);
 const PORT: u16 = 9323;
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
 fn metrics(engine: Engine) -> Vec<(Row, f64)> {
-    // dockerd has no metrics for containers, and the target is absolute.
+    // dockerd has no metrics for containers, so the baseline is the Docker API of the same daemon.
     if engine == Engine::Docker {
         return Vec::new();
     }
@@ -51,10 +56,36 @@ fn metrics(engine: Engine) -> Vec<(Row, f64)> {
 
     let mut bytes = 0;
     let first = milliseconds(&swarm, || bytes = scrape(&swarm));
-    // The pauses between the scrapes let the CPU's caches go cold, as they do between real ones.
-    let total: f64 = (0..SCRAPES).map(|_| milliseconds(&swarm, || bytes = scrape(&swarm))).sum();
+    let mut total = 0.0;
+    for _ in 0..SCRAPES {
+        park_timeout(SCRAPE_PAUSE);
+        total += milliseconds(&swarm, || bytes = scrape(&swarm));
+    }
     let mean = total / f64::from(SCRAPES);
-    vec![(FIRST, first), (SCRAPE, mean), (SIZE, bytes as f64 / 1e6), (IDLE_WITHOUT, without), (IDLE_WITH, with)]
+    let containers = swarm.cli_ok("ps -q");
+    let stats = milliseconds(&swarm, || containers.lines().for_each(|container| request_stats(&swarm, container)));
+    vec![
+        (FIRST, first),
+        (SCRAPE, mean),
+        (STATS, stats),
+        (RATIO, mean / stats),
+        (SIZE, bytes as f64 / 1e6),
+        (IDLE_WITHOUT, without),
+        (IDLE_WITH, with),
+    ]
+}
+
+/// Takes one sample through the Docker API, as an exporter without access to the cgroups does.
+fn request_stats(swarm: &Swarm, container: &str) {
+    let response = UnixStream::connect(swarm.hosts[0].socket())
+        .and_then(|connection| get(connection, &format!("/containers/{container}/stats?stream=0&one-shot=1")));
+    assert!(response.as_ref().is_ok_and(|response| response.contains("cpu_stats")), "{response:?}");
+}
+
+fn get(mut connection: impl Read + Write, path: &str) -> std::io::Result<String> {
+    connection.write_all(format!("GET {path} HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n").as_bytes())?;
+    let mut response = String::new();
+    connection.read_to_string(&mut response).map(|_| response)
 }
 
 /// Returns the CPU time that the daemon and the keeper use while `work` runs.
@@ -71,12 +102,7 @@ fn milliseconds(swarm: &Swarm, work: impl FnOnce()) -> f64 {
 /// Scrapes from another host, checks that no task is missing, and returns the size of the response.
 fn scrape(swarm: &Swarm) -> usize {
     let server = swarm.hosts[0].port(PORT);
-    let response = in_netns(&swarm.external_namespace(), || {
-        let mut connection = TcpStream::connect(server)?;
-        connection.write_all(b"GET /metrics HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n")?;
-        let mut response = String::new();
-        connection.read_to_string(&mut response).map(|_| response)
-    });
+    let response = in_netns(&swarm.external_namespace(), || get(TcpStream::connect(server)?, "/metrics"));
     let response = response.unwrap_or_else(|error| panic!("failed to scrape {server}: {error}"));
     for name in ["container_cpu_usage_seconds_total", "container_network_receive_bytes_total"] {
         let series = response.lines().filter(|line| line.starts_with(name) && line.contains("shop_app"));
