@@ -34,7 +34,7 @@ PATH=$PATH:/usr/sbin:/sbin depmod -b "$root" "$version"
 cp /bin/busybox "$root/bin/"
 cp "$bin"/{shoald,shoal,shoal-runtime} "$root/shoal/"
 strip "$root"/shoal/*
-cp "$(command -v docker)" "$here"/{engine,oci}.sh "$root/shoal/"
+cp "$(command -v docker)" "$here"/{engine,metrics,oci}.sh "$root/shoal/"
 { ldd "$root"/shoal/* 2>/dev/null || true; } | grep -o '/[^ ]*' | grep '^/lib' | sort -u | while read -r library; do
     mkdir -p "$root$(dirname "$library")"
     cp -L "$library" "$root$library"
