@@ -5,6 +5,7 @@
 #   scale first-answer failover    beside docker.io
 #   image-fan-out                  five nodes start one image from a slow registry, beside docker.io
 #   move                           the pause of a container that moves with a 1 GB volume
+#   metrics                        the CPU time of a scrape with 1,000 tasks
 #   engine                         run, build, push, save and pull, beside docker.io
 #   oci-runtime                    run of /bin/true, beside crun and runc
 #   encryption                     an encrypted network beside a clear one
