@@ -57,7 +57,7 @@ pub use container_resources::{UpdateError, resource_spec, updated_spec};
 pub use container_state::{container_status, health_status};
 pub use dry_run::{forecast, survival, what_if};
 pub use endpoint::standalone_endpoint_spec;
-pub use event::{TASK_EVENT, manager_event, swarm_events};
+pub use event::{TASK_EVENT, manager_event, swarm_events, update_state_name};
 pub use explanation::{service_explanation, task_explanation};
 pub use generic_resource::api_generic_resources;
 pub use local_network::{local_network_resource, local_network_spec, member};

@@ -151,11 +151,12 @@ fn service_change(attributes: &mut Attributes, before: &Service, after: &Service
     };
     attributes.change("replicas", [replicas(before), replicas(after)], |replicas| replicas.to_string());
     let state = |service: &Service| service.update_status.as_ref().map(|status| status.state);
-    attributes.change("updatestate", [state(before), state(after)], update_state);
+    attributes.change("updatestate", [state(before), state(after)], |state| update_state_name(state).to_owned());
 }
 
-/// Returns the orchestrator's name for the state, which events use instead of the API's.
-fn update_state(state: UpdateState) -> String {
+/// Returns the orchestrator's name for the state, which events and metrics use instead of the API's.
+#[must_use]
+pub fn update_state_name(state: UpdateState) -> &'static str {
     match state {
         UpdateState::Updating => "updating",
         UpdateState::Paused => "paused",
@@ -164,7 +165,6 @@ fn update_state(state: UpdateState) -> String {
         UpdateState::RollbackPaused => "rollback_paused",
         UpdateState::RollbackCompleted => "rollback_completed",
     }
-    .to_owned()
 }
 
 fn network_info(network: &Network) -> ObjectInfo<'_> {

@@ -11,7 +11,7 @@ use super::family::{Family, unix_seconds};
 use super::history::History;
 use super::node_loss::NodeLoss;
 use super::pending;
-use crate::convert::STACK_LABEL;
+use crate::convert::{STACK_LABEL, update_state_name};
 
 const INFO: Family = Family::new("shoal_service_info", "A service and its mode.");
 const DESIRED: Family = Family::new("shoal_service_replicas_desired", "Tasks that a service should run.");
@@ -97,7 +97,8 @@ impl Collector for ServiceSeries {
         RUNNING.gauge(out, replicated().map(|it| (it.labels(), it.status.running)))?;
         let pending = all().flat_map(|it| it.pending.iter().map(move |(reason, count)| (it, *reason, *count)));
         PENDING.gauge(out, pending.map(|(it, reason, count)| ((it.labels(), [("reason", reason)]), count)))?;
-        UPDATE.gauge(out, all().filter_map(|it| Some(((it.labels(), [("state", update_name(it.update?))]), 1))))?;
+        UPDATE
+            .gauge(out, all().filter_map(|it| Some(((it.labels(), [("state", update_state_name(it.update?))]), 1))))?;
         RESTARTS.counter(out, all().map(|it| (it.labels(), it.restarts)))?;
         SURVIVES.gauge(out, all().filter_map(|it| Some((it.labels(), u64::from(it.survives?)))))?;
         LAST_SUCCESS.gauge(out, all().filter_map(|it| Some((it.labels(), it.last_success?))))?;
@@ -111,17 +112,6 @@ fn mode_name(mode: &ServiceMode) -> &'static str {
         ServiceMode::Global => "global",
         ServiceMode::ReplicatedJob { .. } => "replicated-job",
         ServiceMode::GlobalJob => "global-job",
-    }
-}
-
-fn update_name(state: UpdateState) -> &'static str {
-    match state {
-        UpdateState::Updating => "updating",
-        UpdateState::Paused => "paused",
-        UpdateState::Completed => "completed",
-        UpdateState::RollbackStarted => "rollback_started",
-        UpdateState::RollbackPaused => "rollback_paused",
-        UpdateState::RollbackCompleted => "rollback_completed",
     }
 }
 
