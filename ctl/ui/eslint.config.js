@@ -4,7 +4,14 @@
 import js from '@eslint/js';
 import globals from 'globals';
 
-const markupSinks = ['innerHTML', 'outerHTML', 'insertAdjacentHTML', 'setHTMLUnsafe', 'createContextualFragment', 'srcdoc'];
+const markupSinks = [
+  'innerHTML',
+  'outerHTML',
+  'insertAdjacentHTML',
+  'setHTMLUnsafe',
+  'createContextualFragment',
+  'srcdoc',
+];
 const message = 'Create elements and text nodes instead of parsing markup.';
 
 export default [

@@ -61,7 +61,8 @@ export function withoutDigest(image) {
  * @param {string} text
  */
 export function sentence(text) {
-  const capitalized = /^[a-z]+ /.test(text) && !text.startsWith('shoal ') ? text.charAt(0).toUpperCase() + text.slice(1) : text;
+  const capitalized =
+    /^[a-z]+ /.test(text) && !text.startsWith('shoal ') ? text.charAt(0).toUpperCase() + text.slice(1) : text;
   return /[.!?]$/.test(text) || text === '' ? capitalized : `${capitalized}.`;
 }
 
@@ -73,7 +74,10 @@ export function sentence(text) {
 export function matches(query, texts) {
   if (query === '') return true;
   const all = texts.join('\n').toLowerCase();
-  return query.toLowerCase().split(/\s+/).every((word) => all.includes(word));
+  return query
+    .toLowerCase()
+    .split(/\s+/)
+    .every((word) => all.includes(word));
 }
 
 /** @param {Record<string, string>} labels */

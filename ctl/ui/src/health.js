@@ -39,7 +39,9 @@ export function taskStatus({ state, desired, error, node }) {
   if (['complete', 'shutdown', 'remove'].includes(state)) return { tone: 'neutral', label: state };
   if (store.nodes.get(node)?.state === 'down') return { tone: 'bad', label: 'node down' };
   if (state === 'running') {
-    return ['shutdown', 'remove'].includes(desired) ? { tone: 'neutral', label: 'stopping' } : { tone: 'good', label: state };
+    return ['shutdown', 'remove'].includes(desired)
+      ? { tone: 'neutral', label: 'stopping' }
+      : { tone: 'good', label: state };
   }
   return { tone: error ? 'warning' : 'busy', label: state };
 }
@@ -60,9 +62,11 @@ export function isUpdating(service) {
  */
 export function serviceStatus(service) {
   if (service.update?.state.endsWith('paused')) return { tone: 'warning', label: 'update paused' };
-  if (isUpdating(service)) return { tone: 'busy', label: service.update?.state === 'updating' ? 'updating' : 'rolling back' };
+  if (isUpdating(service))
+    return { tone: 'busy', label: service.update?.state === 'updating' ? 'updating' : 'rolling back' };
   if (recentFailures(service).length >= FAILING.tasks) return { tone: 'bad', label: 'failing' };
-  if (isShort(service)) return service.running === 0 ? { tone: 'bad', label: 'not running' } : { tone: 'warning', label: 'degraded' };
+  if (isShort(service))
+    return service.running === 0 ? { tone: 'bad', label: 'not running' } : { tone: 'warning', label: 'degraded' };
   if (isJob(service)) {
     if (service.running > 0) return { tone: 'busy', label: 'running' };
     return { tone: 'neutral', label: service.nextRun === null ? 'idle' : 'scheduled' };
@@ -79,7 +83,8 @@ function isShort(service) {
   if (isJob(service)) return false;
   // A rolling update lacks some task all the time, so only a task that stays behind counts.
   if (!isUpdating(service)) return Date.now() - since > GRACE_MS.steady;
-  const isBehind = (/** @type {Task} */ task) => task.state !== 'running' && Date.now() - task.since > GRACE_MS.updating;
+  const isBehind = (/** @type {Task} */ task) =>
+    task.state !== 'running' && Date.now() - task.since > GRACE_MS.updating;
   return tasksOf(service).some(isBehind);
 }
 
@@ -117,7 +122,9 @@ export function nodeProblems(node) {
     const remove = node.role === 'manager' ? 'demote and remove it' : 'remove it';
     const title = node.state === 'down' ? `${name} is down` : `${name} is not connected`;
     const cause = sentence(node.message || 'The leader receives no heartbeats from it');
-    return [{ tone: nodeStatus(node).tone, subject: node, title, cause, fix: `${check} If it is gone for good, ${remove}.` }];
+    return [
+      { tone: nodeStatus(node).tone, subject: node, title, cause, fix: `${check} If it is gone for good, ${remove}.` },
+    ];
   }
   if (node.managerStatus === 'unreachable') {
     const cause = 'The leader cannot reach this manager, so it does not count towards the quorum.';
@@ -151,12 +158,14 @@ export function serviceProblems(service) {
     return [{ tone: 'bad', subject: service, title: `The tasks of ${name} keep failing`, cause, fix }];
   }
   if (!isShort(service)) return [];
-  return [{
-    tone: running === 0 ? 'bad' : 'warning',
-    subject: service,
-    title: `${name} has ${running} of ${count(desired, 'task')} running`,
-    cause: 'Some of its tasks have not started.',
-    fix: 'Open the service to see its tasks and logs.',
-    explain: service,
-  }];
+  return [
+    {
+      tone: running === 0 ? 'bad' : 'warning',
+      subject: service,
+      title: `${name} has ${running} of ${count(desired, 'task')} running`,
+      cause: 'Some of its tasks have not started.',
+      fix: 'Open the service to see its tasks and logs.',
+      explain: service,
+    },
+  ];
 }

@@ -24,17 +24,19 @@ import { store } from './store.js';
 import { currentTheme, setTheme } from './theme.js';
 
 /** @type {Map<string, (name?: string, tab?: string) => Screen | false>} */
-const ROUTES = new Map(Object.entries({
-  '': () => overviewScreen(),
-  services: (name, tab) => (name ? serviceScreen(name, tab) : servicesScreen()),
-  stacks: (name) => (name ? stackScreen(name) : servicesScreen()),
-  nodes: (name) => (name ? nodeScreen(name) : nodesScreen()),
-  networks: (name) => !name && networksScreen(),
-  volumes: (name) => !name && volumesScreen(),
-  secrets: (name) => !name && secretsOrConfigsScreen('secret'),
-  configs: (name) => !name && secretsOrConfigsScreen('config'),
-  events: (name) => !name && eventsScreen(),
-}));
+const ROUTES = new Map(
+  Object.entries({
+    '': () => overviewScreen(),
+    services: (name, tab) => (name ? serviceScreen(name, tab) : servicesScreen()),
+    stacks: (name) => (name ? stackScreen(name) : servicesScreen()),
+    nodes: (name) => (name ? nodeScreen(name) : nodesScreen()),
+    networks: (name) => !name && networksScreen(),
+    volumes: (name) => !name && volumesScreen(),
+    secrets: (name) => !name && secretsOrConfigsScreen('secret'),
+    configs: (name) => !name && secretsOrConfigsScreen('config'),
+    events: (name) => !name && eventsScreen(),
+  }),
+);
 
 const show = mount(document.getElementById('app') ?? document.body);
 const isLinkExpired = completeSignIn();

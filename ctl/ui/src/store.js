@@ -54,7 +54,8 @@ export function apply(message) {
   for (const task of message.tasks) putTask(task);
   for (const id of removed.tasks) removeTask(id);
   for (const id of removed.nodes) store.nodes.delete(id);
-  for (const id of removed.services) for (const map of [store.services, store.shortSince, serviceRevisions]) map.delete(id);
+  for (const id of removed.services)
+    for (const map of [store.services, store.shortSince, serviceRevisions]) map.delete(id);
   store.events = store.events.concat(message.events).slice(-EVENTS_MAX);
 }
 

@@ -33,7 +33,9 @@ export async function newPage(browser, origin, options = {}) {
     if (url.protocol !== 'data:' && url.origin !== origin) faults.push(`request to another origin: ${url}`);
   });
   await page.addInitScript(() => {
-    addEventListener('securitypolicyviolation', (event) => console.error(`${event.violatedDirective} blocked ${event.blockedURI}`));
+    addEventListener('securitypolicyviolation', (event) =>
+      console.error(`${event.violatedDirective} blocked ${event.blockedURI}`),
+    );
   });
   return { page, faults };
 }
@@ -79,7 +81,11 @@ export async function tapResponses(page, receive) {
       const response = await original(...args);
       const tap = new WritableStream({ write: (text) => window.tapResponse(response.url, text) });
       // The page aborts the requests of a screen that it leaves.
-      response.clone().body?.pipeThrough(new TextDecoderStream()).pipeTo(tap).catch(() => {});
+      response
+        .clone()
+        .body?.pipeThrough(new TextDecoderStream())
+        .pipeTo(tap)
+        .catch(() => {});
       return response;
     };
   });

@@ -43,7 +43,17 @@ const received = new Map();
 let browser, dashboard, page, faults;
 
 function createService(name, options, image, ...command) {
-  return sandbox.shoal('service', 'create', '--detach', '--init', '--name', name, ...options, `${REGISTRY}/${image}`, ...command);
+  return sandbox.shoal(
+    'service',
+    'create',
+    '--detach',
+    '--init',
+    '--name',
+    name,
+    ...options,
+    `${REGISTRY}/${image}`,
+    ...command,
+  );
 }
 
 async function createSwarm() {
@@ -55,12 +65,29 @@ async function createSwarm() {
   await sandbox.shoal('network', 'create', '--driver', 'overlay', 'front');
   await sandbox.store('secret', 'db-password', SECRET, '--label', `note=${markup('secret label')}`);
   await sandbox.store('config', 'web-settings', SECRET);
-  await createService('web', [
-    '--replicas=2', '--network=front', '--publish=8080:80', '--mount=source=uploads,target=/uploads',
-    '--secret=db-password', '--config=web-settings', `--env=PASSWORD=${SECRET}`,
-    '--label=com.docker.stack.namespace=shop', `--label=note=${markup('label')}`,
-    '--update-delay=2s', '--update-monitor=1s', '--rollback-monitor=1s', '--rollback-parallelism=0',
-  ], 'web:1', 'sh', '-c', 'echo "$0"; exec httpd -f', markup('log'));
+  await createService(
+    'web',
+    [
+      '--replicas=2',
+      '--network=front',
+      '--publish=8080:80',
+      '--mount=source=uploads,target=/uploads',
+      '--secret=db-password',
+      '--config=web-settings',
+      `--env=PASSWORD=${SECRET}`,
+      '--label=com.docker.stack.namespace=shop',
+      `--label=note=${markup('label')}`,
+      '--update-delay=2s',
+      '--update-monitor=1s',
+      '--rollback-monitor=1s',
+      '--rollback-parallelism=0',
+    ],
+    'web:1',
+    'sh',
+    '-c',
+    'echo "$0"; exec httpd -f',
+    markup('log'),
+  );
   await createService('agent', ['--mode=global', '--update-parallelism=0'], 'busybox:1', 'sleep', '1d');
   const broken = ['--restart-condition=none', '--init=false', `--label=com.docker.stack.namespace=${markup('stack')}`];
   await createService('broken', broken, 'busybox:1', markup('error'));
@@ -78,7 +105,13 @@ async function confirm(action) {
 
 /** Returns one field of each task that should run, as the CLI shows it. */
 async function tasks(service, field) {
-  const lines = await sandbox.shoal('service', 'ps', '--filter=desired-state=running', `--format={{.${field}}}`, service);
+  const lines = await sandbox.shoal(
+    'service',
+    'ps',
+    '--filter=desired-state=running',
+    `--format={{.${field}}}`,
+    service,
+  );
   return lines.split('\n');
 }
 
@@ -108,7 +141,10 @@ describe('the dashboard', () => {
     await open(dashboard.link, 'Overview');
     assert.equal(page.url(), `${dashboard.origin}/`);
     const cookies = await page.context().cookies();
-    assert.deepEqual(cookies.map(({ httpOnly, sameSite }) => ({ httpOnly, sameSite })), [{ httpOnly: true, sameSite: 'Strict' }]);
+    assert.deepEqual(
+      cookies.map(({ httpOnly, sameSite }) => ({ httpOnly, sameSite })),
+      [{ httpOnly: true, sameSite: 'Strict' }],
+    );
     await sees(page.getByRole('article', { name: 'host3' }), 'agent');
 
     const { page: other } = await newPage(browser, dashboard.origin);
@@ -215,7 +251,10 @@ describe('the dashboard', () => {
       assert.deepEqual(await page.getByRole('alert').allTextContents(), [], `${path} shows an error`);
       assert.ok(!(await page.content()).includes(SECRET), `${path} shows a secret`);
       await page.setViewportSize({ width: 390, height: 800 });
-      assert.ok(await page.evaluate(() => document.documentElement.scrollWidth) <= 390, `${path} overflows at 390 px`);
+      assert.ok(
+        (await page.evaluate(() => document.documentElement.scrollWidth)) <= 390,
+        `${path} overflows at 390 px`,
+      );
     }
     await page.setViewportSize({ width: 1280, height: 800 });
   });
@@ -223,7 +262,8 @@ describe('the dashboard', () => {
   it('never receives the value of a secret, a config or an environment variable', () => {
     assert.match(received.get(`${dashboard.origin}/api/secrets`), /db-password/);
     assert.match(received.get(`${dashboard.origin}/api/stream`), /"snapshot"/);
-    for (const [url, text] of received) assert.ok(!text.includes(SECRET) && !text.includes(btoa(SECRET)), `${url} has a secret`);
+    for (const [url, text] of received)
+      assert.ok(!text.includes(SECRET) && !text.includes(btoa(SECRET)), `${url} has a secret`);
   });
 
   it('offers no actions with --read-only', async () => {
@@ -231,7 +271,10 @@ describe('the dashboard', () => {
     const { page: viewer } = await newPage(browser, readOnly.origin);
     await viewer.goto(readOnly.link);
     await sees(viewer, 'Read-only');
-    for (const [path, title] of [['/services/web', 'web'], ['/nodes/host3', 'host3']]) {
+    for (const [path, title] of [
+      ['/services/web', 'web'],
+      ['/nodes/host3', 'host3'],
+    ]) {
       await viewer.goto(path);
       await screenLoaded(viewer, title);
       assert.deepEqual(await viewer.getByRole('button').allTextContents(), []);

@@ -12,7 +12,8 @@ import { SIGN_IN_LINK, Sandbox } from './sandbox.js';
 const script = join(root, 'deploy/demo.sh');
 
 it('the demo refuses unknown arguments', async () => {
-  for (const args of [['--kep'], ['--keep', 'now']]) await assert.rejects(run([script, ...args]), { code: 2, stderr: /usage/ });
+  for (const args of [['--kep'], ['--keep', 'now']])
+    await assert.rejects(run([script, ...args]), { code: 2, stderr: /usage/ });
 });
 
 it('the demo keeps a swarm and its dashboard running until it is interrupted', async (test) => {

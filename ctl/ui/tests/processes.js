@@ -62,7 +62,8 @@ export async function start([program, ...args], env, pattern) {
       lines.push(line);
       if (pattern.test(line)) resolve(line.match(pattern)[0]);
     });
-    const fail = (reason) => reject(new Error(`${program} ${reason} without printing ${pattern}:\n${lines.join('\n')}`));
+    const fail = (reason) =>
+      reject(new Error(`${program} ${reason} without printing ${pattern}:\n${lines.join('\n')}`));
     exited.then((code) => fail(`exited with ${code}`), reject);
     setTimeout(3 * DEADLINE, 'timed out', { ref: false }).then(fail);
   });

@@ -26,15 +26,29 @@ async function createSwarm() {
   await sandbox.init();
   await sandbox.shoal('node', 'update', '--availability=drain', 'host1');
   const command = [workersProgram, '--ignored', '--nocapture', 'joins_fake_workers_until_input_ends'];
-  const workers = await sandbox.startOn('host2', command, {
-    SHOAL_BENCH_MANAGER: '10.98.0.1:2377',
-    SHOAL_BENCH_ROOT_CA: await sandbox.shoal('swarm', 'ca'),
-    SHOAL_BENCH_TOKEN: await sandbox.shoal('swarm', 'join-token', '--quiet', 'worker'),
-    SHOAL_BENCH_WORKERS: String(WORKERS),
-  }, /workers have joined/);
+  const workers = await sandbox.startOn(
+    'host2',
+    command,
+    {
+      SHOAL_BENCH_MANAGER: '10.98.0.1:2377',
+      SHOAL_BENCH_ROOT_CA: await sandbox.shoal('swarm', 'ca'),
+      SHOAL_BENCH_TOKEN: await sandbox.shoal('swarm', 'join-token', '--quiet', 'worker'),
+      SHOAL_BENCH_WORKERS: String(WORKERS),
+    },
+    /workers have joined/,
+  );
   for (let index = 0; index < SERVICES; index++) {
-    await sandbox.shoal('service', 'create', '--detach', `--name=service-${index}`, `--replicas=${REPLICAS}`,
-      `--label=com.docker.stack.namespace=stack-${index % 10}`, '--reserve-cpu=0.1', '--reserve-memory=128M', `${REGISTRY}/busybox:1`);
+    await sandbox.shoal(
+      'service',
+      'create',
+      '--detach',
+      `--name=service-${index}`,
+      `--replicas=${REPLICAS}`,
+      `--label=com.docker.stack.namespace=stack-${index % 10}`,
+      '--reserve-cpu=0.1',
+      '--reserve-memory=128M',
+      `${REGISTRY}/busybox:1`,
+    );
   }
   await waitFor('all tasks to run', async () => {
     const lines = (await sandbox.shoal('service', 'ls', '--format={{.Replicas}}')).split('\n');
@@ -47,14 +61,18 @@ async function createSwarm() {
 function totalShown(page, count) {
   const total = count.toLocaleString('en');
   // A locator polls too slowly to time this.
-  return page.evaluate(([text, deadline]) => new Promise((resolve, reject) => {
-    window.setTimeout(() => reject(new Error(`timed out waiting for "${text}"`)), deadline);
-    const check = () => {
-      if (document.querySelector('.totals')?.textContent.includes(text)) window.setTimeout(resolve);
-      else requestAnimationFrame(check);
-    };
-    requestAnimationFrame(check);
-  }), [`Tasks running${total} of ${total}`, DEADLINE]);
+  return page.evaluate(
+    ([text, deadline]) =>
+      new Promise((resolve, reject) => {
+        window.setTimeout(() => reject(new Error(`timed out waiting for "${text}"`)), deadline);
+        const check = () => {
+          if (document.querySelector('.totals')?.textContent.includes(text)) window.setTimeout(resolve);
+          else requestAnimationFrame(check);
+        };
+        requestAnimationFrame(check);
+      }),
+    [`Tasks running${total} of ${total}`, DEADLINE],
+  );
 }
 
 async function time(work) {
@@ -92,9 +110,16 @@ async function countingRelay(counts) {
   const path = `${sandbox.directory}/relay.sock`;
   const server = createServer((client) => {
     const daemon = connect(`${sandbox.directory}/host1.sock`);
-    client.on('data', (data) => (counts.daemonRequests += Number(/^(GET|HEAD|POST) \//.test(data.toString('latin1', 0, 6)))));
+    client.on(
+      'data',
+      (data) => (counts.daemonRequests += Number(/^(GET|HEAD|POST) \//.test(data.toString('latin1', 0, 6)))),
+    );
     daemon.on('data', (data) => (counts.daemonBytes += data.length));
-    for (const [from, to] of [[client, daemon], [daemon, client]]) from.on('error', () => to.destroy()).pipe(to);
+    for (const [from, to] of [
+      [client, daemon],
+      [daemon, client],
+    ])
+      from.on('error', () => to.destroy()).pipe(to);
   });
   await once(server.listen(path).unref(), 'listening');
   return `unix://${path}`;
@@ -112,21 +137,32 @@ function row(figure, unit, values) {
 }
 
 async function measureOpening() {
-  for (const [when, delay] of [['right after `shoal ui` starts', 0], ['5 s after `shoal ui` starts', 5000]]) {
-    row(`link opened ${when} -> overview interactive`, 'ms', await rounds(async () => {
-      const { took, close } = await openDashboard(delay);
-      await close();
-      return took;
-    }));
+  for (const [when, delay] of [
+    ['right after `shoal ui` starts', 0],
+    ['5 s after `shoal ui` starts', 5000],
+  ]) {
+    row(
+      `link opened ${when} -> overview interactive`,
+      'ms',
+      await rounds(async () => {
+        const { took, close } = await openDashboard(delay);
+        await close();
+        return took;
+      }),
+    );
   }
 }
 
 async function measureChanges() {
   const { page, close } = await openDashboard(0);
-  row('`service scale` started -> overview shows the new task running', 'ms', await rounds(async () => {
-    await setTimeout(2000);
-    return time(() => scale(page));
-  }));
+  row(
+    '`service scale` started -> overview shows the new task running',
+    'ms',
+    await rounds(async () => {
+      await setTimeout(2000);
+      return time(() => scale(page));
+    }),
+  );
   await close();
 }
 
@@ -146,14 +182,22 @@ async function measureTraffic() {
   await page.reload();
   await totalShown(page, tasks);
   await setTimeout(WINDOW);
-  for (const [what, work] of [['no change', () => {}], ['one scale change', () => scale(page)]]) {
+  for (const [what, work] of [
+    ['no change', () => {}],
+    ['one scale change', () => scale(page)],
+  ]) {
     const results = await rounds(() => count(work));
     for (const [key, source, unit] of [
       ['pageRequests', 'page to `shoal ui`', 'requests'],
       ['pageBytes', '`shoal ui` to page', 'bytes'],
       ['daemonRequests', '`shoal ui` to daemon', 'requests'],
       ['daemonBytes', 'daemon to `shoal ui`', 'bytes'],
-    ]) row(`${WINDOW / 1000} s with ${what}: ${source}`, unit, results.map((result) => result[key]));
+    ])
+      row(
+        `${WINDOW / 1000} s with ${what}: ${source}`,
+        unit,
+        results.map((result) => result[key]),
+      );
   }
   await close();
 }

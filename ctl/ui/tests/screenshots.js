@@ -17,7 +17,11 @@ if (!directory || extra.length > 0) {
   process.exit(2);
 }
 
-const demo = await start([join(root, 'deploy/demo.sh'), '--keep'], new Sandbox().env, /Press Ctrl-C to stop and remove/);
+const demo = await start(
+  [join(root, 'deploy/demo.sh'), '--keep'],
+  new Sandbox().env,
+  /Press Ctrl-C to stop and remove/,
+);
 const printed = (pattern) => demo.lines.flatMap((line) => line.match(pattern) ?? [])[0];
 const shell = (command) => run(['sh', '-ec', `${printed(/export PATH=.*/)}\n${command}`]);
 const link = printed(SIGN_IN_LINK);
@@ -28,7 +32,8 @@ const { page, faults } = await newPage(browser, new URL(link).origin, { colorSch
 async function save(name, { wait = 0, width = 1280, height } = {}) {
   await page.setViewportSize({ width, height: height ?? 480 });
   await setTimeout(wait);
-  if (!height) await page.setViewportSize({ width, height: await page.evaluate(() => document.documentElement.scrollHeight) });
+  if (!height)
+    await page.setViewportSize({ width, height: await page.evaluate(() => document.documentElement.scrollHeight) });
   await page.screenshot({ path: join(directory, `${name}.png`) });
   console.log(name);
 }

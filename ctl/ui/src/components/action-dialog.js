@@ -105,17 +105,30 @@ function formView(dialog) {
     event.preventDefault();
     void submit(dialog);
   };
-  return h('form', { key: form.title, onsubmit },
-    h('div.dialog-body', {},
+  return h(
+    'form',
+    { key: form.title, onsubmit },
+    h(
+      'div.dialog-body',
+      {},
       h('h2', { id: 'dialog-title' }, form.title),
       h('p.muted', {}, form.description),
       form.field && fieldView(dialog, form.field),
       failure(dialog.error),
       phase === 'planning' && loading('Planning'),
-      preview && h('section', { 'aria-label': 'Plan' }, h('h3', {}, 'Plan'), planView(preview.plan, preview.warnings))),
-    h('div.dialog-buttons', {},
+      preview && h('section', { 'aria-label': 'Plan' }, h('h3', {}, 'Plan'), planView(preview.plan, preview.warnings)),
+    ),
+    h(
+      'div.dialog-buttons',
+      {},
       h('button', { type: 'button', onclick: close }, 'Cancel'),
-      h('button.primary', { type: 'submit', 'aria-disabled': String(phase !== 'idle') }, preview ? form.label : 'Preview')));
+      h(
+        'button.primary',
+        { type: 'submit', 'aria-disabled': String(phase !== 'idle') },
+        preview ? form.label : 'Preview',
+      ),
+    ),
+  );
 }
 
 /**
@@ -130,5 +143,10 @@ function fieldView(dialog, { label, type }) {
   };
   const limits = type === 'number' ? { min: 0 } : { spellcheck: 'false', autocomplete: 'off' };
   const readonly = dialog.phase === 'applying';
-  return h('label.field', {}, label, h('input', { type, value: dialog.value, required: true, readonly, oninput, ...limits }));
+  return h(
+    'label.field',
+    {},
+    label,
+    h('input', { type, value: dialog.value, required: true, readonly, oninput, ...limits }),
+  );
 }

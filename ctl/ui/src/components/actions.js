@@ -14,14 +14,15 @@ import { actionButton } from './action-dialog.js';
 export function serviceActions(service) {
   const { id, name, previousImage } = service;
   return [
-    service.mode === 'replicated' && actionButton({
-      label: 'Scale',
-      title: `Scale ${name}`,
-      description: 'Changes the number of tasks.',
-      field: { label: 'Replicas', type: 'number', value: String(service.desired) },
-      action: (value) => ({ kind: 'scale', service: id, replicas: Number(value) }),
-      done: `Scaling ${name}`,
-    }),
+    service.mode === 'replicated' &&
+      actionButton({
+        label: 'Scale',
+        title: `Scale ${name}`,
+        description: 'Changes the number of tasks.',
+        field: { label: 'Replicas', type: 'number', value: String(service.desired) },
+        action: (value) => ({ kind: 'scale', service: id, replicas: Number(value) }),
+        done: `Scaling ${name}`,
+      }),
     actionButton({
       label: 'Restart',
       title: `Restart ${name}`,
@@ -39,13 +40,14 @@ export function serviceActions(service) {
       action: (value) => ({ kind: 'image', service: id, image: value.trim() }),
       done: `Updating ${name}`,
     }),
-    previousImage !== null && actionButton({
-      label: 'Roll back',
-      title: `Roll back ${name}`,
-      description: `Undoes the last change to the service. The previous spec has the image ${withoutDigest(previousImage)}.`,
-      action: () => ({ kind: 'rollback', service: id }),
-      done: `Rolling back ${name}`,
-    }),
+    previousImage !== null &&
+      actionButton({
+        label: 'Roll back',
+        title: `Roll back ${name}`,
+        description: `Undoes the last change to the service. The previous spec has the image ${withoutDigest(previousImage)}.`,
+        action: () => ({ kind: 'rollback', service: id }),
+        done: `Rolling back ${name}`,
+      }),
   ];
 }
 
@@ -55,19 +57,21 @@ export function serviceActions(service) {
  */
 export function nodeActions({ id, hostname, availability }) {
   return [
-    availability !== 'drain' && actionButton({
-      label: 'Drain',
-      title: `Drain ${hostname}`,
-      description: 'Replaces its tasks on other nodes, and schedules no new ones on it. Local volumes stay on it.',
-      action: () => ({ kind: 'drain', node: id }),
-      done: `Draining ${hostname}`,
-    }),
-    availability !== 'active' && actionButton({
-      label: 'Activate',
-      title: `Activate ${hostname}`,
-      description: 'Lets the scheduler use the node again.',
-      action: () => ({ kind: 'activate', node: id }),
-      done: `Activated ${hostname}`,
-    }),
+    availability !== 'drain' &&
+      actionButton({
+        label: 'Drain',
+        title: `Drain ${hostname}`,
+        description: 'Replaces its tasks on other nodes, and schedules no new ones on it. Local volumes stay on it.',
+        action: () => ({ kind: 'drain', node: id }),
+        done: `Draining ${hostname}`,
+      }),
+    availability !== 'active' &&
+      actionButton({
+        label: 'Activate',
+        title: `Activate ${hostname}`,
+        description: 'Lets the scheduler use the node again.',
+        action: () => ({ kind: 'activate', node: id }),
+        done: `Activated ${hostname}`,
+      }),
   ];
 }

@@ -18,9 +18,12 @@ const GAP_MS = 30_000;
 export function usageCharts(points, capacity) {
   const cpu = points.flatMap(({ time, cpu }) => (cpu === null ? [] : [{ time, value: cpu / (capacity?.cpus || 1) }]));
   const memory = points.map(({ time, memory }) => ({ time, value: memory }));
-  return h('div.columns', {},
+  return h(
+    'div.columns',
+    {},
     chart('CPU', cpu, capacity ? 1 : ceiling(cpu, 0.01), percent, capacity ? 'of all CPUs' : 'of one CPU'),
-    chart('Memory', memory, capacity?.memory || ceiling(memory, 2 ** 20), bytes, capacity ? 'in use' : 'all tasks'));
+    chart('Memory', memory, capacity?.memory || ceiling(memory, 2 ** 20), bytes, capacity ? 'in use' : 'all tasks'),
+  );
 }
 
 /**
@@ -52,14 +55,28 @@ function chart(title, samples, top, format, unit) {
   });
   const line = runs.map((run) => `M${run.join('L')}`).join('');
   const area = runs.map((run) => `M${run[0]?.[0]},100L${run.join('L')}V100Z`).join('');
-  const current = latest && h('span', {}, h('strong.figure', {}, format(latest.value)), h('span.muted', {}, ` ${unit}`));
+  const current =
+    latest && h('span', {}, h('strong.figure', {}, format(latest.value)), h('span.muted', {}, ` ${unit}`));
   const label = `${title} over the last ${duration(span)}`;
-  return card(title, h('div.chart', {},
-    h('div.chart-scale', {}, [top, top / 2, 0].map((value) => h('span', {}, format(value)))),
-    h('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': label },
-      [0, 50, 100].map((y) => h('line', { x1: 0, x2: 100, y1: y, y2: y })),
-      h('path.area', { d: area }),
-      h('path.line', { d: line })),
-    h('div.chart-times', {},
-      latest && [h('time', {}, clock(end - span)), h('time', {}, clock(end))])), current ?? h('span.muted', {}, 'Sampling…'));
+  return card(
+    title,
+    h(
+      'div.chart',
+      {},
+      h(
+        'div.chart-scale',
+        {},
+        [top, top / 2, 0].map((value) => h('span', {}, format(value))),
+      ),
+      h(
+        'svg',
+        { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': label },
+        [0, 50, 100].map((y) => h('line', { x1: 0, x2: 100, y1: y, y2: y })),
+        h('path.area', { d: area }),
+        h('path.line', { d: line }),
+      ),
+      h('div.chart-times', {}, latest && [h('time', {}, clock(end - span)), h('time', {}, clock(end))]),
+    ),
+    current ?? h('span.muted', {}, 'Sampling…'),
+  );
 }

@@ -19,7 +19,12 @@ const LINKS_MAX = 8;
  * @param {Child} [aside] Shown at the right of the title.
  */
 export function card(title, content, aside) {
-  return h('section.card', { key: title, 'aria-label': title }, h('div.card-title', {}, h('h2', {}, title), aside), content);
+  return h(
+    'section.card',
+    { key: title, 'aria-label': title },
+    h('div.card-title', {}, h('h2', {}, title), aside),
+    content,
+  );
 }
 
 /** @param {Status} status */
@@ -43,7 +48,12 @@ export function none() {
  */
 export function meter(label, fraction) {
   const tone = fraction !== null && fraction >= 0.9 ? 'warning' : 'busy';
-  return h('div.meter', { title: label }, bar(fraction ?? 0, tone), h('span', {}, fraction === null ? none() : percent(fraction)));
+  return h(
+    'div.meter',
+    { title: label },
+    bar(fraction ?? 0, tone),
+    h('span', {}, fraction === null ? none() : percent(fraction)),
+  );
 }
 
 /**
@@ -69,9 +79,12 @@ export function serviceLink(service) {
 export function serviceLinks(services) {
   if (services.length === 0) return none();
   const more = services.length - LINKS_MAX;
-  return h('div.inline-list', {},
+  return h(
+    'div.inline-list',
+    {},
     services.slice(0, LINKS_MAX).map(serviceLink),
-    more > 0 && h('span.muted', {}, `and ${number(more)} more`));
+    more > 0 && h('span.muted', {}, `and ${number(more)} more`),
+  );
 }
 
 /** @param {string} id */
@@ -83,12 +96,22 @@ export function nodeLink(id) {
 /** @param {string[] | Record<string, string>} items Texts, or labels. */
 export function tags(items) {
   const texts = Array.isArray(items) ? items : pairs(items);
-  return texts.length === 0 ? none() : h('div.tags', {}, texts.map((text) => h('code', {}, text)));
+  return texts.length === 0
+    ? none()
+    : h(
+        'div.tags',
+        {},
+        texts.map((text) => h('code', {}, text)),
+      );
 }
 
 /** @param {([string, Child] | false)[]} rows */
 export function facts(rows) {
-  return h('dl.facts', {}, rows.map((row) => row && h('div', { key: row[0] }, h('dt', {}, row[0]), h('dd', {}, row[1]))));
+  return h(
+    'dl.facts',
+    {},
+    rows.map((row) => row && h('div', { key: row[0] }, h('dt', {}, row[0]), h('dd', {}, row[1]))),
+  );
 }
 
 /**
@@ -97,9 +120,12 @@ export function facts(rows) {
  */
 export function filterInput(label) {
   const oninput = (/** @type {Event} */ event) => setParameter('q', inputValue(event));
-  return h('div.search', {},
+  return h(
+    'div.search',
+    {},
     icon('search'),
-    h('input', { type: 'search', placeholder: label, 'aria-label': label, value: parameter('q'), oninput }));
+    h('input', { type: 'search', placeholder: label, 'aria-label': label, value: parameter('q'), oninput }),
+  );
 }
 
 /**
@@ -113,7 +139,10 @@ export function filterSelect(name, label, all, choices) {
   const value = parameter(name);
   const onchange = (/** @type {Event} */ event) => setParameter(name, inputValue(event));
   const offered = value === '' || choices.includes(value) ? choices : [value, ...choices];
-  return h('select', { 'aria-label': label, value, onchange },
+  return h(
+    'select',
+    { 'aria-label': label, value, onchange },
     h('option', { value: '' }, all),
-    offered.map((choice) => h('option', { key: choice, value: choice }, choice)));
+    offered.map((choice) => h('option', { key: choice, value: choice }, choice)),
+  );
 }

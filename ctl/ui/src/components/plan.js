@@ -37,21 +37,28 @@ function servicePlan(service) {
   const { shown, pager } = paged(`changed tasks of ${service.Name}`, service.Tasks ?? [], PER_PAGE.tasks);
   const figure = (/** @type {string} */ label, /** @type {string} */ value, /** @type {boolean} */ isLow) =>
     h('div', {}, h('dt', {}, label), h('dd', { class: isLow && 'low' }, value));
-  return h('div.plan', { key: service.Name },
+  return h(
+    'div.plan',
+    { key: service.Name },
     h('h4', {}, service.Name, Staying > 0 && h('span.muted', {}, `${count(Staying, 'task')} unchanged`)),
-    h('dl.plan-figures', {},
+    h(
+      'dl.plan-figures',
+      {},
       figure('Running now', number(Before), false),
       figure('Fewest meanwhile', number(Fewest), Fewest === 0 && Before > 0),
-      figure('Afterwards', `${number(After)} of ${number(Wanted)}`, After < Wanted)),
-    shown.length > 0 && table(shown, (task) => task.Name, [
-      { title: 'Task', cell: (task) => task.Name },
-      { title: 'Change', cell: (task) => statusText({ tone: changeTone(task.Change), label: task.Change }) },
-      { title: 'From', cell: (task) => task.From?.Hostname || none() },
-      { title: 'To', cell: (task) => task.To?.Hostname || none() },
-    ]),
+      figure('Afterwards', `${number(After)} of ${number(Wanted)}`, After < Wanted),
+    ),
+    shown.length > 0 &&
+      table(shown, (task) => task.Name, [
+        { title: 'Task', cell: (task) => task.Name },
+        { title: 'Change', cell: (task) => statusText({ tone: changeTone(task.Change), label: task.Change }) },
+        { title: 'From', cell: (task) => task.From?.Hostname || none() },
+        { title: 'To', cell: (task) => task.To?.Hostname || none() },
+      ]),
     pager,
     LeftOut > 0 && h('p.muted', {}, `${count(LeftOut, 'more task')} would change.`),
-    (service.Waiting ?? []).map((task) => taskExplanation(task, false)));
+    (service.Waiting ?? []).map((task) => taskExplanation(task, false)),
+  );
 }
 
 /** @param {string} change */

@@ -22,11 +22,17 @@ export function problemItem({ tone, subject, title, cause, fix, explain }, isLin
   const explained = explain && explanation(explain).data;
   const task = explained?.Tasks?.find((task) => task.Remedy) ?? explained?.Tasks?.[0];
   const href = 'hostname' in subject ? url('nodes', subject.id) : url('services', subject.name);
-  return h('div.problem', { key: subject.id, class: tone },
+  return h(
+    'div.problem',
+    { key: subject.id, class: tone },
     icon('alert'),
-    h('div', {},
+    h(
+      'div',
+      {},
       h('h3', {}, isLinked ? h('a', { href }, title) : title),
-      causeAndFix(task?.Reason ?? explained?.Notes?.[0] ?? cause, task?.Remedy ?? fix)));
+      causeAndFix(task?.Reason ?? explained?.Notes?.[0] ?? cause, task?.Remedy ?? fix),
+    ),
+  );
 }
 
 /**
@@ -34,9 +40,13 @@ export function problemItem({ tone, subject, title, cause, fix, explain }, isLin
  * @param {string | undefined} fix
  */
 export function causeAndFix(cause, fix) {
-  return h('dl.cause', {},
-    h('dt', {}, 'Cause'), h('dd', {}, sentence(cause)),
-    fix && [h('dt', {}, 'Fix'), h('dd', {}, sentence(fix))]);
+  return h(
+    'dl.cause',
+    {},
+    h('dt', {}, 'Cause'),
+    h('dd', {}, sentence(cause)),
+    fix && [h('dt', {}, 'Fix'), h('dd', {}, sentence(fix))],
+  );
 }
 
 /**
@@ -45,11 +55,17 @@ export function causeAndFix(cause, fix) {
  */
 export function taskExplanation(task, withNodes) {
   const subject = task.Alike ? `${task.Name} and ${count(task.Alike, 'other task')} are` : `${task.Name} is`;
-  return h('div.explanation', { key: task.TaskID },
-    h('div.problem.warning', {},
+  return h(
+    'div.explanation',
+    { key: task.TaskID },
+    h(
+      'div.problem.warning',
+      {},
       icon('alert'),
-      h('div', {}, h('h3', {}, `${subject} ${task.State}`), causeAndFix(task.Reason, task.Remedy))),
-    withNodes && filterResults(task.Name, task.Nodes ?? []));
+      h('div', {}, h('h3', {}, `${subject} ${task.State}`), causeAndFix(task.Reason, task.Remedy)),
+    ),
+    withNodes && filterResults(task.Name, task.Nodes ?? []),
+  );
 }
 
 /**
@@ -60,14 +76,16 @@ export function taskExplanation(task, withNodes) {
  */
 export function filterResults(name, results) {
   const { shown, pager } = paged(`nodes for ${name}`, results, NODES_PER_PAGE);
-  return results.length > 0 && [
-    table(shown, (result) => result.NodeID, [
-      { title: 'Node', cell: (result) => nodeLink(result.NodeID) },
-      { title: 'Failed check', cell: (result) => result.Filter || none() },
-      { title: 'Task needs', cell: (result) => result.Needed || none() },
-      { title: 'Node has', cell: (result) => result.Free || result.Reason || none() },
-      { title: 'Fix', cell: (result) => (result.Remedy ? sentence(result.Remedy) : none()), style: 'wide' },
-    ]),
-    pager,
-  ];
+  return (
+    results.length > 0 && [
+      table(shown, (result) => result.NodeID, [
+        { title: 'Node', cell: (result) => nodeLink(result.NodeID) },
+        { title: 'Failed check', cell: (result) => result.Filter || none() },
+        { title: 'Task needs', cell: (result) => result.Needed || none() },
+        { title: 'Node has', cell: (result) => result.Free || result.Reason || none() },
+        { title: 'Fix', cell: (result) => (result.Remedy ? sentence(result.Remedy) : none()), style: 'wide' },
+      ]),
+      pager,
+    ]
+  );
 }

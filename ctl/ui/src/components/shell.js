@@ -38,55 +38,108 @@ const SECTIONS = [
  */
 export function shell(current, screen) {
   const isDisconnected = connection.state === 'disconnected';
-  return h('div.shell', {},
+  return h(
+    'div.shell',
+    {},
     h('a.skip-link', { href: '#content' }, 'Skip to content'),
-    h('header.sidebar', {},
+    h(
+      'header.sidebar',
+      {},
       h('a.brand', { href: '/' }, logo(), 'Shoal'),
-      h('nav', { 'aria-label': 'Main' }, SECTIONS.map(([section, label, name]) =>
-        h('a', { href: `/${section}`, 'aria-current': section === current && 'page' }, icon(name), label))),
-      session()),
-    h('main', { id: 'content', tabindex: -1 },
-      isDisconnected && h('div.banner', { role: 'alert' },
-        icon('alert'),
-        h('p', {}, h('strong', {}, 'Disconnected. '), sentence(connection.error),
-          screen ? ' Showing the last known state while retrying.' : ' Retrying.')),
+      h(
+        'nav',
+        { 'aria-label': 'Main' },
+        SECTIONS.map(([section, label, name]) =>
+          h('a', { href: `/${section}`, 'aria-current': section === current && 'page' }, icon(name), label),
+        ),
+      ),
+      session(),
+    ),
+    h(
+      'main',
+      { id: 'content', tabindex: -1 },
+      isDisconnected &&
+        h(
+          'div.banner',
+          { role: 'alert' },
+          icon('alert'),
+          h(
+            'p',
+            {},
+            h('strong', {}, 'Disconnected. '),
+            sentence(connection.error),
+            screen ? ' Showing the last known state while retrying.' : ' Retrying.',
+          ),
+        ),
       screen
         ? h('div.screen', { key: location.pathname, class: isDisconnected && 'stale' }, heading(screen), screen.content)
-        : !isDisconnected && loading('Loading the swarm')));
+        : !isDisconnected && loading('Loading the swarm'),
+    ),
+  );
 }
 
 /** @param {Screen} screen */
 function heading({ title, parents, status, controls }) {
-  return h('div.heading', {},
-    h('div', {},
+  return h(
+    'div.heading',
+    {},
+    h(
+      'div',
+      {},
       parents && h('nav.parents', { 'aria-label': 'Breadcrumb' }, parents),
-      h('div.title', {}, h('h1', {}, title), status)),
-    controls && h('div.controls', {}, controls));
+      h('div.title', {}, h('h1', {}, title), status),
+    ),
+    controls && h('div.controls', {}, controls),
+  );
 }
 
 function session() {
-  const [tone, label] = connection.state === 'live' ? ['good', 'Live']
-    : connection.state === 'connecting' ? ['busy', 'Connecting'] : ['bad', 'Offline'];
+  const [tone, label] =
+    connection.state === 'live'
+      ? ['good', 'Live']
+      : connection.state === 'connecting'
+        ? ['busy', 'Connecting']
+        : ['bad', 'Offline'];
   const onchange = (/** @type {Event} */ event) => setTheme(inputValue(event));
-  return h('div.session', {},
-    h('div.session-state', {},
+  return h(
+    'div.session',
+    {},
+    h(
+      'div.session-state',
+      {},
       h('span.status', { class: tone }, label),
-      store.session?.readOnly && h('span.badge.neutral', {}, 'Read-only')),
+      store.session?.readOnly && h('span.badge.neutral', {}, 'Read-only'),
+    ),
     store.session && h('div.address', { title: store.session.connection }, store.session.connection),
-    h('select', { 'aria-label': 'Theme', value: currentTheme(), onchange },
+    h(
+      'select',
+      { 'aria-label': 'Theme', value: currentTheme(), onchange },
       h('option', { value: 'system' }, 'System theme'),
       h('option', { value: 'light' }, 'Light theme'),
-      h('option', { value: 'dark' }, 'Dark theme')));
+      h('option', { value: 'dark' }, 'Dark theme'),
+    ),
+  );
 }
 
 /** @param {boolean} isLinkExpired */
 export function signedOut(isLinkExpired) {
-  return h('main.sign-in', {},
-    h('div.card', {},
+  return h(
+    'main.sign-in',
+    {},
+    h(
+      'div.card',
+      {},
       logo(),
       h('h1', {}, isLinkExpired ? 'This link is no longer valid' : 'Sign in to Shoal'),
-      h('p', {}, 'Each sign-in link works once. For a new one, press Enter in the terminal where ',
-        h('code', {}, 'shoal ui'), ' is running, or start it again.')));
+      h(
+        'p',
+        {},
+        'Each sign-in link works once. For a new one, press Enter in the terminal where ',
+        h('code', {}, 'shoal ui'),
+        ' is running, or start it again.',
+      ),
+    ),
+  );
 }
 
 function logo() {

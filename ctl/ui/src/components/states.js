@@ -16,9 +16,12 @@ export function loading(text = 'Loading') {
  * @param {string} [command] A command that creates the first item.
  */
 export function empty(title, command) {
-  return h('div.placeholder.empty', {},
+  return h(
+    'div.placeholder.empty',
+    {},
     h('strong', {}, title),
-    command && h('p', {}, 'Create one with ', h('code', {}, command)));
+    command && h('p', {}, 'Create one with ', h('code', {}, command)),
+  );
 }
 
 /** @param {string} message Nothing is shown if it is empty. */
@@ -45,8 +48,15 @@ export function whenLoaded({ data, error }, view) {
 export function notFound(kind, name) {
   return {
     title: `${kind} not found`,
-    content: h('div.card', {}, h('div.placeholder.empty', {},
-      h('p', {}, h('code', {}, name), ' does not exist, or has been removed.'),
-      h('a', { href: '/' }, 'Go to the overview'))),
+    content: h(
+      'div.card',
+      {},
+      h(
+        'div.placeholder.empty',
+        {},
+        h('p', {}, h('code', {}, name), ' does not exist, or has been removed.'),
+        h('a', { href: '/' }, 'Go to the overview'),
+      ),
+    ),
   };
 }

@@ -22,7 +22,9 @@ export function domainOf(survival, node) {
  */
 export function survivalStatus(domain) {
   if (consequences(domain).length > 0) return { tone: 'warning', label: 'Cannot be lost' };
-  return domain.Survives && domain.Whole ? { tone: 'good', label: 'Can be lost' } : { tone: 'neutral', label: 'Not analysed' };
+  return domain.Survives && domain.Whole
+    ? { tone: 'good', label: 'Can be lost' }
+    : { tone: 'neutral', label: 'Not analysed' };
 }
 
 /**
@@ -32,8 +34,10 @@ export function survivalStatus(domain) {
 function consequences(domain) {
   return [
     ...(domain.LosesQuorum ? ['The managers would lose their quorum. Keep three or five managers reachable.'] : []),
-    ...(domain.Losses ?? []).map(({ Name, Before, After, Reason, Remedy }) =>
-      [`${Name} would keep ${After} of ${count(Before, 'task')}.`, causeAndFix(Reason, Remedy)]),
+    ...(domain.Losses ?? []).map(({ Name, Before, After, Reason, Remedy }) => [
+      `${Name} would keep ${After} of ${count(Before, 'task')}.`,
+      causeAndFix(Reason, Remedy),
+    ]),
     ...(domain.LeftOut ? [`${count(domain.LeftOut, 'more service')} would lose tasks.`] : []),
     ...(domain.Volumes ?? []).map((volume) => `It has the only copy of the volume ${volume}.`),
     ...(domain.Images ?? []).map((image) => `It has the only copy of the image ${image}.`),
@@ -43,6 +47,15 @@ function consequences(domain) {
 /** @param {Domain} domain */
 export function consequenceList(domain) {
   const items = consequences(domain);
-  if (items.length > 0) return h('ul.consequences', {}, items.map((item) => h('li', {}, item)));
-  return h('p.muted', {}, domain.Whole ? 'No service would lose tasks or volumes for good.' : 'The analysis ran out of time.');
+  if (items.length > 0)
+    return h(
+      'ul.consequences',
+      {},
+      items.map((item) => h('li', {}, item)),
+    );
+  return h(
+    'p.muted',
+    {},
+    domain.Whole ? 'No service would lose tasks or volumes for good.' : 'The analysis ran out of time.',
+  );
 }

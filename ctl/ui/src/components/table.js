@@ -36,10 +36,15 @@ export function paged(name, items, size = ROWS_PER_PAGE) {
     // A disabled button would lose the keyboard focus.
     return h('button', { type: 'button', 'aria-disabled': String(isOutside), onclick }, label);
   };
-  const pager = last > 0 && h('nav.pager', { 'aria-label': `Pages of ${name}` },
-    h('span.muted', {}, `${number(start + 1)}–${number(start + shown.length)} of ${number(items.length)}`),
-    turn('Previous', state.page - 1),
-    turn('Next', state.page + 1));
+  const pager =
+    last > 0 &&
+    h(
+      'nav.pager',
+      { 'aria-label': `Pages of ${name}` },
+      h('span.muted', {}, `${number(start + 1)}–${number(start + shown.length)} of ${number(items.length)}`),
+      turn('Previous', state.page - 1),
+      turn('Next', state.page + 1),
+    );
   return { shown, pager };
 }
 
@@ -50,10 +55,34 @@ export function paged(name, items, size = ROWS_PER_PAGE) {
  * @param {Column<T>[]} columns
  */
 export function table(rows, key, columns) {
-  return h('div.table', {}, h('table', {},
-    h('thead', {}, h('tr', {}, columns.map(({ title, style }) => h('th', { scope: 'col', class: style }, title)))),
-    h('tbody', {}, rows.map((row) =>
-      h('tr', { key: key(row) }, columns.map(({ cell, style }) => h('td', { class: style }, cell(row))))))));
+  return h(
+    'div.table',
+    {},
+    h(
+      'table',
+      {},
+      h(
+        'thead',
+        {},
+        h(
+          'tr',
+          {},
+          columns.map(({ title, style }) => h('th', { scope: 'col', class: style }, title)),
+        ),
+      ),
+      h(
+        'tbody',
+        {},
+        rows.map((row) =>
+          h(
+            'tr',
+            { key: key(row) },
+            columns.map(({ cell, style }) => h('td', { class: style }, cell(row))),
+          ),
+        ),
+      ),
+    ),
+  );
 }
 
 /**

@@ -14,14 +14,24 @@ import { parameter, url } from '../router.js';
 import { hostname, store } from '../store.js';
 
 /** @type {Map<string, import('../health.js').Tone>} */
-const TONES = new Map([['running', 'good'], ['ready', 'good'], ['failed', 'bad'], ['rejected', 'bad'], ['down', 'bad'], ['oom', 'bad']]);
+const TONES = new Map([
+  ['running', 'good'],
+  ['ready', 'good'],
+  ['failed', 'bad'],
+  ['rejected', 'bad'],
+  ['down', 'bad'],
+  ['oom', 'bad'],
+]);
 
 /** @type {import('../components/table.js').Column<SwarmEvent>[]} */
 const COLUMNS = [
   { title: 'Time', cell: (event) => h('time', { title: date(event.time) }, clock(event.time)), style: 'muted' },
   { title: 'Type', cell: (event) => event.type, style: 'wide' },
   { title: 'Object', cell: subject },
-  { title: 'Action', cell: (event) => statusText({ tone: TONES.get(actionOf(event)) ?? 'neutral', label: actionOf(event) }) },
+  {
+    title: 'Action',
+    cell: (event) => statusText({ tone: TONES.get(actionOf(event)) ?? 'neutral', label: actionOf(event) }),
+  },
   { title: 'Details', cell: (event) => details(event).join(', '), style: 'muted' },
 ];
 
@@ -42,14 +52,23 @@ export function eventsScreen() {
   return {
     title: 'Events',
     controls: [
-      filterSelect('type', 'Type', 'All types', choices((event) => event.type)),
+      filterSelect(
+        'type',
+        'Type',
+        'All types',
+        choices((event) => event.type),
+      ),
       filterSelect('action', 'Action', 'All actions', choices(actionOf)),
       filterInput('Filter events'),
       h('button', { type: 'button', onclick }, view.paused ? 'Resume' : 'Pause'),
     ],
-    content: h('div.card.events', {}, found.length === 0
-      ? empty(events.length === 0 ? 'No recent events' : 'No event matches the filters')
-      : pagedTable('events', found, (event) => event.sequence, COLUMNS)),
+    content: h(
+      'div.card.events',
+      {},
+      found.length === 0
+        ? empty(events.length === 0 ? 'No recent events' : 'No event matches the filters')
+        : pagedTable('events', found, (event) => event.sequence, COLUMNS),
+    ),
   };
 }
 
@@ -64,12 +83,16 @@ function actionOf(event) {
 /** @param {SwarmEvent} event */
 function subject({ type, id, name, attributes }) {
   if (type === 'node' && store.nodes.has(id)) return nodeLink(id);
-  const service = store.services.get(type === 'task' ? attributes['service.id'] ?? '' : id);
+  const service = store.services.get(type === 'task' ? (attributes['service.id'] ?? '') : id);
   if (type === 'service' && service) return serviceLink(service);
   if (type !== 'task') return name || id.slice(0, 12);
   // A task's name ends with its ID, and a global task's has its node's ID.
   const node = attributes['node.id'];
-  const short = name.split('.').filter((part) => part !== id).map((part) => (part === node ? hostname(node) : part)).join('.');
+  const short = name
+    .split('.')
+    .filter((part) => part !== id)
+    .map((part) => (part === node ? hostname(node) : part))
+    .join('.');
   return service ? h('a', { href: url('services', service.name, 'history'), title: name }, short) : short;
 }
 
@@ -78,10 +101,16 @@ function details({ type, attributes }) {
   const keys = Object.keys(attributes).filter((key) => key.endsWith('.new') && key !== 'state.new' && type !== 'task');
   const changes = keys.map((key) => {
     const field = key.slice(0, -'.new'.length);
-    const values = [attributes[`${field}.old`], attributes[key]].flatMap((value) => (value ? [withoutDigest(value)] : []));
+    const values = [attributes[`${field}.old`], attributes[key]].flatMap((value) =>
+      value ? [withoutDigest(value)] : [],
+    );
     return `${field.replace(/(.)state$/, '$1 state')} ${values.join(' → ')}`;
   });
   const { 'node.id': node, error, exitCode } = attributes;
-  return [...changes, type === 'task' && node && `on ${hostname(node)}`, exitCode && `exit code ${exitCode}`, error]
-    .flatMap((text) => text || []);
+  return [
+    ...changes,
+    type === 'task' && node && `on ${hostname(node)}`,
+    exitCode && `exit code ${exitCode}`,
+    error,
+  ].flatMap((text) => text || []);
 }

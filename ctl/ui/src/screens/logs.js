@@ -58,15 +58,24 @@ export function logsTab(service) {
   };
   const nothing = empty(log.lines.length > 0 ? 'No line matches the filters' : 'No log lines yet');
   return [
-    h('div.controls', {},
+    h(
+      'div.controls',
+      {},
       filterSelect('task', 'Task', 'All tasks', choices),
       filterInput('Filter lines'),
-      h('button', { type: 'button', onclick }, log.paused ? 'Resume' : 'Pause')),
+      h('button', { type: 'button', onclick }, log.paused ? 'Resume' : 'Pause'),
+    ),
     failure(log.error),
-    h('div.card.log', { role: 'log', 'aria-label': 'Logs', 'aria-live': 'off', tabindex: 0 },
-      h('div', {},
+    h(
+      'div.card.log',
+      { role: 'log', 'aria-label': 'Logs', 'aria-live': 'off', tabindex: 0 },
+      h(
+        'div',
+        {},
         lines.map((line) => lineView(line, nameOf(line), colors.get(nameOf(line)) ?? 0)),
-        lines.length === 0 && (log.isOpen || log.error ? nothing : loading()))),
+        lines.length === 0 && (log.isOpen || log.error ? nothing : loading()),
+      ),
+    ),
   ];
 }
 
@@ -76,10 +85,13 @@ export function logsTab(service) {
  * @param {number} color
  */
 function lineView(line, name, color) {
-  return h('div.log-line', { key: line.key, class: line.stream },
+  return h(
+    'div.log-line',
+    { key: line.key, class: line.stream },
     h('time', { title: date(line.time) }, clock(line.time)),
     h('span.log-task', { class: `color-${color}`, title: `Task ${line.task} on ${hostname(line.node)}` }, name),
-    h('span.log-text', {}, line.text));
+    h('span.log-text', {}, line.text),
+  );
 }
 
 /**
@@ -106,7 +118,9 @@ async function read(service, log, signal) {
     redraw();
   };
   while (!signal.aborted) {
-    await follow(`/services/${service.id}/logs`, signal, receive, opened).catch((error) => (log.error = errorText(error)));
+    await follow(`/services/${service.id}/logs`, signal, receive, opened).catch(
+      (error) => (log.error = errorText(error)),
+    );
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
 }

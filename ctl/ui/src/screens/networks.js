@@ -30,7 +30,9 @@ export function networksScreen() {
     const found = all
       .filter((network) => matches(parameter('q'), [network.name, network.driver, network.scope, ...network.subnets]))
       .sort((a, b) => compareText(b.scope, a.scope) || compareText(a.name, b.name));
-    return found.length === 0 ? empty('No network matches the filter') : pagedTable('networks', found, (network) => network.id, COLUMNS);
+    return found.length === 0
+      ? empty('No network matches the filter')
+      : pagedTable('networks', found, (network) => network.id, COLUMNS);
   };
   return {
     title: 'Networks',
@@ -44,6 +46,8 @@ export function networksScreen() {
 
 /** @param {Network} network */
 function users(network) {
-  return allServices().filter((service) =>
-    service.networks.includes(network.id) || (network.ingress && service.ports.some((port) => port.mode !== 'host')));
+  return allServices().filter(
+    (service) =>
+      service.networks.includes(network.id) || (network.ingress && service.ports.some((port) => port.mode !== 'host')),
+  );
 }

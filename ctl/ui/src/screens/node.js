@@ -37,9 +37,12 @@ export function nodeScreen(reference) {
       failure(sampleNode(node)),
       node.state === 'ready' && usageCharts(historyOf(node), node),
       h('div.columns', {}, card('Details', details(node)), card('Conditions', conditions(node))),
-      card('Tasks', tasks.length === 0
-        ? empty('No tasks on this node')
-        : pagedTable('tasks', tasks, (task) => task.id, [name, state, since, image, cpu, memory])),
+      card(
+        'Tasks',
+        tasks.length === 0
+          ? empty('No tasks on this node')
+          : pagedTable('tasks', tasks, (task) => task.id, [name, state, since, image, cpu, memory]),
+      ),
     ],
   };
 }
@@ -66,12 +69,17 @@ function conditions(node) {
   const isReady = node.state === 'ready';
   const pressure = (/** @type {string} */ resource) => {
     if (!isReady) return statusText({ tone: 'neutral', label: 'unknown' });
-    return statusText(node.shortOf.includes(resource) ? { tone: 'warning', label: 'under pressure' } : { tone: 'good', label: 'none' });
+    return statusText(
+      node.shortOf.includes(resource) ? { tone: 'warning', label: 'under pressure' } : { tone: 'good', label: 'none' },
+    );
   };
   const domain = isReady && domainOf(survival().data, node);
   return facts([
     ['State', statusText({ tone: isReady ? 'good' : 'bad', label: node.state })],
-    ['Availability', statusText({ tone: node.availability === 'active' ? 'good' : 'neutral', label: node.availability })],
+    [
+      'Availability',
+      statusText({ tone: node.availability === 'active' ? 'good' : 'neutral', label: node.availability }),
+    ],
     ['CPU pressure', pressure('processors')],
     ['Memory pressure', pressure('memory')],
     ['Disk pressure', pressure('disk')],

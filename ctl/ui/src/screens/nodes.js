@@ -19,8 +19,16 @@ const COLUMNS = [
   { title: 'Status', cell: (node) => badge(nodeStatus(node)) },
   { title: 'Role', cell: (node) => [node.role, node.managerStatus === 'leader' && h('div.detail', {}, 'leader')] },
   { title: 'Tasks', cell: (node) => number(tasksOf(node).length), style: 'number' },
-  { title: 'CPU', cell: (node) => [meter('CPU', loadOf(node).cpu), h('div.detail', {}, count(node.cpus, 'CPU'))], style: 'wide' },
-  { title: 'Memory', cell: (node) => [meter('Memory', loadOf(node).memory), h('div.detail', {}, bytes(node.memory))], style: 'wide' },
+  {
+    title: 'CPU',
+    cell: (node) => [meter('CPU', loadOf(node).cpu), h('div.detail', {}, count(node.cpus, 'CPU'))],
+    style: 'wide',
+  },
+  {
+    title: 'Memory',
+    cell: (node) => [meter('Memory', loadOf(node).memory), h('div.detail', {}, bytes(node.memory))],
+    style: 'wide',
+  },
   { title: 'Labels', cell: (node) => tags(node.labels), style: 'wide' },
   { title: 'Version', cell: (node) => node.version, style: 'wide muted nowrap' },
 ];
@@ -29,13 +37,25 @@ const COLUMNS = [
 export function nodesScreen() {
   const query = parameter('q');
   const found = allNodes().filter((node) =>
-    matches(query, [node.hostname, node.address, node.role, nodeStatus(node).label, node.version, ...pairs(node.labels)]));
+    matches(query, [
+      node.hostname,
+      node.address,
+      node.role,
+      nodeStatus(node).label,
+      node.version,
+      ...pairs(node.labels),
+    ]),
+  );
   const { shown, pager } = paged('nodes', found);
   return {
     title: 'Nodes',
     controls: filterInput('Filter nodes'),
     content: [
-      h('div.card', {}, found.length === 0 ? empty('No node matches the filter') : [table(shown, (node) => node.id, COLUMNS), pager]),
+      h(
+        'div.card',
+        {},
+        found.length === 0 ? empty('No node matches the filter') : [table(shown, (node) => node.id, COLUMNS), pager],
+      ),
       failure(sampleNodes(shown)),
     ],
   };

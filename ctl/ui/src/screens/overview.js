@@ -26,7 +26,12 @@ export function overviewScreen() {
   const analysis = survival();
   return {
     title: 'Overview',
-    content: [problems(), totals(analysis.data), nodes(analysis.data), card('If a host fails', whenLoaded(analysis, failures))],
+    content: [
+      problems(),
+      totals(analysis.data),
+      nodes(analysis.data),
+      card('If a host fails', whenLoaded(analysis, failures)),
+    ],
   };
 }
 
@@ -37,7 +42,11 @@ function problems() {
   }
   const { shown, pager } = paged('problems', all, PER_PAGE.problems);
   const tone = all[0]?.tone ?? 'warning';
-  return card('Problems', [shown.map((problem) => problemItem(problem, true)), pager], badge({ tone, label: number(all.length) }));
+  return card(
+    'Problems',
+    [shown.map((problem) => problemItem(problem, true)), pager],
+    badge({ tone, label: number(all.length) }),
+  );
 }
 
 /** @param {Survival | undefined} analysis */
@@ -46,16 +55,32 @@ function totals(analysis) {
   const managers = nodes.filter((node) => node.managerStatus !== '');
   const reachable = managers.filter((node) => ['leader', 'reachable'].includes(node.managerStatus));
   const longRunning = services.filter((service) => !isJob(service));
-  const sum = (/** @type {'running' | 'desired'} */ field) => longRunning.reduce((total, service) => total + service[field], 0);
+  const sum = (/** @type {'running' | 'desired'} */ field) =>
+    longRunning.reduce((total, service) => total + service[field], 0);
   const drained = nodes.filter((node) => node.availability === 'drain').length;
   const updating = services.filter(isUpdating).length;
   const spare = analysis && (analysis.ManagersExpendable ? `${analysis.ManagersExpendable} can fail` : 'none can fail');
   const complete = longRunning.filter((service) => service.running >= service.desired);
-  return h('div.totals', {},
-    total('Nodes ready', '/nodes', nodes.filter((node) => node.state === 'ready').length, nodes.length, drained > 0 && `${drained} drained`),
+  return h(
+    'div.totals',
+    {},
+    total(
+      'Nodes ready',
+      '/nodes',
+      nodes.filter((node) => node.state === 'ready').length,
+      nodes.length,
+      drained > 0 && `${drained} drained`,
+    ),
     total('Managers reachable', '/nodes?q=manager', reachable.length, managers.length, spare),
-    total('Services at full scale', '/services', complete.length, longRunning.length, updating > 0 && `${updating} updating`),
-    total('Tasks running', '/services', sum('running'), sum('desired'), false));
+    total(
+      'Services at full scale',
+      '/services',
+      complete.length,
+      longRunning.length,
+      updating > 0 && `${updating} updating`,
+    ),
+    total('Tasks running', '/services', sum('running'), sum('desired'), false),
+  );
 }
 
 /**
@@ -66,27 +91,45 @@ function totals(analysis) {
  * @param {Child} note
  */
 function total(label, href, actual, expected, note) {
-  return h('a.card.total', { href },
+  return h(
+    'a.card.total',
+    { href },
     h('span.muted', {}, label),
-    h('span', {},
+    h(
+      'span',
+      {},
       h('strong', { class: actual < expected && 'low' }, number(actual)),
-      h('span.muted', {}, ` of ${number(expected)}`, note && [', ', note])));
+      h('span.muted', {}, ` of ${number(expected)}`, note && [', ', note]),
+    ),
+  );
 }
 
 /** @param {Survival | undefined} analysis */
 function nodes(analysis) {
   const query = parameter('q');
-  const runs = (/** @type {SwarmNode} */ node) => tasksOf(node).map((task) => store.services.get(task.service)?.name ?? '');
+  const runs = (/** @type {SwarmNode} */ node) =>
+    tasksOf(node).map((task) => store.services.get(task.service)?.name ?? '');
   const needsAttention = (/** @type {SwarmNode} */ node) => Number(['bad', 'warning'].includes(nodeStatus(node).tone));
-  const found = allNodes().filter((node) => !query || matches(query, [node.hostname, node.role, ...pairs(node.labels), ...runs(node)]));
+  const found = allNodes().filter(
+    (node) => !query || matches(query, [node.hostname, node.role, ...pairs(node.labels), ...runs(node)]),
+  );
   // Nodes keep their place while they all fit on one page.
   if (found.length > PER_PAGE.nodes) found.sort((a, b) => needsAttention(b) - needsAttention(a));
   const { shown, pager } = paged('nodes', found, PER_PAGE.nodes);
   sampleNodes(shown);
-  return h('section', { 'aria-label': 'Nodes' },
+  return h(
+    'section',
+    { 'aria-label': 'Nodes' },
     h('div.section-title', {}, h('h2', {}, 'Nodes'), filterInput('Filter by node or service')),
-    shown.length === 0 ? empty('No node matches the filter') : h('div.node-grid', {}, shown.map((node) => nodeCard(node, analysis))),
-    pager);
+    shown.length === 0
+      ? empty('No node matches the filter')
+      : h(
+          'div.node-grid',
+          {},
+          shown.map((node) => nodeCard(node, analysis)),
+        ),
+    pager,
+  );
 }
 
 /**
@@ -94,22 +137,44 @@ function nodes(analysis) {
  * @param {Survival | undefined} analysis
  */
 function nodeCard(node, analysis) {
-  const [status, load, tasks, domain] = [nodeStatus(node), loadOf(node), inNameOrder(tasksOf(node)), domainOf(analysis, node)];
+  const [status, load, tasks, domain] = [
+    nodeStatus(node),
+    loadOf(node),
+    inNameOrder(tasksOf(node)),
+    domainOf(analysis, node),
+  ];
   const more = tasks.length - TASKS_PER_NODE;
-  return h('article.card.node', { key: node.id, 'aria-label': node.hostname, class: status.tone === 'bad' && 'failed' },
-    h('div.node-title', {},
+  return h(
+    'article.card.node',
+    { key: node.id, 'aria-label': node.hostname, class: status.tone === 'bad' && 'failed' },
+    h(
+      'div.node-title',
+      {},
       h('h3', {}, nodeLink(node.id)),
       h('span.muted', {}, node.managerStatus === 'leader' ? 'leader' : node.role),
-      badge(status)),
-    h('div.node-load', {},
-      h('span', {}, 'CPU'), meter('CPU', load.cpu),
-      h('span', {}, 'Memory'), meter('Memory', load.memory)),
-    h('div.chips', {},
+      badge(status),
+    ),
+    h(
+      'div.node-load',
+      {},
+      h('span', {}, 'CPU'),
+      meter('CPU', load.cpu),
+      h('span', {}, 'Memory'),
+      meter('Memory', load.memory),
+    ),
+    h(
+      'div.chips',
+      {},
       tasks.slice(0, TASKS_PER_NODE).map(taskChip),
-      more > 0 && h('a.chip', { href: url('nodes', node.id) }, `${number(more)} more`)),
-    h('div.node-footer', {},
+      more > 0 && h('a.chip', { href: url('nodes', node.id) }, `${number(more)} more`),
+    ),
+    h(
+      'div.node-footer',
+      {},
       h('span', {}, tasks.length === 0 ? 'No tasks' : count(tasks.length, 'task')),
-      domain && node.state === 'ready' && statusText(survivalStatus(domain))));
+      domain && node.state === 'ready' && statusText(survivalStatus(domain)),
+    ),
+  );
 }
 
 /** @param {Task} task */
@@ -117,9 +182,12 @@ function taskChip(task) {
   const { tone, label } = taskStatus(task);
   const service = store.services.get(task.service)?.name ?? task.service;
   const props = { key: task.id, class: tone, href: url('services', service), title: `${taskName(task)}: ${label}` };
-  return h('a.chip.status', props,
+  return h(
+    'a.chip.status',
+    props,
     h('span', {}, task.slot ? taskName(task) : service),
-    tone !== 'good' && h('span.muted', {}, label));
+    tone !== 'good' && h('span.muted', {}, label),
+  );
 }
 
 /**
@@ -133,15 +201,21 @@ function failures(analysis) {
   const safe = domains.filter((domain) => survivalStatus(domain).tone === 'good').length;
   const unknown = domains.length - needed.length - safe;
   const { shown, pager } = paged('hosts that cannot be lost', needed, PER_PAGE.hosts);
-  const summary = safe === domains.length
-    ? 'Any one host can fail without a lasting loss.'
-    : `${number(safe)} of ${count(domains.length, 'host')} can fail, one at a time, without a lasting loss.`;
+  const summary =
+    safe === domains.length
+      ? 'Any one host can fail without a lasting loss.'
+      : `${number(safe)} of ${count(domains.length, 'host')} can fail, one at a time, without a lasting loss.`;
   return [
     h('p.card-text', {}, summary, unknown > 0 && ` The analysis ran out of time for ${count(unknown, 'host')}.`),
-    needed.length > 0 && table(shown, (domain) => domain.Name, [
-      { title: 'Cannot be lost', cell: (domain) => domain.Hosts.map((host) => nodeLink(host.NodeID)), style: 'nowrap top' },
-      { title: 'Why', cell: consequenceList },
-    ]),
+    needed.length > 0 &&
+      table(shown, (domain) => domain.Name, [
+        {
+          title: 'Cannot be lost',
+          cell: (domain) => domain.Hosts.map((host) => nodeLink(host.NodeID)),
+          style: 'nowrap top',
+        },
+        { title: 'Why', cell: consequenceList },
+      ]),
     pager,
   ];
 }

@@ -18,18 +18,21 @@ import { allServices } from '../store.js';
  */
 export function secretsOrConfigsScreen(kind) {
   const noun = kind === 'secret' ? 'Secret' : 'Config';
-  const users = (/** @type {SecretOrConfig} */ object) => allServices().filter((service) => service[`${kind}s`].includes(object.id));
+  const users = (/** @type {SecretOrConfig} */ object) =>
+    allServices().filter((service) => service[`${kind}s`].includes(object.id));
   const list = (/** @type {SecretOrConfig[]} */ all) => {
     if (all.length === 0) return empty(`No ${kind}s yet`, `shoal ${kind} create NAME FILE`);
     const found = all
       .filter((object) => matches(parameter('q'), [object.name, ...pairs(object.labels)]))
       .sort((a, b) => compareText(a.name, b.name));
-    return found.length === 0 ? empty(`No ${kind} matches the filter`) : pagedTable(`${kind}s`, found, (object) => object.id, [
-      { title: noun, cell: (object) => h('strong', {}, object.name) },
-      { title: 'Used by', cell: (object) => serviceLinks(users(object)) },
-      { title: 'Labels', cell: (object) => tags(object.labels), style: 'wide' },
-      { title: 'Created', cell: (object) => relativeTime(object.createdAt), style: 'muted' },
-    ]);
+    return found.length === 0
+      ? empty(`No ${kind} matches the filter`)
+      : pagedTable(`${kind}s`, found, (object) => object.id, [
+          { title: noun, cell: (object) => h('strong', {}, object.name) },
+          { title: 'Used by', cell: (object) => serviceLinks(users(object)) },
+          { title: 'Labels', cell: (object) => tags(object.labels), style: 'wide' },
+          { title: 'Created', cell: (object) => relativeTime(object.createdAt), style: 'muted' },
+        ]);
   };
   return {
     title: `${noun}s`,

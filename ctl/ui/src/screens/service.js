@@ -43,22 +43,28 @@ export function serviceScreen(name, tab = '') {
   const service = allServices().find((service) => service.name === name || service.id === name);
   if (!service) return notFound('Service', name);
   const view = TABS.find(([path]) => path === tab)?.[2];
-  return view !== undefined && {
-    title: service.name,
-    parents: [
-      h('a', { href: '/services' }, 'Services'),
-      service.stack && h('a', { href: url('stacks', service.stack) }, service.stack),
-    ],
-    status: badge(serviceStatus(service)),
-    controls: serviceActions(service),
-    content: [
-      h('nav.tabs', { 'aria-label': 'Service' }, TABS.map(([path, label]) => {
-        const href = path ? url('services', service.name, path) : url('services', service.name);
-        return h('a', { href, 'aria-current': path === tab && 'page' }, label);
-      })),
-      view(service),
-    ],
-  };
+  return (
+    view !== undefined && {
+      title: service.name,
+      parents: [
+        h('a', { href: '/services' }, 'Services'),
+        service.stack && h('a', { href: url('stacks', service.stack) }, service.stack),
+      ],
+      status: badge(serviceStatus(service)),
+      controls: serviceActions(service),
+      content: [
+        h(
+          'nav.tabs',
+          { 'aria-label': 'Service' },
+          TABS.map(([path, label]) => {
+            const href = path ? url('services', service.name, path) : url('services', service.name);
+            return h('a', { href, 'aria-current': path === tab && 'page' }, label);
+          }),
+        ),
+        view(service),
+      ],
+    }
+  );
 }
 
 /**
@@ -86,12 +92,27 @@ function rollout(service) {
   if (isOver && Date.now() - (update.startedAt ?? 0) > UPDATE_SHOWN_MS) return false;
   const done = isOver ? desired : Math.min(update.done, desired);
   const tone = isUpdating(service) ? 'busy' : isOver ? 'good' : 'warning';
-  const progress = { role: 'progressbar', 'aria-label': 'Updated tasks', 'aria-valuenow': done, 'aria-valuemax': desired };
-  return card('Rollout',
-    h('div.rollout', {},
+  const progress = {
+    role: 'progressbar',
+    'aria-label': 'Updated tasks',
+    'aria-valuenow': done,
+    'aria-valuemax': desired,
+  };
+  return card(
+    'Rollout',
+    h(
+      'div.rollout',
+      {},
       h('div', progress, bar(desired > 0 ? done / desired : 1, tone)),
-      h('p', {}, sentence(update.message), update.startedAt && h('span.muted', {}, ' Started ', relativeTime(update.startedAt), '.'))),
-    !isOver && h('span', {}, `${number(done)} of ${count(desired, 'task')} updated`));
+      h(
+        'p',
+        {},
+        sentence(update.message),
+        update.startedAt && h('span.muted', {}, ' Started ', relativeTime(update.startedAt), '.'),
+      ),
+    ),
+    !isOver && h('span', {}, `${number(done)} of ${count(desired, 'task')} updated`),
+  );
 }
 
 /** @param {Service} service */
@@ -129,29 +150,44 @@ function tasks(service) {
     const endpoint = byTask.get(task.id);
     if (endpoint && endpoint.State !== 'active') return badge({ tone: 'neutral', label: endpoint.State });
     if (!endpoint?.Traffic) return none();
-    return h('div.replicas', { title: 'TCP connections that this task has accepted, and its share of them' },
+    return h(
+      'div.replicas',
+      { title: 'TCP connections that this task has accepted, and its share of them' },
       bar(total > 0 ? accepted(task) / total : 0, 'busy'),
-      h('span', {}, number(accepted(task))));
+      h('span', {}, number(accepted(task))),
+    );
   };
   const { name, state, since, node, image, cpu, memory } = TASK_COLUMNS;
-  const traffic = [{ title: 'Connections', cell: connections }, volume('Received', 'BytesReceived'), volume('Sent', 'BytesSent')];
+  const traffic = [
+    { title: 'Connections', cell: connections },
+    volume('Received', 'BytesReceived'),
+    volume('Sent', 'BytesSent'),
+  ];
   const hasSeveralImages = rows.some((task) => task.image !== rows[0]?.image);
   const columns = [name, state, node, hasSeveralImages ? image : since, cpu, memory, ...traffic];
   const summary = isJob(service)
     ? [`${number(service.running)} running`, service.nextRun !== null && [', next run ', relativeTime(service.nextRun)]]
     : `${number(service.running)} of ${number(service.desired)} running`;
-  return card('Tasks',
+  return card(
+    'Tasks',
     rows.length === 0 ? empty('No current tasks') : pagedTable('tasks', rows, (task) => task.id, columns),
-    h('span.muted', {}, summary));
+    h('span.muted', {}, summary),
+  );
 }
 
 /** @param {Service} service */
 function historyTab(service) {
   const { name, state, since, node, image, error } = TASK_COLUMNS;
-  return card('Task history', whenLoaded(taskHistory(service), (tasks) => {
-    const rows = [...tasks].sort((a, b) => b.createdAt - a.createdAt || a.slot - b.slot);
-    return rows.length === 0 ? empty('No tasks') : pagedTable('history', rows, (task) => task.id, [name, state, since, node, image, error]);
-  }), h('span.muted', {}, 'Newest first'));
+  return card(
+    'Task history',
+    whenLoaded(taskHistory(service), (tasks) => {
+      const rows = [...tasks].sort((a, b) => b.createdAt - a.createdAt || a.slot - b.slot);
+      return rows.length === 0
+        ? empty('No tasks')
+        : pagedTable('history', rows, (task) => task.id, [name, state, since, node, image, error]);
+    }),
+    h('span.muted', {}, 'Newest first'),
+  );
 }
 
 /** @param {Service} service */
@@ -159,20 +195,24 @@ function settingsTab(service) {
   /** @type {(ids: string[], all: () => Resource<{id: string, name: string}[]>) => Child} */
   const names = (ids, all) => tags(ids.map((id) => all().data?.find((object) => object.id === id)?.name ?? id));
   /** @param {{cpus: number, memory: number}} resources */
-  const amounts = ({ cpus, memory }) => [cpus > 0 && count(cpus, 'CPU'), memory > 0 && bytes(memory)].filter(Boolean).join(', ') || none();
-  return card('Settings', facts([
-    ['ID', h('code.plain', {}, service.id)],
-    ['Image', h('code.plain', {}, service.image)],
-    ['Mode', service.mode],
-    ['Published ports', tags(ports(service))],
-    ['Constraints', tags(service.constraints)],
-    ['Reservations', amounts(service.reservations)],
-    ['Limits', amounts(service.limits)],
-    ['Networks', names(service.networks, networks)],
-    ['Mounts', tags(service.mounts.map(({ type, source, target }) => `${source || type} → ${target}`))],
-    ['Secrets', names(service.secrets, () => secretsOrConfigs('secret'))],
-    ['Configs', names(service.configs, () => secretsOrConfigs('config'))],
-    ['Labels', tags(service.labels)],
-    ['Changed', relativeTime(service.updatedAt)],
-  ]));
+  const amounts = ({ cpus, memory }) =>
+    [cpus > 0 && count(cpus, 'CPU'), memory > 0 && bytes(memory)].filter(Boolean).join(', ') || none();
+  return card(
+    'Settings',
+    facts([
+      ['ID', h('code.plain', {}, service.id)],
+      ['Image', h('code.plain', {}, service.image)],
+      ['Mode', service.mode],
+      ['Published ports', tags(ports(service))],
+      ['Constraints', tags(service.constraints)],
+      ['Reservations', amounts(service.reservations)],
+      ['Limits', amounts(service.limits)],
+      ['Networks', names(service.networks, networks)],
+      ['Mounts', tags(service.mounts.map(({ type, source, target }) => `${source || type} → ${target}`))],
+      ['Secrets', names(service.secrets, () => secretsOrConfigs('secret'))],
+      ['Configs', names(service.configs, () => secretsOrConfigs('config'))],
+      ['Labels', tags(service.labels)],
+      ['Changed', relativeTime(service.updatedAt)],
+    ]),
+  );
 }

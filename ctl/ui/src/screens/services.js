@@ -21,7 +21,11 @@ const COLUMNS = [
   { title: 'Service', cell: (service) => h('strong', {}, serviceLink(service)) },
   { title: 'Status', cell: status },
   { title: 'Tasks', cell: replicas },
-  { title: 'Image', cell: (service) => h('code.plain', { title: service.image }, withoutDigest(service.image)), style: 'wide' },
+  {
+    title: 'Image',
+    cell: (service) => h('code.plain', { title: service.image }, withoutDigest(service.image)),
+    style: 'wide',
+  },
   { title: 'Ports', cell: (service) => (service.ports.length > 0 ? tags(ports(service)) : none()), style: 'wide' },
   { title: 'Changed', cell: (service) => relativeTime(service.updatedAt), style: 'wide muted' },
 ];
@@ -30,18 +34,38 @@ const COLUMNS = [
 export function servicesScreen() {
   const query = parameter('q');
   const found = allServices()
-    .filter((service) => matches(query, [service.name, service.image, service.mode, serviceStatus(service).label, ...pairs(service.labels)]))
+    .filter((service) =>
+      matches(query, [
+        service.name,
+        service.image,
+        service.mode,
+        serviceStatus(service).label,
+        ...pairs(service.labels),
+      ]),
+    )
     .sort((a, b) => Number(a.stack === '') - Number(b.stack === '') || compareText(a.stack, b.stack));
   const { shown, pager } = paged('services', found);
   const stacks = [...new Set(shown.map((service) => service.stack))].map((stack) => {
     const title = stack ? h('a', { href: url('stacks', stack) }, stack) : 'Not in a stack';
-    return h('section.card.services', { key: stack, 'aria-label': stack || 'Not in a stack' },
-      h('div.card-title', {},
+    return h(
+      'section.card.services',
+      { key: stack, 'aria-label': stack || 'Not in a stack' },
+      h(
+        'div.card-title',
+        {},
         h('h2', {}, stack && h('span.muted', {}, 'Stack '), title),
-        h('span.muted', {}, count(found.filter((service) => service.stack === stack).length, 'service'))),
-      table(shown.filter((service) => service.stack === stack), (service) => service.id, COLUMNS));
+        h('span.muted', {}, count(found.filter((service) => service.stack === stack).length, 'service')),
+      ),
+      table(
+        shown.filter((service) => service.stack === stack),
+        (service) => service.id,
+        COLUMNS,
+      ),
+    );
   });
-  const nothing = query ? empty('No service matches the filter') : empty('No services yet', 'shoal stack deploy -c stack.yml NAME');
+  const nothing = query
+    ? empty('No service matches the filter')
+    : empty('No services yet', 'shoal stack deploy -c stack.yml NAME');
   return {
     title: 'Services',
     controls: filterInput('Filter services'),
@@ -63,7 +87,14 @@ export function stackScreen(name) {
     status: badge({ tone: 'neutral', label: 'stack' }),
     content: [
       shown.length > 0 && card('Problems', [shown.map((problem) => problemItem(problem, true)), pager]),
-      card('Services', h('div.services', {}, pagedTable('services', services, (service) => service.id, COLUMNS))),
+      card(
+        'Services',
+        h(
+          'div.services',
+          {},
+          pagedTable('services', services, (service) => service.id, COLUMNS),
+        ),
+      ),
     ],
   };
 }
@@ -81,15 +112,29 @@ function status(service) {
 function replicas(service) {
   const { running, desired, nextRun } = service;
   if (isJob(service)) {
-    return h('span.muted', {}, nextRun === null ? `job, ${number(service.completed)} completed` : ['next run ', relativeTime(nextRun)]);
+    return h(
+      'span.muted',
+      {},
+      nextRun === null ? `job, ${number(service.completed)} completed` : ['next run ', relativeTime(nextRun)],
+    );
   }
-  return h('div.replicas', {},
+  return h(
+    'div.replicas',
+    {},
     bar(desired > 0 ? running / desired : 0, running < desired ? 'warning' : 'good'),
-    h('span', {}, `${number(running)}/${number(desired)}`, service.mode === 'global' && h('span.muted.wide', {}, ' global')));
+    h(
+      'span',
+      {},
+      `${number(running)}/${number(desired)}`,
+      service.mode === 'global' && h('span.muted.wide', {}, ' global'),
+    ),
+  );
 }
 
 /** @param {Service} service */
 export function ports(service) {
-  return service.ports.map(({ published, target, protocol, mode }) =>
-    `${published || 'any'}:${target}/${protocol}${mode === 'host' ? ' (host)' : ''}`);
+  return service.ports.map(
+    ({ published, target, protocol, mode }) =>
+      `${published || 'any'}:${target}/${protocol}${mode === 'host' ? ' (host)' : ''}`,
+  );
 }

@@ -27,7 +27,10 @@ export function volumesScreen() {
     content: [
       failure(cluster.error),
       clusterVolumes(cluster.data ?? []),
-      card('Volumes on nodes', whenLoaded(local, (response) => nodeVolumes(response.Nodes ?? []))),
+      card(
+        'Volumes on nodes',
+        whenLoaded(local, (response) => nodeVolumes(response.Nodes ?? [])),
+      ),
     ],
   };
 }
@@ -37,18 +40,29 @@ export function volumesScreen() {
  * @param {string[]} sources
  */
 function mountedBy(type, sources) {
-  return allServices().filter((service) => service.mounts.some((mount) => mount.type === type && sources.includes(mount.source)));
+  return allServices().filter((service) =>
+    service.mounts.some((mount) => mount.type === type && sources.includes(mount.source)),
+  );
 }
 
 /** @param {ClusterVolume[]} volumes */
 function clusterVolumes(volumes) {
   const found = volumes.filter((volume) => matches(parameter('q'), [volume.name, volume.driver, volume.group]));
-  return found.length > 0 && card('Cluster volumes', pagedTable('cluster volumes', found, (volume) => volume.name, [
-    { title: 'Volume', cell: (volume) => h('strong', {}, volume.name) },
-    { title: 'Driver', cell: (volume) => volume.driver, style: 'wide' },
-    { title: 'Availability', cell: (volume) => volume.availability },
-    { title: 'Used by', cell: (volume) => serviceLinks(mountedBy('cluster', [volume.name, `group:${volume.group}`])) },
-  ]));
+  return (
+    found.length > 0 &&
+    card(
+      'Cluster volumes',
+      pagedTable('cluster volumes', found, (volume) => volume.name, [
+        { title: 'Volume', cell: (volume) => h('strong', {}, volume.name) },
+        { title: 'Driver', cell: (volume) => volume.driver, style: 'wide' },
+        { title: 'Availability', cell: (volume) => volume.availability },
+        {
+          title: 'Used by',
+          cell: (volume) => serviceLinks(mountedBy('cluster', [volume.name, `group:${volume.group}`])),
+        },
+      ]),
+    )
+  );
 }
 
 /**
@@ -66,12 +80,14 @@ function nodeVolumes(nodes) {
   const nothing = query ? empty('No volume matches the filter') : empty('No volumes yet', 'shoal volume create NAME');
   return [
     silent && h('p.notice.warning', {}, `The list is incomplete for ${silent.Hostname}${alsoSilent}: ${silent.Error}`),
-    found.length === 0 ? nothing : pagedTable('volumes', found, (volume) => `${volume.node.NodeID} ${volume.Name}`, [
-      { title: 'Volume', cell: (volume) => h('strong', {}, volume.Name) },
-      { title: 'Node', cell: (volume) => nodeLink(volume.node.NodeID) },
-      { title: 'Driver', cell: (volume) => volume.Driver, style: 'wide' },
-      { title: 'Used by', cell: (volume) => serviceLinks(mountedBy('volume', [volume.Name])) },
-      { title: 'Containers', cell: (volume) => tags(volume.Containers ?? []), style: 'wide' },
-    ]),
+    found.length === 0
+      ? nothing
+      : pagedTable('volumes', found, (volume) => `${volume.node.NodeID} ${volume.Name}`, [
+          { title: 'Volume', cell: (volume) => h('strong', {}, volume.Name) },
+          { title: 'Node', cell: (volume) => nodeLink(volume.node.NodeID) },
+          { title: 'Driver', cell: (volume) => volume.Driver, style: 'wide' },
+          { title: 'Used by', cell: (volume) => serviceLinks(mountedBy('volume', [volume.Name])) },
+          { title: 'Containers', cell: (volume) => tags(volume.Containers ?? []), style: 'wide' },
+        ]),
   ];
 }
