@@ -90,7 +90,7 @@ impl ContainerBackend for Fake {
     async fn create_exec(&self, id: &str, request: ExecCreateRequest) -> Result<String, ApiError> {
         let mut state = self.record_and_lock(format!("create_exec({id}, {:?}, tty: {})", request.cmd, request.tty));
         container(id)?;
-        let id = format!("exec{:0>60}", state.next_number());
+        let id = format!("e{:0>63}", state.next_number());
         let inspect = ExecInspect {
             id: id.clone(),
             container_id: CONTAINER_ID.into(),
