@@ -43,17 +43,8 @@ const received = new Map();
 let browser, dashboard, page, faults;
 
 function createService(name, options, image, ...command) {
-  return sandbox.shoal(
-    'service',
-    'create',
-    '--detach',
-    '--init',
-    '--name',
-    name,
-    ...options,
-    `${REGISTRY}/${image}`,
-    ...command,
-  );
+  const flags = ['--detach', '--init', `--name=${name}`, ...options];
+  return sandbox.shoal('service', 'create', ...flags, `${REGISTRY}/${image}`, ...command);
 }
 
 async function createSwarm() {
@@ -204,6 +195,17 @@ describe('the dashboard', () => {
     await confirm('Activate');
     await sees(region(page, 'Tasks').getByRole('row', { name: 'agent.host3' }), 'running');
     assert.equal(await availability('host3'), 'active');
+  });
+
+  it('reports tasks that keep failing, and a paused update', async () => {
+    await open('/', 'Overview');
+    await createService('flaky', ['--restart-delay=100ms', '--restart-max-attempts=3'], 'busybox:1', 'false');
+    await sees(region(page, 'Problems'), 'The tasks of flaky keep failing');
+    await sees(region(page, 'Problems'), 'non-zero exit (1)');
+    await sandbox.shoal('service', 'update', '--detach', '--args=missing-program', 'flaky');
+    await sees(region(page, 'Problems'), 'The update of flaky is paused');
+    await sandbox.shoal('service', 'rm', 'flaky');
+    await page.getByText('flaky').first().waitFor({ state: 'detached' });
   });
 
   it('explains a pending task', async () => {

@@ -60,33 +60,14 @@ export class Sandbox {
 
   async joinWorker(host) {
     const token = await this.shoal('swarm', 'join-token', '--quiet', 'worker');
-    const address = `10.98.0.${host.at(-1)}`;
-    await this.control(
-      'exec',
-      host,
-      shoal,
-      'swarm',
-      'join',
-      '--advertise-addr',
-      address,
-      '--token',
-      token,
-      '10.98.0.1:2377',
-    );
+    const flags = [`--advertise-addr=10.98.0.${host.at(-1)}`, `--token=${token}`];
+    await this.control('exec', host, shoal, 'swarm', 'join', ...flags, '10.98.0.1:2377');
   }
 
   /** Pushes busybox to the registry under another name. */
   pushImage(name, tag) {
-    return this.control(
-      'exec',
-      'host1',
-      'bash',
-      join(root, 'deploy/demo/image.sh'),
-      findProgram('busybox'),
-      REGISTRY,
-      name,
-      tag,
-    );
+    const push = ['bash', join(root, 'deploy/demo/image.sh'), findProgram('busybox'), REGISTRY, name, tag];
+    return this.control('exec', 'host1', ...push);
   }
 
   /** Starts a command in a host's network namespace; see `start`. */
