@@ -15,6 +15,8 @@ const [WORKERS, SERVICES, REPLICAS] = [1000, 100, 100];
 const ROUNDS = 5;
 /** Traffic is counted for this long, in milliseconds, from the start of a change. */
 const WINDOW = 5000;
+/** The overview starts a failure analysis, which can outlast the page by this long and would slow the next round. */
+const ANALYSIS = 8000;
 
 const [workersProgram, ...extra] = process.argv.slice(2);
 assert.ok(workersProgram && extra.length === 0, 'usage: node scale.bench.js TEST_BINARY');
@@ -147,6 +149,7 @@ async function measureOpening() {
       await rounds(async () => {
         const { took, close } = await openDashboard(delay);
         await close();
+        await setTimeout(ANALYSIS);
         return took;
       }),
     );
@@ -205,6 +208,7 @@ async function measureTraffic() {
 try {
   const workers = await createSwarm();
   console.log(`| Figure | Unit | Median of ${ROUNDS} | Worst |\n|---|---|---|---|`);
+  workers.child.stdin.write('\n');
   await measureOpening();
   await measureChanges();
   await measureTraffic();

@@ -1,7 +1,8 @@
 //! Joins fake workers to the swarm of a real `shoald`, for `tests/bench/run.sh dashboard`.
 //!
 //! The benchmark passes the manager's address, the root CA, the join token and the number of workers in the
-//! environment. The workers stay until standard input ends, so they cannot outlive it.
+//! environment. It writes a line to standard input when it starts to measure. The workers stay until the input ends, so
+//! they cannot outlive it.
 
 use std::sync::Arc;
 use std::{env, io};
@@ -29,8 +30,11 @@ async fn joins_fake_workers_until_input_ends() {
     fleet.set_target_state(TaskState::Running);
     println!("{size} workers have joined");
 
-    tokio::task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink())).await.unwrap().unwrap();
-    assert_eq!(fleet.totals().sessions, size, "a worker lost its session, which distorts the measurements");
+    let read_line = async || tokio::task::spawn_blocking(|| io::stdin().read_line(&mut String::new())).await.unwrap();
+    read_line().await.unwrap();
+    let sessions = fleet.totals().sessions;
+    read_line().await.unwrap();
+    assert_eq!(fleet.totals().sessions, sessions, "a worker lost its session during the measurements");
 }
 
 /// Describes a machine with 4, 8 or 16 CPUs and 4 GiB of memory for each.
