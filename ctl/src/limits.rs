@@ -147,5 +147,6 @@ pub(crate) const UI_LOG_LINES: usize = 2000;
 pub(crate) const UI_LOG_LINES_PER_TASK_MAX: usize = 200;
 /// How long a result of `survive` is reused while no node, service or task changes. It also depends on image copies.
 pub(crate) const UI_SURVIVE_AGE_MAX: Duration = Duration::from_secs(15);
-/// How long it is reused despite changes, as a multiple of its duration, so that it takes a fifth of the time at most.
-pub(crate) const UI_SURVIVE_REST_FACTOR: u32 = 4;
+/// How long it is reused despite changes, as a multiple of its duration. With 1,000 nodes it occupies one of the
+/// leader's two dry runs for 8 seconds.
+pub(crate) const UI_SURVIVE_REST_FACTOR: u32 = 20;
