@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::thread::park_timeout;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use shoal_cluster_tests::{Client, Engine, Swarm, in_netns};
 
@@ -26,7 +26,7 @@ const IDLE_WITH: Row = Row { name: "idle CPU, 1,000 tasks, with --metrics-addr",
 const TASKS: usize = 1000;
 const SCRAPES: u32 = 20;
 /// Lets the daemon's and the CPU's caches go cold, as they do between real scrapes.
-const SCRAPE_PAUSE: Duration = Duration::from_secs(1);
+const SCRAPE_PAUSE: Duration = Duration::from_millis(1500);
 const PORT: u16 = 9323;
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
@@ -50,20 +50,27 @@ fn metrics(engine: Engine) -> Vec<(Row, f64)> {
         swarm.hosts[0].restart_with_all(flag);
         swarm.wait_ready(1);
         wait_containers(&swarm.hosts[0], TASKS);
-        milliseconds(&swarm, || park_timeout(IDLE_TIME)) / IDLE_TIME.as_secs_f64()
+        let (cpu, elapsed) = cpu_during(&swarm, || park_timeout(IDLE_TIME));
+        cpu / elapsed.as_secs_f64()
     };
     let (without, with) = (idle(None), idle(Some(format!("--metrics-addr=0.0.0.0:{PORT}"))));
 
+    // The daemon's periodic work comes in bursts, so it is subtracted at its mean rate.
+    let above_idle = |work: &mut dyn FnMut()| {
+        let (cpu, elapsed) = cpu_during(&swarm, work);
+        cpu - with * elapsed.as_secs_f64()
+    };
     let mut bytes = 0;
-    let first = milliseconds(&swarm, || bytes = scrape(&swarm));
-    let mut total = 0.0;
-    for _ in 0..SCRAPES {
-        park_timeout(SCRAPE_PAUSE);
-        total += milliseconds(&swarm, || bytes = scrape(&swarm));
-    }
+    let first = above_idle(&mut || bytes = scrape(&swarm));
+    let total = above_idle(&mut || {
+        for _ in 0..SCRAPES {
+            park_timeout(SCRAPE_PAUSE);
+            scrape(&swarm);
+        }
+    });
     let mean = total / f64::from(SCRAPES);
     let containers = swarm.cli_ok("ps -q");
-    let stats = milliseconds(&swarm, || containers.lines().for_each(|container| request_stats(&swarm, container)));
+    let stats = above_idle(&mut || containers.lines().for_each(|container| request_stats(&swarm, container)));
     vec![
         (FIRST, first),
         (SCRAPE, mean),
@@ -88,15 +95,15 @@ fn get(mut connection: impl Read + Write, path: &str) -> std::io::Result<String>
     connection.read_to_string(&mut response).map(|_| response)
 }
 
-/// Returns the CPU time that the daemon and the keeper use while `work` runs.
-fn milliseconds(swarm: &Swarm, work: impl FnOnce()) -> f64 {
+/// Returns the milliseconds of CPU time that the daemon and the keeper use while `work` runs, and how long it runs.
+fn cpu_during(swarm: &Swarm, work: impl FnOnce()) -> (f64, Duration) {
     interrupt::check();
     settle(swarm);
     let pids = engine_processes(Engine::Shoal, swarm);
     let total = || pids.iter().map(|pid| cpu_seconds(pid)).sum::<f64>();
-    let before = total();
+    let (before, started) = (total(), Instant::now());
     work();
-    (total() - before) * 1000.0
+    ((total() - before) * 1000.0, started.elapsed())
 }
 
 /// Scrapes from another host, checks that no task is missing, and returns the size of the response.
