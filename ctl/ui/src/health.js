@@ -62,6 +62,7 @@ export function isUpdating(service) {
  */
 export function serviceStatus(service) {
   if (service.update?.state.endsWith('paused')) return { tone: 'warning', label: 'update paused' };
+  if (isUpdating(service) && isShort(service)) return { tone: 'warning', label: 'update waiting' };
   if (isUpdating(service))
     return { tone: 'busy', label: service.update?.state === 'updating' ? 'updating' : 'rolling back' };
   if (recentFailures(service).length >= FAILING.tasks) return { tone: 'bad', label: 'failing' };

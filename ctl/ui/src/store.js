@@ -133,6 +133,14 @@ export function taskName(task) {
 }
 
 /**
+ * Converts the daemon's name for a task, which has the node's ID in a global service, to that of `taskName`.
+ * @param {string} name
+ */
+export function readableTaskName(name) {
+  return name.replace(/[^.]+$/, hostname);
+}
+
+/**
  * Returns the tasks by name, and newest first within a slot.
  * @param {Task[]} tasks
  */

@@ -5,6 +5,7 @@
 
 import { h } from '../dom.js';
 import { count, duration, number, sentence } from '../format.js';
+import { readableTaskName } from '../store.js';
 import { none, statusText } from './elements.js';
 import { taskExplanation } from './problems.js';
 import { paged, table } from './table.js';
@@ -50,7 +51,7 @@ function servicePlan(service) {
     ),
     shown.length > 0 &&
       table(shown, (task) => task.Name, [
-        { title: 'Task', cell: (task) => task.Name },
+        { title: 'Task', cell: (task) => readableTaskName(task.Name) },
         { title: 'Change', cell: (task) => statusText({ tone: changeTone(task.Change), label: task.Change }) },
         { title: 'From', cell: (task) => task.From?.Hostname || none() },
         { title: 'To', cell: (task) => task.To?.Hostname || none() },

@@ -8,6 +8,7 @@ import { h } from '../dom.js';
 import { count, sentence } from '../format.js';
 import { explanation } from '../queries.js';
 import { url } from '../router.js';
+import { readableTaskName } from '../store.js';
 import { nodeLink, none } from './elements.js';
 import { icon } from './icons.js';
 import { paged, table } from './table.js';
@@ -54,7 +55,8 @@ export function causeAndFix(cause, fix) {
  * @param {boolean} withNodes Whether to list why each node was refused.
  */
 export function taskExplanation(task, withNodes) {
-  const subject = task.Alike ? `${task.Name} and ${count(task.Alike, 'other task')} are` : `${task.Name} is`;
+  const name = readableTaskName(task.Name);
+  const subject = task.Alike ? `${name} and ${count(task.Alike, 'other task')} are` : `${name} is`;
   return h(
     'div.explanation',
     { key: task.TaskID },

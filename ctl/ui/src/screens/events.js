@@ -11,7 +11,7 @@ import { clock, date, matches, withoutDigest } from '../format.js';
 import { redrawNow } from '../redraw.js';
 import { keep } from '../resource.js';
 import { parameter, url } from '../router.js';
-import { hostname, store } from '../store.js';
+import { hostname, readableTaskName, store } from '../store.js';
 
 /** @type {Map<string, import('../health.js').Tone>} */
 const TONES = new Map([
@@ -86,13 +86,7 @@ function subject({ type, id, name, attributes }) {
   const service = store.services.get(type === 'task' ? (attributes['service.id'] ?? '') : id);
   if (type === 'service' && service) return serviceLink(service);
   if (type !== 'task') return name || id.slice(0, 12);
-  // A task's name ends with its ID, and a global task's has its node's ID.
-  const node = attributes['node.id'];
-  const short = name
-    .split('.')
-    .filter((part) => part !== id)
-    .map((part) => (part === node ? hostname(node) : part))
-    .join('.');
+  const short = readableTaskName(name.replace(`.${id}`, ''));
   return service ? h('a', { href: url('services', service.name, 'history'), title: name }, short) : short;
 }
 

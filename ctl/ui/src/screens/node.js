@@ -26,6 +26,7 @@ export function nodeScreen(reference) {
   const node = store.nodes.get(reference) ?? allNodes().find((node) => node.hostname === reference);
   if (!node) return notFound('Node', reference);
   const tasks = inNameOrder(tasksOf(node));
+  const domain = node.state === 'ready' && domainOf(survival().data, node);
   const { name, state, since, image, cpu, memory } = TASK_COLUMNS;
   return {
     title: node.hostname || node.id,
@@ -37,6 +38,8 @@ export function nodeScreen(reference) {
       failure(sampleNode(node)),
       node.state === 'ready' && usageCharts(historyOf(node), node),
       h('div.columns', {}, card('Details', details(node)), card('Conditions', conditions(node))),
+      domain &&
+        card('If it fails', h('div.card-text', {}, consequenceList(domain)), statusText(survivalStatus(domain))),
       card(
         'Tasks',
         tasks.length === 0
@@ -73,7 +76,6 @@ function conditions(node) {
       node.shortOf.includes(resource) ? { tone: 'warning', label: 'under pressure' } : { tone: 'good', label: 'none' },
     );
   };
-  const domain = isReady && domainOf(survival().data, node);
   return facts([
     ['State', statusText({ tone: isReady ? 'good' : 'bad', label: node.state })],
     [
@@ -84,6 +86,5 @@ function conditions(node) {
     ['Memory pressure', pressure('memory')],
     ['Disk pressure', pressure('disk')],
     ['Disk in use', meter('Disk', loadOf(node).disk)],
-    domain ? ['If it fails', [statusText(survivalStatus(domain)), consequenceList(domain)]] : false,
   ]);
 }

@@ -121,8 +121,12 @@ function whyNotRunning(service) {
   const hasNoNode = service.mode === 'global' && service.desired === 0;
   if (!isWaiting && !hasNoNode && serviceProblems(service).length === 0) return false;
   const { data, error } = explanation(service);
+  // The rollout's card has the state of the update.
+  const notes = (data?.Notes ?? []).filter(
+    (note) => !service.update?.message || !note.startsWith(service.update.message),
+  );
   const content = [
-    ...(data?.Notes ?? []).map((note) => h('p.card-text', {}, sentence(note))),
+    ...notes.map((note) => h('p.card-text', {}, sentence(note))),
     ...(data?.Tasks ?? []).map((task) => taskExplanation(task, true)),
     filterResults(service.name, data?.Nodes ?? []),
     Boolean(data?.LeftOut) && h('p.card-text.muted', {}, `${count(data?.LeftOut ?? 0, 'more reason')} not shown.`),
