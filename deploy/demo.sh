@@ -31,7 +31,7 @@ if [ ${#missing[@]} -gt 0 ]; then
 fi
 
 if [ -z "$bin" ]; then
-    say "building (the first time it takes about ten minutes on two processors)"
+    say "building (the first time it takes about 15 minutes on two processors)"
     cargo build --release --locked --bin shoald --bin shoal --bin shoal-runtime
     bin=$PWD/target/release
 fi
