@@ -1,8 +1,8 @@
 //! The Prometheus endpoint of `--metrics-addr`.
 //!
 //! Everything is read when a scrape arrives. Between scrapes, only `history` does any work, and only on managers. This
-//! module reads the daemon's state, `server` speaks HTTP, and the others convert what was read to series. A source that
-//! does not answer in time is left out, so a node without a quorum still serves its own series.
+//! module reads the daemon's state, `server` speaks HTTP, and the others convert that state to series. A source that
+//! does not respond in time is omitted, so a node without a quorum still serves its own series.
 
 mod containers;
 mod family;

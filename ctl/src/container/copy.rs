@@ -62,7 +62,7 @@ pub(crate) struct Transfer<'a> {
 }
 
 impl<'a> Transfer<'a> {
-    /// `placeholder` is the command's word for what precedes the colon.
+    /// `placeholder` names the part before the colon in errors, such as `CONTAINER`.
     pub(crate) fn parse(source: &'a str, destination: &'a str, placeholder: &str) -> Result<Self, Error> {
         let invalid = |message| {
             Err(Error::usage(message, format!("write one side as {placeholder}:PATH and the other as a local path")))

@@ -2,7 +2,7 @@
 
 use super::human;
 
-/// Stands for a figure that is not known.
+/// Printed in place of an unknown value.
 pub(crate) const UNKNOWN: &str = "--";
 
 /// Formats a share as `12.50%`. A share of nothing is zero.

@@ -1,7 +1,7 @@
-// Loads what the stream of changes does not carry.
+// Fetches and caches data that is not in the stream of changes, such as explanations and usage.
 //
-// A screen asks for what it needs each time it is drawn, and the page is drawn at least once a second. Whatever the
-// last drawing did not ask for is cancelled and forgotten.
+// A screen requests its data each time it is drawn, which happens at least once a second. An entry that the last draw
+// did not request is cancelled and removed from the cache.
 
 import { errorText, get } from './api.js';
 import { redraw } from './redraw.js';

@@ -98,7 +98,7 @@ impl Relay {
             )))
         });
         result.map_err(|error| match name {
-            // The name is also the task's, and `docker inspect` goes on to tasks only after a 404.
+            // The name is also the task's, and `docker inspect` falls back to tasks only after a 404.
             Some(name) => ApiError::not_found(format!("No such container: {name}: {error}")),
             None => error,
         })
