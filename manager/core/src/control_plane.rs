@@ -20,9 +20,7 @@ use crate::raft::{Committed, Effect, RaftNode, RestoredNode, Role};
 use crate::random::Random;
 use crate::reconcile::membership::{MemberHealth, MembersView};
 use crate::store::{History, StoreSnapshot, Tables};
-use crate::{
-    Change, ChangeSet, Difference, Input, Leadership, Member, Output, PlaneConfig, RestoreError, Restored, SessionView,
-};
+use crate::{ChangeSet, Input, Leadership, Member, Output, PlaneConfig, RestoreError, Restored, SessionView};
 
 /// The complete decision logic of one manager.
 #[derive(Debug)]
@@ -362,16 +360,5 @@ impl ControlPlane {
 
 /// Returns a change set that creates every object.
 fn resynced(tables: &Tables) -> ChangeSet {
-    fn created<T>(object: &std::sync::Arc<T>) -> Difference<T> {
-        Difference { before: None, after: Some(object.clone()) }
-    }
-    let changes = tables.cluster().map(|it| Change::Cluster(created(it))).into_iter();
-    let changes = changes.chain(tables.networks().map(|it| Change::Network(created(it))));
-    let changes = changes.chain(tables.nodes().map(|it| Change::Node(created(it))));
-    let changes = changes.chain(tables.secrets_and_configs().map(|it| Change::SecretOrConfig(created(it))));
-    let changes = changes.chain(tables.volumes().map(|it| Change::Volume(created(it))));
-    let changes = changes.chain(tables.services().map(|it| Change::Service(created(it))));
-    let changes = changes.chain(tables.tasks().map(|it| Change::Task(created(it))));
-    let changes = changes.chain(tables.moves().map(|it| Change::Move(created(it))));
-    ChangeSet { index: tables.index(), resynced: true, changes: changes.collect() }
+    ChangeSet { index: tables.index(), resynced: true, changes: tables.creations() }
 }

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use shoal_proto::model::{Node, NodeId, Service, ServiceId, Task, TaskState, VolumeId};
 
 use crate::limits::SWEEP_WORK;
-use crate::output::{Change, Difference};
 use crate::reconcile::predicates::exited_on_its_own;
 use crate::reconcile::scheduler::is_rebalance_enabled;
-use crate::store::{Slot, SlotKey, Tables};
+use crate::store::{Change, Difference, Slot, SlotKey, Tables};
 
 /// The objects and reconcilers that may have work to do.
 #[derive(Debug, Default)]

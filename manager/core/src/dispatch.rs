@@ -20,8 +20,8 @@ use shoal_proto::model::{
     NetworkId, Node, NodeId, NodeState, Revision, SecretOrConfigId, Service, ServiceId, Task, Timestamp, Volume,
 };
 
-use crate::output::{Change, CloseReason, Difference};
-use crate::store::Tables;
+use crate::output::CloseReason;
+use crate::store::{Change, Difference, Tables};
 use crate::{Output, SessionId};
 use assignments::{is_backend, is_starting};
 use discovery::{Discovery, DiscoveryChanges};

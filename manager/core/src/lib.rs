@@ -46,8 +46,9 @@ pub use control_plane::ControlPlane;
 pub use dispatch::SessionView;
 pub use input::{Input, NewSwarm, RequestId, SessionId, SnapshotOutcome};
 pub use output::{
-    Answer, Change, ChangeSet, CloseReason, Difference, DriverRequest, Leadership, LogEntry, Member, ObjectKey, Output,
-    Persist, Snapshot, SnapshotRecord,
+    Answer, ChangeSet, CloseReason, DriverRequest, Leadership, LogEntry, Member, Output, Persist, Snapshot,
+    SnapshotRecord,
 };
 pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup};
+pub use store::{Change, Difference, ObjectKey};
 pub use versions::{check_request_version, needs_version_check, version_skew};

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::codec::CodecError;
 use shoal_proto::model::{
-    AssignmentDiff, Cluster, ClusterId, ControlError, ControlReply, ImagePlan, Move, MoveId, Network, NetworkId, Node,
-    NodeId, Role, SecretOrConfig, SecretOrConfigId, Service, ServiceId, Task, TaskId, Volume, VolumeId,
+    AssignmentDiff, ClusterId, ControlError, ControlReply, ImagePlan, NodeId, Role, SecretOrConfig, SecretOrConfigId,
+    Service, Task,
 };
 
-use crate::store::StoreSnapshot;
+use crate::store::{Change, StoreSnapshot};
 use crate::{RequestId, SessionId};
 
 /// One action for the shell.
@@ -211,42 +211,4 @@ pub struct ChangeSet {
     /// been removed.
     pub resynced: bool,
     pub changes: Vec<Change>,
-}
-
-/// One object's change.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Change {
-    Cluster(Difference<Cluster>),
-    Node(Difference<Node>),
-    Service(Difference<Service>),
-    Network(Difference<Network>),
-    /// A secret or a config.
-    SecretOrConfig(Difference<SecretOrConfig>),
-    /// A cluster volume.
-    Volume(Difference<Volume>),
-    Task(Difference<Task>),
-    Move(Difference<Move>),
-}
-
-/// An object before and after a change. At least one of the two is set.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Difference<T> {
-    /// `None` if the object was created.
-    pub before: Option<Arc<T>>,
-    /// `None` if the object was removed.
-    pub after: Option<Arc<T>>,
-}
-
-/// Identifies an object of any kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ObjectKey {
-    Cluster,
-    Node(NodeId),
-    Network(NetworkId),
-    Service(ServiceId),
-    Task(TaskId),
-    #[serde(rename = "Payload")]
-    SecretOrConfig(SecretOrConfigId),
-    Volume(VolumeId),
-    Move(MoveId),
 }

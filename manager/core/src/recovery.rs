@@ -123,7 +123,7 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
             departure: None,
             ..node.status.clone()
         };
-        pending_state.put_node(Node { status, ..node });
+        pending_state.put(Node { status, ..node });
     }
     let mut own = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);
     own.description = restore_node.description.clone();
@@ -139,7 +139,7 @@ fn abandon_moves(pending_state: &mut PendingState) {
     let in_progress = pending_state.tables().moves().filter(|object| !object.phase.is_outcome());
     for object in in_progress.map(|object| Move::clone(object)).collect::<Vec<_>>() {
         let error = "the swarm was recovered during the move; both nodes keep what they have".to_owned();
-        pending_state.put_move(Move { phase: MovePhase::Abandoned, error, ..object });
+        pending_state.put(Move { phase: MovePhase::Abandoned, error, ..object });
     }
 }
 
@@ -158,11 +158,11 @@ fn become_sole_manager(
     for mut node in managers {
         node.manager = None;
         node.spec.role = Role::Worker;
-        pending_state.put_node(node);
+        pending_state.put(node);
     }
     own.spec.role = Role::Manager;
     own.manager = Some(ManagerStatus { raft_id: recovery_node.raft_id, address: recovery_node.address.clone() });
-    pending_state.put_node(own);
+    pending_state.put(own);
     abandon_moves(&mut pending_state);
     pending_state.prepare();
     let mut tables = pending_state.tables().clone();

@@ -2,12 +2,15 @@
 //!
 //! It owns the objects, their indexes, and how a command changes them. Applying the same log produces the same state on
 //! every manager. The leader's [`PendingState`] runs ahead of it. Other modules decide what should be stored.
+//!
+//! `kinds` lists the kinds of objects, and says how to add one.
 
 mod change;
 mod command;
 mod cow_map;
 mod history;
 mod index;
+mod kinds;
 mod moves;
 mod networks;
 mod node_usage;
@@ -22,9 +25,11 @@ mod tables;
 mod task_snapshot;
 mod volumes;
 
+pub use change::{Change, Difference};
 pub use command::{Command, TaskPatch, TaskRecord, Write};
 pub use history::History;
 pub use index::Addresses;
+pub use kinds::{Object, ObjectId, ObjectKey};
 pub(crate) use node_usage::is_bridged;
 pub use node_usage::{NodeLoad, is_active, occupies};
 pub use pending_state::{PendingState, PreparedCommand};

@@ -8,6 +8,7 @@
 //!   join the managers or be promoted.
 //! - The scheduler does not place a task on an older node, and the dispatcher does not send it newer assignments.
 
+mod fields;
 pub(crate) mod required;
 
 use shoal_proto::format::FormatVersion;

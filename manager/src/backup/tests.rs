@@ -12,7 +12,7 @@ const KEY: &str = "-----BEGIN PRIVATE KEY----- of the root";
 
 fn snapshot() -> StoreSnapshot {
     let mut pending_state = PendingState::new(Tables::default(), 7, NOW);
-    pending_state.put_cluster(Cluster {
+    pending_state.put(Cluster {
         id: ClusterId::from_random(3),
         meta: Meta::default(),
         spec: ClusterSpec::default(),
@@ -103,7 +103,7 @@ fn objects_are_counted() {
         kind: SecretOrConfigKind::Secret,
         spec: SecretOrConfigSpec::default(),
     };
-    pending_state.put_secret_or_config(secret);
+    pending_state.put(secret);
     pending_state.prepare();
     let file = write(&StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new()), NOW, None).unwrap();
     assert_eq!(read(&file, None).unwrap().counts().secrets, 1);

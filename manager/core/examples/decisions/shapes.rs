@@ -70,7 +70,7 @@ impl Shape {
     /// Builds the store, with all nodes ready.
     pub(crate) fn tables(&self) -> Tables {
         let mut pending_state = PendingState::new(Tables::default(), 10, NOW);
-        pending_state.put_cluster(cluster());
+        pending_state.put(cluster());
         self.fill(&mut pending_state);
         pending_state.tables().clone()
     }
@@ -80,25 +80,18 @@ impl Shape {
         if self.needs_plugin && pending_state.tables().network_named(PLUGIN).is_none() {
             let spec = NetworkSpec { name: PLUGIN.to_owned(), driver: NetworkDriver::Bridge, ..NetworkSpec::default() };
             let (meta, subnet, extra_subnets, vni) = Default::default();
-            pending_state.put_network(Network {
-                id: NetworkId::from_random(4),
-                meta,
-                spec,
-                subnet,
-                extra_subnets,
-                vni,
-            });
+            pending_state.put(Network { id: NetworkId::from_random(4), meta, spec, subnet, extra_subnets, vni });
         }
         for number in 0..self.nodes {
-            pending_state.put_node(node(number));
+            pending_state.put(node(number));
         }
         for number in 0..self.services {
             let service = self.service(number);
             let id = service.id;
-            pending_state.put_service(service);
+            pending_state.put(service);
             for slot in 1..=self.replicas {
                 let task = self.task(pending_state.tables(), id, number * self.replicas + slot);
-                pending_state.put_task(task);
+                pending_state.put(task);
             }
             if number.is_multiple_of(1000) {
                 pending_state.prepare();

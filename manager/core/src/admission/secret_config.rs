@@ -247,7 +247,7 @@ mod tests {
                 spec: spec(number),
             };
             let checked = check_secret_or_config(pending_state.tables(), SecretOrConfigKind::Secret, &object.spec);
-            pending_state.put_secret_or_config(object);
+            pending_state.put(object);
             checked.err()
         });
         let rejected = rejected.unwrap().message;

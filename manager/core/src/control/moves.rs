@@ -45,7 +45,7 @@ pub(super) fn drain(
 ) -> Result<ControlReply, ControlError> {
     let node = find_node(pending_state.tables(), reference)?;
     let (source, admitted) = (node.id, admit_drain_moves(pending_state.tables(), node)?);
-    pending_state.change_node(source, |node| node.spec.availability = Availability::Drain);
+    pending_state.change(source, |node| node.spec.availability = Availability::Drain);
     for admitted in admitted {
         insert(pending_state, random, admitted);
     }
@@ -84,7 +84,7 @@ pub(super) fn cancel(
         MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned => return refuse("it has ended".to_owned()),
     }
     let view = view(tables, &ReportedMoves::default(), &object);
-    pending_state.put_move(object);
+    pending_state.put(object);
     Ok(ControlReply::Move(Box::new(view)))
 }
 
@@ -154,7 +154,7 @@ fn insert(pending_state: &mut PendingState, random: &mut Random, admitted: Admit
     let id = unused_id(random, |id: &MoveId| pending_state.tables().move_by_id(*id).is_none());
     let earlier = pending_state.tables().moves().find(|it| it.holds_slot && it.subject.slot() == subject.slot());
     if let Some(earlier) = earlier.map(|it| Move::clone(it)) {
-        pending_state.put_move(Move { holds_slot: false, ..earlier });
+        pending_state.put(Move { holds_slot: false, ..earlier });
     }
     let now = pending_state.now();
     let object = Move {
@@ -171,6 +171,6 @@ fn insert(pending_state: &mut PendingState, random: &mut Random, admitted: Admit
         target_done: false,
         stopped: Vec::new(),
     };
-    pending_state.put_move(object.clone());
+    pending_state.put(object.clone());
     object
 }

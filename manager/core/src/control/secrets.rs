@@ -39,7 +39,7 @@ fn put(
 ) -> SecretOrConfigId {
     let id = unused_id(random, |id: &SecretOrConfigId| pending_state.tables().secret_or_config(*id).is_none());
     let meta = Meta { created_at: pending_state.now(), ..Meta::default() };
-    pending_state.put_secret_or_config(SecretOrConfig { id, meta, kind, spec });
+    pending_state.put(SecretOrConfig { id, meta, kind, spec });
     id
 }
 
@@ -58,12 +58,12 @@ pub(super) fn update(
     match check_secret_or_config_change(pending_state.tables(), &object, &spec)? {
         SecretOrConfigChange::Labels => {
             object.spec.labels = spec.labels;
-            pending_state.put_secret_or_config(object);
+            pending_state.put(object);
         }
         SecretOrConfigChange::Content => {
             object.spec.name = versioned_name(pending_state.tables(), &object);
             object.spec.labels.insert(VERSION_OF.to_owned(), spec.name.clone());
-            pending_state.put_secret_or_config(object);
+            pending_state.put(object);
             spec.labels.remove(VERSION_OF);
             put(pending_state, random, kind, spec);
             remove_unused_versions(pending_state);

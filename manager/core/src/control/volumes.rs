@@ -18,7 +18,7 @@ pub(super) fn create(
 ) -> Result<ControlReply, ControlError> {
     check_volume(pending_state.tables(), &spec)?;
     let name = spec.name.clone();
-    pending_state.put_volume(Volume::new(random.id(), spec));
+    pending_state.put(Volume::new(random.id(), spec));
     Ok(ControlReply::Volume(Box::new(Volume::clone(find_volume(pending_state.tables(), &name)?))))
 }
 
@@ -30,7 +30,7 @@ pub(super) fn update(
 ) -> Result<ControlReply, ControlError> {
     let id = find_volume(pending_state.tables(), reference)?.id;
     check_version(pending_state, ObjectKey::Volume(id), version)?;
-    pending_state.change_volume(id, |volume| volume.spec.availability = availability);
+    pending_state.change(id, |volume| volume.spec.availability = availability);
     Ok(ControlReply::Done)
 }
 
@@ -45,7 +45,7 @@ pub(super) fn remove(
     if force || was_rejected {
         pending_state.remove(ObjectKey::Volume(id));
     } else {
-        pending_state.change_volume(id, |volume| volume.removed = true);
+        pending_state.change(id, |volume| volume.removed = true);
     }
     Ok(ControlReply::Done)
 }
@@ -76,5 +76,5 @@ pub(super) fn report(pending_state: &mut PendingState, id: VolumeId, outcome: Vo
         }
         VolumeOutcome::Deleted | VolumeOutcome::Rejected(_) => return pending_state.remove(ObjectKey::Volume(id)),
     }
-    pending_state.put_volume(volume);
+    pending_state.put(volume);
 }

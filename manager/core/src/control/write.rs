@@ -139,7 +139,7 @@ fn update_cluster(
         }
         (true, None) => cluster.unlock_key,
     };
-    pending_state.put_cluster(cluster);
+    pending_state.rewrite(cluster);
     Ok(ControlReply::Done)
 }
 
@@ -155,7 +155,7 @@ fn update_node(
         // As for a service, this succeeds regardless of the version, and raises a current one.
         if version_check.is_ok() {
             let node = Node::clone(node);
-            pending_state.rewrite_node(node);
+            pending_state.rewrite(node);
         }
         return Ok(ControlReply::Done);
     }
@@ -164,7 +164,7 @@ fn update_node(
     if (node.spec.role, spec.role) == (Role::Worker, Role::Manager) {
         check_new_manager(pending_state.tables(), node, node.description.format_version)?;
     }
-    pending_state.change_node(id, |node| node.spec = spec);
+    pending_state.change(id, |node| node.spec = spec);
     Ok(ControlReply::Done)
 }
 
@@ -182,9 +182,9 @@ fn create_network(
         // Addresses on the previous ingress network are invalid on the new one. Reconciliation releases them, but may
         // not have reached every node yet.
         let stale: Vec<NodeId> = pending_state.tables().addressed_nodes().collect();
-        stale.into_iter().for_each(|node| pending_state.change_node(node, |node| node.ingress_address = None));
+        stale.into_iter().for_each(|node| pending_state.change(node, |node| node.ingress_address = None));
     }
-    pending_state.put_network(Network { id, meta, spec, subnet, extra_subnets, vni });
+    pending_state.put(Network { id, meta, spec, subnet, extra_subnets, vni });
     Ok(ControlReply::NetworkCreated { network: id })
 }
 
@@ -207,7 +207,7 @@ fn create_service(
     resolve_network_names(pending_state.tables(), &mut spec);
     let id = unused_id(random, |id: &ServiceId| pending_state.tables().service(*id).is_none());
     let version = pending_state.version();
-    pending_state.put_service(Service {
+    pending_state.put(Service {
         id,
         meta: Meta { created_at: pending_state.now(), ..Meta::default() },
         job_iteration: spec.mode.is_job().then_some(version),
@@ -241,7 +241,7 @@ fn update_service(
                 service.update_status = None;
             }
             service.spec.given_parts = resolved.given_parts;
-            pending_state.rewrite_service(service);
+            pending_state.rewrite(service);
         }
         return Ok(ControlReply::Done);
     }
@@ -280,7 +280,7 @@ fn update_service(
         // Docker replaces the tasks for this change, so clients wait for the update to complete.
         service.update_status = Some(UpdateStatus::new(UpdateState::Updating, IN_PROGRESS, pending_state.now()));
     }
-    pending_state.put_service(service);
+    pending_state.put(service);
     Ok(ControlReply::Done)
 }
 

@@ -56,7 +56,7 @@ impl ControlPlane {
 
     fn write_initial_state(&mut self, pending_state: &mut PendingState, swarm: NewSwarm) {
         let meta = Meta { created_at: self.now, ..Meta::default() };
-        pending_state.put_cluster(Cluster {
+        pending_state.put(Cluster {
             id: swarm.cluster,
             meta,
             spec: swarm.spec,
@@ -73,7 +73,7 @@ impl ControlPlane {
         node.status.state = NodeState::Ready;
         node.data_path_address = swarm.data_path_address;
         node.manager = Some(ManagerStatus { raft_id: self.config.raft_id, address: swarm.manager_address });
-        pending_state.put_node(node);
+        pending_state.put(node);
         let (address, prefix) = INGRESS_SUBNET;
         let mesh = ingress_subnet(pending_state.tables()).unwrap_or(Cidr { address: IpAddr::V4(address), prefix });
         let networks = [
@@ -87,7 +87,7 @@ impl ControlPlane {
             let vni = ingress.then_some(INGRESS_VNI);
             let id = self.random_id();
             let extra_subnets = free_ipv6_subnet(pending_state.tables()).filter(|_| ingress).into_iter().collect();
-            pending_state.put_network(Network { id, meta, spec, subnet, extra_subnets, vni });
+            pending_state.put(Network { id, meta, spec, subnet, extra_subnets, vni });
         }
     }
 

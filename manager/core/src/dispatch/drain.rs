@@ -11,8 +11,7 @@ use std::sync::Arc;
 use shoal_proto::model::{Drained, NodeId, Revision, ServiceId, Task, TaskId, TaskState};
 
 use super::assignments::{can_serve, is_backend};
-use crate::output::Difference;
-use crate::store::Tables;
+use crate::store::{Difference, Tables};
 
 /// All draining tasks.
 #[derive(Debug, Default)]

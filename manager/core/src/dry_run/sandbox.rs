@@ -8,14 +8,13 @@ use shoal_proto::model::{NodeId, NodeState, ServiceId, Task, TaskId, TaskState, 
 
 use crate::dirty::Dirty;
 use crate::limits::{DRY_RUN_STEP, PASS_ROUNDS};
-use crate::output::Change;
 use crate::random::Random;
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::predicates::is_down_or_removed;
 use crate::reconcile::{Plan, Step, execute};
 use crate::reconcile_round::{ReconcileTarget, replace_lost, run_round, slots_to_examine};
-use crate::store::{PendingState, Tables};
+use crate::store::{Change, PendingState, Tables};
 
 /// The leader state that a sandbox starts from.
 pub(crate) struct SandboxInit<'a> {
@@ -305,7 +304,7 @@ impl Sandbox {
                 continue;
             };
             let now = self.pending_state.now();
-            self.pending_state.change_task(id, |task| {
+            self.pending_state.change(id, |task| {
                 task.status.ran_from = task.status.running_since();
                 task.status.state = state;
                 task.status.timestamp = now;

@@ -40,7 +40,7 @@ impl LeaderState {
         let lost: Vec<NodeId> = lost.map(|node| node.id).collect();
         for node in lost {
             let until = self.leases.until(node);
-            self.pending_state.change_node(node, |node| node.status.leased_until = until);
+            self.pending_state.change(node, |node| node.status.leased_until = until);
         }
     }
 
@@ -61,7 +61,7 @@ impl LeaderState {
             self.leases.until.insert(node, until);
             // A leader of an older release would see only that this node is down, and rely on the stored time.
             if self.pending_state.tables().node(node).is_some_and(|node| node.status.is_shutting_down()) {
-                self.pending_state.change_node(node, |node| node.status.leased_until = until);
+                self.pending_state.change(node, |node| node.status.leased_until = until);
             }
             Output::Renewed { node, session, number }
         })

@@ -48,7 +48,7 @@ impl LeaderState {
         let Member { raft_id, node, address } = member;
         let known = self.pending_state.tables().node(node).and_then(|node| node.manager.as_ref());
         if known.is_some_and(|known| known.raft_id == raft_id && known.address != address) {
-            self.pending_state.change_node(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
+            self.pending_state.change(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
         }
     }
 
@@ -105,7 +105,7 @@ impl LeaderState {
         }
         if let Some(manager) = stored.manager.clone() {
             let raft_id = manager.raft_id;
-            self.pending_state.change_node(node, |node| node.manager = Some(ManagerStatus { address, ..manager }));
+            self.pending_state.change(node, |node| node.manager = Some(ManagerStatus { address, ..manager }));
             self.reply_when_committed(id, PendingReply::Joined { raft_id });
             // If the address is unchanged there is nothing to propose, so reply once the previous entry is applied.
             if self.pending_state.is_clean() {
@@ -118,7 +118,7 @@ impl LeaderState {
         }
         let raft_id = self.fresh_raft_id();
         self.propose(raft_node)?;
-        self.pending_state.change_node(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
+        self.pending_state.change(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
         let index = self.propose_membership(raft_node, MembershipChange::AddLearner(raft_id))?;
         self.reply_at(index, id, PendingReply::Joined { raft_id });
         Ok(Ok(()))
@@ -178,7 +178,7 @@ impl LeaderState {
     ) -> Result<u64, LeadershipLost> {
         self.propose(raft_node)?;
         if let Some(node) = node {
-            self.pending_state.change_node(node, |node| node.manager = None);
+            self.pending_state.change(node, |node| node.manager = None);
         }
         self.propose_membership(raft_node, MembershipChange::Remove(raft_id))
     }

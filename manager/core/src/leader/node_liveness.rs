@@ -23,7 +23,7 @@ impl LeaderState {
             return rejection;
         }
         let (now, leased_until) = (self.now, self.leases.until(id));
-        self.pending_state.change_node(id, |node| {
+        self.pending_state.change(id, |node| {
             let status = &mut node.status;
             status.departure = Some(departure);
             if departure == Departure::Shutdown {

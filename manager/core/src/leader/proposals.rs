@@ -5,9 +5,8 @@ use shoal_proto::codec;
 use super::barrier::Barrier;
 use super::{LeaderState, LeadershipLost, PendingReply};
 use crate::limits::BATCH_WEIGHT;
-use crate::output::{Change, Difference};
 use crate::raft::{Committed, MembershipChange, RaftNode};
-use crate::store::{PreparedCommand, Tables};
+use crate::store::{Change, Difference, PreparedCommand, Tables};
 use crate::versions::check_managers;
 use crate::{Answer, Output, RequestId, RestoreError};
 

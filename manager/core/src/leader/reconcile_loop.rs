@@ -8,13 +8,13 @@ use crate::dispatch::Dispatcher;
 use crate::limits::{
     BATCH_WEIGHT, FULL_PASS_PERIOD, ITERATION_WORK, PASS_ROUNDS, PLAN_STEPS, PROPOSALS_IN_FLIGHT, STEP_WORK,
 };
-use crate::output::{Change, CloseReason};
+use crate::output::CloseReason;
 use crate::raft::RaftNode;
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::{Plan, Step, ca_rotation, execute, node_status};
 use crate::reconcile_round::{ReconcileFn, ReconcileTarget, run_round, slots_to_examine};
-use crate::store::Tables;
+use crate::store::{Change, Tables};
 
 /// The leader state as the target of a reconcile round, with the Raft node that takes its proposals.
 struct ReconcileCtx<'a> {
@@ -184,7 +184,7 @@ impl LeaderState {
                 self.clock_offsets.remove(node);
                 self.update_suspects();
                 let until = self.leases.until(node);
-                self.pending_state.change_node(node, |node| node.status.leased_until = until);
+                self.pending_state.change(node, |node| node.status.leased_until = until);
             }
             if self.pending_state.weight() >= BATCH_WEIGHT {
                 self.propose(raft_node)?;

@@ -76,13 +76,13 @@ impl LeaderState {
             return self.reply(id, answer, index);
         }
         self.heartbeats.expect(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
-        self.pending_state.put_node(new_node(node, role, availability, self.now));
+        self.pending_state.put(new_node(node, role, availability, self.now));
         self.reply(id, Answer::Admitted { node, role }, index);
     }
 
     /// Records the role in a node's new certificate.
     pub(crate) fn certificate_role(&mut self, node: NodeId, role: Role) {
-        self.pending_state.change_node(node, |node| node.role = role);
+        self.pending_state.change(node, |node| node.role = role);
     }
 
     /// Replies once the pending writes are committed. If there are none, waits for a quorum to confirm leadership: see

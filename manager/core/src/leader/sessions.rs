@@ -38,7 +38,7 @@ impl LeaderState {
         self.update_suspects();
         self.distribution.open(node, session, &description);
         let (now, format_version) = (self.now, description.format_version);
-        self.pending_state.change_node(node, |node| {
+        self.pending_state.change(node, |node| {
             node.description = sanitize::description(*description);
             if node.status.state != NodeState::Ready {
                 node.status.since = now;
@@ -107,7 +107,7 @@ impl LeaderState {
         let rejection = self.heartbeat(node, session);
         let known = self.pending_state.tables().node(node).map(|node| node.status.pressure);
         if rejection.is_none() && known != Some(pressure) {
-            self.pending_state.change_node(node, |node| node.status.pressure = pressure);
+            self.pending_state.change(node, |node| node.status.pressure = pressure);
         }
         rejection
     }
@@ -121,7 +121,7 @@ impl LeaderState {
     ) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         for (id, since) in volumes.into_iter().filter(|_| rejection.is_none()) {
-            self.pending_state.change_volume(id, |volume| {
+            self.pending_state.change(id, |volume| {
                 if let Some(publication) = volume.publications.get_mut(&node)
                     && (publication.state, publication.since) == (PublicationState::PendingNodeUnpublish, since)
                 {
@@ -151,7 +151,7 @@ impl LeaderState {
     ) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
-            self.pending_state.change_node(node, |node| {
+            self.pending_state.change(node, |node| {
                 let mut known = std::mem::take(&mut node.attachments);
                 let requests = sanitize::attachments(requests);
                 node.attachments =
@@ -191,7 +191,7 @@ impl LeaderState {
         // A restarted worker does not know that the task was healthy before.
         let was_healthy = task.status.was_healthy || report.status.was_healthy;
         let status = TaskStatus { timestamp, ran_from, was_healthy, ..report.status };
-        self.pending_state.change_task(report.task, |task| task.status = status);
+        self.pending_state.change(report.task, |task| task.status = status);
     }
 
     fn record_heartbeat(&mut self, node: NodeId) {

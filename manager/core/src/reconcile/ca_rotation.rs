@@ -53,7 +53,7 @@ mod tests {
             join_tokens: tokens("new"),
             fingerprint: "f2".to_owned(),
         };
-        pending_state.put_cluster(Cluster {
+        pending_state.put(Cluster {
             id: ClusterId::from_random(1),
             meta: Meta::default(),
             spec: ClusterSpec::default(),
@@ -72,13 +72,13 @@ mod tests {
         for (number, issuer) in [(1, "f2"), (2, "f1")] {
             let mut node = new_node(NodeId::from_random(number), Role::Worker, Availability::Active, Timestamp(1));
             node.description.certificate.issuer = issuer.to_owned();
-            pending_state.put_node(node);
+            pending_state.put(node);
         }
         let mut failed = new_node(NodeId::from_random(3), Role::Manager, Availability::Active, Timestamp(1));
         failed.status.state = NodeState::Down;
-        pending_state.put_node(failed);
+        pending_state.put(failed);
         assert!(decide(pending_state.tables()).is_empty());
-        pending_state.change_node(NodeId::from_random(2), |node| node.description.certificate.issuer = "f2".to_owned());
+        pending_state.change(NodeId::from_random(2), |node| node.description.certificate.issuer = "f2".to_owned());
         let plan = decide(pending_state.tables());
         assert_eq!(plan.to_string(), "complete-ca-rotation f2\n");
         let mut random = Random::new([1, 2, 3, 4]);

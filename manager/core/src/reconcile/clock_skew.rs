@@ -83,7 +83,7 @@ mod tests {
         for n in 0..ready {
             let mut node_record = new_node(NodeId::from_random(n), Role::Worker, Availability::Active, Timestamp(1));
             node_record.status.state = NodeState::Ready;
-            pending_state.put_node(node_record);
+            pending_state.put(node_record);
         }
         let mut clocks = ClockOffsets::default();
         for (node, ahead_ms) in readings {

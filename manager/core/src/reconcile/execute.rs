@@ -21,37 +21,37 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             if let Some(task) =
                 new_task((pending.tables(), now), fresh_id(pending, random), (service, slot, run), desired)
             {
-                pending.put_task(task);
+                pending.put(task);
             }
         }
-        Step::SetDesired { task, state } => pending.change_task(task, |task| task.desired = task.desired.max(state)),
-        Step::SetObserved { task, state, message } => pending.change_task(task, |task| {
+        Step::SetDesired { task, state } => pending.change(task, |task| task.desired = task.desired.max(state)),
+        Step::SetObserved { task, state, message } => pending.change(task, |task| {
             let (message, ran_from) = (message.to_owned(), task.status.running_since());
             // Clients display the error rather than the message, so put the rejection reason there.
             let error = if state == TaskState::Rejected { message.clone() } else { task.status.error.clone() };
             task.status = TaskStatus { state, message, error, timestamp: now, ran_from, ..task.status.clone() };
         }),
-        Step::SetError { task, error } => pending.change_task(task, |task| task.status.error = error),
-        Step::Admit { task, attachments } => pending.change_task(task, |task| {
+        Step::SetError { task, error } => pending.change(task, |task| task.status.error = error),
+        Step::Admit { task, attachments } => pending.change(task, |task| {
             task.attachments = attachments;
             task.status = status(TaskState::Pending, "pending task scheduling", now);
         }),
         Step::Assign { task, node, message } => assign(pending, task, node, message),
         Step::SetMove { object, with } => {
-            pending.put_move(*object);
+            pending.put(*object);
             with.into_iter().for_each(|step| execute(pending, random, step));
         }
         Step::DeleteMove { id } => pending.remove(ObjectKey::Move(id)),
-        Step::Release { volume, task } => pending.change_volume(volume, |volume| drop(volume.users.remove(&task))),
+        Step::Release { volume, task } => pending.change(volume, |volume| drop(volume.users.remove(&task))),
         Step::Attach { volume, node, publication } => {
-            pending.change_volume(volume, |volume| drop(volume.publications.insert(node, *publication)));
+            pending.change(volume, |volume| drop(volume.publications.insert(node, *publication)));
         }
         Step::DeleteTask { task } => pending.remove(ObjectKey::Task(task)),
-        Step::Publish { service, endpoint } => pending.change_service(service, |service| service.endpoint = *endpoint),
+        Step::Publish { service, endpoint } => pending.change(service, |service| service.endpoint = *endpoint),
         Step::SetUpdateStatus { service, status } => {
-            pending.change_service(service, |service| service.update_status = Some(status));
+            pending.change(service, |service| service.update_status = Some(status));
         }
-        Step::RollBack { service, status } => pending.change_service(service, |service| {
+        Step::RollBack { service, status } => pending.change(service, |service| {
             if let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
                 let abandoned_image = std::mem::replace(&mut service.spec, *spec).task.container.image;
                 service.spec_version = version;
@@ -59,16 +59,16 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             }
         }),
         Step::Schedule { service, cron_state } => store_cron_state(pending, service, *cron_state),
-        Step::SetIngressAddress { node, address } => pending.change_node(node, |node| node.ingress_address = address),
-        Step::AllocateAttachment { node, attachment, allocation } => pending.change_node(node, |node| {
+        Step::SetIngressAddress { node, address } => pending.change(node, |node| node.ingress_address = address),
+        Step::AllocateAttachment { node, attachment, allocation } => pending.change(node, |node| {
             if let Some(entry) = node.attachments.get_mut(&attachment) {
                 entry.allocation = allocation;
             }
         }),
-        Step::ReleaseAttachments { node } => pending.change_node(node, |node| node.attachments.clear()),
-        Step::SetNodeMessage { node, message } => pending.change_node(node, |node| node.status.message = message),
+        Step::ReleaseAttachments { node } => pending.change(node, |node| node.attachments.clear()),
+        Step::SetNodeMessage { node, message } => pending.change(node, |node| node.status.message = message),
         Step::CompleteCaRotation { root } => pending.change_cluster(|cluster| complete_ca_rotation(cluster, &root)),
-        Step::SetNodeState { node, state, message } => pending.change_node(node, |node| {
+        Step::SetNodeState { node, state, message } => pending.change(node, |node| {
             if std::mem::replace(&mut node.status.state, state) != state {
                 node.status.since = now;
             }
@@ -81,9 +81,9 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
 fn assign(pending: &mut PendingState, task: TaskId, node: NodeId, message: &str) {
     let (generic, now) = (generic_share(pending, task, node), pending.now());
     for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), task, node) {
-        pending.change_volume(volume, |volume| drop(volume.users.insert(task, volume_user)));
+        pending.change(volume, |volume| drop(volume.users.insert(task, volume_user)));
     }
-    pending.change_task(task, |task| {
+    pending.change(task, |task| {
         task.node = Some(node);
         task.generic = generic;
         task.status = status(TaskState::Assigned, message, now);
@@ -102,7 +102,7 @@ fn generic_share(pending: &PendingState, task: TaskId, node: NodeId) -> GenericR
 /// Stores a job's cron state. A run that is starting takes the version of this write as its iteration.
 fn store_cron_state(pending: &mut PendingState, service: ServiceId, mut cron_state: CronState) {
     let version = pending.version();
-    pending.change_service(service, |service| {
+    pending.change(service, |service| {
         if let Some(run) = cron_state.runs.iter_mut().find(|run| run.iteration == Version::default()) {
             run.iteration = version;
             service.job_iteration = Some(version);

@@ -48,7 +48,7 @@ mod tests {
         for n in 0..count {
             let mut node_record = new_node(node(n), Role::Worker, Availability::Active, Timestamp(1));
             node_record.status.state = NodeState::Ready;
-            pending_state.put_node(node_record);
+            pending_state.put(node_record);
         }
         tables.clone_from(pending_state.tables());
         let to_nodes = |list: &&[u128]| list.iter().map(|n| node(*n)).collect();

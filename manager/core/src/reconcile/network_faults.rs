@@ -211,7 +211,7 @@ mod tests {
             let mut node_record = new_node(node(n), Role::Worker, Availability::Active, Timestamp(1));
             node_record.description.hostname = format!("h{n}");
             node_record.status.state = if n + 1 == count { NodeState::Down } else { NodeState::Ready };
-            pending_state.put_node(node_record);
+            pending_state.put(node_record);
         }
         pending_state.tables().clone()
     }

@@ -54,7 +54,7 @@ mod tests {
         for id in [node, NodeId::from_random(1)] {
             let mut node_record = new_node(id, Role::Worker, Availability::Active, Timestamp(1));
             node_record.status.state = NodeState::Ready;
-            pending_state.put_node(node_record);
+            pending_state.put(node_record);
         }
         let (mut reports, mut clocks) = (FaultReports::default(), ClockOffsets::default());
         let faults = PathFaults { bad_checksum: [NodeId::from_random(1)].into(), ..PathFaults::default() };
@@ -68,7 +68,7 @@ mod tests {
         assert!(both.contains("have bad checksums"), "{both}");
         assert!(both.contains("; this host's clock is 9 seconds ahead"), "{both}");
         let message = both.split_once(": ").unwrap().1.to_owned();
-        pending_state.change_node(node, |node| node.status.message = message);
+        pending_state.change(node, |node| node.status.message = message);
         assert_eq!(decided(&pending_state, &reports, &clocks), Vec::<String>::new());
         reports.remove(node);
         clocks.remove(node);

@@ -138,7 +138,7 @@ mod tests {
 
     fn tables(pools: &[&str], subnet_size: u8, taken: &[&str]) -> Tables {
         let mut pending_state = PendingState::new(Tables::default(), 1, Timestamp(0));
-        pending_state.put_cluster(Cluster {
+        pending_state.put(Cluster {
             id: ClusterId::from_random(1),
             meta: Meta::default(),
             spec: ClusterSpec::default(),
@@ -151,7 +151,7 @@ mod tests {
             format_version: Default::default(),
         });
         for (number, subnet) in (1..).zip(taken) {
-            pending_state.put_network(Network {
+            pending_state.put(Network {
                 id: NetworkId::from_random(number),
                 meta: Meta::default(),
                 spec: NetworkSpec { name: subnet.to_string(), ..NetworkSpec::default() },
@@ -190,7 +190,7 @@ mod tests {
             let mut node = new_node(NodeId::from_random(1), Role::Worker, Availability::Active, Timestamp(0));
             let route = |(subnet, is_direct): &(&str, bool)| HostRoute { subnet: cidr(subnet), is_direct: *is_direct };
             node.description.routes = routes.iter().map(route).collect();
-            pending_state.put_node(node);
+            pending_state.put(node);
             pending_state.tables().clone()
         };
         let free = |routes: &[(&str, bool)]| free_subnet(&with_routes(routes));

@@ -7,13 +7,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    Cluster, GenericResources, Labels, Meta, Move, Network, NetworkAttachment, Node, NodeId, PortConfig,
-    SecretOrConfig, Service, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, Volume,
+    self, Cluster, GenericResources, Labels, Meta, NetworkAttachment, NodeId, PortConfig, Service, ServiceId, Task,
+    TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
-use super::{Slot, Tables};
-use crate::ObjectKey;
-use crate::output::{Change, Difference};
+use super::kinds::with_kinds;
+use super::{Change, ObjectKey, Slot, Tables};
 
 /// A list of writes that is applied atomically.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -24,48 +23,51 @@ pub struct Command {
     pub writes: Vec<Write>,
 }
 
-/// One write. `expected` is the version that it replaces; `None` means that the object must not exist.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Write {
-    Remove {
-        key: ObjectKey,
-        expected: Option<Version>,
-    },
-    Cluster {
-        expected: Option<Version>,
-        object: Arc<Cluster>,
-    },
-    Network {
-        expected: Option<Version>,
-        object: Arc<Network>,
-    },
-    Node {
-        expected: Option<Version>,
-        object: Arc<Node>,
-    },
-    #[serde(rename = "Payload")]
-    SecretOrConfig {
-        expected: Option<Version>,
-        object: Arc<SecretOrConfig>,
-    },
-    Volume {
-        expected: Option<Version>,
-        object: Arc<Volume>,
-    },
-    Service {
-        expected: Option<Version>,
-        object: Arc<Service>,
-    },
-    Task {
-        expected: Option<Version>,
-        record: Box<TaskRecord>,
-    },
-    TaskPatch(Box<TaskPatch>),
-    Move {
-        expected: Option<Version>,
-        object: Arc<Move>,
-    },
+macro_rules! define_write {
+    ($($(#[$serde:meta])* $kind:ident($id:ident) $row:tt)+) => {
+        /// One write. `expected` is the version that it replaces; `None` means that the object must not exist.
+        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        pub enum Write {
+            Remove { key: ObjectKey, expected: Option<Version> },
+            Cluster { expected: Option<Version>, object: Arc<Cluster> },
+            $($(#[$serde])* $kind { expected: Option<Version>, object: Arc<model::$kind> },)+
+            Task { expected: Option<Version>, record: Box<TaskRecord> },
+            TaskPatch(Box<TaskPatch>),
+        }
+
+        impl Write {
+            /// Returns whether the stored object has another version than the write expects.
+            fn is_stale(&self, tables: &Tables) -> bool {
+                let (key, expected) = match self {
+                    Self::Remove { key, expected } => (*key, expected),
+                    Self::Cluster { expected, .. } => (ObjectKey::Cluster, expected),
+                    $(Self::$kind { expected, object } => (ObjectKey::$kind(object.id), expected),)+
+                    Self::Task { expected, record } => (ObjectKey::Task(record.id), expected),
+                    Self::TaskPatch(patch) => (ObjectKey::Task(patch.id), &patch.expected),
+                };
+                tables.version(key) != *expected
+            }
+
+            fn apply(self, tables: &mut Tables, stamp: Stamp) -> Option<Change> {
+                match self {
+                    Self::Remove { key, .. } => tables.remove(key),
+                    Self::Cluster { object, .. } => Some(tables.put(object, stamp)),
+                    $(Self::$kind { object, .. } => Some(tables.put(object, stamp)),)+
+                    Self::Task { record, .. } => {
+                        let task = record.into_task(tables)?;
+                        Some(tables.put(Arc::new(task), stamp))
+                    }
+                    Self::TaskPatch(patch) => {
+                        let mut task = Task::clone(tables.task(patch.id)?);
+                        patch.apply_to(&mut task);
+                        Some(tables.put(Arc::new(task), stamp))
+                    }
+                }
+            }
+        }
+    };
 }
+with_kinds!(define_write);
 
 /// A task as stored in the log, without its spec if that is shared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -230,134 +232,23 @@ impl TaskPatch {
     }
 }
 
-impl Write {
-    fn key(&self) -> ObjectKey {
-        match self {
-            Write::Remove { key, .. } => *key,
-            Write::Cluster { .. } => ObjectKey::Cluster,
-            Write::Network { object, .. } => ObjectKey::Network(object.id),
-            Write::Node { object, .. } => ObjectKey::Node(object.id),
-            Write::SecretOrConfig { object, .. } => ObjectKey::SecretOrConfig(object.id),
-            Write::Volume { object, .. } => ObjectKey::Volume(object.id),
-            Write::Move { object, .. } => ObjectKey::Move(object.id),
-            Write::Service { object, .. } => ObjectKey::Service(object.id),
-            Write::Task { record, .. } => ObjectKey::Task(record.id),
-            Write::TaskPatch(patch) => ObjectKey::Task(patch.id),
-        }
-    }
-
-    fn expected(&self) -> Option<Version> {
-        match self {
-            Write::Remove { expected, .. }
-            | Write::Cluster { expected, .. }
-            | Write::Network { expected, .. }
-            | Write::Node { expected, .. }
-            | Write::SecretOrConfig { expected, .. }
-            | Write::Volume { expected, .. }
-            | Write::Move { expected, .. }
-            | Write::Service { expected, .. }
-            | Write::Task { expected, .. } => *expected,
-            Write::TaskPatch(patch) => patch.expected,
-        }
-    }
-}
-
 impl Tables {
     /// Applies the command at `index` atomically and returns what changed.
     pub fn apply(&mut self, index: u64, command: Command) -> Vec<Change> {
         self.index = index;
-        let stale = command.writes.iter().any(|write| self.version(write.key()) != write.expected());
-        if stale {
+        if command.writes.iter().any(|write| write.is_stale(self)) {
             return Vec::new();
         }
         let stamp = Stamp { version: Version(index), at: command.at };
-        command.writes.into_iter().filter_map(|write| self.write(write, stamp)).collect()
+        command.writes.into_iter().filter_map(|write| write.apply(self, stamp)).collect()
     }
 
     /// Applies the changes that the leader precomputed for the command at `index`. The result equals that of `apply`.
     pub fn install(&mut self, index: u64, changes: &[Change]) {
         self.index = index;
         for change in changes {
-            match change {
-                Change::Cluster(it) => drop(self.set_cluster(it.after.clone())),
-                Change::Network(it) => drop(it.id(|n| n.id).map(|id| self.set_network(id, it.after.clone()))),
-                Change::Node(it) => drop(it.id(|n| n.id).map(|id| self.set_node(id, it.after.clone()))),
-                Change::SecretOrConfig(it) => {
-                    drop(it.id(|object| object.id).map(|id| self.set_secret_or_config(id, it.after.clone())))
-                }
-                Change::Volume(it) => drop(it.id(|v| v.id).map(|id| self.set_volume(id, it.after.clone()))),
-                Change::Move(it) => drop(it.id(|m| m.id).map(|id| self.set_move(id, it.after.clone()))),
-                Change::Service(it) => drop(it.id(|s| s.id).map(|id| self.set_service(id, it.after.clone()))),
-                Change::Task(it) => drop(it.id(|t| t.id).map(|id| self.set_task(id, it.after.clone()))),
-            }
+            change.difference().redo(self);
         }
-    }
-
-    fn write(&mut self, write: Write, stamp: Stamp) -> Option<Change> {
-        Some(match write {
-            Write::Remove { key, .. } => self.remove(key),
-            Write::Cluster { object, .. } => {
-                let after = Some(stamp.apply(object, |object| &mut object.meta));
-                Change::Cluster(Difference { before: self.set_cluster(after.clone()), after })
-            }
-            Write::Network { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
-                Change::Network(Difference { before: self.set_network(id, after.clone()), after })
-            }
-            Write::Node { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
-                Change::Node(Difference { before: self.set_node(id, after.clone()), after })
-            }
-            Write::SecretOrConfig { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
-                Change::SecretOrConfig(Difference { before: self.set_secret_or_config(id, after.clone()), after })
-            }
-            Write::Volume { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
-                Change::Volume(Difference { before: self.set_volume(id, after.clone()), after })
-            }
-            Write::Move { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
-                Change::Move(Difference { before: self.set_move(id, after.clone()), after })
-            }
-            Write::Service { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
-                Change::Service(Difference { before: self.set_service(id, after.clone()), after })
-            }
-            Write::Task { record, .. } => {
-                let task = record.into_task(self)?;
-                let (id, after) = (task.id, Some(stamp.apply(Arc::new(task), |task| &mut task.meta)));
-                Change::Task(Difference { before: self.set_task(id, after.clone()), after })
-            }
-            Write::TaskPatch(patch) => {
-                let mut task = (**self.task(patch.id)?).clone();
-                patch.apply_to(&mut task);
-                let after = Some(stamp.apply(Arc::new(task), |task| &mut task.meta));
-                Change::Task(Difference { before: self.set_task(patch.id, after.clone()), after })
-            }
-        })
-    }
-
-    pub(super) fn remove(&mut self, key: ObjectKey) -> Change {
-        match key {
-            ObjectKey::Cluster => Change::Cluster(Difference { before: self.set_cluster(None), after: None }),
-            ObjectKey::Node(id) => Change::Node(Difference { before: self.set_node(id, None), after: None }),
-            ObjectKey::Network(id) => Change::Network(Difference { before: self.set_network(id, None), after: None }),
-            ObjectKey::SecretOrConfig(id) => {
-                Change::SecretOrConfig(Difference { before: self.set_secret_or_config(id, None), after: None })
-            }
-            ObjectKey::Volume(id) => Change::Volume(Difference { before: self.set_volume(id, None), after: None }),
-            ObjectKey::Move(id) => Change::Move(Difference { before: self.set_move(id, None), after: None }),
-            ObjectKey::Service(id) => Change::Service(Difference { before: self.set_service(id, None), after: None }),
-            ObjectKey::Task(id) => Change::Task(Difference { before: self.set_task(id, None), after: None }),
-        }
-    }
-}
-
-impl<T> Difference<T> {
-    /// Returns the ID of the changed object.
-    pub(crate) fn id<I>(&self, id: impl Fn(&T) -> I) -> Option<I> {
-        self.after.as_ref().or(self.before.as_ref()).map(|object| id(object))
     }
 }
 
@@ -366,16 +257,6 @@ impl<T> Difference<T> {
 pub(super) struct Stamp {
     pub(super) version: Version,
     pub(super) at: Timestamp,
-}
-
-impl Stamp {
-    /// Returns the object with this version and update time.
-    pub(super) fn apply<T: Clone>(self, mut object: Arc<T>, meta: impl Fn(&mut T) -> &mut Meta) -> Arc<T> {
-        let meta = meta(Arc::make_mut(&mut object));
-        meta.version = self.version;
-        meta.updated_at = self.at;
-        object
-    }
 }
 
 impl TaskRecord {

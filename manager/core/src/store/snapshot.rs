@@ -6,13 +6,11 @@ use std::sync::Arc;
 use serde::ser::{SerializeSeq as _, SerializeStruct as _};
 use serde::{Deserialize, Serialize, Serializer};
 use shoal_proto::codec::{self, CodecError};
-use shoal_proto::model::{
-    Cluster, ClusterId, Move, Network, Node, SecretOrConfig, Service, ServiceId, Task, TaskSpec, Version, Volume,
-};
+use shoal_proto::model::{self, Cluster, ClusterId, ServiceId, Task, TaskSpec, Version};
 
-use super::Tables;
+use super::kinds::with_kinds;
 use super::task_snapshot::{Block, BlockRef};
-use crate::ObjectKey;
+use super::{ObjectKey, Tables};
 use crate::limits::BLOCK_TASKS;
 
 /// The whole store and the Raft membership. Taking one costs milliseconds at any size. Only [`StoreSnapshot::encode`]
@@ -26,28 +24,6 @@ pub struct StoreSnapshot {
     pub learners: Vec<u64>,
     /// Boxed because snapshots are carried in inputs and outputs, most of which are small.
     tables: Box<Tables>,
-}
-
-/// The serialized form of a snapshot, for decoding.
-#[derive(Deserialize)]
-struct Written {
-    index: u64,
-    voters: Vec<u64>,
-    learners: Vec<u64>,
-    cluster: Option<Arc<Cluster>>,
-    networks: Vec<Arc<Network>>,
-    nodes: Vec<Arc<Node>>,
-    #[serde(default)]
-    #[serde(rename = "payloads")]
-    secrets_and_configs: Vec<Arc<SecretOrConfig>>,
-    #[serde(default)]
-    volumes: Vec<Arc<Volume>>,
-    #[serde(default)]
-    moves: Vec<Arc<Move>>,
-    services: Vec<Arc<Service>>,
-    specs: Vec<(ServiceId, Version, Arc<TaskSpec>)>,
-    tasks: Vec<Block>,
-    spec_written: Vec<(ObjectKey, Version)>,
 }
 
 impl StoreSnapshot {
@@ -97,31 +73,73 @@ impl PartialEq for StoreSnapshot {
     }
 }
 
-/// Streams the objects in the format that [`Written`] reads.
-impl Serialize for StoreSnapshot {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let tables = &self.tables;
-        let specs = || tables.task_index.specs.iter().map(|((service, version), (spec, _))| (service, version, spec));
-        // A store without moves keeps the encoding of earlier format versions.
-        let has_moves = tables.moves().next().is_some();
-        let mut snapshot = serializer.serialize_struct("Image", 12 + usize::from(has_moves))?;
-        snapshot.serialize_field("index", &tables.index)?;
-        snapshot.serialize_field("voters", &self.voters)?;
-        snapshot.serialize_field("learners", &self.learners)?;
-        snapshot.serialize_field("cluster", &tables.cluster())?;
-        snapshot.serialize_field("networks", &LazySeq(|| tables.networks()))?;
-        snapshot.serialize_field("nodes", &LazySeq(|| tables.nodes()))?;
-        snapshot.serialize_field("payloads", &LazySeq(|| tables.secrets_and_configs()))?;
-        snapshot.serialize_field("volumes", &LazySeq(|| tables.volumes()))?;
-        if has_moves {
-            snapshot.serialize_field("moves", &LazySeq(|| tables.moves()))?;
+macro_rules! define_encoding {
+    ($($(#[$serde:meta])* $kind:ident($id:ident) {
+        list: $list:literal, get: $get:ident, all: $all:ident, set: $set:ident, $($rest:tt)*
+    })+) => {
+        /// The serialized form of a snapshot, for decoding. An earlier format version lacks the lists of later kinds.
+        #[derive(Deserialize)]
+        struct Written {
+            index: u64,
+            voters: Vec<u64>,
+            learners: Vec<u64>,
+            cluster: Option<Arc<Cluster>>,
+            $(#[serde(default, rename = $list)] $all: Vec<Arc<model::$kind>>,)+
+            specs: Vec<(ServiceId, Version, Arc<TaskSpec>)>,
+            tasks: Vec<Block>,
+            spec_written: Vec<(ObjectKey, Version)>,
         }
-        snapshot.serialize_field("services", &LazySeq(|| tables.services()))?;
-        snapshot.serialize_field("specs", &LazySeq(specs))?;
-        snapshot.serialize_field("tasks", &LazySeq(|| blocks(tables)))?;
-        snapshot.serialize_field("spec_written", &LazySeq(|| tables.spec_written.iter()))?;
-        snapshot.end()
+
+        /// Streams the objects in the format that [`Written`] reads.
+        impl Serialize for StoreSnapshot {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let Self { voters, learners, tables } = self;
+                let specs = || tables.task_index.specs.iter().map(|((id, version), (spec, _))| (id, version, spec));
+                let mut snapshot = serializer.serialize_struct("Image", 7 + [$($list),+].len())?;
+                snapshot.serialize_field("index", &tables.index)?;
+                snapshot.serialize_field("voters", voters)?;
+                snapshot.serialize_field("learners", learners)?;
+                snapshot.serialize_field("cluster", &tables.cluster())?;
+                $(snapshot.serialize_field($list, &LazySeq(|| tables.$all()))?;)+
+                snapshot.serialize_field("specs", &LazySeq(specs))?;
+                snapshot.serialize_field("tasks", &LazySeq(|| blocks(tables)))?;
+                snapshot.serialize_field("spec_written", &LazySeq(|| tables.spec_written.iter()))?;
+                snapshot.end()
+            }
+        }
+
+        impl TryFrom<Written> for StoreSnapshot {
+            type Error = &'static str;
+
+            fn try_from(written: Written) -> Result<Self, Self::Error> {
+                let Written { index, voters, learners, cluster, $($all,)+ specs, tasks, spec_written } = written;
+                let mut tables = Box::<Tables>::default();
+                tables.index = index;
+                tables.set_cluster(cluster);
+                $(for object in $all {
+                    tables.$set(object.id, Some(object));
+                })+
+                tables.fill_tasks(&with_specs(tasks, specs)?);
+                tables.spec_written = spec_written.into_iter().collect();
+                Ok(Self { voters, learners, tables })
+            }
+        }
+    };
+}
+with_kinds!(define_encoding);
+
+/// Gives decoded tasks the specs that they share.
+fn with_specs(
+    blocks: Vec<Block>,
+    specs: Vec<(ServiceId, Version, Arc<TaskSpec>)>,
+) -> Result<Vec<Arc<Task>>, &'static str> {
+    let specs: BTreeMap<_, _> = specs.into_iter().map(|(id, version, spec)| ((id, version), spec)).collect();
+    let mut tasks: Vec<Arc<Task>> = blocks.into_iter().flat_map(|Block(tasks)| tasks).collect();
+    for task in &mut tasks {
+        let spec = specs.get(&(task.service, task.spec_version)).ok_or("a task's spec is missing")?;
+        Arc::make_mut(task).spec = Arc::clone(spec);
     }
+    Ok(tasks)
 }
 
 /// Splits the tasks into blocks, ordered by service and slot so that neighbours share many values.
@@ -141,32 +159,6 @@ impl<F: Fn() -> I, I: Iterator<Item: Serialize>> Serialize for LazySeq<F> {
         let mut list = serializer.serialize_seq(Some((self.0)().count()))?;
         (self.0)().try_for_each(|object| list.serialize_element(&object))?;
         list.end()
-    }
-}
-
-impl TryFrom<Written> for StoreSnapshot {
-    type Error = &'static str;
-
-    fn try_from(written: Written) -> Result<Self, Self::Error> {
-        let mut tables = Tables::default();
-        tables.index = written.index;
-        tables.set_cluster(written.cluster);
-        written.networks.into_iter().for_each(|it| drop(tables.set_network(it.id, Some(it))));
-        written.secrets_and_configs.into_iter().for_each(|it| drop(tables.set_secret_or_config(it.id, Some(it))));
-        written.volumes.into_iter().for_each(|it| drop(tables.set_volume(it.id, Some(it))));
-        written.moves.into_iter().for_each(|it| drop(tables.set_move(it.id, Some(it))));
-        written.nodes.into_iter().for_each(|it| drop(tables.set_node(it.id, Some(it))));
-        written.services.into_iter().for_each(|it| drop(tables.set_service(it.id, Some(it))));
-        let specs: BTreeMap<_, _> =
-            written.specs.into_iter().map(|(id, version, spec)| ((id, version), spec)).collect();
-        let mut tasks: Vec<Arc<Task>> = written.tasks.into_iter().flat_map(|Block(tasks)| tasks).collect();
-        for task in &mut tasks {
-            let spec = specs.get(&(task.service, task.spec_version)).ok_or("a task's spec is missing")?;
-            Arc::make_mut(task).spec = Arc::clone(spec);
-        }
-        tables.fill_tasks(&tasks);
-        tables.spec_written = written.spec_written.into_iter().collect();
-        Ok(Self { voters: written.voters, learners: written.learners, tables: Box::new(tables) })
     }
 }
 

@@ -15,8 +15,8 @@ use super::nodes::Nodes;
 use super::secrets::SecretsAndConfigs;
 use super::services::Services;
 use super::volumes::Volumes;
-use super::{NodeLoad, Slot, SlotKey};
-use crate::{Member, ObjectKey};
+use super::{NodeLoad, ObjectKey, Slot, SlotKey};
+use crate::Member;
 
 /// All objects as of one log index. Cloning is cheap at any size.
 #[derive(Debug, Clone, Default)]
@@ -341,21 +341,6 @@ impl Tables {
     #[must_use]
     pub fn written_at(&self) -> Timestamp {
         self.written_at
-    }
-
-    /// Returns the version of an object, or `None` if it does not exist.
-    #[must_use]
-    pub fn version(&self, key: ObjectKey) -> Option<Version> {
-        match key {
-            ObjectKey::Cluster => self.cluster.as_ref().map(|object| object.meta.version),
-            ObjectKey::Node(id) => self.node(id).map(|object| object.meta.version),
-            ObjectKey::Network(id) => self.network(id).map(|object| object.meta.version),
-            ObjectKey::SecretOrConfig(id) => self.secret_or_config(id).map(|object| object.meta.version),
-            ObjectKey::Volume(id) => self.volume(id).map(|object| object.meta.version),
-            ObjectKey::Move(id) => self.move_by_id(id).map(|object| object.meta.version),
-            ObjectKey::Service(id) => self.service(id).map(|object| object.meta.version),
-            ObjectKey::Task(id) => self.task(id).map(|object| object.meta.version),
-        }
     }
 
     /// Returns the task spec of one service version, shared with the tasks created from it.

@@ -2,8 +2,8 @@
 //!
 //! The patterns here are exhaustive on purpose: a new variant or field does not compile until it is listed. A value requires
 //! a newer version if an older node would fail to decode it, or would drop a field that changes its meaning. Require the
-//! newer version only when the new field is set, so that mixed swarms can still use everything else. When you extend a nested
-//! type that is not destructured here yet, add a function for it.
+//! newer version only when the new field is set, so that mixed swarms can still use everything else. The types whose fields
+//! need no check are listed in `fields`.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{

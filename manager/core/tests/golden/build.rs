@@ -57,7 +57,7 @@ impl Fixture {
     pub(crate) fn new() -> Self {
         let now = Timestamp(START * 1_000_000_000);
         let mut pending_state = PendingState::new(Tables::default(), FIRST_INDEX, now);
-        pending_state.put_cluster(Cluster {
+        pending_state.put(Cluster {
             id: ClusterId::from_random(1),
             meta: Meta::default(),
             spec: ClusterSpec::default(),
@@ -84,7 +84,7 @@ impl Fixture {
             "history" => {
                 let mut cluster = self.pending_state.tables().cluster().map(|it| (**it).clone()).ok_or("no cluster")?;
                 cluster.spec.task_history_retention_limit = words.name.parse().map_err(|_| "no number")?;
-                self.pending_state.put_cluster(cluster);
+                self.pending_state.put(cluster);
                 Ok(String::new())
             }
             "node" => self.put_node(&words).map(|()| String::new()),
@@ -173,7 +173,7 @@ impl Fixture {
             memory_bytes: i64::try_from(words.number("mib")?.unwrap_or(4096)).unwrap_or(0) << 20,
         };
         let architecture = words.get("arch").unwrap_or("x86_64").to_owned();
-        self.pending_state.put_node(Node {
+        self.pending_state.put(Node {
             id,
             meta: Meta::default(),
             spec: NodeSpec { labels: pairs("label").map(owned).collect(), role, availability, name: String::new() },
@@ -208,7 +208,7 @@ impl Fixture {
 
     fn put_ingress(&mut self, words: &Words<'_>) -> Result<(), String> {
         let subnet = words.name.parse().map_err(|_| format!("{} is not a subnet", words.name))?;
-        self.pending_state.put_network(Network {
+        self.pending_state.put(Network {
             id: NetworkId::from_random(1),
             meta: Meta::default(),
             spec: NetworkSpec { name: "ingress".to_owned(), ingress: true, ..NetworkSpec::default() },
@@ -231,7 +231,7 @@ impl Fixture {
         };
         let attachable = words.has("attachable");
         let spec = NetworkSpec { name: words.name.to_owned(), attachable, ipam: vec![ipam], ..NetworkSpec::default() };
-        self.pending_state.put_network(Network {
+        self.pending_state.put(Network {
             id,
             meta: Meta::default(),
             spec,
@@ -255,10 +255,9 @@ impl Fixture {
         };
         let allocated = words.get("has").and_then(|text| text.parse().ok());
         let allocation = allocated.map_or(AttachmentAllocation::Pending, AttachmentAllocation::Allocated);
-        let node = self.id_of(node)?;
-        self.pending_state.change_node(node, |node| {
-            drop(node.attachments.insert(id, StandaloneAttachment { spec: request, allocation }))
-        });
+        let node: NodeId = self.id_of(node)?;
+        self.pending_state
+            .change(node, |node| drop(node.attachments.insert(id, StandaloneAttachment { spec: request, allocation })));
         Ok(())
     }
 
@@ -273,7 +272,7 @@ impl Fixture {
             Some(before) => before.id,
             None => ServiceId::from_random(self.register_name(words.name, |n| ServiceId::from_random(n).to_string())),
         };
-        self.pending_state.put_service(Service {
+        self.pending_state.put(Service {
             id,
             meta: Meta::default(),
             job_iteration: spec.mode.is_job().then_some(version),
@@ -360,7 +359,7 @@ impl Fixture {
             generic: generic(words),
         };
         self.leader.cache.observe(before.as_deref(), Some(&task), self.now);
-        self.pending_state.put_task(task);
+        self.pending_state.put(task);
         Ok(())
     }
 
@@ -374,7 +373,7 @@ impl Fixture {
         ];
         let state = states.iter().find(|(word, _)| words.has(word)).map(|(_, state)| *state).ok_or("no state")?;
         let started_at = words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time);
-        self.pending_state.change_service(id, |service| {
+        self.pending_state.change(id, |service| {
             service.update_status = Some(UpdateStatus::new(state, state_text(state), started_at));
         });
         Ok(())
@@ -391,7 +390,7 @@ impl Fixture {
             let Step::Schedule { service, mut cron_state } = step else {
                 return Err("unexpected step in a cron plan".into());
             };
-            self.pending_state.change_service(service, |service| {
+            self.pending_state.change(service, |service| {
                 if let Some(run) = cron_state.runs.last_mut().filter(|run| run.iteration == Version::default()) {
                     (run.iteration, service.job_iteration) = (version, Some(version));
                 }
@@ -407,7 +406,7 @@ impl Fixture {
         let plan = allocator::decide_service(self.pending_state.tables(), &service, &mut AllocatorCursor::default());
         for step in plan.steps {
             if let Step::Publish { service, endpoint } = step {
-                self.pending_state.change_service(service, |service| service.endpoint = *endpoint);
+                self.pending_state.change(service, |service| service.endpoint = *endpoint);
             }
         }
         Ok(())

@@ -156,8 +156,8 @@ fn evicted_task_keeps_the_reason_after_it_stops() {
 #[test]
 fn global_task_of_a_down_node_is_not_shown_as_running() {
     let host = host_with_running(ServiceSpec { mode: ServiceMode::Global, ..web(1) });
-    let mut host = host
-        .restart_with(|pending_state| pending_state.change_node(node(), |node| node.status.state = NodeState::Down));
+    let mut host =
+        host.restart_with(|pending_state| pending_state.change(node(), |node| node.status.state = NodeState::Down));
     let shown = |host: &mut Host, desired: TaskState| {
         let filter = TaskFilter { desired: vec![desired], ..TaskFilter::default() };
         let Ok(ControlReply::Tasks(tasks)) = host.request(ControlRequest::ListTasks { filter }) else {

@@ -71,7 +71,7 @@ fn a_stored_service_with_a_control_character_runs_and_can_be_scaled() {
     host.request(ControlRequest::CreateService { spec: Box::new(web(0)) }).unwrap();
     let id = get(&mut host).service.id;
     let mut host = host.restart_with(|pending_state| {
-        pending_state.change_service(id, |service| service.spec.task.container.dns.options.push("a\nb".to_owned()));
+        pending_state.change(id, |service| service.spec.task.container.dns.options.push("a\nb".to_owned()));
     });
     host.open();
     let update = |host: &mut Host, option: Option<&str>| {

@@ -134,14 +134,14 @@ fn reverting_pending_state_restores_the_store() {
     let tables = host.plane.tables().clone();
     let mut pending_state = PendingState::new(tables.clone(), tables.index() + 1, host.now);
     for task in tables.tasks() {
-        pending_state.change_task(task.id, |task| task.desired = TaskState::Remove);
+        pending_state.change(task.id, |task| task.desired = TaskState::Remove);
         pending_state.remove(shoal_manager_core::ObjectKey::Task(task.id));
     }
     for service in tables.services() {
-        pending_state.change_service(service.id, |service| service.endpoint.virtual_ips.clear());
+        pending_state.change(service.id, |service| service.endpoint.virtual_ips.clear());
         pending_state.remove(shoal_manager_core::ObjectKey::Service(service.id));
     }
-    pending_state.change_node(node(), |node| node.status.message = "x".to_owned());
+    pending_state.change(node(), |node| node.status.message = "x".to_owned());
     assert_ne!(pending_state.tables().digest(), tables.digest());
     pending_state.revert();
     assert_eq!(pending_state.tables().digest(), tables.digest());

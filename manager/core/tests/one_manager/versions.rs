@@ -68,9 +68,9 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
     assert_eq!(join(&mut host, second, NEW), None);
     let mut host = host.restart_with(|pending_state| {
         pending_state.change_cluster(|cluster| cluster.format_version = OLD);
-        pending_state.change_node(node(), |node| node.description.format_version = OLD);
+        pending_state.change(node(), |node| node.description.format_version = OLD);
         pending_state
-            .change_node(second, |node| (node.description.format_version, node.status.state) = (OLD, NodeState::Down));
+            .change(second, |node| (node.description.format_version, node.status.state) = (OLD, NodeState::Down));
     });
     let error = host.request(create_web()).unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::FailedPrecondition);
@@ -168,7 +168,7 @@ fn labels_that_an_older_release_stored_do_not_block_the_leader() {
     host.request(create_web()).unwrap();
     let service = host.plane.tables().services().next().unwrap().id;
     let mut pending_state = PendingState::new(host.plane.tables().clone(), 100, host.now);
-    pending_state.change_service(service, |service| service.spec = with_container_label("shoal.privileged", "true"));
+    pending_state.change(service, |service| service.spec = with_container_label("shoal.privileged", "true"));
     pending_state.prepare().unwrap();
     assert_eq!(pending_state.tables().cluster().unwrap().format_version, FormatVersion::V1);
 }

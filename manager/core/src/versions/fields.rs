@@ -1,0 +1,104 @@
+//! Lists the fields of the stored types that `required` does not destructure, so that a new one does not compile.
+//!
+//! Before you add a field here, decide what happens when an older manager drops it or an older worker ignores it. If
+//! that changes a result, make `required` ask for the new format version when the field is set.
+
+use shoal_proto::model;
+
+macro_rules! checked_fields {
+    ($($name:ident { $($field:ident),+ })+) => {
+        $(const _: fn(&model::$name) = |model::$name { $($field: _),+ }| ();)+
+    };
+}
+
+checked_fields! {
+    // The cluster
+    Cluster {
+        id, meta, spec, root_ca, join_tokens, unlock_key, default_address_pool, subnet_size, data_path_port,
+        format_version
+    }
+    RaftConfig { snapshot_interval, keep_old_snapshots, log_entries_for_slow_followers, election_tick, heartbeat_tick }
+    CaConfig { node_certificate_expiry, force_rotate, external }
+    ExternalCa { url, root_pem, options }
+    RootCa { certificate_pem, key_pem, cross_signed_pem, next_root }
+    NextRootCa { certificate_pem, key_pem, cross_signed_pem, join_tokens, fingerprint }
+    JoinTokens { worker, manager }
+
+    // Nodes
+    Node { id, meta, spec, role, description, status, manager, data_path_address, ingress_address, attachments }
+    NodeDescription {
+        hostname, platform, resources, generic, engine_version, format_version, engine_labels, plugins, tunnel_keys,
+        certificate, routes, csi, bridge_capacity, peer_address
+    }
+    NodeStatus { state, message, address, since, leased_until, pressure, departure }
+    NodePressure { cpu, memory, disk }
+    NodeCertificate { issuer, trusted, since }
+    ManagerStatus { raft_id, address }
+    HostRoute { subnet, is_direct }
+    Platform { architecture, os }
+    Plugin { kind, name }
+    CsiNode { handle, volumes_max, topology }
+    StandaloneAttachment { spec, allocation }
+    AttachmentSpec { network, container, names, address }
+
+    // Networks
+    Network { id, meta, spec, subnet, extra_subnets, vni }
+    PerHost { driver, configuration }
+    IpamConfig { subnet, range, gateway }
+
+    // Services
+    Service {
+        id, meta, spec, spec_version, previous_spec, previous_spec_version, endpoint, update_status, job_iteration,
+        cron_state
+    }
+    UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order }
+    UpdateStatus { state, started_at, completed_at, message, stopped_first, abandoned_image, pending_reason }
+    EndpointSpec { mode, ports }
+    PortConfig { name, protocol, target_port, published_port, mode, host_address }
+    Endpoint { spec, ports, virtual_ips }
+    VirtualIp { network, address }
+    CronState { processed_until, run_requested, runs, last_skipped }
+    JobRun { iteration, due, started_at, end }
+    RunEnd { at, outcome }
+    SkippedRun { due, reason }
+
+    // Task specs
+    NetworkAttachmentSpec { target, aliases, driver_options }
+    LogDriver { name, options }
+    ResourceLimits { nano_cpus, memory_bytes, pids }
+    ResourceReservations { nano_cpus, memory_bytes }
+    RestartPolicy { condition, delay, max_attempts, window }
+    Placement { constraints, preferences, max_replicas, platforms }
+    Preference { spread }
+    PullCredentials { registry_auth }
+    Ulimit { name, soft, hard }
+    DnsConfig { nameservers, search, options }
+    HealthCheck { test, interval, timeout, start_period, start_interval, retries }
+    Mount { kind, target, read_only, consistency }
+    BindOptions { propagation, non_recursive, read_only_non_recursive, create_source }
+    VolumeOptions { no_copy, labels, driver, driver_options, subpath }
+    SecretOrConfigRef { kind, id, name, target }
+    FileTarget { name, uid, gid, mode }
+
+    // Tasks
+    Task {
+        id, meta, spec, spec_version, service, service_name, service_labels, slot, node, status, desired, host_ports,
+        attachments, job_iteration, failures, generic
+    }
+    TaskStatus { timestamp, state, message, error, container_id, pid, exit, ports, draining, ran_from, was_healthy }
+    TaskExit { code, oom_killed }
+    PortStatus { ports, host_address, listening }
+    NetworkAttachment { network, address, aliases }
+
+    // Other objects
+    Meta { version, created_at, updated_at }
+    SecretOrConfig { id, meta, kind, spec }
+    SecretDriver { name, options }
+    Volume { id, meta, spec, info, may_exist, users, publications, removed, error }
+    VolumeAccess { scope, sharing, file_system }
+    VolumeFileSystem { kind, flags }
+    VolumeInfo { handle, capacity_bytes, context, topologies }
+    VolumeUse { node, mounts, writes }
+    Publication { state, since, node_handle, context }
+    Move { id, meta, subject, source, target, home, phase, error, source_done, target_done, holds_slot, stopped }
+}
