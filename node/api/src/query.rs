@@ -151,8 +151,6 @@ pub struct LegacyDefaults {
     pub shareable_ipc: bool,
     /// On a host with cgroup v1, the cgroup namespace is the host's.
     pub host_cgroupns_on_v1: bool,
-    /// The mounts below a read-only bind mount stay writable.
-    pub read_only_non_recursive: bool,
 }
 
 /// `GET /containers/json`.

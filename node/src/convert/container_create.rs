@@ -54,7 +54,7 @@ pub fn standalone_spec(
         log_driver: (*log != types::LogConfig::default())
             .then(|| LogDriver { name: log.kind.clone(), options: log.config.clone() }),
         read_only: host.readonly_rootfs,
-        mounts: mounts(&config, &host, context.legacy.read_only_non_recursive)?,
+        mounts: mounts(&config, &host)?,
         image_mounts: image_mounts(&host),
         tmpfs: host.tmpfs.clone(),
         binds: host.binds.clone().unwrap_or_default(),
@@ -193,7 +193,8 @@ pub fn has_interfaces(network_mode: &str) -> bool {
     !matches!(network_mode, "host" | "none" | "container") && !network_mode.starts_with("container:")
 }
 
-/// Rewrites `NetworkDisabled` and the container-wide `MacAddress` as a network mode and endpoint settings.
+/// Rewrites `NetworkDisabled` and the container-wide `MacAddress` as a network mode and endpoint settings. A request
+/// that lists endpoints and names no network mode gets the first as its mode, so that it does not join the default bridge.
 ///
 /// # Errors
 /// Fails if the request's network settings contradict each other.
@@ -207,6 +208,12 @@ pub fn normalize_networking(request: &mut ContainerCreateRequest) -> Result<(), 
         }
         "none".clone_into(mode);
         endpoints.retain(|name, _| !matches!(name.as_str(), "default" | "bridge"));
+    }
+    if matches!(mode.as_str(), "" | "default")
+        && !endpoints.keys().any(|name| matches!(name.as_str(), "default" | "bridge"))
+        && let Some(first) = endpoints.keys().find(|name| has_interfaces(name))
+    {
+        mode.clone_from(first);
     }
     if let Some(mac) = non_empty(request.config.mac_address.clone()) {
         if !has_interfaces(mode) {

@@ -9,22 +9,16 @@ use shoal_proto::model::{BindOptions, Mount, MountKind, MountPropagation, TmpfsO
 use super::container::mount;
 use super::validation::{ValidationError, non_empty};
 
-/// Returns the mounts other than images: those of `Binds` first, in their order. With `writable_below`, the mounts
-/// below a read-only bind mount stay writable, unless the request forces the opposite.
-pub(super) fn mounts(
-    config: &ContainerConfig,
-    host: &HostConfig,
-    writable_below: bool,
-) -> Result<Vec<Mount>, ValidationError> {
+/// Returns the mounts other than images: those of `Binds` first, in their order.
+pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<Mount>, ValidationError> {
     let mut all = Vec::new();
     for text in host.binds.iter().flatten() {
-        all.push(adjusted(bind(text)?, writable_below));
+        all.push(cleaned(bind(text)?));
     }
     for requested in &host.mounts {
         check(requested)?;
         if requested.kind != Some(MountType::Image) {
-            let is_forced = requested.bind_options.as_ref().is_some_and(|options| options.read_only_force_recursive);
-            all.push(adjusted(mount("HostConfig.Mounts", requested.clone())?, writable_below && !is_forced));
+            all.push(cleaned(mount("HostConfig.Mounts", requested.clone())?));
         }
     }
     for (target, options) in &host.tmpfs {
@@ -72,11 +66,10 @@ pub(super) fn clean_path(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-fn adjusted(mut mount: Mount, writable_below: bool) -> Mount {
+fn cleaned(mut mount: Mount) -> Mount {
     mount.target = clean_path(&mount.target);
-    if let MountKind::Bind { source, options } = &mut mount.kind {
+    if let MountKind::Bind { source, .. } = &mut mount.kind {
         *source = clean_path(source);
-        options.read_only_non_recursive |= writable_below && mount.read_only;
     }
     mount
 }
@@ -247,15 +240,15 @@ mod tests {
 
     use super::*;
 
-    fn convert(request: Value, writable_below: bool) -> Result<Vec<Mount>, String> {
+    fn convert(request: Value) -> Result<Vec<Mount>, String> {
         let request: ContainerCreateRequest = decode(request.to_string().as_bytes()).unwrap();
-        mounts(&request.config, &request.host_config, writable_below).map_err(|error| error.to_string())
+        mounts(&request.config, &request.host_config).map_err(|error| error.to_string())
     }
 
     #[test]
     fn binds_are_paths_or_volumes() {
         let binds = ["/srv:/data:ro,rslave,cached", "named:/var:nocopy", "/scratch"];
-        let mounts = convert(json!({ "HostConfig": { "Binds": binds } }), false).unwrap();
+        let mounts = convert(json!({ "HostConfig": { "Binds": binds } })).unwrap();
         assert!(matches!(&mounts[0].kind, MountKind::Bind { options, .. } if options.create_source));
         assert!(mounts[0].read_only && matches!(&mounts[1].kind, MountKind::Volume { options, .. } if options.no_copy));
         assert!(matches!(&mounts[2].kind, MountKind::Volume { source, .. } if source.is_empty()));
@@ -265,21 +258,9 @@ mod tests {
     fn paths_are_cleaned() {
         let host = json!({ "Binds": ["/srv/:/a//b/"], "Mounts": [{ "Type": "image", "Source": "x", "Target": "/c" }] });
         let volumes = json!({ "/a/b": {}, "/c/": {}, "/d/": {}, "/e/../d/.": {} });
-        let mounts = convert(json!({ "Volumes": volumes, "HostConfig": host }), false).unwrap();
+        let mounts = convert(json!({ "Volumes": volumes, "HostConfig": host })).unwrap();
         assert_eq!(mounts.iter().map(|mount| mount.target.as_str()).collect::<Vec<_>>(), ["/a/b", "/d"]);
         assert!(matches!(&mounts[0].kind, MountKind::Bind { source, .. } if source == "/srv"));
-    }
-
-    #[test]
-    fn old_clients_get_read_only_binds_that_are_not_recursive() {
-        let options = json!({ "ReadOnlyForceRecursive": true });
-        let forced =
-            json!({ "Type": "bind", "Source": "/b", "Target": "/b", "ReadOnly": true, "BindOptions": options });
-        let request = json!({ "HostConfig": { "Binds": ["/a:/a:ro"], "Mounts": [forced] } });
-        let is_shallow =
-            |mount: &Mount| matches!(&mount.kind, MountKind::Bind { options, .. } if options.read_only_non_recursive);
-        let shallow = |is_old| convert(request.clone(), is_old).unwrap().iter().map(is_shallow).collect::<Vec<_>>();
-        assert_eq!([shallow(true), shallow(false)], [[true, false], [false, false]]);
     }
 
     #[test]
@@ -303,7 +284,7 @@ mod tests {
             ),
             (json!({ "Mounts": [image] }), "invalid mount config for type \"image\": subpath must be a relative path"),
         ] {
-            let message = convert(json!({ "HostConfig": host }), false).unwrap_err();
+            let message = convert(json!({ "HostConfig": host })).unwrap_err();
             assert!(message.starts_with(expected), "{message}");
         }
     }

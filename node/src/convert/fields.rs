@@ -286,13 +286,36 @@ fn defaults_come_from_the_api_version_and_the_daemon() {
     let (plain, current) = (ContainerSettings::default(), LegacyDefaults::default());
     let custom =
         ContainerSettings { shareable_ipc: true, host_cgroup_namespace: true, shm_size: Some(7), ..plain.clone() };
-    let old = LegacyDefaults { shareable_ipc: true, host_cgroupns_on_v1: true, read_only_non_recursive: true };
+    let old = LegacyDefaults { shareable_ipc: true, host_cgroupns_on_v1: true };
     assert_eq!(resolved(json!({}), &plain, current), (false, false, Some(64 << 20)));
     assert_eq!(resolved(json!({ "Privileged": true }), &plain, current), (false, true, Some(64 << 20)));
     assert_eq!(resolved(json!({}), &plain, old), (true, true, Some(64 << 20)));
     assert_eq!(resolved(json!({}), &custom, current), (true, true, Some(7)));
     let own = json!({ "IpcMode": "private", "CgroupnsMode": "private", "ShmSize": 9 });
     assert_eq!(resolved(own, &custom, old), (false, false, Some(9)));
+}
+
+#[test]
+fn endpoints_without_a_network_mode_replace_the_default_bridge() {
+    for (mode, names, expected_mode, expected_names) in [
+        ("", &["inner"][..], "inner", &["inner"][..]),
+        ("default", &["a", "b"], "a", &["a", "b"]),
+        ("", &[], "", &["default"]),
+        ("default", &["a", "default"], "default", &["a", "default"]),
+        ("bridge", &["inner"], "bridge", &["bridge", "inner"]),
+        ("", &["host"], "", &["default", "host"]),
+    ] {
+        let mut request = ContainerCreateRequest::default();
+        request.config.mac_address = "02:00:00:00:00:01".to_owned();
+        request.host_config.network_mode = mode.to_owned();
+        request
+            .networking_config
+            .endpoints_config
+            .extend(names.iter().map(|name| ((*name).to_owned(), Default::default())));
+        normalize_networking(&mut request).unwrap();
+        assert_eq!(request.host_config.network_mode, expected_mode);
+        assert_eq!(request.networking_config.endpoints_config.keys().collect::<Vec<_>>(), expected_names);
+    }
 }
 
 #[test]

@@ -29,6 +29,19 @@ console-size-in-an-old-api-version() {
     docker logs box
 }
 
+mounts-below-a-read-only-bind() {
+    mkdir below
+    mount -t tmpfs tmpfs below
+    trap 'umount below' EXIT
+    code run 'touch /source/below/file' --volume "$PWD:/source:ro"
+}
+
+endpoints-without-a-network-mode() {
+    quiet network create --internal inner
+    status POST '/containers/create?name=box' "$(config '{"HostConfig": {}, "NetworkingConfig": {"EndpointsConfig": {"inner": {}}}}')"
+    inspect box '.NetworkSettings.Networks | keys'
+}
+
 trailing-slashes() {
     run pwd --workdir /tmp/work/
     create box --volume data:/data/ --mount type=volume,source=more,target=/more/

@@ -106,8 +106,10 @@ impl Inner {
     fn inherited_kind(&self, donor: &ContainerRecord, point: &MountPoint) -> Result<Option<MountKind>, ContainerError> {
         let text = |path: &Path| path.to_string_lossy().into_owned();
         let Some(name) = point.volume() else {
-            let bind = || MountKind::Bind { source: text(&point.source), options: self.bind_options(donor, point) };
-            return Ok(point.is_bind().then(bind));
+            let mut options = self.bind_options(donor, point);
+            // The option has no effect on a writable mount, and must not gain one through `CONTAINER:ro`.
+            options.read_only_non_recursive &= !point.writable;
+            return Ok(point.is_bind().then(|| MountKind::Bind { source: text(&point.source), options }));
         };
         let subpath = Some(text(&self.volume_source(name, &point.source)?.1)).filter(|subpath| !subpath.is_empty());
         let options = VolumeOptions { no_copy: true, subpath, ..VolumeOptions::default() };

@@ -30,11 +30,7 @@ pub(super) async fn create(
     let query = ContainerCreateQuery {
         name: params.text("name").trim_start_matches('/').to_owned(),
         platform: params.text("platform").to_owned(),
-        legacy: LegacyDefaults {
-            shareable_ipc: version.before(40),
-            host_cgroupns_on_v1: version.before(41),
-            read_only_non_recursive: version.before(44),
-        },
+        legacy: LegacyDefaults { shareable_ipc: version.before(40), host_cgroupns_on_v1: version.before(41) },
     };
     response::json_with(StatusCode::CREATED, &app.backend.create_container(query, request).await?)
 }

@@ -15,6 +15,7 @@ mod cluster_volumes;
 mod container_environment;
 mod container_fields;
 mod container_files;
+mod container_isolation;
 mod container_lifecycle;
 mod container_options;
 mod containers;
