@@ -43,7 +43,7 @@ pub use driver::CommitLatency;
 pub use error::ManagerError;
 pub use handle::{LocalStatus, ManagerHandle, MemberStatus};
 pub use leader_snapshot::LeaderSnapshot;
-pub use log_broker::{LogLine, LogLines, LogStream};
+pub use log_broker::{IncompleteLogs, LogLine, LogLines, LogStream};
 pub use manager::{Manager, ManagerExit};
 pub use member_file::MemberFileError;
 pub use shoal_manager_core::{

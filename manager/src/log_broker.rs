@@ -4,7 +4,7 @@
 //! nodes, and repeats a request if a publication is interrupted. The decisions are made by [`subscription_state`],
 //! which does no I/O. Nodes publish directly and concurrently to this manager, and [`subscriptions`] routes each
 //! publication to its subscriber. A slow subscriber blocks only its own publications. A node that is down, removed or
-//! unresponsive produces one warning line.
+//! unresponsive produces one warning line, and the logs then end with an error.
 //!
 //! Invariants: only a node that received a request can publish, and only under its own identity. All work stops when
 //! the subscriber disconnects.
@@ -23,9 +23,18 @@ use tokio::sync::mpsc;
 pub(crate) use subscription_task::SubscriptionTask;
 pub(crate) use subscriptions::{PublishError, Subscriptions};
 
-/// A stream of log lines, ordered within each task but not across tasks. It ends when the logs are complete. Dropping
-/// it cancels the subscription.
-pub type LogLines = mpsc::Receiver<Vec<LogLine>>;
+/// A stream of log lines, ordered within each task but not across tasks. It ends with an error unless the logs are
+/// complete. Dropping it cancels the subscription.
+pub type LogLines = mpsc::Receiver<Result<Vec<LogLine>, IncompleteLogs>>;
+
+/// Why a subscriber did not get all lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum IncompleteLogs {
+    #[error("incomplete log stream: the warnings name the logs that could not be retrieved")]
+    Missing,
+    #[error("incomplete log stream: this node's manager has stopped")]
+    ManagerStopped,
+}
 
 /// A line of container output, or a warning that output is missing.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -57,7 +57,8 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
         }
         frames.push(&chunk);
         while let Some((channel, line)) = frames.next().map_err(|source| Error::Frames { action: ACTION, source })? {
-            let prefixed = if args.raw { line.to_vec() } else { prefixer.with_prefix(&line).await? };
+            let is_plain = args.raw || channel == Channel::System;
+            let prefixed = if is_plain { line.to_vec() } else { prefixer.with_prefix(&line).await? };
             match channel {
                 Channel::Stdout => print_bytes(&prefixed)?,
                 Channel::Stderr => print_error_bytes(&prefixed)?,

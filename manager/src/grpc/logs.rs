@@ -49,8 +49,8 @@ impl Logs for Services {
         let service = publication.service();
         loop {
             let last = batch.last;
-            let lines = lines(batch, publication.node(), service)?;
-            if publication.send(lines).await.is_err() {
+            let (lines, gaps) = lines(batch, publication.node(), service)?;
+            if publication.send(lines, gaps).await.is_err() {
                 break;
             }
             if last {
@@ -67,9 +67,9 @@ impl Logs for Services {
     }
 }
 
-/// Converts a batch to log lines, adding a warning line for each gap. The task ID comes from the publisher; the node ID
+/// Converts a batch to log lines, and a warning line for each gap. The task ID comes from the publisher; the node ID
 /// comes from its certificate.
-fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<Vec<LogLine>, Status> {
+fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<(Vec<LogLine>, Vec<LogLine>), Status> {
     let task = |text: &str| {
         text.parse::<TaskId>()
             .map_err(|error| Status::invalid_argument(format!("invalid task ID in a log line: {error}")))
@@ -86,8 +86,9 @@ fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<Vec<LogLin
             text: line.text,
         });
     }
+    let mut gaps = Vec::new();
     for gap in batch.gaps {
-        lines.push(LogLine {
+        gaps.push(LogLine {
             node,
             service,
             task: task(&gap.task_id)?,
@@ -97,5 +98,5 @@ fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<Vec<LogLin
             text: format!("warning: logs of this task are missing: {}\n", gap.reason).into(),
         });
     }
-    Ok(lines)
+    Ok((lines, gaps))
 }

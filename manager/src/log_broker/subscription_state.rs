@@ -26,6 +26,8 @@ pub(super) struct SubscriptionState {
     /// Set after the first round of requests.
     started: bool,
     target_removed: bool,
+    /// A node has reported that some lines of a task are missing.
+    has_gap: bool,
     /// The time of the target's last log line or task state change.
     last_activity: Instant,
 }
@@ -43,14 +45,23 @@ struct LogSource {
     phase: Phase,
     /// One of its tasks, to which warning lines are attributed.
     task: TaskId,
-    /// The time of the last line of each task.
-    after: BTreeMap<TaskId, Timestamp>,
+    positions: BTreeMap<TaskId, Position>,
     /// Whether the next request is a resume, because the node has published before or was added later.
     resumes: bool,
     /// The number of interrupted publications since the last line.
     interruptions: u32,
     /// Whether the subscriber has been warned that this node is missing.
     warned: bool,
+}
+
+/// The last lines of a task. Many lines can have one time, so a publication resumes at the first of them.
+#[derive(Debug, Default)]
+struct Position {
+    time: Timestamp,
+    /// The lines with that time that the subscriber has.
+    delivered: u64,
+    /// The lines with that time that the current publication has sent.
+    received: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +87,7 @@ pub(super) enum SubscriptionAction {
     Request { node: NodeId, resume: Option<LogResume> },
     /// Warn the subscriber that a node's lines are missing.
     Warn { node: NodeId, task: TaskId, text: String },
-    /// The logs are complete.
+    /// No more lines can arrive.
     End,
 }
 
@@ -91,6 +102,7 @@ impl SubscriptionState {
             nodes: BTreeMap::new(),
             started: false,
             target_removed: false,
+            has_gap: false,
             last_activity: now,
         }
     }
@@ -148,7 +160,7 @@ impl SubscriptionState {
         let source = self.sources.entry(node).or_insert_with(|| LogSource {
             phase: requested,
             task: task.id,
-            after: BTreeMap::new(),
+            positions: BTreeMap::new(),
             resumes,
             interruptions: 0,
             warned: false,
@@ -178,16 +190,39 @@ impl SubscriptionState {
         source.phase = Phase::Publishing;
         source.warned = false;
         source.resumes = true;
+        source.positions.values_mut().for_each(|position| position.received = 0);
         true
     }
 
-    /// Records that a line was received.
-    pub(super) fn record_line(&mut self, node: NodeId, task: TaskId, time: Timestamp, now: Instant) {
+    /// Records that a line was received. Returns false if the subscriber has it from an earlier publication.
+    pub(super) fn record_line(&mut self, node: NodeId, task: TaskId, time: Timestamp, now: Instant) -> bool {
         self.last_activity = now;
-        if let Some(source) = self.sources.get_mut(&node) {
-            source.interruptions = 0;
-            source.after.insert(task, time);
+        let Some(source) = self.sources.get_mut(&node) else { return true };
+        let position = source.positions.entry(task).or_default();
+        if position.time != time {
+            *position = Position { time, ..Position::default() };
         }
+        position.received += 1;
+        if position.received <= position.delivered {
+            return false;
+        }
+        position.delivered = position.received;
+        source.interruptions = 0;
+        true
+    }
+
+    /// Postpones the end of following.
+    pub(super) fn record_activity(&mut self, now: Instant) {
+        self.last_activity = now;
+    }
+
+    pub(super) fn record_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    /// Returns whether the subscriber was warned of lines that have not arrived since.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.has_gap || self.sources.values().any(|source| source.warned)
     }
 
     /// Records that a publication ended, either complete or interrupted.
@@ -228,7 +263,9 @@ impl SubscriptionState {
                 && *next <= now
             {
                 *next = now + LOG_REQUEST_RETRY;
-                let resume = LogResume { started_at: self.started_at, after: source.after.clone() };
+                let after =
+                    source.positions.iter().map(|(task, last)| (*task, Timestamp(last.time.0.saturating_sub(1))));
+                let resume = LogResume { started_at: self.started_at, after: after.collect() };
                 actions.push(SubscriptionAction::Request { node: *node, resume: source.resumes.then_some(resume) });
             }
         }

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::subscription_state::{SubscriptionAction, SubscriptionState};
 use super::subscriptions::SubscriptionGuard;
-use super::{LogLine, LogLines, LogStream, now};
+use super::{IncompleteLogs, LogLine, LogLines, LogStream, now};
 use crate::handle::ManagerHandle;
 use crate::limits::LOG_BATCHES_QUEUED;
 
@@ -57,8 +57,15 @@ impl SubscriptionTask {
         let stopped = stopped(self.manager.leadership());
         tokio::pin!(stopped);
         loop {
+            // Lines are waiting for a slow subscriber, so the target is not quiet.
+            if subscriber.lines.capacity() == 0 {
+                subscriber.state().record_activity(Instant::now());
+            }
             let actions = subscriber.state().step(Instant::now());
             for action in actions {
+                if action == SubscriptionAction::End && subscriber.state().is_incomplete() {
+                    return self.fail(IncompleteLogs::Missing).await;
+                }
                 if self.perform(action).await.is_err() {
                     return;
                 }
@@ -66,17 +73,25 @@ impl SubscriptionTask {
             let wake = subscriber.state().next_wake(Instant::now());
             tokio::select! {
                 () = subscriber.lines.closed() => return,
-                () = &mut stopped => return,
+                () = &mut stopped => break,
                 () = subscriber.changed.notified() => {}
                 change = self.changes.recv(), if self.options.follow => match change {
                     Ok(set) if !set.resynced => self.apply_changes(&set),
                     Ok(_) | Err(RecvError::Lagged(_)) => self.resync().await,
-                    Err(RecvError::Closed) => return,
+                    Err(RecvError::Closed) => break,
                 },
                 Some(_finished) = self.requests.join_next() => {}
                 () = tokio::time::sleep_until(wake.into()) => {}
             }
         }
+        self.fail(IncompleteLogs::ManagerStopped).await;
+    }
+
+    /// Ends the logs with an error. The manager is released first, because the subscriber may be slow.
+    async fn fail(self, error: IncompleteLogs) {
+        let lines = self.guard.subscriber.lines.clone();
+        drop(self);
+        let _disconnected = lines.send(Err(error)).await;
     }
 
     /// Returns `Err` if the logs are complete or the subscriber has disconnected.
@@ -88,7 +103,7 @@ impl SubscriptionTask {
             }
             SubscriptionAction::Warn { node, task, text } => {
                 let line = self.warning_line(node, task, text);
-                self.guard.subscriber.lines.send(vec![line]).await.map_err(|_| ())
+                self.guard.subscriber.lines.send(Ok(vec![line])).await.map_err(|_| ())
             }
             SubscriptionAction::End => Err(()),
         }

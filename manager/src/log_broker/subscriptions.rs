@@ -9,8 +9,8 @@ use shoal_proto::model::{LogRequestId, NodeId, ServiceId};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::LogLine;
 use super::subscription_state::SubscriptionState;
+use super::{IncompleteLogs, LogLine};
 use crate::limits::LOG_READERS_MAX;
 
 /// The log subscriptions on this manager.
@@ -20,7 +20,7 @@ pub(crate) struct Subscriptions(DashMap<LogRequestId, Arc<Subscriber>>);
 /// The state of one subscriber, shared with its publications.
 #[derive(Debug)]
 pub(super) struct Subscriber {
-    pub(super) lines: mpsc::Sender<Vec<LogLine>>,
+    pub(super) lines: mpsc::Sender<Result<Vec<LogLine>, IncompleteLogs>>,
     service: ServiceId,
     state: Mutex<SubscriptionState>,
     /// Wakes the subscription task when a publication begins or ends.
@@ -72,7 +72,7 @@ impl Subscriptions {
         id: LogRequestId,
         state: SubscriptionState,
         service: ServiceId,
-        lines: mpsc::Sender<Vec<LogLine>>,
+        lines: mpsc::Sender<Result<Vec<LogLine>, IncompleteLogs>>,
     ) -> Result<SubscriptionGuard, TooManySubscribers> {
         let subscriber = Arc::new(Subscriber {
             lines,
@@ -118,9 +118,9 @@ impl Publication {
         self.subscriber.service
     }
 
-    /// Sends lines to the subscriber, waiting for queue capacity.
-    pub(crate) async fn send(&self, lines: Vec<LogLine>) -> Result<(), SubscriberGone> {
-        if lines.is_empty() {
+    /// Sends lines and the warnings about gaps to the subscriber, waiting for queue capacity.
+    pub(crate) async fn send(&self, mut lines: Vec<LogLine>, gaps: Vec<LogLine>) -> Result<(), SubscriberGone> {
+        if lines.is_empty() && gaps.is_empty() {
             return Ok(());
         }
         // Reserve capacity before recording progress, so that a publication that is dropped while waiting resumes
@@ -128,11 +128,13 @@ impl Publication {
         let permit = self.subscriber.lines.reserve().await.map_err(|_| SubscriberGone)?;
         {
             let mut state = self.subscriber.state();
-            for line in &lines {
-                state.record_line(self.node, line.task, line.time, Instant::now());
+            lines.retain(|line| state.record_line(self.node, line.task, line.time, Instant::now()));
+            if !gaps.is_empty() {
+                state.record_gap();
             }
         }
-        permit.send(lines);
+        lines.extend(gaps);
+        permit.send(Ok(lines));
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Service and task logs, which this node's manager collects from all nodes.
 
-use futures_util::StreamExt;
 use futures_util::stream::{self, unfold};
+use futures_util::{StreamExt, TryStreamExt};
 use shoal_api::{ApiError, LogFeed, LogRecord, LogsQuery, OutputStream};
 use shoal_manager::{LogLine, LogStream};
 use shoal_proto::model::{LogOptions, LogTarget, ServiceId, TaskSpec, Timestamp};
@@ -35,7 +35,11 @@ impl Daemon {
         }
         let lines = self.control()?.logs(target, service, log_options(query)).await?;
         let batches = unfold(lines, |mut lines| async move { lines.recv().await.map(|set| (set, lines)) });
-        let records = batches.flat_map(|set| stream::iter(set.into_iter().map(|line| Ok(record(line))))).boxed();
+        let records = batches
+            .map_ok(|set| stream::iter(set.into_iter().map(|line| Ok(record(line)))))
+            .map_err(|error| ApiError::unavailable(error.to_string()))
+            .try_flatten()
+            .boxed();
         Ok(LogFeed { tty: spec.container.tty, records })
     }
 }

@@ -130,6 +130,7 @@ fn warns_once_for_each_down_removed_or_unresponsive_node() {
         [format!("{INCOMPLETE} logs on node host1 ({}) are missing: it is not responding\n", id(1))]
     );
     assert_eq!(actions.last(), Some(&SubscriptionAction::End));
+    assert!(state.is_incomplete());
 }
 
 #[test]
@@ -141,7 +142,7 @@ fn interrupted_publication_resumes_after_its_last_line() {
     state.record_line(id(1), TaskId::from_random(1), Timestamp(170), now);
     state.end_publication(id(1), false, now);
     let resume =
-        LogResume { started_at: Timestamp(100), after: BTreeMap::from([(TaskId::from_random(1), Timestamp(170))]) };
+        LogResume { started_at: Timestamp(100), after: BTreeMap::from([(TaskId::from_random(1), Timestamp(169))]) };
     assert_eq!(state.step(now), [SubscriptionAction::Request { node: id(1), resume: Some(resume) }]);
     for _ in 1..LOG_ATTEMPTS {
         assert!(state.begin_publication(id(1)));
@@ -151,6 +152,11 @@ fn interrupted_publication_resumes_after_its_last_line() {
     let later = now + LOG_NODE_RETRY;
     assert_eq!(text(&state.step(later)), [""; 0], "the warning is not repeated");
     assert!(state.begin_publication(id(1)), "the node is retried");
+    assert!(!state.is_incomplete());
+    let is_new = [170, 170, 171].map(|time| state.record_line(id(1), TaskId::from_random(1), Timestamp(time), later));
+    assert_eq!(is_new, [false, true, true], "lines that share a time are neither lost nor repeated");
+    state.record_gap();
+    assert!(state.is_incomplete());
 }
 
 #[test]

@@ -184,8 +184,9 @@ fn down_host_is_reported_in_one_line(swarm: &mut Swarm) {
     for client in [Client::Docker, Client::Shoal] {
         let logs = swarm.hosts[0].client(client, &["service", "logs", "say"]);
         let lines_from =
-            |number: usize| logs.ok().lines().filter(|line| line.contains(&format!("@host{number} "))).count();
+            |number: usize| logs.out.lines().filter(|line| line.contains(&format!("@host{number} "))).count();
         assert!(lines_from(1) > 1 && lines_from(2) > 1, "the other hosts' logs should be complete: {logs:?}");
+        assert!(logs.expect_failure().contains("Error grabbing logs: incomplete log stream"), "{logs:?}");
         let missing: Vec<&str> = logs.err.lines().filter(|line| line.contains("are missing")).collect();
         assert!(
             missing.len() == 1 && missing[0].contains("on node host3 (") && missing[0].contains("it is down"),

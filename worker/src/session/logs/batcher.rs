@@ -84,9 +84,11 @@ impl<'a> Batcher<'a> {
     fn query(&self, task: TaskId, first: bool) -> LogQuery {
         let options = &self.request.options;
         let resume = self.request.resume.as_ref().filter(|_| first);
-        let from = resume.map(|resume| match resume.after.get(&task) {
-            Some(last) => Timestamp(last.0.saturating_add(1)),
-            None => resume.started_at,
+        let from = resume.and_then(|resume| match resume.after.get(&task) {
+            Some(last) => Some(Timestamp(last.0.saturating_add(1))),
+            // The tail has moved since the request began.
+            None if options.follow && options.tail.is_some() => Some(resume.started_at),
+            None => None,
         });
         LogQuery {
             follow: options.follow,
@@ -94,7 +96,7 @@ impl<'a> Batcher<'a> {
             stderr: options.stderr,
             since: options.since.max(from),
             until: options.until,
-            tail: options.tail.filter(|_| first && resume.is_none()),
+            tail: options.tail.filter(|_| first && from.is_none()),
         }
     }
 

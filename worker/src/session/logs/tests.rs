@@ -233,14 +233,18 @@ async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_curs
     assert!(call.batch().await.last);
     drop(host.add_container(2));
     let (known, later) = (LogTarget::Task(task_id(1)), LogTarget::Task(task_id(2)));
-    for (id, target, since) in [(8, known, 71), (9, later, 50)] {
+    for (id, target, follow, expected) in [
+        (8, known, false, (Some(Timestamp(71)), None)),
+        (9, later, true, (Some(Timestamp(50)), None)),
+        (10, later, false, (None, Some(3))),
+    ] {
         let resume = LogResume { started_at: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
         let id = LogRequestId(id);
-        requests.send(LogRequest { id, resume: Some(resume), ..manager.request(target, false) }).await.unwrap();
+        requests.send(LogRequest { id, resume: Some(resume), ..manager.request(target, follow) }).await.unwrap();
         let mut call = manager.call().await;
         while !call.batch().await.last {}
         let query = host.last_verification.lock().unwrap().last().cloned().unwrap();
-        assert_eq!((query.since, query.tail), (Some(Timestamp(since)), None));
+        assert_eq!((query.since, query.tail), expected);
     }
 }
 
