@@ -33,7 +33,7 @@ pub struct EventBus {
 #[derive(Debug)]
 pub struct SwarmEventFeed {
     past: [History; 2],
-    /// Live events. `Lagged` gives the number that a slow reader missed.
+    /// Live events. `Lagged` gives the number that a slow reader missed. `Closed` means that the publisher missed some.
     pub live: broadcast::Receiver<Box<EventMessage>>,
 }
 
@@ -103,7 +103,10 @@ impl SwarmEvents {
             tokio::select! {
                 received = changes.recv() => match received {
                     Ok(set) => self.bus.publish(Some(set.index), swarm_events(&set, now())),
-                    Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "the event publisher lagged; some swarm changes produced no events"),
+                    Err(RecvError::Lagged(missed)) => {
+                        tracing::warn!(missed, "the event publisher lagged; some swarm changes produced no events");
+                        self.bus.disconnect_subscribers();
+                    }
                     Err(RecvError::Closed) => return,
                 },
                 Some(next) = manager.wait_for_status(|next| *next != status) => {
@@ -133,6 +136,11 @@ impl EventBus {
     #[must_use]
     pub fn listeners(&self) -> usize {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner).live.receiver_count()
+    }
+
+    /// Closes the subscribers' channel, which tells them that events are missing.
+    fn disconnect_subscribers(&self) {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner).live = broadcast::channel(EVENT_LAG_MAX).0;
     }
 
     /// Opens the history for the given Raft member ID. The history of any earlier membership of this node is deleted,

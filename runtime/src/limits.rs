@@ -27,7 +27,8 @@ pub const CLIENT_QUEUE_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 pub const CONTAINERS_MAX: usize = 100_000;
 /// Maximum `log` text per entry, as in Docker. A longer line is split into several entries.
 pub const LOG_LINE_BYTES_MAX: usize = 16 << 10;
-/// Maximum bytes queued for an attached client before it is detached. The container is never blocked.
+/// Bytes of a stream that are queued for an attached client before the container waits. As with Docker, a client may
+/// read this much after the exit. The last read, and what the container's pipe holds at the exit, come on top.
 pub const ATTACH_QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Maximum clients attached to one container.
 pub const ATTACHED_MAX: usize = 16;

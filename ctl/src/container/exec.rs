@@ -81,7 +81,8 @@ impl ExecFlags {
         match state.exit_code {
             Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(crate::error::EXIT_FAILED)),
             // The user detached, and the command keeps running.
-            _ => Ok(EXIT_SUCCESS),
+            _ if self.tty && self.interactive => Ok(EXIT_SUCCESS),
+            _ => Err(Error::Body { action: EXEC, source: "the connection closed before the command exited".into() }),
         }
     }
 

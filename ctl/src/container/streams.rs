@@ -53,7 +53,7 @@ impl Streams {
         loop {
             let read = read_hijacked(&mut output, &mut buffer).await;
             match read.map_err(|source| Error::Body { action, source: source.into() })? {
-                0 => return Ok(()),
+                0 => return frames.finish().map_err(|source| Error::Frames { action, source }),
                 count if self.tty => print_bytes(&buffer[..count])?,
                 count => frames.push(&buffer[..count]),
             }

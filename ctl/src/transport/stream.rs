@@ -92,11 +92,18 @@ pub(crate) enum FrameError {
     Channel(u8),
     #[error("a frame of {0} bytes exceeds the limit of {FRAME_BYTES_MAX}")]
     TooLong(usize),
+    #[error("the stream ends in the middle of a frame")]
+    Truncated,
 }
 
 impl Frames {
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Call at the end of the stream. Fails if a part of a frame remains.
+    pub(crate) fn finish(&self) -> Result<(), FrameError> {
+        if self.buffer.is_empty() { Ok(()) } else { Err(FrameError::Truncated) }
     }
 
     /// Returns the next frame, or `None` if it has not arrived completely.
@@ -135,6 +142,7 @@ mod tests {
             let mut seen = Vec::new();
             for part in [&bytes[..split], &bytes[split..]] {
                 frames.push(part);
+                assert_eq!(frames.finish().is_ok(), part.is_empty());
                 while let Some(frame) = frames.next().unwrap() {
                     seen.push(frame);
                 }

@@ -16,6 +16,9 @@ pub(crate) const REFUSED_VALUE_CHARS_MAX: usize = 80;
 /// stop.
 pub(crate) const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 
+/// How long an attach or exec may continue during shutdown. The rest of [`DRAIN_DEADLINE`] is for telling its client.
+pub(crate) const SESSION_DRAIN_DEADLINE: Duration = Duration::from_secs(4);
+
 /// Bytes of each request header line that are inspected to find the body's framing: enough for a header name and a
 /// length.
 pub(crate) const HEADER_SCAN_BYTES: usize = 64;

@@ -6,6 +6,8 @@ use std::pin::Pin;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::error::ApiError;
+
 /// The result of starting an exec.
 pub enum ExecStarted {
     /// The command is running with no client attached.
@@ -33,10 +35,10 @@ pub struct ExecStreams {
     pub stdin: Option<ByteWriter>,
     pub output: ExecOutput,
     /// Resolves once [`ContainerBackend::inspect_exec`] returns the exit code. The client's connection is closed only
-    /// then.
+    /// then. It is awaited after the output has ended, and fails if that was cut short.
     ///
     /// [`ContainerBackend::inspect_exec`]: crate::ContainerBackend::inspect_exec
-    pub finished: BoxFuture<'static, ()>,
+    pub finished: BoxFuture<'static, Result<(), ApiError>>,
 }
 
 /// A process's output.

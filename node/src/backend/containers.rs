@@ -1,7 +1,7 @@
 //! API backend for this node's containers and exec sessions.
 
 use async_trait::async_trait;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryFutureExt};
 use shoal_api::types::{
     ContainerInspect, ContainerSummary, ExecCreateRequest, ExecInspect, ExecProcessConfig, ExecStartRequest,
 };
@@ -123,7 +123,7 @@ pub(super) fn exec_streams(streams: container::ExecStreams) -> ExecStreams {
             container::ExecOutput::Terminal(output) => ExecOutput::Terminal(output),
             container::ExecOutput::Pipes { stdout, stderr } => ExecOutput::Pipes { stdout, stderr },
         },
-        finished: streams.finished,
+        finished: Box::pin(streams.finished.map_err(container_error)),
     }
 }
 

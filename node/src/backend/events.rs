@@ -49,7 +49,7 @@ fn messages<T: Clone + Send + 'static>(
                 );
                 Some((Err(ApiError::system(text)), None))
             }
-            Err(RecvError::Closed) => None,
+            Err(RecvError::Closed) => Some((Err(ApiError::system("some events were lost; reconnect")), None)),
         }
     };
     stream::unfold(Some(live), next).boxed()

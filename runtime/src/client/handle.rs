@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::apparmor;
 use crate::client::connection::{Connection, Inbox, Reply, unexpected};
 use crate::client::control::too_old;
-use crate::client::results::{Attachment, Created, ExecHandle, KeeperInfo, Stdio};
+use crate::client::results::{Attachment, Created, ExecHandle, KeeperInfo, OutputSource, Stdio};
 use crate::client::{Events, KeeperError, KeeperOptions, Takeover, mount_namespace};
 use crate::failure::Failure;
 use crate::host::HostSupport;
@@ -178,7 +178,8 @@ impl Keeper {
     /// # Errors
     /// Fails if the container does not exist or has exited.
     pub fn attach(&self, id: &ContainerId, stdin: bool) -> Result<Attachment, KeeperError> {
-        let Reply { response, descriptors } = self.call(&Request::Attach { id: id.clone(), stdin })?;
+        let connection = self.shared.connection()?;
+        let Reply { response, descriptors } = connection.call(&Request::Attach { id: id.clone(), stdin })?;
         let Response::Attached { streams: Streams { terminal, stdin, stderr, .. } } = response else {
             return Err(unexpected(&response));
         };
@@ -188,6 +189,7 @@ impl Keeper {
             stdin: if stdin { Some(expected(descriptors.next())?) } else { None },
             stdout: expected(descriptors.next())?,
             stderr: if stderr { Some(expected(descriptors.next())?) } else { None },
+            source: OutputSource(Arc::downgrade(&connection)),
         })
     }
 

@@ -19,5 +19,5 @@ pub use error::KeeperError;
 pub use events::Events;
 pub use handle::Keeper;
 pub use launch::KeeperOptions;
-pub use results::{Attachment, Created, ExecHandle, KeeperInfo, Stdio};
+pub use results::{Attachment, Created, ExecHandle, KeeperInfo, OutputSource, Stdio};
 pub use takeover::Takeover;

@@ -1,8 +1,12 @@
 //! The values that calls to the keeper return.
 
 use std::os::fd::OwnedFd;
+use std::sync::Weak;
 
+use crate::client::KeeperError;
+use crate::client::connection::Connection;
 use crate::state::ExecId;
+use crate::wire::Request;
 
 /// Result of creating a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +48,8 @@ pub enum Stdio {
     },
 }
 
-/// A container's streams from the time of attaching. A client that does not read is detached, so the container never
-/// blocks.
+/// A container's streams from the time of attaching. The container waits for a client that does not read, until the
+/// client closes the stream.
 #[derive(Debug)]
 pub struct Attachment {
     /// The container has a terminal: stdout is its one raw stream, and there is no stderr.
@@ -56,4 +60,23 @@ pub struct Attachment {
     pub stdout: OwnedFd,
     /// Readable.
     pub stderr: Option<OwnedFd>,
+    pub source: OutputSource,
+}
+
+/// The keeper that writes an attachment's output.
+#[derive(Debug)]
+pub struct OutputSource(pub(super) Weak<Connection>);
+
+impl OutputSource {
+    /// Tells why the output has ended: the pipes close when the container exits, but also when the keeper does.
+    ///
+    /// # Errors
+    /// Fails if that keeper is gone, in which case the output may be incomplete.
+    pub fn check(&self) -> Result<(), KeeperError> {
+        // Any response will do, and this request is cheap and has no effect.
+        match self.0.upgrade().ok_or(KeeperError::Disconnected)?.call(&Request::UnreadableRecords) {
+            Ok(_) | Err(KeeperError::Rejected(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
 }

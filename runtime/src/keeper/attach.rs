@@ -1,5 +1,7 @@
-//! Attached clients. Each gets its own pipes, which receive the container's output. A client that does not read is
-//! detached when its queue is full, so the container never blocks.
+//! Attached clients. Each gets its own pipes, which receive all of the container's output. While a client's queue is
+//! full, the keeper does not read that output, so the container waits. The keeper itself never waits for a client.
+//!
+//! What is queued when the container exits is delivered afterwards, even if the container is deleted.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,7 +14,7 @@ use crate::failure::Failure;
 use crate::keeper::clients::ReplyTo;
 use crate::keeper::container::Container;
 use crate::keeper::lifecycle::would_block;
-use crate::keeper::poll::{Serial, Source, Stream, Token};
+use crate::keeper::poll::{Poller, Serial, Source, Stream, Token};
 use crate::keeper::run::Keeper;
 use crate::keeper::start::system_failure;
 use crate::limits::{ATTACH_QUEUE_BYTES_MAX, ATTACHED_MAX};
@@ -27,8 +29,6 @@ pub(super) struct AttachedPipe {
     writer: OwnedFd,
     token: Token,
     queue: VecDeque<u8>,
-    /// The container has exited. The pipe closes once the queue is drained.
-    closing: bool,
 }
 
 impl Keeper {
@@ -79,14 +79,7 @@ impl Keeper {
         self.next_client += 1;
         let key = self.next_client;
         let token = self.poller.watch_hangup(&writer, Source::Attached(serial, key))?;
-        container.streams.attached.push(AttachedPipe {
-            key,
-            stream,
-            writer,
-            token,
-            queue: VecDeque::new(),
-            closing: false,
-        });
+        container.streams.attached.push(AttachedPipe { key, stream, writer, token, queue: VecDeque::new() });
         Ok(reader)
     }
 
@@ -104,29 +97,40 @@ impl Keeper {
 
     /// Handles an attached client's pipe becoming writable or closing.
     pub(super) fn attached_ready(&mut self, serial: Serial, key: u64, hung_up: bool) {
+        if let Some(pipe) = self.draining.remove(&key) {
+            return self.drain_pipe(pipe);
+        }
         self.with_container(serial, |keeper, container| {
             let Some(at) = container.streams.attached.iter().position(|pipe| pipe.key == key) else { return };
-            if hung_up { keeper.detach(container, at) } else { keeper.flush_pipe(container, at) }
+            let was_full = container.streams.attached[at].is_full();
+            if hung_up {
+                keeper.detach(container, at)
+            } else {
+                keeper.flush_pipe(container, at)
+            }
+            if was_full {
+                keeper.poll_outputs(container);
+            }
         });
     }
 
     /// Closes the attached pipes of an exited container once their queues are drained.
     pub(super) fn close_attached(&mut self, container: &mut Container) {
-        for at in (0..container.streams.attached.len()).rev() {
-            container.streams.attached[at].closing = true;
-            self.flush_pipe(container, at);
+        for pipe in std::mem::take(&mut container.streams.attached) {
+            self.drain_pipe(pipe);
+        }
+    }
+
+    fn drain_pipe(&mut self, mut pipe: AttachedPipe) {
+        if pipe.send(&self.poller).is_ok() && !pipe.queue.is_empty() {
+            self.draining.insert(pipe.key, pipe);
+        } else {
+            self.poller.unwatch(&pipe.writer, pipe.token);
         }
     }
 
     fn flush_pipe(&mut self, container: &mut Container, at: usize) {
-        let pipe = &mut container.streams.attached[at];
-        let outcome = pipe.flush();
-        let blocked = matches!(&outcome, Err(error) if would_block(error));
-        let broken = outcome.is_err() && !blocked;
-        if broken || pipe.queue.len() > ATTACH_QUEUE_BYTES_MAX || (pipe.closing && pipe.queue.is_empty()) {
-            return self.detach(container, at);
-        }
-        if self.poller.set_interest(&pipe.writer, pipe.token, false, blocked).is_err() {
+        if container.streams.attached[at].send(&self.poller).is_err() {
             self.detach(container, at);
         }
     }
@@ -160,6 +164,18 @@ pub(super) fn set_size(master: &OwnedFd, rows: u16, columns: u16) -> io::Result<
 }
 
 impl AttachedPipe {
+    pub(super) fn is_full(&self) -> bool {
+        self.queue.len() >= ATTACH_QUEUE_BYTES_MAX
+    }
+
+    /// Writes as much of the queue as the pipe takes, and watches for room for the rest. Fails if the client is gone.
+    fn send(&mut self, poller: &Poller) -> io::Result<()> {
+        match self.flush() {
+            Err(error) if !would_block(&error) => Err(error),
+            _ => poller.set_interest(&self.writer, self.token, false, !self.queue.is_empty()),
+        }
+    }
+
     fn flush(&mut self) -> io::Result<()> {
         while !self.queue.is_empty() {
             let (front, _) = self.queue.as_slices();

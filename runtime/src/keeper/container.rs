@@ -104,8 +104,17 @@ pub(super) struct Streams {
     pub(super) log_failing: bool,
     /// When the container's CPU limit will have covered the work done on its output so far, as time since boot.
     pub(super) charged_until: Duration,
+    /// The output has exceeded the CPU limit, and a timer will resume it.
+    pub(super) throttled: bool,
     pub(super) attached: Vec<AttachedPipe>,
     pub(super) held: BTreeMap<String, OwnedFd>,
+}
+
+impl Streams {
+    /// Returns whether the output must stay unread for now, which makes the container wait.
+    pub(super) fn is_output_paused(&self) -> bool {
+        self.throttled || self.attached.iter().any(AttachedPipe::is_full)
+    }
 }
 
 impl Container {

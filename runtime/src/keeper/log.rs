@@ -2,11 +2,15 @@
 //!
 //! Every piece of a split line except the last has the additional key `"partial":true`. Files are only appended to, so
 //! an entry that a full disk cut short stays as one invalid line, which readers skip.
+//!
+//! A rotation links the two files with extended attributes, so that a slow reader can tell that it has missed one.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{XattrFlags, fsetxattr};
 
 use crate::keeper::poll::Stream;
 use crate::limits::LOG_LINE_BYTES_MAX;
@@ -129,7 +133,12 @@ impl Log {
         // Rename even if only one file is kept. Followers read the old file to its end and detect the new one by its
         // inode.
         rename_if_exists(path, &numbered(path, 1))?;
-        (self.file, self.size, self.torn) = (open(path)?, 0, false);
+        let next = open(path)?;
+        let link = Timestamp::now().as_nanos().to_le_bytes();
+        // On a file system without extended attributes, readers cannot check for gaps.
+        let _unsupported = fsetxattr(&next, LogSpec::START_ATTRIBUTE, &link, XattrFlags::empty())
+            .and_then(|()| fsetxattr(&self.file, LogSpec::END_ATTRIBUTE, &link, XattrFlags::empty()));
+        (self.file, self.size, self.torn) = (next, 0, false);
         if self.spec.max_files <= 1 { fs::remove_file(numbered(path, 1)) } else { Ok(()) }
     }
 }

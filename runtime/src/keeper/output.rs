@@ -1,7 +1,8 @@
 //! Reads container output, logs it and forwards it to attached clients.
 //!
 //! Containers take turns, one read each. The CPU time that a container's output costs the keeper is also held to the
-//! container's own CPU limit: beyond it the keeper stops reading, the pipe fills, and the container waits.
+//! container's own CPU limit: beyond it the keeper stops reading, the pipe fills, and the container waits. The same
+//! happens while an attached client's queue is full.
 
 use std::io;
 use std::time::Duration;
@@ -19,28 +20,43 @@ impl Keeper {
     /// Handles an output pipe becoming readable.
     pub(super) fn output_ready(&mut self, serial: Serial, stream: Stream) {
         self.with_container(serial, |keeper, container| {
-            let Some(milli_cpus) = container.record.milli_cpus else { return keeper.read_output(container, stream, 1) };
-            let before = thread_cpu_time();
+            if container.streams.is_output_paused() {
+                return;
+            }
+            let before = container.record.milli_cpus.map(|milli_cpus| (milli_cpus, thread_cpu_time()));
             keeper.read_output(container, stream, 1);
-            let cost = thread_cpu_time().saturating_sub(before);
-            let pause = charge(&mut container.streams.charged_until, boot_time(), cost, milli_cpus);
-            if !pause.is_zero() {
-                keeper.poll_outputs(container, false);
-                keeper.timers.add(pause, TimerKind::ResumeOutput(serial));
+            if let Some((milli_cpus, before)) = before {
+                let cost = thread_cpu_time().saturating_sub(before);
+                let pause = charge(&mut container.streams.charged_until, boot_time(), cost, milli_cpus);
+                if !pause.is_zero() {
+                    container.streams.throttled = true;
+                    keeper.timers.add(pause, TimerKind::ResumeOutput(serial));
+                }
+            }
+            if container.streams.is_output_paused() {
+                keeper.poll_outputs(container);
             }
         });
     }
 
-    pub(super) fn resume_output(&self, serial: Serial) {
-        if let Some(container) = self.containers.get(&serial) {
-            self.poll_outputs(container, true);
-        }
+    pub(super) fn resume_output(&mut self, serial: Serial) {
+        self.with_container(serial, |keeper, container| {
+            container.streams.throttled = false;
+            keeper.poll_outputs(container);
+        });
     }
 
-    fn poll_outputs(&self, container: &Container, read: bool) {
+    /// Watches the container's outputs, unless they are paused.
+    pub(super) fn poll_outputs(&self, container: &Container) {
+        let is_paused = container.streams.is_output_paused();
         for output in [&container.streams.stdout, &container.streams.stderr].into_iter().flatten() {
-            if let Err(error) = self.poller.set_interest(&output.descriptor, output.token, read, false) {
-                eprintln!("failed to throttle the output of {}: {error}", container.record.id);
+            let outcome = if is_paused {
+                self.poller.suspend(&output.descriptor, output.token)
+            } else {
+                self.poller.set_interest(&output.descriptor, output.token, true, false)
+            };
+            if let Err(error) = outcome {
+                eprintln!("failed to pause or resume the output of {}: {error}", container.record.id);
             }
         }
     }

@@ -92,6 +92,11 @@ impl Poller {
         Ok(epoll::modify(&self.epoll, descriptor, EventData::new_u64(token.0), flags)?)
     }
 
+    /// Stops reporting a descriptor until the next `set_interest`. A hangup cannot be masked, and is reported once.
+    pub(super) fn suspend(&self, descriptor: impl AsFd, token: Token) -> io::Result<()> {
+        Ok(epoll::modify(&self.epoll, descriptor, EventData::new_u64(token.0), EventFlags::ONESHOT)?)
+    }
+
     /// Deregisters a descriptor. Call this before closing it, because a duplicate in another process would keep it
     /// registered.
     pub(super) fn unwatch(&mut self, descriptor: impl AsFd, token: Token) {

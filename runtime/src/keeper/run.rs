@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
+use crate::keeper::attach::AttachedPipe;
 use crate::keeper::clients::Client;
 use crate::keeper::container::Container;
 use crate::keeper::exec::Exec;
@@ -39,6 +40,8 @@ pub(super) struct Keeper {
     pub(super) containers: HashMap<Serial, Box<Container>>,
     pub(super) serials: HashMap<ContainerId, Serial>,
     pub(super) next_serial: Serial,
+    /// The pipes of exited containers whose clients have yet to read the rest, by key.
+    pub(super) draining: HashMap<u64, AttachedPipe>,
     pub(super) execs: HashMap<u64, Exec>,
     pub(super) next_exec: u64,
     /// By process ID.
@@ -79,6 +82,7 @@ impl Keeper {
             containers: HashMap::new(),
             serials: HashMap::new(),
             next_serial: 0,
+            draining: HashMap::new(),
             execs: HashMap::new(),
             next_exec: 0,
             inherited_children: HashMap::new(),

@@ -25,3 +25,10 @@ pub struct LogSpec {
 fn one() -> u32 {
     1
 }
+
+impl LogSpec {
+    /// The extended attribute of a rotated file. Its eight bytes equal the next file's [`Self::START_ATTRIBUTE`].
+    pub const END_ATTRIBUTE: &str = "user.shoal.end";
+    /// The extended attribute of a file that a rotation has created.
+    pub const START_ATTRIBUTE: &str = "user.shoal.start";
+}

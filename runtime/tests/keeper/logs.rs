@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use shoal_runtime::limits::ATTACH_QUEUE_BYTES_MAX;
 use shoal_runtime::spec::LogSpec;
 
 use crate::fixture::Fixture;
@@ -81,15 +82,42 @@ fn terminal_merges_stdout_and_stderr() {
 }
 
 #[test]
-fn stalled_client_does_not_block_the_container() {
+fn a_container_waits_for_a_stalled_client_but_can_be_deleted() {
     let fixture = Fixture::new();
-    let spec =
-        fixture.shell("c", "n=0; while [ $n -lt 400 ]; do head -c 10000 /dev/zero; n=$((n+1)); done; echo done >&2");
+    for (name, terminal) in [("pipes", false), ("terminal", true)] {
+        let mut spec = fixture.container(name, &["/bin/cat", "/dev/zero"]);
+        spec.process.terminal = terminal;
+        spec.log = None;
+        fixture.keeper.create(&spec).unwrap();
+        let mut stalled = fs::File::from(fixture.keeper.attach(&spec.id, false).unwrap().stdout);
+        let mut reading = fs::File::from(fixture.keeper.attach(&spec.id, false).unwrap().stdout);
+        fixture.keeper.start(&spec.id).unwrap();
+        reading.read_exact(&mut vec![0; ATTACH_QUEUE_BYTES_MAX]).unwrap();
+        let rest = std::thread::spawn(move || std::io::copy(&mut reading, &mut std::io::sink()).unwrap());
+        assert_eq!(fixture.run_to_exit(&fixture.shell(&format!("beside-{name}"), "echo hello")).code(), 0);
+        fixture.keeper.delete(&spec.id).unwrap();
+
+        let written = ATTACH_QUEUE_BYTES_MAX as u64 + rest.join().unwrap();
+        assert!(written < 2 * ATTACH_QUEUE_BYTES_MAX as u64, "{name}: {written} bytes were queued");
+        assert_eq!(std::io::copy(&mut stalled, &mut std::io::sink()).unwrap(), written, "{name}");
+    }
+}
+
+#[test]
+fn a_container_continues_when_its_stalled_client_leaves() {
+    let fixture = Fixture::new();
+    let mut spec = fixture.shell("c", "head -c 4000000 /dev/zero");
+    spec.log = None;
     fixture.keeper.create(&spec).unwrap();
-    let attachment = fixture.keeper.attach(&spec.id, false).unwrap();
+    let stalled = fixture.keeper.attach(&spec.id, false).unwrap();
+    let mut reading = fs::File::from(fixture.keeper.attach(&spec.id, false).unwrap().stdout);
     fixture.keeper.start(&spec.id).unwrap();
+    reading.read_exact(&mut vec![0; ATTACH_QUEUE_BYTES_MAX]).unwrap();
+    assert_eq!(fixture.run_to_exit(&fixture.shell("beside", "echo hello")).code(), 0);
+    drop(stalled);
+    let rest = std::io::copy(&mut reading, &mut std::io::sink()).unwrap();
+    assert_eq!(ATTACH_QUEUE_BYTES_MAX as u64 + rest, 4_000_000);
     assert_eq!(fixture.wait(&spec.id).code(), 0);
-    drop(attachment);
 }
 
 #[test]

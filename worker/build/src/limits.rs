@@ -31,9 +31,5 @@ pub(crate) const ACCOUNT_FILE_BYTES_MAX: u64 = 16 << 20;
 pub(crate) const CONCURRENT_STEPS_MAX: usize = 8;
 /// Maximum remembered digests of `COPY --from` sources, at about 100 bytes each. A forgotten one is computed again.
 pub(crate) const SOURCE_DIGESTS_MAX: usize = 4096;
-/// Maximum output of one step that waits for a slow client. BuildKit shows 2 MiB of a step's output in all.
-pub(crate) const OUTPUT_BACKLOG_BYTES_MAX: usize = 4 << 20;
-/// What a waiting chunk of output takes in memory, apart from its bytes.
-pub(crate) const OUTPUT_CHUNK_OVERHEAD_BYTES: usize = 64;
 /// Progress messages and output chunks that are queued between a pull or a step and the build's events.
 pub(crate) const RELAY_QUEUE: usize = 16;

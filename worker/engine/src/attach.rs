@@ -9,6 +9,7 @@ use tokio::net::unix::pipe;
 
 use crate::engine::runtime_id;
 use crate::exec::{ExecInput, Output, Terminal};
+use crate::threads::Work;
 use crate::{ContainerError, ContainerView, Engine, ExecOutput, ExecStreams, RunState};
 
 impl Engine {
@@ -101,8 +102,18 @@ impl Engine {
             None if attached.terminal => ExecOutput::Terminal(stdout),
             stderr => ExecOutput::Pipes { stdout: Some(stdout), stderr: stderr.map(reader).transpose()? },
         };
-        // An error means that the container has been removed.
-        let finished = async move { drop(state.wait_for(RunState::is_finished).await) };
+        let (engine, source) = (self.clone(), attached.source);
+        let pid = pid_of(&state.borrow());
+        let finished = async move {
+            engine.blocking_as(Work::Signal, move |_| Ok(source.check()?)).await?;
+            // The container may run again by the time a slow client is done. An error means that it has been removed.
+            drop(state.wait_for(|state| state.is_finished() || pid_of(state) != pid).await);
+            Ok(())
+        };
         Ok(ExecStreams { stdin, output, finished: finished.boxed() })
     }
+}
+
+fn pid_of(state: &RunState) -> Option<i32> {
+    if let RunState::Created { pid } | RunState::Running { pid, .. } = state { Some(*pid) } else { None }
 }

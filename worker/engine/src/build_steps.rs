@@ -100,8 +100,7 @@ impl Engine {
 
     /// Forwards one stream until the step exits.
     ///
-    /// The keeper never blocks a container: it closes the pipe of a reader that falls behind. The stream is then
-    /// attached again, so a slow receiver loses output but does not fail the build.
+    /// The step waits for a slow receiver. If the keeper is replaced, the stream is attached again and the gap is marked.
     async fn forward(
         &self,
         id: &str,
@@ -234,4 +233,4 @@ const PREFIX: &str = "build-";
 /// The capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;
 /// Marks a gap in the output of a build step.
-pub const OUTPUT_DROPPED: &[u8] = b"\n[some output was dropped because it came faster than the client read it]\n";
+const OUTPUT_DROPPED: &[u8] = b"\n[some output was dropped because the keeper closed the stream]\n";

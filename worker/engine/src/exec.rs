@@ -83,15 +83,15 @@ pub struct ExecStreams {
     /// `None` if it was not requested.
     pub stdin: Option<ExecInput>,
     pub output: ExecOutput,
-    /// Completes when the exit code is known.
-    pub finished: BoxFuture<'static, ()>,
+    /// Completes when the exit code is known. Await it after the output has ended: it fails if that was cut short.
+    pub finished: BoxFuture<'static, Result<(), ContainerError>>,
 }
 
 impl ExecStreams {
     /// Streams for a process that does not exist.
     pub(crate) fn empty() -> Self {
         let output = ExecOutput::Pipes { stdout: None, stderr: None };
-        Self { stdin: None, output, finished: std::future::ready(()).boxed() }
+        Self { stdin: None, output, finished: std::future::ready(Ok(())).boxed() }
     }
 }
 
@@ -191,6 +191,7 @@ impl Engine {
         let finished = async move {
             // An error means that the exec was dropped from the history.
             let _exited = exited.wait_for(|exited| *exited).await;
+            Ok(())
         };
         Ok(Some(ExecStreams { stdin, output, finished: finished.boxed() }))
     }

@@ -285,9 +285,9 @@ async fn run_probe(engine: &Engine, id: &str, timeout: Duration) -> Result<(i32,
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     let completion = async {
         tokio::join!(read_prefix(stdout, &mut output), read_prefix(stderr, &mut errors));
-        streams.finished.await;
+        streams.finished.await
     };
-    let completed = tokio::time::timeout(timeout, completion).await.is_ok();
+    let completed = tokio::time::timeout(timeout, completion).await.ok().transpose()?.is_some();
     let output = String::from_utf8_lossy(&[output, errors].concat()).into_owned();
     if completed {
         return Ok((engine.inspect_exec(id)?.exit_code.unwrap_or(-1), output));

@@ -61,7 +61,7 @@ mod update;
 mod user_namespace;
 mod volumes;
 
-pub use build_steps::{BuildStep, OUTPUT_DROPPED, StepNetwork};
+pub use build_steps::{BuildStep, StepNetwork};
 pub use engine::{Engine, EngineParts, Notification};
 pub use error::ContainerError;
 pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};

@@ -193,7 +193,7 @@ fn health_checks_execs_and_stats_work_on_the_bridge() {
             }
             let text = String::from_utf8(output).unwrap();
             assert!(text.contains("to and fro") && text.contains("copied"), "{text}");
-            with_timeout(streams.finished).await;
+            with_timeout(streams.finished).await.unwrap();
             assert_eq!(containers.inspect_exec(&exec).unwrap().exit_code, Some(7));
         }
         let sample = containers.stats(&id).await.unwrap();

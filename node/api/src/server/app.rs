@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::deliveries::Deliveries;
 use super::remote_execs::RemoteExecs;
 use crate::backend::Backend;
 
@@ -18,11 +19,19 @@ pub(super) struct App {
     pub(super) abort: CancellationToken,
     pub(super) tasks: TaskTracker,
     pub(super) remote_execs: RemoteExecs,
+    pub(super) deliveries: Deliveries,
 }
 
 impl App {
     pub(super) fn new(backend: Arc<dyn Backend>, shutdown: CancellationToken, abort: CancellationToken) -> Self {
-        Self { backend, shutdown, abort, tasks: TaskTracker::new(), remote_execs: RemoteExecs::default() }
+        Self {
+            backend,
+            shutdown,
+            abort,
+            tasks: TaskTracker::new(),
+            remote_execs: RemoteExecs::default(),
+            deliveries: Deliveries::default(),
+        }
     }
 
     /// Runs `work` to completion even if the request that started it is gone. It is aborted only at the shutdown

@@ -11,7 +11,7 @@ use super::app::App;
 use super::detach_keys::{DETACH_KEYS_HINT, DetachKeys};
 use super::hijack::Hijack;
 use super::params::Params;
-use super::response::HandlerResult;
+use super::response::{HandlerResult, stopping};
 use super::session::Session;
 use super::version::ApiVersion;
 use super::websocket::WebSocket;
@@ -50,7 +50,7 @@ pub(super) async fn websocket(
     }
     // A GET is cancelled when its client disconnects, but attaching can create the container's process.
     let opened = app.spawn(options.open(app.clone(), id)).await.map_err(|error| ApiError::from_source(&error))?;
-    let (session, _) = opened.ok_or_else(|| ApiError::unavailable("the daemon is stopping"))??;
+    let (session, _) = opened.ok_or_else(stopping)??;
     Ok(socket.respond(&app, session))
 }
 
@@ -101,7 +101,11 @@ impl AttachOptions {
                 stderr: stderr.filter(|_| self.streams.stderr),
             },
         };
+        let delivery = self.query.stream.then(|| app.deliveries.begin(&id));
         let (target, detach_keys) = (AttachTarget::Container(id), tty.then_some(self.detach_keys));
-        Ok((Session { target: Some(target), streams, history: history.boxed(), framed: !tty, detach_keys }, running))
+        Ok((
+            Session { target: Some(target), streams, history: history.boxed(), framed: !tty, detach_keys, delivery },
+            running,
+        ))
     }
 }

@@ -1,8 +1,9 @@
 //! The event stream handler: past and live events, filtered and limited to the requested time range.
 
 use axum::extract::State;
-use futures_util::StreamExt as _;
 use futures_util::future::Either;
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use time::OffsetDateTime;
 
 use super::app::App;
@@ -28,7 +29,7 @@ pub(super) async fn stream(State(app): State<App>, params: Params) -> HandlerRes
     let past: Vec<_> = feed.past.into_iter().filter(|event| since.is_some() && within(event, since, until)).collect();
     let live = match until {
         None => Either::Left(feed.live),
-        Some(until) => Either::Right(feed.live.take_until(sleep_until(until))),
+        Some(until) => Either::Right(live_until(feed.live, until)),
     };
     let lines = futures_util::stream::iter(past.into_iter().map(Ok)).chain(live).filter_map(move |event| {
         let line = match event {
@@ -44,6 +45,21 @@ pub(super) async fn stream(State(app): State<App>, params: Params) -> HandlerRes
 fn within(event: &EventMessage, since: Option<Timestamp>, until: Option<Timestamp>) -> bool {
     let time = i128::from(event.time_nano);
     since.is_none_or(|since| since.unix_nanos() <= time) && until.is_none_or(|until| time <= until.unix_nanos())
+}
+
+/// Ends at `until`, but only after the earlier events that a slow client has yet to read.
+fn live_until(
+    live: BoxStream<'static, Result<EventMessage, ApiError>>,
+    until: Timestamp,
+) -> impl Stream<Item = Result<EventMessage, ApiError>> {
+    let events = futures_util::stream::unfold(live, move |mut live| async move {
+        tokio::select! {
+            biased;
+            event = live.next() => Some((event?, live)),
+            () = sleep_until(until) => None,
+        }
+    });
+    events.try_filter(move |event| std::future::ready(within(event, None, Some(until))))
 }
 
 async fn sleep_until(until: Timestamp) {
@@ -178,6 +194,14 @@ mod tests {
         assert!(!pass("{}") && !pass(r#"{"service":["web"]}"#));
         assert!(pass(r#"{"type":["task"]}"#) && pass(r#"{"type":["task","node"],"service":["web"],"node":["n1"]}"#));
         assert!(!pass(r#"{"type":["task"],"service":["db"]}"#));
+    }
+
+    #[tokio::test]
+    async fn queued_events_are_delivered_after_the_time_range_has_ended() {
+        let queued = [1, 3, 2].map(|time_nano| Ok(EventMessage { time_nano, ..EventMessage::default() }));
+        let live = futures_util::stream::iter(queued).chain(futures_util::stream::pending()).boxed();
+        let events = live_until(live, Timestamp::from_unix_nanos(2).unwrap());
+        assert_eq!(events.map(|event| event.unwrap().time_nano).collect::<Vec<_>>().await, [1, 2]);
     }
 
     #[test]

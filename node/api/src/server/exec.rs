@@ -58,13 +58,13 @@ pub(super) async fn start(
     };
     let detach_keys = detach_keys.filter(|_| matches!(streams.output, ExecOutput::Terminal(_)));
     let (target, history) = (Some(AttachTarget::Exec(id)), stream::empty().boxed());
-    Ok(hijack.respond(&app, Session { target, streams, history, framed: !tty, detach_keys }))
+    Ok(hijack.respond(&app, Session { target, streams, history, framed: !tty, detach_keys, delivery: None }))
 }
 
 fn failure_output(reason: &str) -> ExecStreams {
     let message = std::io::Cursor::new(format!("{reason}\r\n"));
     let output = ExecOutput::Pipes { stdout: Some(Box::pin(message)), stderr: None };
-    ExecStreams { stdin: None, output, finished: Box::pin(async {}) }
+    ExecStreams { stdin: None, output, finished: Box::pin(async { Ok(()) }) }
 }
 
 pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {

@@ -69,8 +69,7 @@ impl Hijack {
         Ok(())
     }
 
-    /// Drops the fixed delay over TCP, for a container that the client has yet to start. No output can be early then,
-    /// and a burst during the delay could overflow the container's output queue.
+    /// Drops the fixed delay over TCP, for a container that the client has yet to start. No output can be early then.
     pub(super) fn skip_delay(&mut self) {
         self.header_wait.take_if(|wait| *wait == HeaderWait::Tcp);
     }

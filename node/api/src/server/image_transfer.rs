@@ -5,8 +5,6 @@ use std::io;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header;
-use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -41,15 +39,8 @@ pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, par
     }
     let platform = if version.before(48) { String::new() } else { platform(params, "platform")? };
     let chunks = app.backend.save_images(names, &platform).await?;
-    let shutdown = app.shutdown.clone();
-    let chunks = chunks
-        .map(
-            move |chunk| {
-                if shutdown.is_cancelled() { Err(ApiError::unavailable("the daemon is stopping")) } else { chunk }
-            },
-        )
-        .inspect_err(|error| tracing::error!(%error, "failed to save images"));
-    Ok(([(header::CONTENT_TYPE, "application/x-tar")], Body::from_stream(chunks)).into_response())
+    let chunks = chunks.inspect_err(|error| tracing::error!(%error, "failed to save images"));
+    Ok(response::streaming("application/x-tar", chunks, &app.shutdown))
 }
 
 /// As in Docker, even an error before the first message is sent in the stream.

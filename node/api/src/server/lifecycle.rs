@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::routing::{delete, get, post};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -112,7 +112,7 @@ async fn remove_link(
 
 /// Sends the response headers immediately, because clients start the container only once they know that the wait is in
 /// place.
-async fn wait(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+async fn wait(State(app): State<App>, Path(id): Path<String>, params: Params, headers: HeaderMap) -> HandlerResult {
     let condition = match params.text("condition") {
         "" | "not-running" => WaitCondition::NotRunning,
         "next-exit" => WaitCondition::NextExit,
@@ -125,14 +125,38 @@ async fn wait(State(app): State<App>, Path(id): Path<String>, params: Params) ->
     };
     let waiting = app.backend.wait_container(&id, condition).await?;
     let shutdown = app.shutdown.clone();
+    // Other clients may read the output only after their wait, and `docker wait` must not depend on any reader.
+    let is_run = condition != WaitCondition::NotRunning && is_cli(&headers);
+    let delivered = is_run.then(|| app.deliveries.outcome(&id));
     let document = async move {
-        let status_code = waiting.await;
-        // Only a failed start has an error, and these are its exit codes.
-        let error = if (126..=128).contains(&status_code) { start_error(&app, &id).await } else { None };
-        let document = serde_json::to_vec(&ContainerWaitResponse { status_code, error });
+        let delivered = async {
+            match delivered {
+                Some(delivered) => delivered.await,
+                None => Ok(()),
+            }
+        };
+        let response = match tokio::try_join!(waiting.map(Ok), delivered) {
+            Ok((status_code, ())) => {
+                // Only a failed start has an error, and these are its exit codes.
+                let error = if (126..=128).contains(&status_code) { start_error(&app, &id).await } else { None };
+                ContainerWaitResponse { status_code, error }
+            }
+            Err(ApiError { message, .. }) => {
+                ContainerWaitResponse { status_code: EXIT_DAEMON_ERROR, error: Some(ContainerWaitError { message }) }
+            }
+        };
+        let document = serde_json::to_vec(&response);
         document.map(Bytes::from).map_err(|error| ApiError::from_source(&error))
     };
     Ok(response::streaming("application/json", document.into_stream().boxed(), &shutdown))
+}
+
+/// The exit code of `docker run` for an error of the daemon.
+const EXIT_DAEMON_ERROR: i64 = 125;
+
+fn is_cli(headers: &HeaderMap) -> bool {
+    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    agent.starts_with("Docker-Client/") || agent.starts_with("shoal/")
 }
 
 async fn start_error(app: &App, id: &str) -> Option<ContainerWaitError> {

@@ -2,15 +2,18 @@
 
 use std::fmt::Write as _;
 
-use axum::response::Response;
+use axum::Extension;
+use axum::body::Body;
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use time::macros::format_description;
 use tokio_util::sync::CancellationToken;
 
 use super::params::Params;
 use super::response;
-use super::stdcopy::{FrameStream, Framed, MULTIPLEXED, RAW, frame};
+use super::stdcopy::{FrameStream, Framed, MULTIPLEXED, RAW, frame, notice};
 use super::version::ApiVersion;
 use crate::backend::{LogFeed, LogRecord};
 use crate::error::ApiError;
@@ -52,17 +55,26 @@ pub(super) fn stream(
     shutdown: &CancellationToken,
 ) -> Response {
     let tty = feed.tty;
-    let chunks = feed.records.map(move |record| {
-        let (stream, text) = match record {
-            Ok(record) => (record.stream.into(), line(&record, line_format)),
-            Err(error) => (FrameStream::SystemError, Bytes::from(format!("Error grabbing logs: {error}\n"))),
-        };
-        Ok(if tty { text } else { frame(stream, &text) })
+    let chunks = feed.records.map_ok(move |record| {
+        let text = line(&record, line_format);
+        if tty { text } else { frame(record.stream.into(), &text) }
     });
     let content_type = if tty || version.before(42) { RAW } else { MULTIPLEXED };
-    let mut response = response::streaming(content_type, chunks, shutdown);
-    response.extensions_mut().insert(Framed(!tty));
-    response
+    ([(header::CONTENT_TYPE, content_type)], Extension(Framed(!tty)), body(chunks, !tty, shutdown)).into_response()
+}
+
+/// Ends the logs with a message at the first error or at a shutdown. Without frames, a client cannot tell that message
+/// from a line, so the connection is then broken.
+pub(super) fn body(
+    chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
+    is_framed: bool,
+    shutdown: &CancellationToken,
+) -> Body {
+    response::body(response::until_shutdown(chunks, shutdown).flat_map(move |chunk| {
+        let abort = chunk.as_ref().err().filter(|_| !is_framed).cloned();
+        let message = |error| notice(is_framed, FrameStream::SystemError, &format!("Error grabbing logs: {error}"));
+        futures_util::stream::iter([Ok(chunk.unwrap_or_else(message))].into_iter().chain(abort.map(Err)))
+    }))
 }
 
 fn line(record: &LogRecord, line_format: LineFormat) -> Bytes {

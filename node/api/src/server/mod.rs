@@ -13,6 +13,7 @@ mod buildkit;
 mod checked_body;
 mod container_create;
 mod containers;
+mod deliveries;
 mod detach_keys;
 mod dispatch;
 mod distribution;

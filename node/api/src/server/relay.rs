@@ -27,6 +27,7 @@ use super::app::App;
 use super::forwarded_route::{Action, ForwardedRoute, Target};
 use super::hijack::Hijack;
 use super::image_transfer::upload;
+use super::logs;
 use super::node_client::{self, connection_lost};
 use super::remote_execs::RemoteExec;
 use super::response::{self, HandlerResult};
@@ -111,7 +112,6 @@ impl Relay {
         let mut headers = HeaderMap::new();
         copy_headers(response.headers(), &mut headers, &["content-type", PathStat::HEADER]);
         let is_framed = response.headers().contains_key(FRAMED_HEADER);
-        let shutdown = app.shutdown.clone().cancelled_owned();
         let respond = |body: Body| {
             let mut response = Response::new(body);
             *response.status_mut() = status;
@@ -132,11 +132,12 @@ impl Relay {
             (Action::Inspect, _) if !is_error => respond(self.inspect(response).await?.into()),
             (Action::CreateExec, _) if !is_error => respond(self.record_exec(app, response).await?.into()),
             (Action::Logs, StatusCode::OK) => {
-                respond(Body::from_stream(self.output(body_reader(response), is_framed).take_until(shutdown)))
+                respond(logs::body(self.output(body_reader(response), is_framed), is_framed, &app.shutdown))
             }
-            (Action::Stats, StatusCode::OK) => {
-                respond(Body::from_stream(response.into_body().into_data_stream().take_until(shutdown)))
-            }
+            (Action::Stats, StatusCode::OK) => respond(response::body(response::until_shutdown(
+                self.output(body_reader(response), false),
+                &app.shutdown,
+            ))),
             _ => respond(Body::new(response.into_body())),
         };
         relayed.headers_mut().extend(headers);
@@ -194,34 +195,44 @@ impl Relay {
 
     /// The session passes bytes on unchanged: the other node adds the frames and looks for the detach keys.
     fn session(self, stdin: Option<ByteWriter>, output: ByteReader, is_framed: bool) -> Session {
-        let stdout: ByteReader = Box::pin(StreamReader::new(self.output(output, is_framed)));
+        let chunks = self.output(output, is_framed);
+        let chunks =
+            chunks.map(move |chunk| io::Result::Ok(chunk.unwrap_or_else(|error| self.report_loss(&error, is_framed))));
+        let stdout: ByteReader = Box::pin(StreamReader::new(chunks));
         let output = ExecOutput::Pipes { stdout: Some(stdout), stderr: None };
-        let streams = ExecStreams { stdin, output, finished: Box::pin(async {}) };
-        Session { target: None, streams, history: stream::empty().boxed(), framed: false, detach_keys: None }
+        let streams = ExecStreams { stdin, output, finished: Box::pin(async { Ok(()) }) };
+        Session {
+            target: None,
+            streams,
+            history: stream::empty().boxed(),
+            framed: false,
+            detach_keys: None,
+            delivery: None,
+        }
     }
 
-    /// Returns the node's output, followed by a message if the connection is lost. Frames are passed on only when they
-    /// are complete, so that the message starts at a frame boundary.
-    fn output(self, reader: ByteReader, is_framed: bool) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    /// Returns the node's output, followed by an error if the connection is lost. Frames are passed on only when they
+    /// are complete, so that a message can follow at a frame boundary.
+    fn output(
+        &self,
+        reader: ByteReader,
+        is_framed: bool,
+    ) -> impl Stream<Item = Result<Bytes, ApiError>> + Send + use<> {
         // Both streams end after their first error.
         let chunks = if is_framed {
             FramedRead::with_capacity(reader, stdcopy::frame_codec(), EXEC_CHUNK_BYTES).left_stream()
         } else {
             FramedRead::with_capacity(reader, BytesCodec::new(), EXEC_CHUNK_BYTES).right_stream()
         };
-        chunks.map(move |chunk| Ok(chunk.map_or_else(|_| self.report_loss(is_framed), BytesMut::freeze)))
+        let node = Arc::clone(&self.node);
+        chunks.map_ok(BytesMut::freeze).map_err(move |_| connection_lost(&*node))
     }
 
-    fn report_loss(&self, is_framed: bool) -> Bytes {
-        let error = connection_lost(&*self.node);
-        let (stream, text) = match &self.exec {
-            Some(exec) => {
-                exec.is_lost.store(true, Ordering::Relaxed);
-                (FrameStream::Stderr, format!("{error}\n"))
-            }
-            None => (FrameStream::SystemError, format!("Error grabbing logs: {error}\n")),
-        };
-        if is_framed { stdcopy::frame(stream, text.as_bytes()) } else { format!("\r\n{}\r\n", text.trim_end()).into() }
+    fn report_loss(&self, error: &ApiError, is_framed: bool) -> Bytes {
+        if let Some(exec) = &self.exec {
+            exec.is_lost.store(true, Ordering::Relaxed);
+        }
+        stdcopy::notice(is_framed, FrameStream::Stderr, &error.message)
     }
 }
 

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
@@ -39,14 +39,47 @@ pub(super) fn empty(status: StatusCode) -> HandlerResult {
     Ok(status.into_response())
 }
 
-/// Responds with a byte stream that ends when the daemon shuts down.
+/// Responds with a byte stream. An error or a shutdown breaks the connection.
 pub(super) fn streaming(
     content_type: &'static str,
     chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
     shutdown: &CancellationToken,
 ) -> Response {
-    let body = Body::from_stream(chunks.take_until(shutdown.clone().cancelled_owned()));
-    ([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))], body).into_response()
+    ([(header::CONTENT_TYPE, content_type)], body(until_shutdown(chunks, shutdown))).into_response()
+}
+
+/// Ends a stream after its first error, and with an error when the daemon shuts down. Clients take any other end for
+/// success.
+pub(super) fn until_shutdown<T, S: Stream<Item = Result<T, ApiError>> + Send + 'static>(
+    items: S,
+    shutdown: &CancellationToken,
+) -> impl Stream<Item = Result<T, ApiError>> + use<T, S> {
+    stream::unfold(Some((items.boxed(), shutdown.clone())), |state| async move {
+        let (mut items, shutdown) = state?;
+        let item = match shutdown.run_until_cancelled(items.next()).await.flatten() {
+            Some(item) => item,
+            // The shutdown may also have ended the stream's source.
+            None if shutdown.is_cancelled() => Err(stopping()),
+            None => return None,
+        };
+        let state = item.is_ok().then_some((items, shutdown));
+        Some((item, state))
+    })
+}
+
+pub(super) fn stopping() -> ApiError {
+    ApiError::unavailable("the daemon is stopping")
+}
+
+/// Returns a body that an error ends without its final chunk.
+pub(super) fn body(chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static) -> Body {
+    Body::from_stream(chunks.then(|chunk| async {
+        if chunk.is_err() {
+            // hyper discards its buffer at an error, and flushes it when the body is pending.
+            tokio::task::yield_now().await;
+        }
+        chunk
+    }))
 }
 
 /// Responds with a progress stream. Waits for the first message, so that an immediate failure gets its own HTTP status.
@@ -55,13 +88,13 @@ pub(super) async fn progress(
     shutdown: &CancellationToken,
 ) -> HandlerResult {
     let first = messages.next().await.transpose()?;
-    let chunks = futures_util::stream::iter(first.map(Ok)).chain(messages).map(|message| {
+    let chunks = until_shutdown(stream::iter(first.map(Ok)).chain(messages), shutdown).map(|message| {
         let message = message.unwrap_or_else(|error| ProgressMessage::failure(error.message));
         let mut line = serde_json::to_vec(&message).map_err(|error| ApiError::from_source(&error))?;
         line.extend_from_slice(b"\r\n");
         Ok(Bytes::from(line))
     });
-    Ok(streaming("application/json", chunks, shutdown))
+    Ok(([(header::CONTENT_TYPE, APPLICATION_JSON)], body(chunks)).into_response())
 }
 
 /// Converts printable ASCII text to a header value.
@@ -86,3 +119,20 @@ impl IntoResponse for ApiError {
 }
 
 const APPLICATION_JSON: HeaderValue = HeaderValue::from_static("application/json");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_shutdown_never_looks_like_the_end_of_a_stream() {
+        let shutdown = CancellationToken::new();
+        let messages = stream::iter([Ok(ProgressMessage::status("Pushing"))]).chain(stream::pending());
+        let push = progress(messages.boxed(), &shutdown).await.unwrap();
+        let backup = streaming("application/octet-stream", stream::iter([Ok(Bytes::from("part"))]), &shutdown);
+        shutdown.cancel();
+        let push = axum::body::to_bytes(push.into_body(), usize::MAX).await.unwrap();
+        assert!(String::from_utf8_lossy(&push).contains(r#""error":"the daemon is stopping""#), "{push:?}");
+        axum::body::to_bytes(backup.into_body(), usize::MAX).await.unwrap_err();
+    }
+}

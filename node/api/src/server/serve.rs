@@ -1,7 +1,8 @@
 //! Accepts connections and, on shutdown, lets in-flight requests finish until a deadline.
 //!
 //! Invariants: a connection is served to completion or aborted at the deadline. Endless streams (followed logs, events)
-//! end as soon as shutdown starts. A request that changes state is not cancelled when its client disconnects.
+//! end with an error as soon as shutdown starts. A request that changes state is not cancelled when its client
+//! disconnects.
 
 use std::io;
 use std::net::SocketAddr;

@@ -2,6 +2,8 @@
 //!
 //! A session ends when the process has exited and its exit code is available, when the client types its detach keys, or
 //! when the client disconnects. EOF from the client closes only the process's stdin; its output continues.
+//!
+//! Output is read only as fast as the client takes it. If it is cut short, the session ends with an error message.
 
 use std::io;
 
@@ -9,15 +11,17 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
+use super::deliveries::Delivery;
 use super::detach_keys::DetachKeys;
-use super::stdcopy::{FrameStream, frame};
+use super::response::stopping;
+use super::stdcopy::{FrameStream, frame, notice};
 use crate::backend::LogRecord;
 use crate::error::ApiError;
-use crate::limits::{DISCONNECT_POLL, EXEC_CHUNK_BYTES, HIJACK_LINGER};
+use crate::limits::{DISCONNECT_POLL, EXEC_CHUNK_BYTES, HIJACK_LINGER, SESSION_DRAIN_DEADLINE};
 use crate::process::{AttachTarget, ByteReader, ByteWriter, ExecOutput, ExecStreams};
 
 /// A process and how to present it to the client.
@@ -31,6 +35,8 @@ pub(super) struct Session {
     pub(super) framed: bool,
     /// `None` unless the process has a terminal.
     pub(super) detach_keys: Option<DetachKeys>,
+    /// `None` unless the process is a container's.
+    pub(super) delivery: Option<Delivery>,
 }
 
 impl Session {
@@ -52,10 +58,26 @@ impl Session {
         let input_ended = (is_terminal || !is_exec).then(CancellationToken::new);
         let mut input = Input { from_client, stdin, detach_keys: self.detach_keys, ended: input_ended.clone() };
         let mut output = Output { to_client, framed: self.framed, stdout, stderr };
+        let deadline = async {
+            // A relayed stream is not cut at frame boundaries, so no message can follow it.
+            if self.target.is_none() {
+                std::future::pending::<()>().await;
+            }
+            app.shutdown.cancelled().await;
+            sleep(SESSION_DRAIN_DEADLINE).await;
+        };
         let copy_output = async {
+            let delivery = self.delivery;
             ready.await;
             output.replay(self.history).await?;
-            output.copy(finished, &input_ended.unwrap_or_default()).await
+            let Err(error) = output.copy(finished, deadline, &input_ended.unwrap_or_default()).await? else {
+                return Ok(());
+            };
+            let error = ApiError::new(error.kind, format!("the output is incomplete: {error}"));
+            if let Some(delivery) = delivery {
+                delivery.fail(&error);
+            }
+            output.to_client.write_all(&notice(output.framed, FrameStream::SystemError, &error.message)).await
         };
         let ended = tokio::select! {
             ended = copy_output => ended,
@@ -162,8 +184,14 @@ impl Output {
     }
 
     /// Forwards both streams in the order in which data arrives, until they have ended and the process has `finished`.
-    /// Fails if the client has disconnected.
-    async fn copy(&mut self, mut finished: BoxFuture<'static, ()>, input_ended: &CancellationToken) -> io::Result<()> {
+    /// Fails if the client has disconnected. The inner error says why the output is incomplete.
+    async fn copy(
+        &mut self,
+        mut finished: BoxFuture<'static, Result<(), ApiError>>,
+        deadline: impl Future<Output = ()>,
+        input_ended: &CancellationToken,
+    ) -> io::Result<Result<(), ApiError>> {
+        tokio::pin!(deadline);
         let mut out_chunk = vec![0; EXEC_CHUNK_BYTES];
         let mut err_chunk = vec![0; EXEC_CHUNK_BYTES];
         let mut poll = interval(DISCONNECT_POLL);
@@ -183,7 +211,8 @@ impl Output {
                     0 => self.stderr = None,
                     length => self.send(FrameStream::Stderr, &err_chunk[..length]).await?,
                 },
-                () = &mut finished, if is_drained => return Ok(()),
+                outcome = &mut finished, if is_drained => return Ok(outcome),
+                () = &mut deadline => return Ok(Err(stopping())),
                 // EOF may be a half-close or a disconnect. An empty write shows which: at once on a Unix socket, and
                 // after a reset or a failed keepalive over TCP.
                 _ = poll_due => self.to_client.write(&[]).await.map(drop)?,

@@ -332,5 +332,5 @@ async fn events_and_followed_logs() {
     client.server.shutdown.cancel();
     let ended =
         tokio::time::timeout(Duration::from_secs(60), child.wait()).await.expect("shutdown did not end the log stream");
-    assert!(ended.unwrap().success());
+    assert_eq!(ended.unwrap().code(), Some(1));
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use shoal_api::types::EventMessage;
 use shoal_api::{ListenAccess, ListenAddress, serve_with_idle_timeout};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -20,12 +21,12 @@ async fn keep_alive(socket: &Path, request: &str) -> UnixStream {
     stream
 }
 
-/// Stops the server. Only a stream that was not cut off before ends with its last chunk.
-async fn assert_still_streaming(mut stream: UnixStream, shutdown: &CancellationToken) {
-    shutdown.cancel();
+async fn assert_still_streaming(mut stream: UnixStream, fake: &Fake) {
+    fake.emit_event(EventMessage { action: "later".into(), ..EventMessage::default() });
     let mut rest = Vec::new();
-    stream.read_to_end(&mut rest).await.unwrap();
-    assert!(rest.ends_with(b"\r\n0\r\n\r\n"), "{}", String::from_utf8_lossy(&rest));
+    while !String::from_utf8_lossy(&rest).contains("later") {
+        assert_ne!(stream.read_buf(&mut rest).await.unwrap(), 0, "the stream was cut off");
+    }
 }
 
 #[tokio::test]
@@ -33,8 +34,13 @@ async fn idle_connections_time_out_but_a_silent_stream_does_not() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("api.sock");
     let listener = ListenAddress::Unix(socket.clone()).bind(&ListenAccess::default()).await.unwrap();
-    let shutdown = CancellationToken::new();
-    tokio::spawn(serve_with_idle_timeout(vec![listener], Fake::new(), shutdown.clone(), Duration::from_secs(1)));
+    let fake = Fake::new();
+    tokio::spawn(serve_with_idle_timeout(
+        vec![listener],
+        fake.clone(),
+        CancellationToken::new(),
+        Duration::from_secs(1),
+    ));
     let events = keep_alive(&socket, "GET /events").await;
 
     let used = keep_alive(&socket, "GET /_ping").await;
@@ -45,7 +51,7 @@ async fn idle_connections_time_out_but_a_silent_stream_does_not() {
         let closed = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut Vec::new())).await;
         assert!(closed.is_ok(), "the {name} connection stayed open");
     }
-    assert_still_streaming(events, &shutdown).await;
+    assert_still_streaming(events, &fake).await;
 }
 
 #[tokio::test]
@@ -69,6 +75,6 @@ async fn ping_answers_behind_1100_idle_connections() {
         // Shorter than the ordinary idle timeout, which would also make room.
         assert_eq!(tokio::time::timeout(Duration::from_secs(45), ping).await.unwrap().text(), "OK");
 
-        assert_still_streaming(events, &server.shutdown).await;
+        assert_still_streaming(events, &server.fake).await;
     }
 }

@@ -212,6 +212,7 @@ async fn events_stream_live_until_shutdown() {
         .await
         .expect("the server should stop immediately")
         .unwrap();
+    assert!(!read.ends_with(b"0\r\n\r\n"), "the stream must not look complete");
     let response = wire::parse(&read);
     assert_eq!(response.header("content-type"), Some("application/json"));
     let lines: Vec<EventMessage> = response.text().lines().map(|line| decode(line.as_bytes()).unwrap()).collect();
@@ -251,7 +252,12 @@ async fn followed_logs_stream_new_lines() {
     read_until(&mut stream, &mut read, "later").await;
     server.shutdown.cancel();
     stream.read_to_end(&mut read).await.unwrap();
-    let expected = [(1, b"to stdout\n".to_vec()), (2, b"to stderr\n".to_vec()), (1, b"later\n".to_vec())];
+    let expected = [
+        (1, b"to stdout\n".to_vec()),
+        (2, b"to stderr\n".to_vec()),
+        (1, b"later\n".to_vec()),
+        (3, b"Error grabbing logs: the daemon is stopping\n".to_vec()),
+    ];
     assert_eq!(wire::frames(&wire::parse(&read).body), expected);
 }
 
@@ -346,5 +352,7 @@ async fn exec_is_aborted_at_the_shutdown_deadline() {
     read_until(&mut stream, &mut read, "echo").await;
     server.shutdown.cancel();
     tokio::time::timeout(Duration::from_secs(10), server.ended).await.expect("the drain has a deadline").unwrap();
-    assert_eq!(stream.read(&mut [0; 8]).await.unwrap(), 0);
+    let mut rest = Vec::new();
+    stream.read_to_end(&mut rest).await.unwrap();
+    assert_eq!(wire::frames(&rest), [(3, b"the output is incomplete: the daemon is stopping\n".to_vec())]);
 }

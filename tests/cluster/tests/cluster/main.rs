@@ -69,6 +69,7 @@ mod service_devices;
 mod shutdown;
 mod simulate;
 mod stacks;
+mod streams;
 mod swarm_api;
 mod traefik;
 mod tutorial;

@@ -8,7 +8,6 @@ mod bases;
 mod cache;
 mod copy;
 mod job;
-mod output;
 mod run;
 mod workspace;
 mod write;

@@ -16,13 +16,13 @@ use shoal_runtime::spec::{self as runtime, BindMount, OverlayMount, TmpfsMount};
 use shoal_runtime::state::ExitStatus;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
+use super::cache;
 use super::copy::{Files, Input, digest_bytes, files_input};
 use super::job::Job;
 use super::workspace::{UPPER, Workspace, mount_read_only};
 use super::write::Writer;
-use super::{cache, output};
 use crate::error::{BuildError, ErrorKind};
-use crate::events::Step;
+use crate::events::{Event, Step};
 use crate::host::blocking;
 use crate::limits::RELAY_QUEUE;
 use crate::paths::rooted;
@@ -84,8 +84,12 @@ async fn run_container(
     step: &Arc<Step>,
 ) -> Result<ExitStatus, BuildError> {
     let network = job.take_network(run.network).await?;
-    let (sender, receiver) = mpsc::channel(RELAY_QUEUE);
-    let relay = output::relay(&job.client, step, receiver);
+    let (sender, mut receiver) = mpsc::channel(RELAY_QUEUE);
+    let relay = async {
+        while let Some((stream, data)) = receiver.recv().await {
+            job.client.send(Event::Output { step: Arc::clone(step), stream, data }).await;
+        }
+    };
     let (exit, ()) =
         join(job.host.engine.run_build_step(container, &network, sender, job.client.cancel.cancelled()), relay).await;
     job.return_network(run.network, network);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::inotify;
 use shoal_proto::model::LOG_FILES_MAX;
+use shoal_runtime::spec::LogSpec;
 use tokio::fs::File;
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
@@ -32,19 +33,36 @@ impl LogFile {
             Err(error) => Err(error),
         }
     }
+
+    /// Returns whether this file was rotated, and a file other than `next` took its place.
+    pub(super) fn has_gap_before(&self, next: Option<&Self>) -> bool {
+        let end = self.attribute(LogSpec::END_ATTRIBUTE);
+        end.is_some() && end != next.and_then(|next| next.attribute(LogSpec::START_ATTRIBUTE))
+    }
+
+    fn attribute(&self, name: &str) -> Option<[u8; 8]> {
+        let mut value = [0; 8];
+        rustix::fs::fgetxattr(&self.file, name, &mut value).ok()?;
+        Some(value)
+    }
 }
 
 /// Opens all files of a log, oldest first. A file that a concurrent rotation shows twice is opened once.
 pub(super) async fn open_all(path: &Path) -> io::Result<Vec<LogFile>> {
     let mut files: Vec<LogFile> = Vec::new();
     // Start with the current file, so that a concurrent rotation can repeat a file but never hide one.
+    let mut was_missing = false;
     for number in 0..LOG_FILES_MAX {
-        match LogFile::open(&numbered(path, number)).await? {
+        let file = LogFile::open(&numbered(path, number)).await?;
+        let is_missing = file.is_none();
+        match file {
             Some(file) if files.iter().any(|known| known.inode == file.inode) => {}
             Some(file) => files.push(file),
-            None if number == 0 => {}
-            None => break,
+            None if was_missing => break,
+            // One name is missing during a rotation.
+            None => {}
         }
+        was_missing = is_missing;
     }
     files.reverse();
     Ok(files)

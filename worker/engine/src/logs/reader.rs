@@ -64,6 +64,8 @@ pub(super) struct LogReader {
     joiner: Joiner,
     /// The end of the log was reached, and only unfinished lines remain.
     at_end: bool,
+    /// Files were deleted before they could be read, which has yet to be reported.
+    has_gap: bool,
     failed: bool,
 }
 
@@ -77,15 +79,29 @@ impl LogReader {
             None => Joiner::default(),
         };
         let (files, buffer) = (files.into(), Vec::new());
-        Ok(Self { path, query, state, changes, files, buffer, taken: 0, joiner, at_end: false, failed: false })
+        Ok(Self {
+            path,
+            query,
+            state,
+            changes,
+            files,
+            buffer,
+            taken: 0,
+            joiner,
+            at_end: false,
+            has_gap: false,
+            failed: false,
+        })
     }
 
+    /// The stream ends after a read error, and continues after the error for a gap.
     pub(super) fn stream(self) -> BoxStream<'static, Result<LogRecord, ContainerError>> {
         unfold(self, |mut reader| async move {
             if reader.failed {
                 return None;
             }
             let item = match reader.next().await {
+                Ok(None) if std::mem::take(&mut reader.has_gap) => Err(ContainerError::Failed(GAP.to_owned())),
                 Ok(None) => return None,
                 Ok(Some(record)) => Ok(record),
                 Err(error) => {
@@ -98,7 +114,7 @@ impl LogReader {
         .boxed()
     }
 
-    /// The next matching line; `None` at the end.
+    /// The next matching line; `None` at the end, or at a gap.
     async fn next(&mut self) -> io::Result<Option<LogRecord>> {
         loop {
             while let Some(record) = self.take_line() {
@@ -109,7 +125,7 @@ impl LogReader {
                     return Ok(Some(record));
                 }
             }
-            if self.at_end {
+            if self.at_end || self.has_gap {
                 return Ok(None);
             }
             // Checked before the read, so that everything written before the exit is read.
@@ -121,6 +137,9 @@ impl LogReader {
                 self.at_end = !self.query.follow || finished;
                 if !self.at_end {
                     self.wait().await?;
+                } else if self.query.follow {
+                    // The newer files were removed with the container.
+                    self.has_gap = self.files.front().is_some_and(|last| last.has_gap_before(None));
                 }
             }
         }
@@ -176,7 +195,7 @@ impl LogReader {
             // Nothing is written to a file after its rotation, but its remainder must be read first.
             return Ok(self.files.len() > before);
         }
-        self.files.pop_front();
+        self.has_gap = self.files.pop_front().is_some_and(|read| read.has_gap_before(self.files.front()));
         // An incomplete entry does not continue in the next file.
         self.buffer.clear();
         self.taken = 0;
@@ -193,9 +212,13 @@ impl LogReader {
     }
 }
 
+const GAP: &str = "lines are missing, because their log files were deleted before they were read: read faster, or raise \
+                   the log options max-size and max-file";
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_runtime::spec::LogSpec;
     use std::fs::{self, File, OpenOptions};
     use std::io::Write;
     use std::path::Path;
@@ -238,6 +261,9 @@ mod tests {
             }
             fs::rename(self.path(), numbered(1)).unwrap();
             File::create(self.path()).unwrap();
+            for (path, name) in [(self.path(), LogSpec::START_ATTRIBUTE), (numbered(1), LogSpec::END_ATTRIBUTE)] {
+                rustix::fs::setxattr(path, name, &self.written.to_le_bytes(), rustix::fs::XattrFlags::empty()).unwrap();
+            }
         }
 
         fn exit(&self) {
@@ -306,6 +332,28 @@ mod tests {
         log.write(1);
         log.exit();
         assert_eq!(numbers(&mut stream, usize::MAX).await, [7]);
+    }
+
+    #[tokio::test]
+    async fn files_that_are_deleted_unread_are_reported() {
+        let mut log = Log::new();
+        let mut stream = log.open(LogQuery { follow: true, ..both() }).await;
+        for _ in 0..2 {
+            log.write(1);
+            log.rotate();
+            fs::remove_file(log.dir.path().join("c-json.log.1")).unwrap();
+        }
+        log.write(1);
+        assert_eq!(numbers(&mut stream, 1).await, [0]);
+        assert_eq!(stream.next().await.unwrap().unwrap_err().to_string(), GAP);
+        assert_eq!(numbers(&mut stream, 1).await, [2]);
+
+        log.rotate();
+        log.write(1);
+        log.exit();
+        fs::remove_dir_all(log.dir.path()).unwrap();
+        assert_eq!(stream.next().await.unwrap().unwrap_err().to_string(), GAP);
+        assert!(stream.next().await.is_none());
     }
 
     #[tokio::test]

@@ -203,13 +203,20 @@ impl Shipper {
         saving.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let line = tokio::select! {
-                line = lines.next() => line.transpose().map_err(io::Error::other)?,
+                line = lines.next() => line,
                 _ = saving.tick(), if sent != saved => {
                     saved = self.save(sent).await;
                     continue;
                 }
             };
-            let Some(record) = line else { break };
+            let record = match line {
+                Some(Ok(record)) => record,
+                Some(Err(error)) => {
+                    tracing::warn!(container = self.container, error = chain(&error), "failed to ship the whole log");
+                    continue;
+                }
+                None => break,
+            };
             read = Cursor(record.time, if record.time == read.0 { read.1 + 1 } else { 1 });
             // After catching up, timestamps are ignored, because the clock may be set back.
             if sent != before || read > before {

@@ -124,7 +124,7 @@ impl ContainerBackend for Fake {
         if start.detach {
             return Ok(ExecStarted::Detached);
         }
-        let finished = Box::pin(async move { drop(finished.await) });
+        let finished = Box::pin(async move { finished.await.or(Ok(())) });
         Ok(ExecStarted::Attached(ExecStreams { stdin: streams.0, output: streams.1, finished }))
     }
 

@@ -90,7 +90,7 @@ impl LifecycleBackend for Fake {
     /// output.
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError> {
         self.record(format!("attach_container({id}, {query:?})"));
-        let (tty, finished) = (id == "echo", std::future::ready(()).boxed());
+        let (tty, finished) = (id == "echo", std::future::ready(Ok(())).boxed());
         let streams = if !query.stream {
             ExecStreams { stdin: None, output: ExecOutput::Pipes { stdout: None, stderr: None }, finished }
         } else if tty {
