@@ -5,6 +5,8 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 
+use crate::mount_table::check_unmounted;
+
 /// Returns a path to the file or directory behind a descriptor, wherever it is now. It is valid while that is open.
 pub fn descriptor_path(descriptor: impl AsFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd()))
@@ -18,17 +20,23 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+/// Makes the creation, removal or renaming of `path` durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    sync_directory(parent_of(path)?)
+}
+
+pub(crate) fn parent_of(path: &Path) -> io::Result<&Path> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    sync_directory(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
+    Ok(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
 }
 
 /// Removes a directory tree so that a crash leaves either all of it or nothing under its name. Succeeds if the
 /// directory does not exist.
 ///
 /// # Errors
-/// Fails if the directory cannot be renamed or deleted.
+/// Fails if something is mounted in the directory, or it cannot be renamed or deleted.
 pub fn remove_directory(path: &Path) -> io::Result<()> {
+    check_unmounted(path)?;
     finish_removal(path)?;
     match fs::rename(path, removed_name(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -43,10 +51,7 @@ pub fn remove_directory(path: &Path) -> io::Result<()> {
 /// # Errors
 /// Fails if that cannot be deleted.
 pub fn finish_removal(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(removed_name(path)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+    crate::remove_tree(&removed_name(path))
 }
 
 fn removed_name(path: &Path) -> PathBuf {

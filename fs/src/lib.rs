@@ -1,5 +1,5 @@
-//! File system helpers shared by the crates that do I/O: atomic file replacement, disk usage, detached overlay
-//! mounts and error formatting.
+//! File system helpers shared by the crates that do I/O: atomic file replacement, removal of trees, disk usage, the
+//! mount table, detached overlay mounts and error formatting.
 //!
 //! This crate depends on no other Shoal crate. The cores and `shoal-proto` do no I/O and must not use it.
 
@@ -7,10 +7,13 @@ mod atomic;
 mod directory;
 pub mod disk;
 mod error;
+pub mod mount_table;
 pub mod namespace;
 pub mod overlay;
+mod remove;
 pub mod state_file;
 
 pub use atomic::{AtomicFile, Durability, write_atomic};
-pub use directory::{descriptor_path, finish_removal, remove_directory, sync_directory};
+pub use directory::{descriptor_path, finish_removal, remove_directory, sync_directory, sync_parent};
 pub use error::chain;
+pub use remove::remove_tree;

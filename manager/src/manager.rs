@@ -212,7 +212,7 @@ async fn bind_server(config: &ManagerConfig) -> Result<(GrpcServer, SocketAddr, 
 /// Removes the log of a failed bootstrap, so that the next attempt starts clean.
 fn remove_unused_log(config: &ManagerConfig) {
     let directory = log_directory(config);
-    if let Err(error) = std::fs::remove_dir_all(&directory) {
+    if let Err(error) = shoal_fs::remove_tree(&directory) {
         tracing::warn!(?directory, error = &error as &dyn std::error::Error, "failed to remove an unused raft log");
     }
 }

@@ -11,9 +11,9 @@ use std::process::ExitCode;
 
 use nix::mount::{MntFlags, umount2};
 use shoal_api::ListenAddress;
-use shoal_fs::chain;
+use shoal_fs::mount_table::{self, MountEntry};
+use shoal_fs::{chain, remove_tree};
 
-use crate::mount_table::{self, MountEntry};
 use crate::plugins;
 use crate::roots::Roots;
 use crate::settings::Settings;
@@ -113,9 +113,8 @@ fn empty_exec_root(exec_root: &Path, data_root: &Path) -> Result<(), String> {
         if *name == "csi" {
             // A plugin may still mount a volume on csi/ID/NAME, so nothing there is removed recursively.
             remove_empty_directories(&path, 2);
-        } else if path.exists() && !data_root.starts_with(&path) {
-            let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-            removed.map_err(failed("remove", &path))?;
+        } else if !data_root.starts_with(&path) {
+            remove_tree(&path).map_err(failed("remove", &path))?;
         }
     }
     // The directory stays if it holds other files or is a mount point.

@@ -186,8 +186,8 @@ impl SwarmEventFeed {
 impl Archives {
     fn open(directory: &Path, member: u64) -> io::Result<Self> {
         let member_directory = directory.join(member.to_string());
-        if !member_directory.exists() && directory.exists() {
-            fs::remove_dir_all(directory)?;
+        if !member_directory.exists() {
+            shoal_fs::remove_tree(directory)?;
         }
         fs::create_dir_all(&member_directory)?;
         let objects = Archive::open(&member_directory.join("objects"), SWARM_EVENT_BYTES)?;

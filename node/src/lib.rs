@@ -21,7 +21,6 @@ pub mod limits;
 mod listeners;
 pub mod logging;
 mod metrics;
-mod mount_table;
 mod panics;
 pub mod pidfile;
 pub mod plugins;

@@ -115,6 +115,7 @@ impl UsageBackend for Daemon {
         });
         let selected: Vec<_> = selected.collect();
         let remove = move || {
+            selected.iter().try_for_each(|volume| volumes.check_no_mounts(&volume.name)).map_err(volume_error)?;
             let (mut deleted, mut space_reclaimed) = (Vec::new(), 0);
             for volume in selected {
                 let size = volumes.size(&volume);

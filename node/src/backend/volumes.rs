@@ -148,7 +148,9 @@ pub(super) fn volume_error(error: VolumeError) -> ApiError {
         | VolumeError::OtherPluginOptions(_)
         | VolumeError::Moving(_)
         | VolumeError::NameTaken(_) => ErrorKind::Conflict,
-        VolumeError::OtherOptions { .. } | VolumeError::InUse(_) => ErrorKind::Conflict,
+        VolumeError::OtherOptions { .. } | VolumeError::InUse(_) | VolumeError::ContainsMount { .. } => {
+            ErrorKind::Conflict
+        }
         _ => return container_error(error.into()),
     };
     ApiError::new(kind, ApiError::from_source(&error).message)

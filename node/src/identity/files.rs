@@ -116,9 +116,7 @@ impl CertificateFiles {
             None => credentials.key_pem.0.clone(),
         };
         let fresh = self.sibling("new");
-        if fresh.exists() {
-            fs::remove_dir_all(&fresh).map_err(|source| failed("remove", &fresh, source))?;
-        }
+        remove_tree(&fresh)?;
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -136,10 +134,7 @@ impl CertificateFiles {
         if let Some(parent) = self.directory.parent() {
             sync_directory(parent)?;
         }
-        if old.exists() {
-            fs::remove_dir_all(&old).map_err(|source| failed("remove", &old, source))?;
-        }
-        Ok(())
+        remove_tree(&old)
     }
 
     /// Recovers from a crash between the two renames in `store`, which leaves `.old` but no live directory. Prefers
@@ -150,12 +145,8 @@ impl CertificateFiles {
             let from = if fresh.join(CERTIFICATE).exists() { &fresh } else { &old };
             fs::rename(from, &self.directory).map_err(|source| failed("rename", from, source))?;
         }
-        for leftover in [fresh, old] {
-            if leftover.exists() {
-                fs::remove_dir_all(&leftover).map_err(|source| failed("remove", &leftover, source))?;
-            }
-        }
-        Ok(())
+        remove_tree(&fresh)?;
+        remove_tree(&old)
     }
 
     fn sibling(&self, suffix: &str) -> PathBuf {
@@ -178,6 +169,10 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), FilesError> {
         file.sync_all()
     };
     attempt().map_err(|source| failed("write", path, source))
+}
+
+fn remove_tree(path: &Path) -> Result<(), FilesError> {
+    shoal_fs::remove_tree(path).map_err(|source| failed("remove", path, source))
 }
 
 fn sync_directory(path: &Path) -> Result<(), FilesError> {

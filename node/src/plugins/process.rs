@@ -10,6 +10,7 @@ use std::{fs, thread};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::statfs;
+use shoal_fs::mount_table::{self, MountEntry};
 use shoal_runtime::client::Keeper;
 use shoal_runtime::state::ContainerStatus;
 
@@ -17,7 +18,6 @@ use super::error::ManagedPluginError as Error;
 use super::spec::container_spec;
 use super::store::{DATA_DIRECTORY, Installed, PROPAGATED_MOUNT, create_private, discard};
 use crate::limits::{PLUGIN_OUTPUT_CHARS_MAX, PLUGIN_POLL_INTERVAL, PLUGIN_STOP_TIMEOUT};
-use crate::mount_table::{self, MountEntry};
 
 /// Returns `None` if the keeper has no container for the plugin.
 pub(super) fn status(keeper: &Keeper, plugin: &Installed) -> Result<Option<ContainerStatus>, Error> {

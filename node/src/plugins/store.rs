@@ -14,20 +14,19 @@
 //! the record names it.
 
 use std::fs::{self, DirBuilder};
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use shoal_api::types::{Plugin, PluginConfig, PluginSettings, decode};
-use shoal_fs::{Durability, state_file, sync_directory};
+use shoal_fs::mount_table::check_unmounted;
+use shoal_fs::{Durability, remove_tree, state_file, sync_directory};
 use shoal_image::{PLUGIN_CONFIG, PLUGIN_ROOTFS, StagedPlugin};
 use shoal_plugin::{Capability, Registration};
 use shoal_runtime::spec::ContainerId;
 
 use super::error::ManagedPluginError as Error;
 use super::settings::{self, Overrides};
-use crate::mount_table;
 
 /// The plugins' directory in the data root.
 pub(super) const DATA_DIRECTORY: &str = "plugins";
@@ -236,7 +235,7 @@ impl Store {
         add().inspect_err(|_| discard(&staging))
     }
 
-    /// Deletes a plugin with its data. Fails if anything is mounted there, whose files would be deleted too.
+    /// Deletes a plugin with its data. Fails if anything is mounted there.
     pub(super) fn remove(&self, plugin: &Installed) -> Result<(), Error> {
         check_unmounted(&plugin.directory).map_err(Error::file("remove", &plugin.directory))?;
         let trash = self.staging_path();
@@ -259,24 +258,10 @@ pub(super) fn create_private(path: &Path) -> Result<(), Error> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Error::file("create", path))
 }
 
-/// A recursive removal would delete the files of any mount in the directory too.
-fn check_unmounted(directory: &Path) -> io::Result<()> {
-    match mount_table::read()?.into_iter().find(|mount| mount.point.starts_with(directory)) {
-        Some(mount) => Err(io::Error::other(format!("{} is a mount point: unmount it first", mount.point.display()))),
-        None => Ok(()),
-    }
-}
-
-/// Removes a directory that nothing refers to, unless something is mounted in it. A failure only costs space.
+/// Removes a directory that nothing refers to. A failure only costs space.
 pub(super) fn discard(path: &Path) {
-    if !path.exists() {
-        return;
-    }
-    match check_unmounted(path).and_then(|()| fs::remove_dir_all(path)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(path = %path.display(), %error, "failed to remove a plugin's old files");
-        }
-        _ => {}
+    if let Err(error) = remove_tree(path) {
+        tracing::warn!(path = %path.display(), %error, "failed to remove a plugin's old files");
     }
 }
 

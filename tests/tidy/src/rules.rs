@@ -17,6 +17,7 @@ pub const RULES: &[Rule] = &[
     Rule { name: "main-length", check: check_main_length },
     Rule { name: "names", check: check_file_name },
     Rule { name: "unbounded", check: check_unbounded_channels },
+    Rule { name: "remove-tree", check: check_recursive_removal },
     Rule { name: "sleep-in-test", check: check_sleep_in_test },
     Rule { name: "unfinished", check: check_unfinished_markers },
     Rule { name: "reason", check: check_allow_reasons },
@@ -61,6 +62,14 @@ fn check_file_name(source: &Source) -> Vec<String> {
 
 fn check_unbounded_channels(source: &Source) -> Vec<String> {
     lines_with(source, &["unbounded_channel("], "has an unbounded channel")
+}
+
+/// The function of this name in `std` and in Tokio also empties the mounts in a tree.
+fn check_recursive_removal(source: &Source) -> Vec<String> {
+    if source.is_test() || !source.without_tests().contains("remove_dir_all") {
+        return Vec::new();
+    }
+    vec!["uses remove_dir_all, which crosses mounts; use shoal_fs::remove_tree".to_owned()]
 }
 
 fn check_sleep_in_test(source: &Source) -> Vec<String> {

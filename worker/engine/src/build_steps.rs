@@ -6,9 +6,9 @@
 //! `<exec-root>/build/<id>/` holds a step's `/etc` files and secrets. A daemon that starts removes every step.
 
 use std::collections::HashMap;
+use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::{fs, io};
 
 use bytes::Bytes;
 use shoal_image::{ContainerConfig, Digest, ImageId, ImageRecord, Platform, Rootfs};
@@ -189,12 +189,7 @@ impl Inner {
         let dir = self.step_dir(id);
         self.delete_process(id)?;
         unmount_files(&dir.memory_files())?;
-        match fs::remove_dir_all(&dir.exec) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(ContainerError::file("remove", dir.exec, error))
-            }
-            _ => Ok(()),
-        }
+        shoal_fs::remove_tree(&dir.exec).map_err(|error| ContainerError::file("remove", dir.exec, error))
     }
 
     fn step_dir(&self, id: &str) -> ContainerDir {

@@ -234,10 +234,10 @@ impl Inner {
         dir.mark_removed()?;
         self.images.remove_rootfs(id)?;
         unmount_files(&dir.memory_files())?;
-        [dir.exec, dir.data].into_iter().try_for_each(|path| match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ContainerError::file("remove", path, error)),
-            _ => Ok(()),
-        })
+        for path in [dir.exec, dir.data] {
+            shoal_fs::remove_tree(&path).map_err(|error| ContainerError::file("remove", path, error))?;
+        }
+        Ok(())
     }
 }
 

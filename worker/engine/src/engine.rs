@@ -271,7 +271,9 @@ impl Inner {
                     Err(error) => (SPEC_FILE, error.to_string()),
                 },
                 Ok(None) if live.is_none() && dir.is_leftover() => {
-                    self.delete_files(&id)?;
+                    if let Err(error) = self.delete_files(&id) {
+                        tracing::warn!(error = shoal_fs::chain(&error), "failed to finish removing a container");
+                    }
                     continue;
                 }
                 Ok(None) => (RECORD_FILE, "the file is missing".to_owned()),

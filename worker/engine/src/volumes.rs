@@ -212,7 +212,9 @@ impl Inner {
             let Some(name) = name.filter(|name| !is_shared(name)) else { continue };
             self.volumes.discard_plugin_volume(name);
             match self.volumes.remove(name) {
-                Err(error @ VolumeError::Unreadable { .. }) => tracing::warn!("keeping an anonymous volume: {error}"),
+                Err(error @ (VolumeError::Unreadable { .. } | VolumeError::ContainsMount { .. })) => {
+                    tracing::warn!("keeping an anonymous volume: {error}");
+                }
                 removed => removed?,
             }
         }

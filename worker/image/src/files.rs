@@ -128,16 +128,8 @@ impl Drop for TempPath {
 
 /// Removes a file or directory tree. If that fails, it is removed when the store next opens.
 pub(super) fn discard(path: &Path) {
-    let outcome = match fs::symlink_metadata(path) {
-        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(error) => Err(error),
-    };
-    match outcome {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(path = %path.display(), %error, "failed to remove temporary image data; it will be removed at the next start");
-        }
-        _ => {}
+    if let Err(error) = shoal_fs::remove_tree(path) {
+        tracing::warn!(path = %path.display(), %error, "failed to remove temporary image data; it will be removed at the next start");
     }
 }
 

@@ -136,8 +136,7 @@ impl ImageStore {
         check_container_id(container)?;
         let directory = self.inner.paths.containers.join(container);
         let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
-        // Remove this first and not recursively. If it is still mounted, recursion would reach the image through the
-        // mount.
+        // Remove this first, so that nothing is deleted while the file system is still mounted.
         match fs::remove_dir(&merged) {
             Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::DirectoryNotEmpty) => {
                 return Err(ImageError::StillMounted(container.into()));
@@ -145,7 +144,7 @@ impl ImageStore {
             outcome => ignore_not_found(outcome).map_err(|e| ImageError::storage("remove", &merged, e))?,
         }
         for tree in [&upper, &work] {
-            ignore_not_found(fs::remove_dir_all(tree)).map_err(|e| ImageError::storage("remove", tree, e))?;
+            shoal_fs::remove_tree(tree).map_err(|e| ImageError::storage("remove", tree, e))?;
         }
         files::remove_file(&directory.join(IMAGE_LINK))?;
         let images = self.inner.uses.lock().get(container).cloned().unwrap_or_default();

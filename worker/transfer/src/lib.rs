@@ -6,7 +6,8 @@
 //! compares the two trees' listings as read from disk.
 //!
 //! Owners, modes, times, extended attributes, hard links, holes and special files are kept. Overlayfs whiteouts are
-//! character devices and extended attributes, so an upper directory can be copied too. Mounts are not crossed.
+//! character devices and extended attributes, so an upper directory can be copied too. A mount point in the tree
+//! is an error.
 //!
 //! Neither the tree nor the sender is trusted: both sides resolve every path with `openat2` and follow no symlink. All
 //! calls block. After an error, start again with a new sender and receiver.

@@ -67,8 +67,7 @@ pub(crate) fn list(root: &Root, pass: Pass) -> Result<Listing, TransferError> {
     let mut directories = vec![top.to_owned()];
     while let Some(directory) = directories.pop() {
         let handle = match root.resolve(&directory, OFlags::PATH | OFlags::DIRECTORY) {
-            Err(Errno::XDEV) => continue,
-            Err(error) if pass == Pass::Live && was_replaced(&error.into()) => continue,
+            Err(error) if pass == Pass::Live && was_replaced(&error) => continue,
             result => result.at(&directory)?,
         };
         for child in std::fs::read_dir(descriptor_path(&handle)).at(&directory)? {

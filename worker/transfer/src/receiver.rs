@@ -30,10 +30,7 @@ impl Receiver {
     /// # Errors
     /// Fails if the directory cannot be created.
     pub fn create(root: PathBuf) -> io::Result<Self> {
-        match std::fs::remove_dir_all(&root) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => result?,
-        }
+        shoal_fs::remove_tree(&root)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
         Ok(Self { root: Root::open(&root)? })
     }

@@ -124,6 +124,25 @@ fn the_final_pass_detects_a_damaged_copy() {
     assert!(matches!(trees.pass(Pass::Final), Err(TransferError::Mismatch)));
 }
 
+#[test]
+fn a_mount_that_appears_after_the_first_pass_fails_the_copy() {
+    for (name, pass) in [("directory", Pass::Live), ("directory", Pass::Final), ("file", Pass::Final)] {
+        let mut trees = Trees::new();
+        let other = trees.source.with_file_name("other");
+        for root in [&trees.source, &other] {
+            fs::create_dir_all(root.join("directory")).unwrap();
+            fs::write(root.join("file"), "").unwrap();
+        }
+        trees.pass(Pass::Live).unwrap();
+        let point = trees.source.join(name);
+        rustix::mount::mount_bind(other.join(name), &point).unwrap();
+        let sent = trees.sender.send(&mut Replay(Cursor::default()), pass, &Progress::default());
+        rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH).unwrap();
+        let error = shoal_fs::chain(&sent.unwrap_err());
+        assert!(error.contains(&format!("{} is a mount point", point.display())), "{error}");
+    }
+}
+
 /// Makes one random change. Many fail, for example because a directory is missing.
 fn change(root: &Path, random: &mut ChaCha8Rng) -> std::io::Result<()> {
     let names = ["a", "b", "c", "d", "a/a", "a/b", "b/a", "a/a/a"];

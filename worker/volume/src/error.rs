@@ -59,6 +59,9 @@ pub enum VolumeError {
     },
     #[error("remove {0}: volume is in use")]
     InUse(String),
+    /// The volume can be neither removed nor moved.
+    #[error("volume {name} contains the mount point {}: unmount it first", point.display())]
+    ContainsMount { name: String, point: PathBuf },
     #[error("volume {0} is being moved between nodes: wait for the move to end")]
     Moving(String),
     /// A volume cannot be moved to this host.

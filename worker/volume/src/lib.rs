@@ -18,6 +18,7 @@ mod options;
 mod plugin_mounts;
 mod plugin_records;
 mod plugin_volumes;
+mod removal;
 mod store;
 
 pub use error::VolumeError;

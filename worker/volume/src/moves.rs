@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use shoal_fs::sync_directory;
+use shoal_fs::{remove_tree, sync_directory};
 use shoal_proto::model::{Labels, MoveId, Timestamp};
 
 use super::store::{DATA, VolumeMetadata, create_volume_directory};
@@ -159,10 +158,8 @@ impl Volumes {
     /// Deletes what is still staged, and makes that and the move's other removals durable.
     pub fn discard_staged(&self, id: MoveId) -> Result<(), VolumeError> {
         let staging = self.staging(id);
-        match fs::remove_dir_all(&staging) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(VolumeError::file("remove", staging, error)),
-            _ => sync_directory(self.root()).map_err(|error| VolumeError::file("sync", self.root(), error)),
-        }
+        remove_tree(&staging).map_err(|error| VolumeError::file("remove", staging, error))?;
+        sync_directory(self.root()).map_err(|error| VolumeError::file("sync", self.root(), error))
     }
 
     /// No volume name starts with a dot.

@@ -14,7 +14,7 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use shoal_fs::state_file::{self, Durability};
-use shoal_fs::sync_directory;
+use shoal_fs::{remove_tree, sync_directory};
 use shoal_plugin::{Plugins, Reference};
 use shoal_proto::model::{Labels, Timestamp};
 use tokio::sync::OwnedMutexGuard;
@@ -86,8 +86,7 @@ impl PluginRecords {
     pub(super) fn delete(&self, name: &str) -> Result<(), VolumeError> {
         let directory = self.directory(name);
         // The record goes last, so that no link is ever left without it.
-        let removed =
-            [directory.join(MOUNTS), directory.clone()].iter().map(fs::remove_dir_all).try_for_each(if_present);
+        let removed = remove_tree(&directory.join(MOUNTS)).and_then(|()| remove_tree(&directory));
         removed.map_err(|error| VolumeError::file("remove", directory, error))?;
         self.references.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
         Ok(())

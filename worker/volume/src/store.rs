@@ -9,14 +9,13 @@ use std::{fmt, io};
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use serde::{Deserialize, Serialize};
-use shoal_fs::descriptor_path;
 use shoal_fs::disk::directory_size;
 use shoal_fs::state_file::{self, Durability};
+use shoal_fs::{descriptor_path, remove_tree};
 use shoal_plugin::Plugins;
 use shoal_proto::model::{Labels, Timestamp};
 use tokio::runtime::Handle;
 
-use super::file_system::unmount;
 use super::mounts::MountUsers;
 use super::moves::VolumeLocks;
 use super::plugin_mounts::PluginMounts;
@@ -130,12 +129,7 @@ impl Volumes {
                 listener,
             }),
         };
-        for name in volumes.names()?.into_iter().filter(|name| name.starts_with(REMOVED_PREFIX)) {
-            let path = volumes.root().join(name);
-            if let Err(error) = fs::remove_dir_all(&path) {
-                tracing::warn!(path = %path.display(), %error, "failed to finish removing a volume");
-            }
-        }
+        volumes.finish_removals()?;
         volumes.unreadable().iter().for_each(|message| tracing::error!("{message}"));
         Ok(volumes)
     }
@@ -172,7 +166,7 @@ impl Volumes {
         errors.chain(of_plugins).map(|error| error.to_string()).collect()
     }
 
-    fn names(&self) -> Result<Vec<String>, VolumeError> {
+    pub(super) fn names(&self) -> Result<Vec<String>, VolumeError> {
         let entries = fs::read_dir(self.root()).map_err(|error| VolumeError::file("list", self.root(), error))?;
         Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
     }
@@ -256,40 +250,6 @@ impl Volumes {
     #[must_use]
     pub fn size(&self, volume: &Volume) -> Option<u64> {
         volume.options.is_empty().then(|| directory_size(&volume.mountpoint).ok())?
-    }
-
-    /// Removes a volume and its data, but not the content of a filesystem mounted on it. Idempotent. The caller must
-    /// check that it is unused. May block on a remote server.
-    ///
-    /// # Errors
-    /// Fails if the name is invalid, a container needs the volume mounted or a disk operation fails.
-    pub fn remove(&self, name: &str) -> Result<(), VolumeError> {
-        let directory = self.directory(name)?;
-        if self.is_needed(name) || !self.shared.locks.allows_removal(name) {
-            return Err(VolumeError::InUse(name.to_owned()));
-        }
-        if let Err(error @ VolumeError::Unreadable { .. }) = self.inspect(name) {
-            return Err(error);
-        }
-        // rmdir on a mount point fails with EBUSY before the kernel checks whether it is empty.
-        let data = directory.join(DATA);
-        let is_mounted = || fs::remove_dir(&data).is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy);
-        if is_mounted() {
-            unmount(&data).map_err(|error| VolumeError::file("unmount", &data, error))?;
-            if is_mounted() {
-                return Err(VolumeError::InUse(name.to_owned()));
-            }
-        }
-        // Renamed first, so that a crash cannot leave a volume that has lost some of its files.
-        let removed = self.root().join(format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>()));
-        match fs::rename(&directory, &removed) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(VolumeError::file("remove", directory, error)),
-            Ok(()) => {
-                self.notify(name, "destroy");
-                fs::remove_dir_all(&removed).map_err(|error| VolumeError::file("remove", &removed, error))
-            }
-        }
     }
 
     /// The registry in which volume drivers are found.
@@ -412,12 +372,7 @@ pub(super) fn open_subdirectory(data: &Path, subpath: &str) -> Option<OwnedFd> {
 /// Copies the image content into a staging directory next to the data, which no container can see.
 fn copy_to_staging(directory: &Path, destination: &Path, content: ImageContent<'_>) -> Result<PathBuf, VolumeError> {
     let staging = directory.join(STAGING);
-    match fs::remove_dir_all(&staging) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(VolumeError::file("remove", staging, error));
-        }
-        _ => {}
-    }
+    remove_tree(&staging).map_err(|error| VolumeError::file("remove", &staging, error))?;
     let created = fs::create_dir(&staging).and_then(|()| copy_owner_and_mode(destination, &staging));
     created.map_err(|error| VolumeError::file("create", &staging, error))?;
     copy::populate(&staging, content.layers, content.target)?;
@@ -433,7 +388,7 @@ fn move_staged_entries(staging: &Path, data: &Path) -> io::Result<()> {
             fs::rename(entry.path(), destination)?;
         }
     }
-    fs::remove_dir_all(staging)
+    remove_tree(staging)
 }
 
 fn copy_owner_and_mode(from: &Path, to: &Path) -> io::Result<()> {
@@ -453,8 +408,6 @@ const READY: &str = "_data.ready";
 const METADATA_FILE: &str = "volume.json";
 /// The label with which Docker marks anonymous volumes.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
-/// Marks a directory that is being deleted. No volume name starts with a dot.
-const REMOVED_PREFIX: &str = ".removed-";
 
 pub(super) fn now() -> Timestamp {
     Timestamp(0) + std::time::UNIX_EPOCH.elapsed().unwrap_or_default()
@@ -546,13 +499,6 @@ mod tests {
         fs::remove_file(&path).unwrap();
         volumes.remove("nfs").unwrap();
         assert!(is_empty(volumes.root()).unwrap());
-    }
-
-    #[test]
-    fn an_interrupted_removal_is_finished_at_startup() {
-        let root = tempfile::tempdir().unwrap();
-        fs::create_dir_all(root.path().join(format!("volumes/{REMOVED_PREFIX}1/{DATA}/file"))).unwrap();
-        assert!(is_empty(Volumes::open(root.path()).unwrap().root()).unwrap());
     }
 
     #[test]

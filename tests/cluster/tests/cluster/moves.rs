@@ -94,6 +94,16 @@ fn check_refusals(swarm: &Swarm, image: &str) {
     refused("sidecar", "works only on one host");
     docker(source, "rm sidecar");
 
+    let (disk, root) = (swarm.directory().join("disk"), source.data_root());
+    fs::create_dir_all(disk.join("kept")).expect("failed to create the directory");
+    for point in [root.join("volumes/data/_data/sticky"), root.join(format!("container/{id}/upper/layer/sticky"))] {
+        let point = point.display().to_string();
+        run_ok("mount", &["--bind", &disk.display().to_string(), &point]);
+        refused("app", &point);
+        run_ok("umount", &[&point]);
+    }
+    assert!(disk.join("kept").exists());
+
     docker(target, "network rm backend");
     refused("app", "network backend not found");
     docker(target, "network create backend");

@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use shoal_fs::mount_table::check_unmounted;
 use shoal_network::{AttachmentNetwork, EndpointConfig, LocalMember};
 use shoal_plugin::Capability;
 use shoal_proto::model::MountKind;
 
 use super::manifest::ContainerDescription;
-use super::{MoveManifest, refusal};
+use super::{MoveManifest, WRITABLE_LAYER, refusal};
 use crate::engine::Inner;
 use crate::mounts::{check, requested_mounts};
 use crate::{ContainerError, ContainerSpec, ContainerView, Engine};
@@ -53,6 +54,15 @@ impl Inner {
             }
         }
         Ok(stored.spec.clone())
+    }
+
+    /// Fails if something is mounted in a tree that the move would copy and then delete.
+    pub(super) fn check_no_mounts(&self, manifest: &MoveManifest) -> Result<(), ContainerError> {
+        if let Some(container) = manifest.container_id() {
+            let layer = self.roots.dir(&container).file(WRITABLE_LAYER);
+            check_unmounted(&layer).map_err(|error| refusal(format!("cannot copy the writable layer: {error}")))?;
+        }
+        Ok(manifest.copied_volumes().try_for_each(|name| self.volumes.check_no_mounts(name))?)
     }
 
     /// Replaces the source's local networks by those of this host that have the same names.

@@ -194,6 +194,7 @@ impl Inner {
         let volumes = names.iter().map(|name| self.volumes.definition(name)).collect::<Result<_, _>>()?;
         let manifest = MoveManifest { platform: Platform::host(), container, volumes };
         self.check_users(content, &manifest)?;
+        self.check_no_mounts(&manifest)?;
         Ok(manifest)
     }
 

@@ -4,7 +4,7 @@
 //! Entries are created relative to such a descriptor, with a single-component name.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     path::{Path, PathBuf},
@@ -116,7 +116,7 @@ impl DirFd {
     /// Removes an entry recursively.
     pub(crate) fn remove(&self, name: &[u8]) -> io::Result<()> {
         match rustix::fs::unlinkat(&self.0, name, AtFlags::empty()) {
-            Err(Errno::ISDIR) => fs::remove_dir_all(self.path_of(name)),
+            Err(Errno::ISDIR) => shoal_fs::remove_tree(&self.path_of(name)),
             outcome => Ok(outcome?),
         }
     }
