@@ -48,7 +48,8 @@ pub(crate) fn split(file: &File, size: u64, block_size: u64) -> io::Result<Vec<B
         Err(Errno::NXIO) => Ok(size),
         found => found.map(|offset| offset.min(size)),
     };
-    let mut blocks = Vec::new();
+    // Most files have one block, and the result is kept for each file.
+    let mut blocks = Vec::with_capacity(1);
     let mut offset = find(SeekFrom::Data(0))?;
     while offset < size {
         let hole = find(SeekFrom::Hole(offset))?;

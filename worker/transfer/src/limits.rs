@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// Files and directories in one tree. Each side keeps about 400 bytes for each in memory.
+/// Files and directories in one tree. The sender holds two listings during a pass, and needs at most 600 bytes for each
+/// entry, plus twice its path, link target and extended attributes. The receiver holds one, after the final pass.
 pub(crate) const ENTRIES_MAX: usize = 2_000_000;
 
 /// The smallest block. Below this size, BLAKE3 cannot fill its vector registers.
@@ -11,7 +12,7 @@ pub(crate) const BLOCK_BYTES_MIN: u64 = 16 << 10;
 /// The largest block, which is held in memory while it is sent.
 pub(crate) const BLOCK_BYTES_MAX: u64 = 4 << 20;
 
-/// The block size grows until a tree has at most this many blocks, whose hashes take 64 MiB.
+/// The block size grows until a tree has at most this many blocks, whose hashes and positions take 80 MiB.
 pub(crate) const BLOCKS_WANTED: u64 = 1 << 21;
 
 /// One message without its data. The largest holds the extended attributes of a file, of up to 64 KiB each.

@@ -1,13 +1,12 @@
 //! Lists a tree: every entry with its type and attributes, but without file data.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry as Slot;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::fs::{FileType, OFlags};
 use rustix::io::Errno;
@@ -22,11 +21,13 @@ use crate::{Pass, TransferError};
 /// Extended attributes that describe the host rather than the file. The kernel sets them again where it needs them.
 const HOST_SPECIFIC: [&str; 3] = ["security.selinux", "trusted.overlay.origin", "trusted.overlay.uuid"];
 
-/// The entries of a tree by relative path. A directory sorts before its contents.
-pub(crate) type Listing = BTreeMap<PathBuf, Entry>;
+/// The entries of a tree, sorted by path, so a directory precedes its contents. A map would take half as much memory again.
+pub(crate) type Listing = Vec<Entry>;
 
 #[derive(Debug)]
 pub(crate) struct Entry {
+    /// Relative to the root.
+    pub(crate) path: Box<Path>,
     pub(crate) kind: Kind,
     pub(crate) attributes: Attributes,
     /// The device and inode numbers.
@@ -52,52 +53,66 @@ pub struct Size {
 /// # Errors
 /// Fails if the tree cannot be read, or has too many entries to be copied.
 pub fn measure(root: &Path) -> io::Result<Size> {
-    Ok(size(&list(&Root::open(root)?, Pass::Live)?))
+    Ok(size(&list(&Root::open(root)?, Pass::Live, 0)?))
 }
 
-pub(crate) fn size(listing: &Listing) -> Size {
-    Size { bytes: listing.values().map(|entry| entry.allocated).sum(), entries: listing.len() as u64 }
+pub(crate) fn size(listing: &[Entry]) -> Size {
+    Size { bytes: listing.iter().map(|entry| entry.allocated).sum(), entries: listing.len() as u64 }
 }
 
-/// Lists a tree. A live pass skips entries that are removed or replaced meanwhile.
-pub(crate) fn list(root: &Root, pass: Pass) -> Result<Listing, TransferError> {
+pub(crate) fn position(listing: &[Entry], path: &Path) -> Option<usize> {
+    listing.binary_search_by(|entry| (*entry.path).cmp(path)).ok()
+}
+
+/// Lists a tree of about `expected` entries. A live pass skips entries that are removed or replaced meanwhile.
+pub(crate) fn list(root: &Root, pass: Pass, expected: usize) -> Result<Listing, TransferError> {
     let top = Path::new("");
     let handle = root.resolve(top, OFlags::PATH).at(top)?;
-    let mut listing = Listing::from([(top.to_owned(), read_entry(&handle, OsStr::new(".")).at(top)?)]);
-    let mut directories = vec![top.to_owned()];
-    while let Some(directory) = directories.pop() {
+    // Spare capacity is never touched, so it is free, whereas growing makes a copy.
+    let mut listing = Listing::with_capacity(expected.saturating_mul(2).min(ENTRIES_MAX));
+    listing.push(read_entry(&handle, OsStr::new("."), top).at(top)?);
+    let mut directories = vec![0];
+    while let Some(index) = directories.pop() {
+        let directory = listing[index].path.clone();
         let handle = match root.resolve(&directory, OFlags::PATH | OFlags::DIRECTORY) {
             Err(error) if pass == Pass::Live && was_replaced(&error) => continue,
             result => result.at(&directory)?,
         };
-        for child in std::fs::read_dir(descriptor_path(&handle)).at(&directory)? {
-            let name = child.at(&directory)?.file_name();
+        for name in read_names(&handle).at(&directory)? {
             let path = directory.join(&name);
-            let entry = match read_entry(&handle, &name) {
+            let entry = match read_entry(&handle, &name, &path) {
                 Err(error) if pass == Pass::Live && was_replaced(&error) => continue,
                 result => result.at(&path)?,
             };
-            // A changing directory can return a name twice.
-            if let Slot::Vacant(slot) = listing.entry(path) {
-                if entry.kind == Kind::Directory {
-                    directories.push(slot.key().clone());
-                }
-                slot.insert(entry);
-            }
-            if listing.len() > ENTRIES_MAX {
+            if listing.len() == ENTRIES_MAX {
                 return Err(io::Error::other(format!("more than {ENTRIES_MAX} files and directories"))).at(top);
             }
+            if entry.kind == Kind::Directory {
+                directories.push(listing.len());
+            }
+            listing.push(entry);
         }
     }
+    listing.sort_unstable_by(|one, other| one.path.cmp(&other.path));
     mark_hard_links(&mut listing);
     Ok(listing)
+}
+
+/// Reads no more names than it takes to exceed the limit of a listing.
+fn read_names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
+    let children = std::fs::read_dir(descriptor_path(directory))?.take(ENTRIES_MAX);
+    let mut names = children.map(|child| Ok(child?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    // A changing directory can return a name twice.
+    names.sort_unstable();
+    names.dedup();
+    Ok(names)
 }
 
 fn was_replaced(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::INVAL))
 }
 
-fn read_entry(directory: &OwnedFd, name: &OsStr) -> io::Result<Entry> {
+fn read_entry(directory: &OwnedFd, name: &OsStr, relative_path: &Path) -> io::Result<Entry> {
     let path = descriptor_path(directory).join(name);
     let status = path.symlink_metadata()?;
     let kind = match FileType::from_raw_mode(status.mode()) {
@@ -112,6 +127,7 @@ fn read_entry(directory: &OwnedFd, name: &OsStr) -> io::Result<Entry> {
     }
     extended.sort();
     Ok(Entry {
+        path: relative_path.into(),
         attributes: Attributes {
             uid: status.uid(),
             gid: status.gid(),
@@ -138,11 +154,11 @@ pub(crate) fn extended_names(names: io::Result<xattr::XAttrs>) -> io::Result<Vec
 }
 
 /// Turns every name of a file but the first into a link to the first.
-fn mark_hard_links(listing: &mut Listing) {
+fn mark_hard_links(listing: &mut [Entry]) {
     let mut first_names = BTreeMap::new();
-    for (path, entry) in listing.iter_mut().filter(|(_, entry)| entry.has_other_names) {
-        let first = *first_names.entry(entry.inode).or_insert(path);
-        if first != path {
+    for entry in listing.iter_mut().filter(|entry| entry.has_other_names) {
+        let first = *first_names.entry(entry.inode).or_insert(&entry.path);
+        if *first != entry.path {
             entry.kind = Kind::HardLink { target: first.as_os_str().as_bytes().to_vec() };
             (entry.size, entry.allocated) = (0, 0);
         }
@@ -151,9 +167,9 @@ fn mark_hard_links(listing: &mut Listing) {
 
 /// Returns a hash of everything in a listing that a copy must share with its original. File systems differ in the
 /// precision of their times, so only whole seconds count.
-pub(crate) fn fingerprint(listing: &Listing) -> Hash {
+pub(crate) fn fingerprint(listing: &[Entry]) -> Hash {
     let mut hasher = blake3::Hasher::new();
-    for (path, Entry { kind, attributes, size, .. }) in listing {
+    for Entry { path, kind, attributes, size, .. } in listing {
         let Attributes { uid, gid, mode, modified, extended, .. } = attributes;
         let fields = (path.as_os_str().as_bytes(), kind, size, uid, gid, mode, modified.0, extended);
         hasher.update(&rmp_serde::to_vec(&fields).unwrap_or_default());

@@ -79,7 +79,7 @@ impl Receiver {
         };
         self.root.sync().at(Path::new(""))?;
         let is_identical = match fingerprint {
-            Some(expected) => listing::fingerprint(&listing::list(&self.root, pass)?) == expected,
+            Some(expected) => listing::fingerprint(&listing::list(&self.root, pass, entries as usize)?) == expected,
             None => true,
         };
         let mut reply = Vec::new();

@@ -3,7 +3,6 @@
 //! A file is read again if its change time (ctime) differs. A write through a memory mapping updates that time only
 //! if the page was clean, so a live pass syncs the file system after it has listed the tree and before it reads files.
 
-use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -16,7 +15,7 @@ use rustix::fs::OFlags;
 use crate::blocks::{self, Block};
 use crate::error::AtPath;
 use crate::limits::{BUFFER_BYTES, TIMESTAMP_MARGIN};
-use crate::listing::{self, Entry, Listing};
+use crate::listing::{self, Entry, Listing, position};
 use crate::root::Root;
 use crate::wire::{Kind, Message, hash};
 use crate::{Pass, Progress, Summary, TransferError};
@@ -29,13 +28,13 @@ pub struct Sender {
     block_size: Option<u64>,
     /// The receiver's entries.
     sent: Listing,
-    /// The receiver's data, for each regular file in `sent`.
-    contents: HashMap<PathBuf, Content>,
+    /// The receiver's data, for each entry of `sent`.
+    contents: Vec<Content>,
 }
 
 #[derive(Debug, Default)]
 struct Content {
-    blocks: Vec<Block>,
+    blocks: Box<[Block]>,
     /// If the file's change time is still the one in the listing, so is its data.
     is_settled: bool,
 }
@@ -54,7 +53,7 @@ struct Output<'a, W: Write> {
 impl Sender {
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
-        Self { root, block_size: None, sent: Listing::new(), contents: HashMap::new() }
+        Self { root, block_size: None, sent: Listing::new(), contents: Vec::new() }
     }
 
     /// Runs one pass, and returns once the receiver has it on disk.
@@ -74,7 +73,7 @@ impl Sender {
         let is_in_memory = root.is_in_memory().at(top)?;
         let settled_before =
             if is_in_memory { i64::MIN } else { now.saturating_sub(TIMESTAMP_MARGIN).as_secs() as i64 };
-        let listing = listing::list(&root, pass)?;
+        let listing = listing::list(&root, pass, self.sent.len())?;
         if pass == Pass::Live {
             root.sync().at(top)?;
         }
@@ -87,16 +86,16 @@ impl Sender {
             block_size: *self.block_size.get_or_insert_with(|| blocks::block_size(size.bytes)),
             settled_before: if pass == Pass::Live { settled_before } else { i64::MIN },
         };
-        let outdated = listing.iter().filter(|(path, entry)| self.needs_data(path, entry));
-        let bytes = outdated.map(|(_, entry)| entry.allocated.min(entry.size)).sum();
+        let outdated = listing.iter().filter(|entry| self.needs_data(entry, self.find_sent(entry)));
+        let bytes = outdated.map(|entry| entry.allocated.min(entry.size)).sum();
         progress.begin(bytes);
         output.write(&Message::Begin { pass, bytes, entries: size.entries })?;
-        self.send_changes(&mut output, &listing)?;
-        output.write(&Message::End { fingerprint: (pass == Pass::Final).then(|| listing::fingerprint(&listing)) })?;
+        self.send_changes(&mut output, listing)?;
+        let fingerprint = (pass == Pass::Final).then(|| listing::fingerprint(&self.sent));
+        output.write(&Message::End { fingerprint })?;
         output.stream.flush().map_err(TransferError::Connection)?;
         let summary = output.summary;
         drop(output);
-        self.sent = listing;
         match Message::read(stream)? {
             Message::Synced { is_identical: true } => progress.end(),
             Message::Synced { is_identical: false } => return Err(TransferError::Mismatch),
@@ -105,45 +104,57 @@ impl Sender {
         Ok(summary)
     }
 
-    fn send_changes(&mut self, output: &mut Output<'_, impl Write>, listing: &Listing) -> Result<(), TransferError> {
-        // Adding or removing a name changes its directory's modification time, which must then be set again.
-        let mut touched = BTreeSet::new();
-        for (path, old) in self.sent.iter().rev() {
-            if !listing.get(path).is_some_and(|new| is_same_object(old, new)) {
-                output.write(&Message::Remove { path: bytes(path) })?;
-                self.contents.remove(path);
-                touched.extend(path.parent().map(Path::to_owned));
+    /// Sends the difference between `sent` and `listing`, which then takes its place.
+    fn send_changes(&mut self, output: &mut Output<'_, impl Write>, listing: Listing) -> Result<(), TransferError> {
+        // The entries whose attributes must be set. Adding or removing a name changes its directory's modification time.
+        let mut touched = vec![false; listing.len()];
+        let parent_of = |entry: &Entry| position(&listing, entry.path.parent()?);
+        for old in self.sent.iter().rev() {
+            if !position(&listing, &old.path).is_some_and(|new| is_same_object(old, &listing[new])) {
+                output.write(&Message::Remove { path: bytes(&old.path) })?;
+                if let Some(parent) = parent_of(old) {
+                    touched[parent] = true;
+                }
             }
         }
-        for (path, entry) in listing {
+        let mut contents = Vec::with_capacity(listing.len());
+        for (index, entry) in listing.iter().enumerate() {
             output.progress.check()?;
-            let old = self.sent.get(path).filter(|old| is_same_object(old, entry));
-            if old.is_none_or(|old| old.attributes != entry.attributes) {
-                touched.insert(path.clone());
+            let old = self.find_sent(entry);
+            let needs_data = self.needs_data(entry, old);
+            touched[index] |= needs_data || old.is_none_or(|old| self.sent[old].attributes != entry.attributes);
+            if old.is_none()
+                && let Some(parent) = parent_of(entry)
+            {
+                output.write(&Message::Create { path: bytes(&entry.path), kind: entry.kind.clone() })?;
+                touched[parent] = true;
             }
-            if let (None, Some(parent)) = (old, path.parent()) {
-                output.write(&Message::Create { path: bytes(path), kind: entry.kind.clone() })?;
-                touched.insert(parent.to_owned());
-            }
-            if self.needs_data(path, entry) {
-                let before = self.contents.remove(path).unwrap_or_default();
-                self.contents.insert(path.clone(), output.send_file(path, entry, &before.blocks)?);
-                touched.insert(path.clone());
+            let before = old.map(|old| std::mem::take(&mut self.contents[old])).unwrap_or_default();
+            contents.push(if needs_data { output.send_file(entry, &before.blocks)? } else { before });
+        }
+        for (entry, is_touched) in listing.iter().zip(touched) {
+            if is_touched && !matches!(entry.kind, Kind::HardLink { .. }) {
+                let attributes = entry.attributes.clone();
+                output.write(&Message::SetAttributes { path: bytes(&entry.path), attributes })?;
             }
         }
-        for (path, entry) in touched.iter().filter_map(|path| listing.get_key_value(path)) {
-            if !matches!(entry.kind, Kind::HardLink { .. }) {
-                output.write(&Message::SetAttributes { path: bytes(path), attributes: entry.attributes.clone() })?;
-            }
-        }
+        self.sent = listing;
+        self.contents = contents;
         Ok(())
     }
 
-    fn needs_data(&self, path: &Path, entry: &Entry) -> bool {
-        let is_unchanged =
-            |old: &Entry| is_same_object(old, entry) && (old.changed, old.size) == (entry.changed, entry.size);
-        let is_settled = self.contents.get(path).is_some_and(|content| content.is_settled);
-        entry.kind == Kind::File && !(is_settled && self.sent.get(path).is_some_and(is_unchanged))
+    /// Returns the index of the receiver's entry, if it has one that can be updated in place.
+    fn find_sent(&self, entry: &Entry) -> Option<usize> {
+        position(&self.sent, &entry.path).filter(|old| is_same_object(&self.sent[*old], entry))
+    }
+
+    /// `old` is the result of [`Self::find_sent`].
+    fn needs_data(&self, entry: &Entry, old: Option<usize>) -> bool {
+        let is_unchanged = |old: usize| {
+            let sent = &self.sent[old];
+            self.contents[old].is_settled && sent.changed == entry.changed && sent.size == entry.size
+        };
+        entry.kind == Kind::File && !old.is_some_and(is_unchanged)
     }
 }
 
@@ -153,11 +164,12 @@ impl<W: Write> Output<'_, W> {
     }
 
     /// Sends the blocks of a file that differ from `before`, and returns what the receiver then has.
-    fn send_file(&mut self, path: &Path, entry: &Entry, before: &[Block]) -> Result<Content, TransferError> {
-        let file = match self.open(path, entry) {
+    fn send_file(&mut self, entry: &Entry, before: &[Block]) -> Result<Content, TransferError> {
+        let path = &*entry.path;
+        let file = match self.open(entry) {
             // The file was probably removed or replaced. A lasting error will fail the final pass.
             Err(_) if self.summary.pass == Pass::Live => {
-                return Ok(Content { blocks: before.to_vec(), is_settled: false });
+                return Ok(Content { blocks: before.into(), is_settled: false });
             }
             result => result.at(path)?,
         };
@@ -177,11 +189,11 @@ impl<W: Write> Output<'_, W> {
             self.summary.bytes_sent += length;
             self.progress.add_sent(length);
         }
-        Ok(Content { blocks, is_settled: entry.changed.0 < self.settled_before })
+        Ok(Content { blocks: blocks.into(), is_settled: entry.changed.0 < self.settled_before })
     }
 
-    fn open(&self, path: &Path, entry: &Entry) -> io::Result<File> {
-        let file = self.root.file(path, OFlags::RDONLY | OFlags::NOATIME)?;
+    fn open(&self, entry: &Entry) -> io::Result<File> {
+        let file = self.root.file(&entry.path, OFlags::RDONLY | OFlags::NOATIME)?;
         let status = file.metadata()?;
         if (status.dev(), status.ino()) != entry.inode {
             return Err(io::Error::other("the file was replaced during the copy"));

@@ -200,6 +200,39 @@ impl Write for Replay {
     }
 }
 
+/// Peak memory is a property of the process, so the test runs itself alone in a new one.
+#[test]
+fn the_sender_keeps_to_its_memory_bound() {
+    const FILES: usize = 6000;
+    const PATH_BYTES: usize = 8;
+    if std::env::var_os("SHOAL_TEST_IS_ALONE").is_none() {
+        let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+        command.args(["--exact", std::thread::current().name().unwrap()]).env("SHOAL_TEST_IS_ALONE", "1");
+        // A pass syncs the whole file system, which takes long on a disk that other tests write to.
+        command.env("TMPDIR", "/dev/shm");
+        let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        return assert!(output.contains("ok. 1 passed"), "{output}");
+    }
+    let peak_after_copying = |files: usize| {
+        let mut trees = Trees::new();
+        for number in 0..files {
+            fs::write(trees.source.join(format!("{number:0PATH_BYTES$}")), "x").unwrap();
+        }
+        for pass in [Pass::Live, Pass::Final] {
+            let mut reply = Vec::new();
+            Message::Synced { is_identical: true }.write(&mut reply).unwrap();
+            trees.sender.send(&mut Replay(Cursor::new(reply)), pass, &Progress::default()).unwrap();
+        }
+        let status = fs::read_to_string("/proc/self/status").unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+        peak.trim().parse::<usize>().unwrap() * 1024
+    };
+    // The first copy loads the code and fills the buffers.
+    let baseline = peak_after_copying(1000);
+    let bytes_per_file = (peak_after_copying(1000 + FILES) - baseline) / FILES;
+    assert!(bytes_per_file <= 600 + 2 * PATH_BYTES, "{bytes_per_file} bytes per file");
+}
+
 #[test]
 fn a_sender_cannot_reach_outside_the_target() {
     let path = |text: &str| text.as_bytes().to_vec();
