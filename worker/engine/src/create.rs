@@ -153,7 +153,11 @@ impl Inner {
             |mount: &&Mount| matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
         let of_spec = stored.spec.mounts.iter().filter(is_anonymous).map(|mount| mount.target.clone());
         let names = of_spec.chain(image_volumes(&of_image)).map(|target| anonymous_name(stored.key, &target));
-        names.filter(|name| self.volumes.inspect(name).map_or(true, |volume| !volume.options.is_empty())).collect()
+        let holds_no_data = |name: &String| match self.volumes.inspect(name) {
+            Ok(volume) => !volume.options.is_empty(),
+            Err(error) => matches!(error, shoal_volume::VolumeError::NotFound(_)),
+        };
+        names.filter(holds_no_data).collect()
     }
 
     fn roll_back(&self, id: &str, volumes: &[String]) -> Result<(), ContainerError> {

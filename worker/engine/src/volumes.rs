@@ -138,10 +138,16 @@ impl Engine {
         let (hold, record) =
             (VolumeHold { volumes: self.inner.volumes.clone(), user: user.clone() }, Arc::clone(record));
         let requests = self.blocking(move |inner| {
-            let names = record.mounts.iter().filter_map(MountPoint::volume).filter(|name| inner.has_file_system(name));
-            let request =
-                |name: &str| MountSpec { volume: name.to_owned(), container: user.clone(), ..MountSpec::default() };
-            let requests: Vec<MountSpec> = names.map(request).collect();
+            let mut requests = Vec::new();
+            for name in record.mounts.iter().filter_map(MountPoint::volume) {
+                if inner.has_file_system(name)? {
+                    requests.push(MountSpec {
+                        volume: name.to_owned(),
+                        container: user.clone(),
+                        ..MountSpec::default()
+                    });
+                }
+            }
             // The spec also says which volumes to populate. That must happen before a file is copied into them.
             let stored = inner.index.stored(&record.id).filter(|_| !requests.is_empty() && !has_process);
             stored.map_or(Ok(requests), |stored| inner.volumes_to_mount(&user, &stored))
@@ -172,7 +178,7 @@ impl Inner {
                     return Err(VolumeError::NotFound(volume).into());
                 }
                 let wanted = &DriverOptions::new(options.driver_options.clone())?;
-                if wanted.is_empty() && !self.has_file_system(&volume) {
+                if wanted.is_empty() && !self.has_file_system(&volume)? {
                     continue;
                 }
                 let (name, labels, anonymous) = (&volume, &options.labels, source.is_empty());
@@ -184,9 +190,11 @@ impl Inner {
         Ok(requests)
     }
 
-    fn has_file_system(&self, volume: &str) -> bool {
-        self.volumes.inspect(volume).is_ok_and(|known| !known.options.is_empty())
-            || matches!(self.volumes.plugin_volume(volume), Ok(Some(_)))
+    fn has_file_system(&self, volume: &str) -> Result<bool, VolumeError> {
+        match self.volumes.inspect(volume) {
+            Err(VolumeError::NotFound(_)) => Ok(self.volumes.plugin_volume(volume)?.is_some()),
+            local => Ok(!local?.options.is_empty()),
+        }
     }
 
     /// Splits the source of a volume mount into the volume's data directory and the subpath, which may be empty.

@@ -13,7 +13,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, symlink};
 use std::path::{Path, PathBuf};
 
-use shoal_fs::sync_directory;
+use shoal_fs::{mount_table, sync_directory};
 use shoal_plugin::Registration;
 use shoal_proto::model::{VolumeAssignment, VolumeId};
 
@@ -40,9 +40,18 @@ impl VolumeDirectories {
     }
 
     /// Lists the volumes that a plugin may have staged or published.
-    pub(super) fn list(&self) -> BTreeSet<VolumeId> {
-        let entries = [&self.mounts, &self.records].into_iter().flat_map(fs::read_dir).flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    pub(super) fn list(&self) -> io::Result<BTreeSet<VolumeId>> {
+        let mut volumes = BTreeSet::new();
+        for directory in [&self.mounts, &self.records] {
+            let entries = match fs::read_dir(directory) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                entries => entries?,
+            };
+            for entry in entries {
+                volumes.extend(entry?.file_name().to_str().and_then(|name| name.parse::<VolumeId>().ok()));
+            }
+        }
+        Ok(volumes)
     }
 
     pub(super) fn of(&self, id: VolumeId) -> VolumeDirectory {
@@ -88,7 +97,7 @@ impl VolumeDirectory {
     pub(super) async fn unmount(&self, plugins: &CsiPlugins) -> Result<(), CsiError> {
         // Releases before format version 3 kept the record next to the mount points.
         let (own, old_record) = (self.mount_paths(), self.path.join("owner"));
-        let owner = fs::read_link(&self.record).or_else(|_| fs::read_link(&old_record)).unwrap_or_default();
+        let owner = read_record(&self.record)?.or(read_record(&old_record)?).unwrap_or_default();
         if let Some((driver, handle)) = owner.to_string_lossy().split_once('=') {
             let (at, on_host) = self.plugin_paths(plugins.managed(driver)?.as_ref());
             plugins.unmount(driver, handle, &at).await?;
@@ -125,6 +134,14 @@ fn remove_entry(path: &Path) -> io::Result<()> {
     ignore_kind(ErrorKind::NotFound, if is_directory { fs::remove_dir(path) } else { fs::remove_file(path) })
 }
 
+/// A record that cannot be read is an error: without its plugin's calls, a volume would be released while it is attached.
+fn read_record(record: &Path) -> io::Result<Option<PathBuf>> {
+    match fs::read_link(record) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        owner => owner.map(Some),
+    }
+}
+
 /// Uses a symbolic link because it is created atomically.
 fn write_record(record: &Path, owner: &str) -> io::Result<()> {
     let directory = record.parent().unwrap_or(record);
@@ -136,15 +153,15 @@ fn write_record(record: &Path, owner: &str) -> io::Result<()> {
 /// Returns whether the daemon sees a volume at a target path. If the plugin's mount did not propagate, the path is a
 /// plain directory or file, and a task would write its data to the exec root.
 fn is_published(target: &Path) -> io::Result<bool> {
-    let Ok(found) = fs::metadata(target) else { return Ok(false) };
+    let found = match fs::metadata(target) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        found => found?,
+    };
     if found.file_type().is_block_device() || target.is_symlink() {
         return Ok(true);
     }
-    // The kernel escapes these characters in mount points; see proc_pid_mountinfo(5).
-    let escape = |path: String, special: char| path.replace(special, &format!("\\{:03o}", u32::from(special)));
-    let path = ['\\', ' ', '\t', '\n'].into_iter().fold(fs::canonicalize(target)?.display().to_string(), escape);
-    let mounts = fs::read("/proc/self/mountinfo")?;
-    Ok(String::from_utf8_lossy(&mounts).lines().any(|line| line.split(' ').nth(4) == Some(path.as_str())))
+    let path = fs::canonicalize(target)?;
+    Ok(mount_table::read()?.iter().any(|mount| mount.point == path))
 }
 
 fn ignore_kind(harmless: ErrorKind, outcome: io::Result<()>) -> io::Result<()> {
@@ -201,6 +218,20 @@ mod tests {
         write_record(&directories.of(id).record, "san=disk1").unwrap();
         let error = directories.of(id).unmount(&CsiPlugins::default()).await.unwrap_err();
         assert!(error.to_string().contains("no CSI plugin san"), "{error}");
-        assert_eq!(directories.list(), BTreeSet::from([id]));
+        assert_eq!(directories.list().unwrap(), BTreeSet::from([id]));
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_record_is_not_a_missing_one() {
+        let root = tempfile::tempdir().unwrap();
+        let directories = VolumeDirectories::new(root.path(), root.path());
+        fs::write(&directories.records, "not a directory").unwrap();
+        directories.list().unwrap_err();
+        fs::remove_file(&directories.records).unwrap();
+        let volume = directories.of(VolumeId::from_random(1));
+        fs::create_dir(&directories.records).unwrap();
+        fs::write(&volume.record, "not a link").unwrap();
+        volume.unmount(&CsiPlugins::default()).await.unwrap_err();
+        assert!(volume.record.exists());
     }
 }

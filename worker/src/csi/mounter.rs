@@ -164,10 +164,10 @@ struct MountState {
 }
 
 impl Mounter {
-    /// Creates a mounter that tracks the volumes that a previous daemon left. It does nothing until [`Mounter::run`].
+    /// Creates a mounter. It does nothing until [`Mounter::run`].
     pub(crate) fn new(volumes: ClusterVolumes, containers: Engine, config: &WorkerConfig) -> Self {
         let directories = VolumeDirectories::new(&config.data_root, &config.exec_root);
-        let present = directories.list().into_iter().map(|id| (id, MountState::default())).collect();
+        let present = BTreeMap::new();
         Self { volumes, plugins: config.csi_plugins.clone(), containers, directories, present, calls: JoinSet::new() }
     }
 
@@ -176,6 +176,7 @@ impl Mounter {
         let (volumes, plugins) = (self.volumes.clone(), self.plugins.clone());
         let (mut assigned, mut shutdown) = (volumes.assigned.subscribe(), volumes.shutdown.subscribe());
         let serving = async {
+            self.adopt().await;
             loop {
                 if self.advance_shutdown(Shutdown::Requested, Shutdown::InProgress) {
                     // Each volume gets one immediate attempt.
@@ -195,6 +196,17 @@ impl Mounter {
             }
         };
         tokio::join!(serving, node_plugins::follow(&volumes.node_info, &plugins));
+    }
+
+    /// Finds the volumes that a previous daemon left. Until that has succeeded, no volume may be reported as released.
+    async fn adopt(&mut self) {
+        loop {
+            match self.directories.list() {
+                Ok(left) => return self.present.extend(left.into_iter().map(|id| (id, MountState::default()))),
+                Err(error) => tracing::error!(%error, "failed to list this node's cluster volumes; retrying"),
+            }
+            sleep(CSI_RETRY_MAX).await;
+        }
     }
 
     /// Moves the shutdown from one stage to the next. Returns whether it was in the first.

@@ -25,6 +25,11 @@ pub enum VolumeError {
     /// A call to a plugin failed.
     #[error("{action} {name}")]
     Plugin { action: &'static str, name: String, source: Box<PluginError> },
+    /// The plugin has said neither yes nor no about a name that this host does not know.
+    #[error(
+        "cannot tell whether plugin {driver} has volume {name}: repair or remove the plugin, or name the volume's driver"
+    )]
+    Undecided { name: String, driver: String, source: Box<VolumeError> },
     #[error(transparent)]
     TimedOut(Box<PluginError>),
     /// The plugin has mounted the volume, but reading or populating it hangs.
@@ -127,7 +132,7 @@ impl VolumeError {
     pub fn is_temporary(&self) -> bool {
         match self {
             Self::File { .. } | Self::Moving(_) => true,
-            Self::TimedOut(_) | Self::Unresponsive(_) => true,
+            Self::TimedOut(_) | Self::Unresponsive(_) | Self::Undecided { .. } => true,
             Self::Driver { source, .. } | Self::Plugin { source, .. } => matches!(
                 **source,
                 PluginError::Unreachable { .. } | PluginError::TimedOut { .. } | PluginError::Http { .. }

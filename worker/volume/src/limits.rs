@@ -13,8 +13,9 @@ pub(crate) const PLUGIN_ATTACH_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const PLUGIN_DETACH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for inspecting a plugin's volume. The plugin may ask a remote service, and a person waits for the answer.
 pub(crate) const PLUGIN_INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an operation waits for a plugin that it can do without: listing volumes, looking for an unknown name and
-/// removing a container. It is all that a plugin that hangs can cost the users of other volumes.
+/// Timeout for asking the plugins about a name that this host does not know, as in Docker.
+pub(crate) const PLUGIN_SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an operation waits for a plugin that it can do without: listing volumes and removing a container.
 pub(crate) const PLUGIN_SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before an unmount is sent again to a plugin that did not answer. Another host may be waiting for the volume.
 pub(crate) const PLUGIN_UNMOUNT_RETRY: Duration = Duration::from_secs(2);

@@ -207,7 +207,11 @@ impl Volumes {
     fn links(&self) -> Vec<MountKey> {
         let records = &self.shared.records;
         let links = |volume: PluginVolume| {
-            records.containers(&volume.name).into_iter().map(move |container| (volume.name.clone(), container))
+            records
+                .containers(&volume.name)
+                .into_iter()
+                .flatten()
+                .map(move |container| (volume.name.clone(), container))
         };
         records.all().into_iter().flatten().flat_map(links).collect()
     }
@@ -225,7 +229,8 @@ async fn checked_host_path(plugin: Plugin, mountpoint: &Path, volume: &str) -> R
     checked.and_then(|path| path).map_err(|error| VolumeError::file("mount", mountpoint, error))
 }
 
-/// An error from the plugin is final. It usually means that the plugin has restarted and does not know the ID.
+/// An error from the plugin is final. It usually means that the plugin has restarted and does not know the ID. Many
+/// plugins count the calls and ignore the ID, so a retry could unmount the volume under another container.
 async fn unmount(plugin: &Plugin, (volume, container): &MountKey, link: &Path) -> Result<(), VolumeError> {
     let request = json!({ "Name": volume, "ID": container });
     match plugin.call::<IgnoredAny>("VolumeDriver.Unmount", &request, PLUGIN_DETACH_TIMEOUT).await {

@@ -116,9 +116,14 @@ impl PluginRecords {
     }
 
     /// Returns the containers that have a link to the volume.
-    pub(super) fn containers(&self, name: &str) -> Vec<String> {
-        let entries = fs::read_dir(self.mounts(name)).into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(|name| !name.contains('.')).collect()
+    pub(super) fn containers(&self, name: &str) -> Result<Vec<String>, VolumeError> {
+        let directory = self.mounts(name);
+        let entries = match fs::read_dir(&directory).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            entries => entries.map_err(|error| VolumeError::file("list", &directory, error))?,
+        };
+        let names = entries.iter().filter_map(|entry| entry.file_name().into_string().ok());
+        Ok(names.filter(|name| !name.contains('.')).collect())
     }
 
     fn count(&self, volume: &PluginVolume) {

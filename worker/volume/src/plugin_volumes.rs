@@ -2,6 +2,8 @@
 //!
 //! A name belongs to one driver. The plugin decides whether a volume exists, and may have volumes that this host has no
 //! record of. Each operation has one time limit, and waits only for other operations on the same volume.
+//!
+//! Invariant: a timeout or a failure never counts as "no such volume".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +23,8 @@ use tokio::time::timeout;
 use super::store::{ANONYMOUS_LABEL, now, random_name};
 use super::{PluginVolume, VolumeError, Volumes};
 use crate::limits::{
-    PLUGIN_ATTACH_TIMEOUT, PLUGIN_DETACH_TIMEOUT, PLUGIN_INSPECT_TIMEOUT, PLUGIN_SURVEY_TIMEOUT, PLUGIN_VOLUME_NAME_MAX,
+    PLUGIN_ATTACH_TIMEOUT, PLUGIN_DETACH_TIMEOUT, PLUGIN_INSPECT_TIMEOUT, PLUGIN_SEARCH_TIMEOUT, PLUGIN_SURVEY_TIMEOUT,
+    PLUGIN_VOLUME_NAME_MAX,
 };
 
 /// A volume with what its plugin says about it now.
@@ -65,25 +68,34 @@ impl Volumes {
 
     /// Returns the plugin that has a volume, or `None` if the volume is local or unknown. For a name that this host does
     /// not know, it asks all plugins.
+    ///
+    /// # Errors
+    /// Fails if no plugin has the volume and one has not said so, because a new local volume would hide that plugin's.
     pub async fn find_plugin(&self, name: &str) -> Result<Option<String>, VolumeError> {
         if let Some(known) = self.plugin_volume(name)? {
             return Ok(Some(known.driver));
         }
-        if name.is_empty() || self.is_local(name) {
+        if name.is_empty() || self.is_local(name)? {
             return Ok(None);
         }
         let ask = |driver: String| async move {
-            let asked = async { get(&self.lookup(&driver).await?, name).await };
-            match within(PLUGIN_SURVEY_TIMEOUT, &driver, GET, asked).await {
-                Ok(found) => found.map(|_| driver),
-                Err(error) => {
-                    tracing::warn!(volume = name, error = chain(&error), "assuming that a plugin lacks the volume");
-                    None
-                }
+            let asked = async { find(&self.lookup(&driver).await?, name).await };
+            match within(PLUGIN_SEARCH_TIMEOUT, &driver, GET, asked).await {
+                Ok(found) => Ok(found.map(|_| driver)),
+                Err(error) if is_no_volume_plugin(&error) => Ok(None),
+                Err(error) => Err(VolumeError::Undecided { name: name.to_owned(), driver, source: Box::new(error) }),
             }
         };
         let drivers = self.shared.plugins.candidates(Capability::Volume);
-        Ok(join_all(drivers.into_iter().map(ask)).await.into_iter().flatten().next())
+        let mut outcome = Ok(None);
+        for answer in join_all(drivers.into_iter().map(ask)).await {
+            match answer {
+                Ok(None) => {}
+                Ok(Some(driver)) => return Ok(Some(driver)),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
     }
 
     /// Creates a volume in a plugin, unless the plugin has it, and records it. An empty name is replaced by a random one.
@@ -142,7 +154,7 @@ impl Volumes {
         let Some(driver) = self.find_plugin(name).await? else { return Ok(None) };
         let inspect = async {
             let plugin = self.lookup(&driver).await?;
-            let Some(found) = get(&plugin, name).await? else { return Ok(None) };
+            let Some(found) = find(&plugin, name).await? else { return Ok(None) };
             let volume = self.plugin_volume(name)?.unwrap_or_else(|| unrecorded(name, &driver));
             Ok(Some(view(&plugin, volume, found, is_global(&plugin).await)))
         };
@@ -159,23 +171,18 @@ impl Volumes {
         for volume in self.shared.records.all().into_iter().flatten() {
             drivers.entry(short_name(&volume.driver).to_owned()).or_default().push(volume);
         }
-        let list = |(driver, recorded): (String, Vec<PluginVolume>)| async move {
+        let ask = |(driver, recorded): (String, Vec<PluginVolume>)| async move {
             let listed = within(PLUGIN_SURVEY_TIMEOUT, &driver, LIST, self.list_one(&driver, &recorded, used)).await;
             match listed {
                 Ok(views) => (views, None),
-                // It is not running, or is another kind of plugin.
-                Err(VolumeError::Driver { source, .. })
-                    if recorded.is_empty() && !matches!(*source, PluginError::TimedOut { .. }) =>
-                {
-                    (Vec::new(), None)
-                }
+                Err(error) if recorded.is_empty() && is_no_volume_plugin(&error) => (Vec::new(), None),
                 Err(error) => {
                     let warning = format!("the volumes of plugin {driver} may be incomplete: {}", chain(&error));
                     (recorded.into_iter().map(recorded_view).collect(), Some(warning))
                 }
             }
         };
-        let (views, warnings): (Vec<_>, Vec<_>) = join_all(drivers.into_iter().map(list)).await.into_iter().unzip();
+        let (views, warnings): (Vec<_>, Vec<_>) = join_all(drivers.into_iter().map(ask)).await.into_iter().unzip();
         (views.into_iter().flatten().collect(), warnings.into_iter().flatten().collect())
     }
 
@@ -186,8 +193,7 @@ impl Volumes {
         used: &BTreeSet<String>,
     ) -> Result<Vec<PluginVolumeView>, VolumeError> {
         let plugin = self.lookup(driver).await?;
-        let listed = plugin.call::<Response>(LIST, &json!({}), PLUGIN_SURVEY_TIMEOUT).await;
-        let listed = listed.map_err(|source| VolumeError::plugin("list", driver, source))?.volumes.unwrap_or_default();
+        let listed = list(&plugin).await?;
         let mut missing: BTreeMap<&str, &PluginVolume> = recorded.iter().map(|it| (it.name.as_str(), it)).collect();
         let (mut views, is_global) = (Vec::new(), is_global(&plugin).await);
         for found in listed.into_iter().filter(|found| is_valid_name(&found.name)) {
@@ -197,7 +203,7 @@ impl Volumes {
         }
         for (name, volume) in missing {
             let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
-            let is_unused = !used.contains(name) && self.shared.records.containers(name).is_empty();
+            let is_unused = !used.contains(name) && self.shared.records.containers(name)?.is_empty();
             if is_unused && get(&plugin, name).await?.is_none() {
                 self.shared.records.delete(name)?;
             } else {
@@ -208,14 +214,14 @@ impl Volumes {
     }
 
     /// Removes a volume from its plugin. The caller must check that no container has it. With `force`, this host forgets
-    /// the volume if its plugin is not running.
+    /// the volume if its plugin is not running, or can neither remove it nor say whether it exists.
     pub async fn remove_from_plugin(&self, name: &str, driver: &str, force: bool) -> Result<(), VolumeError> {
         let remove = async {
             let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
             if self.plugin_volume(name)?.is_none() {
                 self.record(unrecorded(name, driver)).await?;
             }
-            match self.remove_now(name, driver).await {
+            match self.remove_now(name, driver, force).await {
                 Err(VolumeError::Driver { source, .. } | VolumeError::Plugin { source, .. })
                     if force && source.is_absent() => {}
                 removed => removed?,
@@ -227,8 +233,8 @@ impl Volumes {
         within(PLUGIN_DETACH_TIMEOUT, driver, REMOVE, remove).await
     }
 
-    async fn remove_now(&self, name: &str, driver: &str) -> Result<(), VolumeError> {
-        for container in self.shared.records.containers(name) {
+    async fn remove_now(&self, name: &str, driver: &str, force: bool) -> Result<(), VolumeError> {
+        for container in self.shared.records.containers(name)? {
             if !self.unmount_if_unused(&(name.to_owned(), container)).await? {
                 return Err(VolumeError::InUse(name.to_owned()));
             }
@@ -238,8 +244,14 @@ impl Volumes {
         else {
             return Ok(());
         };
-        let is_gone = matches!(error, PluginError::Rejected { .. }) && get(&plugin, name).await?.is_none();
-        if is_gone { Ok(()) } else { Err(VolumeError::plugin("remove", name, error)) }
+        if matches!(error, PluginError::Rejected { .. }) {
+            match find(&plugin, name).await {
+                Ok(None) => return Ok(()),
+                Err(_) if force => return Ok(()),
+                Ok(Some(_)) | Err(_) => {}
+            }
+        }
+        Err(VolumeError::plugin("remove", name, error))
     }
 
     /// Removes a volume from its plugin, if it has one, and logs a failure. Blocks only briefly: a slow removal continues
@@ -266,13 +278,17 @@ impl Volumes {
         saved.await.map_err(|error| VolumeError::file("create volume", directory, io::Error::from(error)))?
     }
 
-    fn is_local(&self, name: &str) -> bool {
-        !matches!(self.inspect(name), Err(VolumeError::NotFound(_)))
+    fn is_local(&self, name: &str) -> Result<bool, VolumeError> {
+        match self.inspect(name) {
+            Ok(_) | Err(VolumeError::Unreadable { .. }) => Ok(true),
+            Err(VolumeError::NotFound(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     fn check_not_local(&self, name: &str) -> Result<(), VolumeError> {
         let taken = || VolumeError::OtherDriver { name: name.to_owned(), driver: "local".to_owned() };
-        if self.is_local(name) { Err(taken()) } else { Ok(()) }
+        if self.is_local(name)? { Err(taken()) } else { Ok(()) }
     }
 
     pub(super) async fn lookup(&self, driver: &str) -> Result<Plugin, VolumeError> {
@@ -297,7 +313,40 @@ pub(super) async fn within<T>(
     timeout(limit, operation).await.map_err(late)?
 }
 
-/// The protocol has no status for a missing volume, so any error that the plugin returns means that.
+/// Returns `None` only if the plugin has said that it lacks the volume. The protocol has no status for that, so an error
+/// from `Get` means it only if `List` succeeds and omits the volume.
+async fn find(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
+    let error = match plugin.call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT).await {
+        Ok(response) => return Ok(response.volume),
+        Err(error) => error,
+    };
+    if matches!(error, PluginError::Rejected { .. }) && list(plugin).await?.iter().all(|listed| listed.name != name) {
+        return Ok(None);
+    }
+    Err(VolumeError::plugin("get", name, error))
+}
+
+async fn list(plugin: &Plugin) -> Result<Vec<Reported>, VolumeError> {
+    match plugin.call::<Response>(LIST, &json!({}), PLUGIN_ATTACH_TIMEOUT).await {
+        Ok(response) => Ok(response.volumes.unwrap_or_default()),
+        Err(error) => Err(VolumeError::plugin("list", plugin.name(), error)),
+    }
+}
+
+/// Returns whether the error says that the plugin is of another kind, or has just been removed or disabled.
+fn is_no_volume_plugin(error: &VolumeError) -> bool {
+    let VolumeError::Driver { source, .. } = error else { return false };
+    matches!(
+        **source,
+        PluginError::NotFound { .. }
+            | PluginError::Disabled(_)
+            | PluginError::WrongKind { .. }
+            | PluginError::Unsupported(_)
+    )
+}
+
+/// Like [`find`], but takes any error from the plugin for a missing volume. That is safe before `Create`, which the plugin
+/// can refuse, and after a `List` that omitted the volume.
 async fn get(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
     match plugin.call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT).await {
         Ok(response) => Ok(response.volume),
@@ -306,9 +355,9 @@ async fn get(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeErro
     }
 }
 
-/// The call is optional, and the default scope is local.
+/// The call is optional, and the default scope is local. If it hangs, the operation's own time limit comes first.
 async fn is_global(plugin: &Plugin) -> bool {
-    let response = plugin.call::<Value>("VolumeDriver.Capabilities", &json!({}), PLUGIN_SURVEY_TIMEOUT).await;
+    let response = plugin.call::<Value>("VolumeDriver.Capabilities", &json!({}), PLUGIN_ATTACH_TIMEOUT).await;
     response.is_ok_and(|it| it["Capabilities"]["Scope"].as_str().is_some_and(|it| it.eq_ignore_ascii_case("global")))
 }
 

@@ -157,13 +157,13 @@ impl Volumes {
         Ok(volumes)
     }
 
-    /// Returns one message for each volume whose `volume.json` cannot be read, with the file, the cause and the remedy.
+    /// Returns one message for each volume that cannot be read, with the file, the cause and the remedy.
     #[must_use]
     pub fn unreadable(&self) -> Vec<String> {
         let errors = self.names().into_iter().flatten().filter_map(|name| self.inspect(&name).err());
-        let errors = errors.filter(|error| matches!(error, VolumeError::Unreadable { .. }));
+        let errors = errors.filter(|error| !matches!(error, VolumeError::NotFound(_)));
         let of_plugins = self.shared.records.all().into_iter().filter_map(Result::err);
-        errors.chain(of_plugins).map(|error| error.to_string()).collect()
+        errors.chain(of_plugins).map(|error| shoal_fs::chain(&error)).collect()
     }
 
     pub(super) fn names(&self) -> Result<Vec<String>, VolumeError> {
@@ -176,8 +176,10 @@ impl Volumes {
     /// # Errors
     /// Fails if the volume does not exist or its `volume.json` cannot be read.
     pub fn inspect(&self, name: &str) -> Result<Volume, VolumeError> {
-        let directory = self.directory(name).ok().filter(|directory| volume_exists(directory));
-        let directory = directory.ok_or_else(|| VolumeError::NotFound(name.to_owned()))?;
+        let directory = match self.directory(name) {
+            Ok(directory) if volume_exists(&directory)? => directory,
+            _ => return Err(VolumeError::NotFound(name.to_owned())),
+        };
         let VolumeMetadata { mut labels, options, created_at, anonymous } = read_metadata(name, &directory)?;
         if anonymous {
             labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
@@ -203,7 +205,7 @@ impl Volumes {
         let directory = self.directory(request.name)?;
         let data = directory.join(DATA);
         let _create_guard = self.lock_names();
-        let is_new = !volume_exists(&directory);
+        let is_new = !volume_exists(&directory)?;
         self.shared.locks.check_use(request.name, !is_new)?;
         if is_new {
             if let Some(other) = self.shared.records.get(request.name)? {
@@ -324,8 +326,12 @@ pub(super) fn create_volume_directory(directory: &Path, metadata: &VolumeMetadat
 }
 
 /// Checks by name only, because a stat of a mounted filesystem may block on its server.
-fn volume_exists(directory: &Path) -> bool {
-    fs::read_dir(directory).is_ok_and(|entries| entries.flatten().any(|entry| entry.file_name() == DATA))
+fn volume_exists(directory: &Path) -> Result<bool, VolumeError> {
+    match fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+        Ok(entries) => Ok(entries.iter().any(|entry| entry.file_name() == DATA)),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(false),
+        Err(error) => Err(VolumeError::file("read", directory, error)),
+    }
 }
 
 /// Populates an empty volume, or finishes doing so after a crash.
@@ -499,6 +505,15 @@ mod tests {
         fs::remove_file(&path).unwrap();
         volumes.remove("nfs").unwrap();
         assert!(is_empty(volumes.root()).unwrap());
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_read_is_not_a_missing_volume() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = Volumes::open(root.path()).unwrap();
+        symlink("db", volumes.root().join("db")).unwrap();
+        assert!(matches!(volumes.inspect("db"), Err(VolumeError::File { .. })));
+        assert!(volumes.unreadable().concat().contains("volumes/db"));
     }
 
     #[test]

@@ -59,6 +59,8 @@ struct Mock {
     calls: Mutex<Vec<String>>,
     /// Everything that the log streams have carried.
     logs: Mutex<Vec<u8>>,
+    /// The methods that return an error.
+    failing: Mutex<&'static [&'static str]>,
     hangs: Mutex<bool>,
     resumed: Condvar,
 }
@@ -67,8 +69,8 @@ impl Mock {
     fn start(plugins: &Path) -> Arc<Self> {
         let data = plugins.with_file_name("mock");
         fs::create_dir_all(&data).unwrap();
-        let (calls, logs, hangs, resumed) = Default::default();
-        let mock = Arc::new(Self { data, calls, logs, hangs, resumed });
+        let (calls, logs, failing, hangs, resumed) = Default::default();
+        let mock = Arc::new(Self { data, calls, logs, failing, hangs, resumed });
         let (listener, shared) = (UnixListener::bind(plugins.join("mock.sock")).unwrap(), Arc::clone(&mock));
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -101,6 +103,7 @@ impl Mock {
         let path = self.data.join(request["Name"].as_str().unwrap_or_default());
         let volume = |name: &str| json!({ "Name": name, "Status": { "replicas": 3 } });
         match method {
+            _ if self.failing.lock().unwrap().contains(&method) => return json!({ "Err": "the storage is down" }),
             "Activate" => return json!({ "Implements": ["VolumeDriver", "LogDriver"] }),
             "Capabilities" => return json!({ "Capabilities": { "Scope": "global" } }),
             "List" => return json!({ "Volumes": self.volumes().iter().map(|name| volume(name)).collect::<Vec<_>>() }),
@@ -217,6 +220,7 @@ fn rclone_provides_volumes_to_services_and_containers() {
     });
     assert_fails(host, "volume inspect files", "cannot connect to plugin rclone");
     assert_fails(host, "volume rm files", "check that it is running");
+    assert_fails(host, &format!("create -v new:/data {image}"), "cannot tell whether plugin rclone has");
     docker(host, "volume rm --force files").ok();
     assert_eq!(docker(host, "volume ls -q").ok(), "");
     assert!(remote.join("inner/note").exists());
@@ -229,6 +233,7 @@ fn a_plugin_that_hangs_blocks_only_its_own_requests() {
     let (image, plugins) = (registry.push_shell("shell", "1"), plugin_directory(&mut swarm, 0));
     let (mock, host) = (Mock::start(&plugins), &mut swarm.hosts[0]);
     volumes_follow_dockers_rules(host, &mock, &image);
+    a_failure_is_not_a_missing_volume(host, &mock, &image);
 
     let logged = "--log-driver mock --log-opt url=x";
     assert_fails(host, &format!("run --rm --log-driver mock {image} true"), "url is required");
@@ -251,17 +256,46 @@ fn a_plugin_that_hangs_blocks_only_its_own_requests() {
     mock.hang(true);
     let mut starting = Follower::start(host.client_command(Client::Docker).args(["start", &waits]));
     wait_until_eq("the mounts that hang", TIMEOUT, &1, || mock.count("Mount", &waits));
+    fs::create_dir(mock.data.join("slow")).unwrap();
+    let run = ["run", "--rm", "-v", "slow:/data", &image, "true"];
+    let mut finding = Follower::start(host.client_command(Client::Docker).args(run));
     docker(host, &format!("rm -f stays exits {waits}")).ok();
     docker(host, &format!("run --rm --mount type=volume,src=own,dst=/data,volume-driver=local {image} true")).ok();
     let listed = docker(host, "volume ls -q");
     assert_eq!(listed.ok(), "found\nown");
     mock.hang(false);
     assert_ne!(starting.wait_exit(TIMEOUT), 0);
+    assert_eq!(finding.wait_exit(TIMEOUT), 0);
+    assert_eq!(docker(host, "volume inspect -f {{.Driver}} slow").ok(), "mock");
     for id in [&stays, &waits] {
         wait_until_eq("the unmounts after the hang", TIMEOUT, &1, || mock.count("Unmount", id));
     }
-    docker(host, "volume rm found").ok();
+    docker(host, "volume rm found slow").ok();
     assert_eq!(mock.volumes(), BTreeSet::new());
+}
+
+fn a_failure_is_not_a_missing_volume(host: &Host, mock: &Mock, image: &str) {
+    let fail = |methods| *mock.failing.lock().unwrap() = methods;
+    fs::create_dir(mock.data.join("db")).unwrap();
+    for methods in [&["Get"][..], &["Get", "List"]] {
+        fail(methods);
+        assert_fails(host, &format!("run --rm -v db:/data {image} true"), "cannot tell whether plugin mock has");
+    }
+    fail(&[]);
+    docker(host, "volume create -d mock --label a=b db").ok();
+    for methods in [&["Remove", "Get"][..], &["Remove", "Get", "List"]] {
+        fail(methods);
+        assert_fails(host, "volume rm db", "the storage is down");
+        assert_fails(host, "volume inspect db", "the storage is down");
+    }
+    assert_eq!(docker(host, "volume ls -q --filter label=a=b").ok(), "db");
+    docker(host, "volume rm --force db").ok();
+    assert_eq!(docker(host, "volume ls -q --filter label=a=b").ok(), "");
+
+    fail(&[]);
+    docker(host, "volume create -d mock db").ok();
+    fs::remove_dir(mock.data.join("db")).unwrap();
+    docker(host, "volume rm db").ok();
 }
 
 /// Leaves the volume `found`, with the file `said`.
