@@ -246,7 +246,9 @@ impl Store {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
-        fs::rename(from, to).and_then(|()| sync_directory(&self.data)).map_err(Error::file("rename", from))
+        fs::rename(from, to).map_err(Error::file("rename", from))?;
+        // The plugins' directory may be new itself.
+        self.data.ancestors().take(2).try_for_each(sync_directory).map_err(Error::file("sync", &self.data))
     }
 
     fn temporary(&self) -> PathBuf {

@@ -130,6 +130,7 @@ impl StateFile {
         let fresh = path.with_extension("new");
         let attempt = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+            shoal_fs::sync_parent(&self.directory)?;
             write_atomic(&fresh, &path, &serde_json::to_vec_pretty(state)?, 0o600, Durability::Synced)
         };
         attempt().map_err(|source| StateError::Io { action: "write", path: path.clone(), source })

@@ -257,6 +257,11 @@ impl Inner {
         }
         self.delete_files(id)?;
         self.volumes.release(id);
+        // A standalone container must not return after a power failure. An owner would remove its container again.
+        if self.index.stored(id).is_some() {
+            let directory = self.roots.dir(id).data;
+            shoal_fs::sync_parent(&directory).map_err(|error| ContainerError::file("sync", directory, error))?;
+        }
         if volumes && let Some(view) = self.index.get(id) {
             self.remove_anonymous_volumes(&view.record)?;
         }

@@ -82,12 +82,13 @@ impl PluginRecords {
         Ok(())
     }
 
-    /// Deletes the record and the links. It follows no link, so the volume's data is safe.
+    /// Deletes the record and the links, durably. It follows no link, so the volume's data is safe.
     pub(super) fn delete(&self, name: &str) -> Result<(), VolumeError> {
         let directory = self.directory(name);
         // The record goes last, so that no link is ever left without it.
         let removed = remove_tree(&directory.join(MOUNTS)).and_then(|()| remove_tree(&directory));
         removed.map_err(|error| VolumeError::file("remove", directory, error))?;
+        sync_directory(&self.root).map_err(|error| VolumeError::file("sync", &self.root, error))?;
         self.references.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
         Ok(())
     }

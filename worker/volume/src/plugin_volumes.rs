@@ -205,7 +205,7 @@ impl Volumes {
             let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
             let is_unused = !used.contains(name) && self.shared.records.containers(name)?.is_empty();
             if is_unused && get(&plugin, name).await?.is_none() {
-                self.shared.records.delete(name)?;
+                self.forget(name).await?;
             } else {
                 views.push(PluginVolumeView { is_global, ..recorded_view(volume.clone()) });
             }
@@ -228,7 +228,7 @@ impl Volumes {
             }
             // The listener reads the driver from the record.
             self.notify(name, "destroy");
-            self.shared.records.delete(name)
+            self.forget(name).await
         };
         within(PLUGIN_DETACH_TIMEOUT, driver, REMOVE, remove).await
     }
@@ -276,6 +276,13 @@ impl Volumes {
             volumes.shared.records.save(&volume)
         });
         saved.await.map_err(|error| VolumeError::file("create volume", directory, io::Error::from(error)))?
+    }
+
+    async fn forget(&self, name: &str) -> Result<(), VolumeError> {
+        let volumes = self.clone();
+        let owned_name = name.to_owned();
+        let deleted = tokio::task::spawn_blocking(move || volumes.shared.records.delete(&owned_name)).await;
+        deleted.map_err(|error| VolumeError::file("remove", self.shared.records.directory(name), error.into()))?
     }
 
     fn is_local(&self, name: &str) -> Result<bool, VolumeError> {

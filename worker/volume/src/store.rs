@@ -1,6 +1,6 @@
 //! On-disk volume store: one directory per volume, with `volume.json` next to the data.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Component, Path, PathBuf};
@@ -11,7 +11,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 use serde::{Deserialize, Serialize};
 use shoal_fs::disk::directory_size;
 use shoal_fs::state_file::{self, Durability};
-use shoal_fs::{descriptor_path, remove_tree};
+use shoal_fs::{descriptor_path, remove_tree, sync_directory};
 use shoal_plugin::Plugins;
 use shoal_proto::model::{Labels, Timestamp};
 use tokio::runtime::Handle;
@@ -188,7 +188,7 @@ impl Volumes {
         Ok(Volume { name: name.to_owned(), mountpoint: directory.join(DATA), labels, options, created_at, anonymous })
     }
 
-    /// Creates a volume for a user, or returns the existing one. An empty name is replaced by a random one.
+    /// Creates a volume for a user, durably, or returns the existing one. An empty name is replaced by a random one.
     ///
     /// # Errors
     /// Fails if the name is invalid, the volume exists with different options or a disk operation fails.
@@ -197,6 +197,10 @@ impl Volumes {
         let anonymous = name.is_empty();
         let name = if anonymous { generated.as_str() } else { name };
         self.ensure(VolumeRequest { name, labels, options: &options, anonymous, content: None })?;
+        if anonymous {
+            let directory = self.directory(name)?;
+            sync_volume_directory(&directory).map_err(|error| VolumeError::file("sync", directory, error))?;
+        }
         self.inspect(name)
     }
 
@@ -317,12 +321,16 @@ pub(super) fn create_volume_directory(directory: &Path, metadata: &VolumeMetadat
     DirBuilder::new().recursive(true).mode(0o701).create(directory)?;
     state_file::replace(&directory.join(METADATA_FILE), &serde_json::to_vec(metadata)?, Durability::Synced)?;
     DirBuilder::new().mode(0o755).create(directory.join(DATA))?;
-    // If a volume with options were lost, its next user would silently get a local directory instead.
-    if !metadata.options.is_empty() {
-        File::open(directory)?.sync_all()?;
-        File::open(directory.parent().unwrap_or(directory))?.sync_all()?;
+    // The start of a container does not wait for the plain anonymous volumes that it creates.
+    if !metadata.anonymous || !metadata.options.is_empty() {
+        sync_volume_directory(directory)?;
     }
     Ok(())
+}
+
+/// Also syncs the two directories above it, because the one that holds the volumes may be new too.
+fn sync_volume_directory(directory: &Path) -> io::Result<()> {
+    directory.ancestors().take(3).try_for_each(sync_directory)
 }
 
 /// Checks by name only, because a stat of a mounted filesystem may block on its server.
@@ -422,6 +430,7 @@ pub(super) fn now() -> Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs::File;
     use std::os::unix::fs::{PermissionsExt, symlink};
     use std::sync::LazyLock;
 

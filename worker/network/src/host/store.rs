@@ -40,7 +40,9 @@ pub(super) fn save(path: &Path, records: &Records) -> Result<(), HostNetworkErro
     let (configurations, networks) = records.values().cloned().partition(|record| record.spec.config_only);
     let stored = Stored { networks, configurations };
     let write = || -> io::Result<()> {
-        fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
+        let directory = path.parent().unwrap_or(Path::new("/"));
+        fs::create_dir_all(directory)?;
+        shoal_fs::sync_parent(directory)?;
         state_file::replace(path, &serde_json::to_vec(&stored)?, Durability::Synced)
     };
     write().map_err(|source| HostNetworkError::File { action: "write", path: path.to_owned(), source })
