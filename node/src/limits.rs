@@ -153,10 +153,6 @@ pub(crate) const PLUGIN_OUTPUT_CHARS_MAX: usize = 500;
 /// They do not count towards the limit on the streams of images and moves.
 pub(crate) const FORWARDED_STREAMS_MAX: usize = 512;
 
-/// How long a worker remembers that it found a manager at a listed address, because each check costs a handshake. It
-/// forgets at once when the list of managers changes.
-pub(crate) const MANAGER_CHECK_LIFETIME: Duration = Duration::from_secs(300);
-
 /// How long a manager waits to be authorized by a node, whose check has two rounds of up to four seconds.
 pub(crate) const AUTHORIZATION_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use shoal_image::{Digest, ImageId, ImageStore, Progress, PullOrigin, Reference, WantedImage};
 use shoal_peer::{Caller, Handler, Peers, Stream};
-use shoal_proto::model::{ImageGrant, ImagePeer};
+use shoal_proto::model::{ImageGrant, ImagePeer, NodeId};
 use shoal_worker_core::{Failure, FailureKind};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, watch};
@@ -95,7 +95,7 @@ struct ImageService {
 impl Handler for ImageService {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         let Ok(Ok(text)) = timeout(IMAGE_REQUEST_TIMEOUT, stream.receive::<String>()).await else { return };
-        let authorized = self.authorize(caller, &text).await;
+        let authorized = self.authorize(caller.node(), &text).await;
         let refusal: Refusal = authorized.as_ref().err().map(|reason| (*reason).to_owned());
         if stream.send(&refusal).await.is_err() {
             return;
@@ -105,16 +105,16 @@ impl Handler for ImageService {
             Err(reason) => Err(reason.to_owned()),
         };
         if let Err(reason) = sent {
-            tracing::warn!(node = %caller.node, reason, "did not send an image to another node");
+            tracing::warn!(node = %caller.node(), reason, "did not send an image to another node");
         }
     }
 }
 
 impl ImageService {
     /// A caller without a grant does not learn whether this node has the image.
-    async fn authorize(&self, caller: Caller, text: &str) -> Result<Digest, &'static str> {
+    async fn authorize(&self, caller: NodeId, text: &str) -> Result<Digest, &'static str> {
         let malformed = "the digest is malformed";
-        let grant = ImageGrant { digest: text.parse().map_err(|_| malformed)?, node: caller.node };
+        let grant = ImageGrant { digest: text.parse().map_err(|_| malformed)?, node: caller };
         let mut grants = self.grants.clone();
         let granted = async { grants.wait_for(|grants| grants.contains(&grant)).await.is_ok() };
         if !timeout(IMAGE_GRANT_WAIT, granted).await.unwrap_or(false) {

@@ -75,6 +75,8 @@ impl SwarmNode {
     ) -> (Self, SwarmHandle) {
         let (requests_in, requests) = mpsc::channel(SWARM_REQUESTS);
         let (view, view_out) = watch::channel(Arc::new(SwarmView::default()));
+        let current = view_out.clone();
+        config.peers.follow_managers(move || current.borrow().current_managers());
         let node = Self {
             state_file: StateFile::new(&config.directory),
             directory: config.directory,

@@ -1,5 +1,5 @@
 //! Makes a member reachable for streams from other nodes. Its listen address belongs to the manager's listener while
-//! the node is a manager, and to a listener of its own while it is a worker.
+//! the node runs a manager, and otherwise to a listener of its own.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use shoal_manager::ca::{Identity, Validity};
 use shoal_manager::tls::{NodeTls, OtherProtocol};
-use shoal_peer::{Caller, Credentials, Listener, Peers};
+use shoal_peer::{CertificateHolder, Credentials, Listener, Peers};
 use shoal_proto::model::ClusterId;
 
 use super::state::SwarmState;
@@ -85,9 +85,9 @@ impl Credentials for SwarmCredentials {
         Arc::clone(&self.tls.client)
     }
 
-    fn identify(&self, certificate: &[u8]) -> Option<Caller> {
+    fn identify(&self, certificate: &[u8]) -> Option<CertificateHolder> {
         let (holder, validity) = (Identity::from_der(certificate).ok()?, Validity::from_der(certificate).ok()?);
         let is_valid = holder.cluster == self.cluster && self.tls.clock.now() <= validity.not_after;
-        is_valid.then_some(Caller { node: holder.node, role: holder.role })
+        is_valid.then_some(CertificateHolder { node: holder.node, role: holder.role })
     }
 }

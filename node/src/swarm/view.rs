@@ -2,6 +2,7 @@
 
 use shoal_manager::ManagerHandle;
 use shoal_manager::keys::UnlockKey;
+use shoal_peer::Managers;
 use shoal_proto::model::{NodeId, Role};
 
 /// Whether this node is in a swarm.
@@ -39,4 +40,13 @@ pub struct SwarmView {
     pub unlock_key: Option<UnlockKey>,
     /// The current error. Empty if there is none.
     pub error: String,
+}
+
+impl SwarmView {
+    pub(super) fn current_managers(&self) -> Managers {
+        match &self.manager {
+            Some(manager) => Managers::Nodes(manager.local_status().members.iter().map(|it| it.member.node).collect()),
+            None => Managers::Addresses(self.managers.clone()),
+        }
+    }
 }

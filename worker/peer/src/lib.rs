@@ -5,18 +5,20 @@
 //! heartbeats or Raft. On a manager, the manager's listener owns the port and passes these connections to
 //! [`Peers::accept`]; a worker runs a [`Listener`].
 //!
-//! This crate only authenticates: both ends have an unexpired certificate of the same swarm. A certificate stays valid
-//! after its node is removed or demoted, so each handler must authorize the caller.
+//! Both ends have an unexpired certificate of the same swarm. That does not prove that a node still has its role or is
+//! still a member, so a handler authorizes each request through its [`Caller`].
 
+mod caller;
 mod limits;
 mod listener;
 mod pausable;
 mod peers;
 mod stream;
 
+pub use caller::{Caller, Managers};
 pub use listener::Listener;
 pub use pausable::PausableStream;
-pub use peers::{Caller, Credentials, Handler, PROTOCOL, PeerError, Peers};
+pub use peers::{CertificateHolder, Credentials, Handler, PROTOCOL, PeerError, Peers};
 pub use stream::Stream;
 
 #[cfg(test)]

@@ -31,3 +31,7 @@ pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The pause after a failed accept, which usually means that file descriptors ran out.
 pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// How long a worker remembers that it found a manager at a listed address, because each check costs a handshake. It
+/// forgets at once when the list of managers changes.
+pub(crate) const MANAGER_CHECK_LIFETIME: Duration = Duration::from_secs(300);

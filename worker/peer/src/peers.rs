@@ -14,15 +14,16 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::server::TlsStream;
 
-use crate::Stream;
+use crate::caller::FoundManagers;
 use crate::limits::{OPEN_TIMEOUT, STREAMS_MAX};
+use crate::{Caller, Managers, Stream};
 
 /// The ALPN protocol that distinguishes a stream from a gRPC connection on the same port.
 pub const PROTOCOL: &[u8] = b"shoal-peer/1";
 
-/// The node at the other end of a stream, according to its certificate.
+/// A node according to its certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Caller {
+pub struct CertificateHolder {
     pub node: NodeId,
     pub role: Role,
 }
@@ -40,7 +41,7 @@ pub trait Credentials: Send + Sync + 'static {
     fn client(&self) -> Arc<ClientConfig>;
 
     /// Returns the holder of a verified DER certificate, or `None` if it has expired or is not a node of this swarm.
-    fn identify(&self, certificate: &[u8]) -> Option<Caller>;
+    fn identify(&self, certificate: &[u8]) -> Option<CertificateHolder>;
 }
 
 /// A stream could not be opened.
@@ -71,7 +72,9 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct State {
+pub(crate) struct State {
+    managers: Option<Arc<dyn Fn() -> Managers + Send + Sync>>,
+    pub(crate) found: FoundManagers,
     credentials: Option<Arc<dyn Credentials>>,
     services: HashMap<&'static str, Arc<dyn Handler>>,
 }
@@ -101,6 +104,16 @@ impl Peers {
     /// Sets the credentials for new streams. `None` means that this node is not in a swarm.
     pub fn set_credentials(&self, credentials: Option<Arc<dyn Credentials>>) {
         self.state().credentials = credentials;
+    }
+
+    /// Sets the source of the swarm's current managers. Without one, no caller counts as a manager.
+    pub fn follow_managers(&self, managers: impl Fn() -> Managers + Send + Sync + 'static) {
+        self.state().managers = Some(Arc::new(managers));
+    }
+
+    pub(crate) fn managers(&self) -> Option<Managers> {
+        let managers = self.state().managers.clone()?;
+        Some(managers())
     }
 
     /// Watches the host:port at which other nodes reach this one. It is `None` while the node does not listen.
@@ -134,7 +147,7 @@ impl Peers {
     }
 
     /// Returns, within four seconds, whether `node` is listening at `address` (host:port).
-    pub async fn is_at(&self, node: NodeId, address: &str) -> bool {
+    pub(crate) async fn is_at(&self, node: NodeId, address: &str) -> bool {
         let Some(credentials) = self.state().credentials.clone() else { return false };
         matches!(timeout(OPEN_TIMEOUT, dial(&*credentials, node, address)).await, Ok(Ok(_)))
     }
@@ -144,12 +157,13 @@ impl Peers {
     pub fn accept(&self, connection: TlsStream<TcpStream>) {
         let Some(credentials) = self.state().credentials.clone() else { return };
         let Ok(mut stream) = Stream::new(connection) else { return };
-        let Some(caller) = stream.certificate().and_then(|der| credentials.identify(der)) else { return };
+        let Some(holder) = stream.certificate().and_then(|der| credentials.identify(der)) else { return };
+        let Ok(source) = stream.peer_address() else { return };
         let Ok(permit) = Arc::clone(&self.0.streams).try_acquire_owned() else { return };
         let peers = self.clone();
         tokio::spawn(async move {
             if let Ok(Ok(Some(handler))) = timeout(OPEN_TIMEOUT, peers.select_service(&mut stream)).await {
-                handler.handle(caller, stream).await;
+                handler.handle(Caller { holder, source: source.ip(), peers }, stream).await;
             }
             drop(permit);
         });
@@ -163,7 +177,7 @@ impl Peers {
         Ok(handler)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,8 +10,11 @@ use shoal_proto::model::{Id, NodeId, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-use crate::{Caller, Credentials, Handler, Listener, PausableStream, PeerError, Peers, Stream};
+use crate::{
+    Caller, CertificateHolder, Credentials, Handler, Listener, Managers, PausableStream, PeerError, Peers, Stream,
+};
 
+/// The only node with a manager's certificate.
 const A: u128 = 0;
 const B: u128 = 1;
 /// Has a certificate from the CA, but is not in the swarm.
@@ -28,9 +31,10 @@ impl Credentials for TestCredentials {
         Arc::clone(&self.0)
     }
 
-    fn identify(&self, certificate: &[u8]) -> Option<Caller> {
+    fn identify(&self, certificate: &[u8]) -> Option<CertificateHolder> {
         let is_named = |node: &NodeId| certificate.windows(25).any(|name| name == node.to_string().as_bytes());
-        [A, B].into_iter().map(id).find(is_named).map(|node| Caller { node, role: Role::Worker })
+        let node = [A, B].into_iter().map(id).find(is_named)?;
+        Some(CertificateHolder { node, role: if node == id(A) { Role::Manager } else { Role::Worker } })
     }
 }
 
@@ -42,7 +46,7 @@ impl Handler for Echo {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         loop {
             match stream.receive::<String>().await {
-                Ok(text) => stream.send(&format!("{} {text}", caller.node)).await.unwrap(),
+                Ok(text) => stream.send(&format!("{} {text}", caller.node())).await.unwrap(),
                 Err(error) => return drop(stream.send(&error.to_string()).await),
             }
         }
@@ -108,6 +112,41 @@ async fn both_ends_must_be_the_expected_nodes_of_one_swarm() {
     b.set_credentials(None);
     assert!(matches!(a.connect(id(B), &address, "echo").await, Err(PeerError::Unreachable { .. })));
     assert!(matches!(b.connect(id(A), &address, "echo").await, Err(PeerError::NotInSwarm)));
+}
+
+/// Tells the caller whether it is a manager.
+struct CheckManager;
+
+#[async_trait::async_trait]
+impl Handler for CheckManager {
+    async fn handle(&self, caller: Caller, mut stream: Stream) {
+        stream.send(&caller.require_manager().await.is_ok()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_manager_needs_both_its_certificate_and_its_current_membership() {
+    let authority = authority();
+    let (manager, manager_listener) = start(&authority, A).await;
+    let (worker, worker_listener) = start(&authority, B).await;
+    let (manager_address, address) = (manager_listener.address().to_string(), worker_listener.address().to_string());
+    worker.serve("check", Arc::new(CheckManager));
+    let is_accepted =
+        async |caller: &Peers| caller.connect(id(B), &address, "check").await.unwrap().receive::<bool>().await.unwrap();
+    assert!(!is_accepted(&manager).await, "no managers are known");
+
+    for (managers, expected) in [
+        (Managers::Nodes(vec![id(A), id(B)]), true),
+        (Managers::Nodes(vec![id(B)]), false),
+        (Managers::Addresses(vec![address.clone(), manager_address]), true),
+        (Managers::Addresses(vec![address.clone()]), false),
+        (Managers::Addresses(Vec::new()), false),
+    ] {
+        let current = managers.clone();
+        worker.follow_managers(move || current.clone());
+        assert_eq!(is_accepted(&manager).await, expected, "{managers:?}");
+        assert!(!is_accepted(&worker).await, "{managers:?}");
+    }
 }
 
 /// Passes its streams to the test.

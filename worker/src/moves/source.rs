@@ -7,7 +7,7 @@ use shoal_engine::{FinalState, MoveContent, MoveManifest};
 use shoal_fs::chain;
 use shoal_image::Digest;
 use shoal_peer::{Caller, Handler, Stream};
-use shoal_proto::model::{MoveAssignment, Role};
+use shoal_proto::model::{MoveAssignment, MoveId, NodeId};
 use shoal_transfer::{Pass, Progress, Sender, measure};
 use tokio::time::timeout;
 
@@ -15,40 +15,33 @@ use super::connection::{Command, Connection, Offer, Reply, Request, TreeSize, bl
 use super::{Mover, StepError, Transfer, Transfers, find_local_container};
 use crate::limits::MOVE_REQUEST_TIMEOUT;
 
-/// A request that its caller is allowed to make.
-#[derive(Debug)]
-enum Authorized {
-    Upload(Arc<MoveAssignment>, Arc<Transfer>),
-    FindContainer(String),
-}
-
-/// Only the target of an offered move gets its data, and only a manager may look up containers.
-fn authorize(transfers: &Transfers, caller: Caller, request: Request) -> Result<Authorized, &'static str> {
-    match request {
-        Request::Move(id) => match transfers.get(&id).and_then(|transfer| Some((transfer.offer.get()?, transfer))) {
-            Some((assignment, transfer)) if assignment.target == caller.node => {
-                Ok(Authorized::Upload(Arc::clone(assignment), Arc::clone(transfer)))
-            }
-            _ => Err("this node has no such move for the caller"),
-        },
-        Request::FindContainer(reference) if caller.role == Role::Manager => Ok(Authorized::FindContainer(reference)),
-        Request::FindContainer(_) => Err("only managers may look up containers"),
-    }
+/// Returns a move that has been offered, if `caller` is its target.
+fn offered_to(transfers: &Transfers, caller: NodeId, id: MoveId) -> Option<(Arc<MoveAssignment>, Arc<Transfer>)> {
+    let transfer = transfers.get(&id)?;
+    let assignment = transfer.offer.get().filter(|assignment| assignment.target == caller)?;
+    Some((Arc::clone(assignment), Arc::clone(transfer)))
 }
 
 #[async_trait]
 impl Handler for Mover {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         let Ok(Ok(request)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Request>()).await else { return };
-        let authorized = authorize(&self.transfers(), caller, request);
         // A caller that has gone away needs no answer.
-        let _gone = match authorized {
-            Ok(Authorized::Upload(assignment, transfer)) => self.accept_target(&assignment, &transfer, stream).await,
-            Ok(Authorized::FindContainer(reference)) => {
-                let found = find_local_container(&self.parts.engine, &reference).map_err(|error| chain(&error));
-                stream.send(&found).await
+        let _gone = match request {
+            Request::Move(id) => {
+                let offered = offered_to(&self.transfers(), caller.node(), id);
+                match offered {
+                    Some((assignment, transfer)) => self.accept_target(&assignment, &transfer, stream).await,
+                    None => refuse(&mut stream, "this node has no such move for the caller").await,
+                }
             }
-            Err(reason) => refuse(&mut stream, reason).await,
+            Request::FindContainer(reference) => match caller.require_manager().await {
+                Ok(()) => {
+                    let found = find_local_container(&self.parts.engine, &reference).map_err(|error| chain(&error));
+                    stream.send(&found).await
+                }
+                Err(reason) => refuse(&mut stream, reason).await,
+            },
         };
     }
 }
@@ -182,7 +175,7 @@ async fn refuse(stream: &mut Stream, reason: &str) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::{Id, MoveId, MovePhase, MoveSubject, NodeId};
+    use shoal_proto::model::{Id, MovePhase, MoveSubject};
 
     use super::*;
 
@@ -191,26 +184,15 @@ mod tests {
         let [source, target, other] = [1, 2, 3].map(NodeId::from_random);
         let [id, unknown] = [1, 2].map(MoveId::from_random);
         let transfers = Transfers::from([(id, Arc::default())]);
-        let is_served = |node, role, id| authorize(&transfers, Caller { node, role }, Request::Move(id)).is_ok();
-        assert!(!is_served(target, Role::Worker, id), "it has not been offered yet");
+        let is_served = |node, id| offered_to(&transfers, node, id).is_some();
+        assert!(!is_served(target, id), "it has not been offered yet");
 
         let subject = MoveSubject::Container { id: "c".to_owned(), name: "db".to_owned() };
         let (phase, source_address) = (MovePhase::Checking, String::new());
         let assignment = MoveAssignment { id, subject, source, target, phase, source_address, task: None };
         transfers[&id].offer.set(Arc::new(assignment)).unwrap();
-        assert!(is_served(target, Role::Worker, id));
-        assert!(!is_served(target, Role::Worker, unknown));
-        assert!(!is_served(other, Role::Worker, id));
-        assert!(!is_served(other, Role::Manager, id));
-    }
-
-    #[test]
-    fn only_a_manager_may_look_up_containers() {
-        let find = |role| {
-            let caller = Caller { node: NodeId::from_random(1), role };
-            authorize(&Transfers::new(), caller, Request::FindContainer("db".to_owned()))
-        };
-        assert!(matches!(find(Role::Manager), Ok(Authorized::FindContainer(name)) if name == "db"));
-        assert!(find(Role::Worker).unwrap_err().contains("only managers"));
+        assert!(is_served(target, id));
+        assert!(!is_served(target, unknown));
+        assert!(!is_served(other, id));
     }
 }

@@ -179,12 +179,14 @@ fn port_forwarding_works(manager: &Host) {
 /// Demotes the second host.
 fn only_current_managers_are_served(swarm: &Swarm, task: &Task) {
     let expect = |certificates: &Path, server: usize, expected: &str| {
-        wait_for(&format!("host{} answers {expected:?}", server + 1), TIMEOUT, || {
-            let mut python = swarm.hosts[1].command("python3");
-            python.args(["-c", include_str!("remote_tasks_peer.py")]).arg(certificates);
-            let output = run(python.arg(swarm.hosts[server].address()), TIMEOUT);
-            if output.out.contains(expected) { Ok(()) } else { Err(output.out + &output.err) }
-        });
+        for service in ["api", "move"] {
+            wait_for(&format!("the service {service} of host{} answers {expected:?}", server + 1), TIMEOUT, || {
+                let mut python = swarm.hosts[1].command("python3");
+                python.args(["-c", include_str!("remote_tasks_peer.py")]).arg(certificates);
+                let output = run(python.args([&swarm.hosts[server].address(), service]), TIMEOUT);
+                if output.out.contains(expected) { Ok(()) } else { Err(output.out + &output.err) }
+            });
+        }
     };
     let (current, former) = (swarm.hosts[1].data_root().join("swarm/certificates"), swarm.directory().join("former"));
     run(Command::new("cp").arg("-rL").arg(&current).arg(&former), TIMEOUT).ok();

@@ -1,6 +1,6 @@
-"""Opens a test node's peer service `api` with a node's certificate, and prints `accepted` or the refusal.
+"""Calls a test node's peer service `api` or `move` with a node's certificate, and prints `accepted` or the refusal.
 
-Usage: remote_tasks_peer.py CERTIFICATE_DIRECTORY ADDRESS
+Usage: remote_tasks_peer.py CERTIFICATE_DIRECTORY ADDRESS SERVICE
 """
 
 import socket
@@ -9,8 +9,9 @@ import struct
 import sys
 
 NIL = b"\xc0"
+MAP_OF_ONE = b"\x81"
 
-directory, address = sys.argv[1:]
+directory, address, service = sys.argv[1:]
 tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 tls.check_hostname = False
 tls.load_verify_locations(f"{directory}/swarm-root-ca.crt")
@@ -24,7 +25,19 @@ def receive():
     return reader.read(struct.unpack(">I", reader.read(4))[0])
 
 
-connection.sendall(struct.pack(">I", 4) + b"\xa3api")
-assert receive() == NIL, "the node has no api service"
-refusal = receive()
-print("accepted" if refusal == NIL else refusal)
+def send(message):
+    connection.sendall(struct.pack(">I", len(message)) + message)
+
+
+def string(text):
+    return bytes([0xA0 + len(text)]) + text.encode()
+
+
+send(string(service))
+assert receive() == NIL, "the node has no such service"
+accepted = NIL
+if service == "move":
+    send(MAP_OF_ONE + string("FindContainer") + string("missing"))
+    accepted = MAP_OF_ONE + string("Ok") + NIL
+reply = receive()
+print("accepted" if reply == accepted else reply)
