@@ -69,7 +69,8 @@ impl ImageBackend for Daemon {
     }
 
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError> {
-        let removed = self.images().remove(name, query.force).await.map_err(|error| self.removal_error(&error))?;
+        let removed = self.images().remove_except(name, query.force, self.images_kept_for_swarm()).await;
+        let removed = removed.map_err(|error| self.removal_error(&error))?;
         Ok(removed.into_iter().map(delete_item).collect())
     }
 

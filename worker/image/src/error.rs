@@ -59,6 +59,11 @@ pub enum ImageError {
         /// Short id of the image.
         image: String,
     },
+    /// The swarm relies on this node to keep the image.
+    #[error(
+        "conflict: unable to delete {0} (must be forced) - a service uses this image or can roll back to it, and it is in no registry, so the swarm keeps a spare copy on this node"
+    )]
+    SpareCopy(String),
     /// The image has several names.
     #[error("conflict: unable to delete {0} (must be forced) - image is referenced in multiple repositories")]
     MultipleReferences(String),
@@ -292,6 +297,7 @@ impl ImageError {
             | Self::PlatformMismatch { .. } => ErrorKind::NotFound,
             Self::InUse { .. }
             | Self::NameInUse { .. }
+            | Self::SpareCopy(_)
             | Self::MultipleReferences(_)
             | Self::StillMounted(_)
             | Self::NotReproducible { .. } => ErrorKind::Conflict,

@@ -32,9 +32,19 @@ impl ImageStore {
     /// Fails if the image does not exist. Without `force`, also fails if it is in use or has names in several
     /// repositories.
     pub async fn remove(&self, image: &str, force: bool) -> Result<Vec<Removed>, ImageError> {
+        self.remove_except(image, force, BTreeSet::new()).await
+    }
+
+    /// Like [`Self::remove`], but deletes one of the swarm's `spare_copies` only with `force`.
+    pub async fn remove_except(
+        &self,
+        image: &str,
+        force: bool,
+        spare_copies: BTreeSet<ImageId>,
+    ) -> Result<Vec<Removed>, ImageError> {
         let image = image.to_owned();
         self.blocking(move |inner| {
-            let removed = inner.remove(&mut inner.index.write(), &image, force)?;
+            let removed = inner.remove(&mut inner.index.write(), &image, force, &spare_copies)?;
             inner.finish_removal(&removed)?;
             Ok(removed)
         })
@@ -85,12 +95,21 @@ impl ImageStore {
 }
 
 impl Inner {
-    fn remove(&self, writer: &mut Writer<'_>, text: &str, force: bool) -> Result<Vec<Removed>, ImageError> {
+    fn remove(
+        &self,
+        writer: &mut Writer<'_>,
+        text: &str,
+        force: bool,
+        spare_copies: &BTreeSet<ImageId>,
+    ) -> Result<Vec<Removed>, ImageError> {
         // Hold the lock throughout so that no container starts using the image.
         let uses = self.uses.lock();
         let (id, name) = writer.snapshot().resolve_any(text)?;
         let user = uses.iter().filter(|(_, images)| images.contains(&id)).map(|(container, _)| container).min();
         let removal = plan(writer.snapshot(), &id, name.as_ref(), force, user.map(String::as_str))?;
+        if removal.image && !force && spare_copies.contains(&id) {
+            return Err(ImageError::SpareCopy(id.0.short().to_owned()));
+        }
         self.apply_removal(writer, &id, &removal)
     }
 

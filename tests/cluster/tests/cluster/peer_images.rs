@@ -75,6 +75,10 @@ fn a_built_image_runs_on_every_node_without_a_registry() {
     wait_until_eq("survive's report of the only copy", TIMEOUT, &false, reports_only_copy);
     let spare = holders(&swarm, &first)[1];
     assert!(!swarm.cli(spare, &["image", "prune", "--all", "--force"]).ok().contains(&first));
+    assert!(swarm.cli(spare, &["rmi", &first]).expect_failure().contains("keeps a spare copy"));
+    assert!(swarm.cli(spare, &["rmi", "--force", &first]).ok().contains("Deleted"));
+    wait_until_eq("the number of copies", TIMEOUT, &2, || holders(&swarm, &first).len());
+    let spare = holders(&swarm, &first)[1];
     assert_refused(&swarm, if spare == 1 { 2 } else { 1 }, &first);
 
     swarm.cli_ok("service create -d --name all --replicas 10 --update-parallelism 0 app");
