@@ -1,4 +1,6 @@
-//! Disk usage of directory trees.
+//! Disk usage of directory trees, and the space that is set aside for a full disk.
+
+pub mod reserve;
 
 use std::collections::BTreeSet;
 use std::fs;

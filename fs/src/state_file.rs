@@ -2,14 +2,17 @@
 //!
 //! A file is written under a temporary name and then renamed, so a reader finds either the old or the new content,
 //! whenever the daemon is killed. Files have mode 0600, because many contain credentials or environment variables.
+//!
+//! A synced replacement of an existing file also works on a full disk, through the [`reserve`].
 
 use std::fmt::Display;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::AtomicFile;
 pub use crate::Durability;
+use crate::disk::reserve;
+use crate::write_atomic;
 
 /// Atomically replaces `path`, using the same name with the extension `new` as the temporary file.
 ///
@@ -19,18 +22,54 @@ pub fn replace(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<
     replace_via(&path.with_extension("new"), path, bytes, durability)
 }
 
+/// Like a synced [`replace`], but on a full disk even a new file comes from the reserve. It is for the few files that
+/// the daemon needs in order to free space.
+pub fn replace_essential(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    match replace(path, bytes, Durability::Synced) {
+        Err(error) if reserve::is_full(&error) && reserve::write(path, bytes) => Ok(()),
+        replaced => replaced,
+    }
+}
+
 /// Like [`replace`], for directories that must never contain a temporary file. Both paths must be on one file system.
 pub fn replace_via(temporary: &Path, path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
-    let directory = File::open(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
-    // A blocking write can outlive the task that started it, and would share the temporary file with the next write.
-    directory.lock()?;
-    let mut file = AtomicFile::create(temporary, path, 0o600)?;
-    file.write_all(bytes)?;
+    let is_synced = durability == Durability::Synced;
     // The directory is synced after the lock is released, so that other writers do not wait for it.
-    file.commit(if durability == Durability::Synced { Durability::ContentSynced } else { durability })?;
+    let of_file = if is_synced { Durability::ContentSynced } else { durability };
+    let directory = with_directory_lock(path, || {
+        let Err(error) = write_atomic(temporary, path, bytes, 0o600, of_file) else {
+            reserve::refill();
+            return Ok(());
+        };
+        let _missing = fs::remove_file(temporary);
+        let may_use_reserve = is_synced && reserve::is_full(&error) && path.exists();
+        if may_use_reserve && reserve::write(path, bytes) { Ok(()) } else { Err(error) }
+    })?;
+    if is_synced { directory.sync_all() } else { Ok(()) }
+}
+
+/// Appends to an existing file without syncing it.
+///
+/// # Errors
+/// Fails if not all of `bytes` can be written. None of them are then left in the file.
+pub fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let append = || {
+        let mut file = File::options().append(true).open(path)?;
+        let length = file.metadata()?.len();
+        file.write_all(bytes).or_else(|error| file.set_len(length).and(Err(error)))
+    };
+    with_directory_lock(path, append).map(drop)
+}
+
+/// Runs `write` while the directory of `path` is locked, and returns the directory. A blocking write can outlive the task
+/// that started it, and would otherwise share the temporary file with the next write.
+fn with_directory_lock(path: &Path, write: impl FnOnce() -> io::Result<()>) -> io::Result<File> {
+    let directory = File::open(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
+    directory.lock()?;
+    let written = write();
     // Closing is not enough: a process forked by another thread shares the lock until it calls exec.
     directory.unlock()?;
-    if durability == Durability::Synced { directory.sync_all() } else { Ok(()) }
+    written.map(|()| directory)
 }
 
 /// The source of a "failed to read PATH" error for a file that cannot be used. `alternative` completes the sentence
@@ -41,7 +80,6 @@ pub fn unreadable(reason: impl Display, alternative: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
     use std::io::Read;
     use std::os::unix::fs::MetadataExt;
 

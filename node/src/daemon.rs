@@ -138,6 +138,7 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     // (the container supervisor), and so that the socket paths exist before a container that mounts one starts.
     docker_socket::update(&settings.api.hosts);
     let ApiSockets { listeners, mountable, own } = requests.block_on(activation.listen(&settings, &access))?;
+    roots.open_reserve();
     roots.claim()?;
     let api = Api { listeners, mountable, runtime: requests.handle().clone(), notifier };
     let reloader = Reloader { loaded, matches, level };

@@ -10,6 +10,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
+use shoal_fs::disk::reserve;
 use shoal_fs::state_file::{self, Durability};
 use shoal_proto::format::FORMAT_VERSION;
 
@@ -21,6 +22,8 @@ const ENGINE_ID_FILE: &str = "engine-id";
 const ENGINE_ID_DIGITS: usize = 32;
 /// In the exec root: the engine ID and the path of the data root that it is used with, separated by a space.
 const OWNER_FILE: &str = "data-root";
+/// In the data root: the space that is set aside for a full disk.
+const RESERVE_DIRECTORY: &str = "reserve";
 
 /// A root cannot be used. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +88,14 @@ impl Roots {
         store(&self.exec_root, OWNER_FILE, &format!("{} {}\n", self.engine_id, self.data_root.display()))?;
         store(&self.data_root, VERSION_FILE, &format!("{FORMAT_VERSION}\n"))?;
         store(&self.exec_root, VERSION_FILE, &format!("{FORMAT_VERSION}\n"))
+    }
+
+    /// Sets disk space aside in the data root. The daemon also runs without it.
+    pub fn open_reserve(&self) {
+        let path = self.data_root.join(RESERVE_DIRECTORY);
+        if let Err(error) = reserve::open(&path) {
+            tracing::warn!(path = %path.display(), %error, "failed to complete the disk space reserve");
+        }
     }
 
     /// Returns the ID that identifies this engine for as long as its data root exists.

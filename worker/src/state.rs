@@ -38,7 +38,7 @@ impl StateFiles {
             for name in [ASSIGNMENTS, ENDED] {
                 remove(&files.volatile_directory.join(name))?;
             }
-            replace(&files.volatile_directory, BOOT, &boot, Durability::Unsynced)?;
+            replace_unsynced(&files.volatile_directory, BOOT, &boot)?;
         }
         Ok(files)
     }
@@ -58,7 +58,7 @@ impl StateFiles {
     /// Writes the changed files to the exec-root without syncing, so that they survive a daemon crash.
     pub(crate) fn save_volatile(&self, record: &StateUpdate) -> Result<(), WorkerError> {
         for (name, bytes) in encoded(record)? {
-            if let Err(error) = replace(&self.volatile_directory, name, &bytes, Durability::Unsynced) {
+            if let Err(error) = replace_unsynced(&self.volatile_directory, name, &bytes) {
                 // A stale copy would be mistaken for being newer than the durable file.
                 remove(&self.volatile_directory.join(name))?;
                 return Err(error);
@@ -70,7 +70,7 @@ impl StateFiles {
     /// Writes the changed files to the data-root and syncs them.
     pub(crate) fn save(&self, record: &StateUpdate) -> Result<(), WorkerError> {
         for (name, bytes) in encoded(record)? {
-            replace(&self.directory, name, &bytes, Durability::Synced)?;
+            self.persist(name, &bytes)?;
         }
         Ok(())
     }
@@ -100,8 +100,16 @@ impl StateFiles {
             return Ok(saved_value);
         };
         let value = decode(&volatile_path, &volatile)?;
-        replace(&self.directory, name, &volatile, Durability::Synced)?;
+        // The daemon must start on a full disk. The copy stays until the next save or reboot.
+        if let Err(error) = self.persist(name, &volatile) {
+            tracing::error!(error = chain(&error), "failed to save the assignments");
+        }
         Ok(Some(value))
+    }
+
+    fn persist(&self, name: &str, bytes: &[u8]) -> Result<(), WorkerError> {
+        let path = self.directory.join(name);
+        state_file::replace_essential(&path, bytes).map_err(|source| failed("write", &path, source))
     }
 }
 
@@ -126,9 +134,9 @@ fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T, WorkerErr
     codec::decode(bytes).map_err(|error| failed("read", path, unreadable(chain(&error), alternative)))
 }
 
-fn replace(directory: &Path, name: &str, bytes: &[u8], durability: Durability) -> Result<(), WorkerError> {
+fn replace_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), WorkerError> {
     let path = directory.join(name);
-    state_file::replace(&path, bytes, durability).map_err(|source| failed("write", &path, source))
+    state_file::replace(&path, bytes, Durability::Unsynced).map_err(|source| failed("write", &path, source))
 }
 
 fn remove(path: &Path) -> Result<(), WorkerError> {

@@ -119,18 +119,20 @@ impl FileLog {
             }
             last_index = entry.index;
         }
-        if let Some(hard_state) = write.hard_state {
-            self.hard_state = Some(hard_state);
-            self.hard_state_deferred = true;
+        let deferred = if self.hard_state_deferred { self.hard_state.clone() } else { None };
+        record.hard_state = write.hard_state.or(deferred);
+        let is_deferred = !write.must_sync && record.entries.is_empty() && record.reset.is_none();
+        if !is_deferred {
+            self.append_record(&record)?;
         }
-        if !write.must_sync && record.entries.is_empty() && record.reset.is_none() {
+        // Only now, because a new segment must not begin with a commit index whose entries are not on disk yet.
+        if let Some(hard_state) = record.hard_state {
+            self.hard_state = Some(hard_state);
+            self.hard_state_deferred = is_deferred;
+        }
+        if is_deferred {
             return Ok(());
         }
-        if self.hard_state_deferred {
-            record.hard_state.clone_from(&self.hard_state);
-        }
-        self.current.as_mut().ok_or(LogError::Closed)?.append(&record)?;
-        self.hard_state_deferred = false;
         self.last_index = last_index;
         self.current_highest = self.current_highest.max(last_index);
         if let Some(snapshot) = &write.snapshot {
@@ -140,6 +142,17 @@ impl FileLog {
             self.start_segment(None)?;
         }
         Ok(())
+    }
+
+    /// A segment cannot grow on a full disk, but a new one can come from the daemon's reserve.
+    fn append_record(&mut self, record: &Record) -> Result<(), LogError> {
+        match self.current.as_mut().ok_or(LogError::Closed)?.append(record) {
+            Err(LogError::Full { .. }) => {
+                self.start_segment(None)?;
+                self.current.as_mut().ok_or(LogError::Closed)?.append(record)
+            }
+            appended => appended,
+        }
     }
 
     fn write_snapshot(&mut self, snapshot: &SnapshotRecord) -> Result<(), LogError> {

@@ -10,6 +10,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use shoal_fs::disk::reserve;
 use shoal_fs::{Durability, write_atomic};
 
 use super::record::Record;
@@ -66,30 +67,33 @@ impl std::fmt::Debug for KeyInUse {
 }
 
 impl SegmentWriter {
-    /// Atomically creates a segment whose first record is `first`. The caller syncs the directory.
+    /// Atomically creates a segment whose first record is `first`. The caller syncs the directory. On a full disk, the
+    /// file comes from the daemon's reserve.
     pub(super) fn create(path: &Path, key: &DataKey, first: &Record) -> Result<Self, LogError> {
         let temporary = path.with_extension("tmp");
-        let failed = |action| LogError::io(action, &temporary);
-        let (header, key) = new_header(key, path)?;
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&temporary)
-            .map_err(failed("create"))?;
-        file.write_all_at(&header, 0).map_err(failed("write"))?;
-        let mut segment = Self {
-            file,
-            path: path.to_owned(),
-            key: KeyInUse(key),
-            records: 0,
-            end: HEADER_BYTES as u64,
-            allocated: HEADER_BYTES as u64,
-        };
+        match Self::create_via(&temporary, path, key, first) {
+            Err(LogError::Full { .. }) if reserve::take_file(&temporary) => {
+                tracing::warn!(segment = %path.display(), "the disk is full, so the Raft log is using reserved space");
+                Self::create_via(&temporary, path, key, first)
+            }
+            created => created,
+        }
+    }
+
+    /// If `temporary` exists, its blocks become the preallocated space.
+    fn create_via(temporary: &Path, path: &Path, key: &DataKey, first: &Record) -> Result<Self, LogError> {
+        let failed = |action| LogError::io(action, temporary);
+        let (mut contents, key) = new_header(key, path)?;
+        let file = OpenOptions::new().write(true).create(true).truncate(false).open(temporary);
+        let file = file.map_err(failed("create"))?;
+        let allocated = file.metadata().map_err(failed("read"))?.len().max(HEADER_BYTES as u64);
+        contents.resize(allocated as usize, 0);
+        file.write_all_at(&contents, 0).map_err(failed("write"))?;
+        let mut segment =
+            Self { file, path: path.to_owned(), key: KeyInUse(key), records: 0, end: HEADER_BYTES as u64, allocated };
         segment.append(first)?;
         segment.file.sync_all().map_err(failed("sync"))?;
-        std::fs::rename(&temporary, path).map_err(failed("rename"))?;
+        std::fs::rename(temporary, path).map_err(failed("rename"))?;
         Ok(segment)
     }
 

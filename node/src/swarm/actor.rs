@@ -145,7 +145,7 @@ impl SwarmNode {
                 Some(found) = self.discovery_task.join_next() => self.use_discovered(found.unwrap_or_default()).await,
             }
             if let Some(member) = &mut self.member {
-                member.update_peer_port().await;
+                member.update_peer_port(!self.manager_failure.is_empty()).await;
             }
             renewal.as_mut().reset(tokio::time::Instant::now() + self.until_renewal_check());
             self.publish_view();
@@ -226,7 +226,7 @@ impl SwarmNode {
     /// Starts the worker's session with the swarm's managers.
     pub(super) async fn connect_worker(&mut self) -> Result<(), SwarmError> {
         let Some(member) = &mut self.member else { return Ok(()) };
-        member.update_peer_port().await;
+        member.update_peer_port(!self.manager_failure.is_empty()).await;
         let holder = member.identity.current().holder;
         let session = SwarmSession {
             node: holder.node,

@@ -148,10 +148,13 @@ impl Member {
         Ok(())
     }
 
-    /// Makes this node reachable for other nodes, according to its current role and addresses.
-    pub(super) async fn update_peer_port(&mut self) {
+    /// Makes this node reachable for other nodes, according to its current role and addresses. A node whose manager has
+    /// failed listens like a worker, so that data can be moved off its full disk.
+    pub(super) async fn update_peer_port(&mut self, manager_has_failed: bool) {
         match &self.manager {
-            None if self.role() == Role::Worker => self.peer_port.listen(&self.state, &self.tls).await,
+            None if self.role() == Role::Worker || manager_has_failed => {
+                self.peer_port.listen(&self.state, &self.tls).await
+            }
             manager => self.peer_port.advertise(&self.state, manager.as_ref().map(Manager::listen_address)),
         }
     }

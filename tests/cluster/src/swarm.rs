@@ -98,15 +98,19 @@ impl Swarm {
     /// Creates a single-node swarm whose data root is a tmpfs of `size_mib`.
     #[must_use]
     pub fn on_small_disk(size_mib: u32) -> Self {
+        Self::with_small_disk(1, 0, 0, size_mib)
+    }
+
+    /// Creates a swarm in which the data root of `hosts[index]` is a tmpfs of `size_mib`, with few inodes.
+    #[must_use]
+    pub fn with_small_disk(managers: usize, workers: usize, index: usize, size_mib: u32) -> Self {
         let directory = tempfile::tempdir().expect("failed to create a temporary directory");
-        let data_root = directory.path().join("1/data");
+        let data_root = directory.path().join(format!("{}/data", index + 1));
         std::fs::create_dir_all(&data_root).expect("failed to create the data root");
-        let size = format!("size={size_mib}m");
-        run_ok("mount", &["-t", "tmpfs", "-o", &size, "none", &data_root.to_string_lossy()]);
-        let swarm = Self::start_hosts_in(directory, Engine::Shoal, Client::Docker, 1, &["--debug"]);
-        swarm.cli(0, &["swarm", "init", "--advertise-addr", &swarm.hosts[0].address()]).ok();
-        swarm.wait_ready(1);
-        swarm
+        let options = format!("size={size_mib}m,nr_inodes=8k");
+        run_ok("mount", &["-t", "tmpfs", "-o", &options, "none", &data_root.to_string_lossy()]);
+        let swarm = Self::start_hosts_in(directory, Engine::Shoal, Client::Docker, managers + workers, &["--debug"]);
+        Self::form_swarm(swarm, managers, workers)
     }
 
     /// Starts hosts that have not joined a swarm, plus a spare host for a registry.

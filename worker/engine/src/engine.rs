@@ -310,7 +310,7 @@ impl Inner {
             (state, _) => state,
         };
         if let (RunState::Exited(exit), None) = (&state, saved_exit) {
-            dir.save_exit(exit)?;
+            self.save_exit(&id, exit);
         }
         if state.is_finished() {
             unmount_files(&dir.memory_files())?;

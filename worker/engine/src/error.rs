@@ -67,6 +67,8 @@ pub enum ContainerError {
     Keeper(#[from] KeeperError),
     #[error("failed to {action} {}", path.display())]
     File { action: &'static str, path: PathBuf, source: io::Error },
+    #[error("the container was stopped, but its restart policy may start it when shoald restarts")]
+    StopNotSaved(#[source] Box<Self>),
     /// The daemon is shutting down.
     #[error("the worker has stopped")]
     Stopped,

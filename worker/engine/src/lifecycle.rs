@@ -47,7 +47,7 @@ impl Engine {
         if force {
             match self.kill(&id, "KILL").await {
                 // Deleting the process kills whatever is left.
-                Ok(()) | Err(ContainerError::NotRunning(_)) => {}
+                Ok(()) | Err(ContainerError::NotRunning(_) | ContainerError::StopNotSaved(_)) => {}
                 Err(error) => return Err(error),
             }
         }

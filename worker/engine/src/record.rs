@@ -4,10 +4,9 @@
 //! status. Serialized field and variant names are part of the disk format.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use shoal_fs::state_file::{self, Durability};
@@ -332,7 +331,7 @@ impl ContainerDir {
 
     /// Appends the exit status without syncing it. An owner that depends on it must persist it.
     pub(crate) fn save_exit(&self, exit: &ExitInfo) -> Result<(), ContainerError> {
-        self.write_line(exit, |path, line| OpenOptions::new().append(true).open(path)?.write_all(line))
+        self.write_line(exit, state_file::append)
     }
 
     /// The first step of a removal. If the daemon is killed after it, the next start finishes the removal instead of

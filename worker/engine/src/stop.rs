@@ -4,6 +4,7 @@
 //! or removed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_runtime::client::KeeperError;
@@ -36,12 +37,23 @@ impl Engine {
         }
         let id = self.resolve(reference)?;
         let lock = self.lock_unfenced(&id).await?;
-        self.set_should_run(&id, false).await?;
+        let saved = self.record_stop(&id).await;
         if self.cancel_restart(&id).await? {
             self.inner.publish(&id, "stop", BTreeMap::new());
-            return Ok(());
+            return saved;
         }
-        self.stop_locked(&id, lock, signal, timeout).await
+        self.stop_locked(&id, lock, signal, timeout).await.and(saved)
+    }
+
+    /// Suspends the restart policy. If that cannot be stored, it still holds until the daemon restarts, and the caller
+    /// must stop the container anyway: it may be what fills the disk. Requires the lock.
+    async fn record_stop(&self, id: &str) -> Result<(), ContainerError> {
+        let Err(error) = self.set_should_run(id, false).await else { return Ok(()) };
+        if let Some(mut stored) = self.inner.index.stored(id).map(Arc::unwrap_or_clone) {
+            stored.should_run = false;
+            self.inner.index.set_stored(id, stored);
+        }
+        Err(ContainerError::StopNotSaved(Box::new(error)))
     }
 
     /// Stops the container if it is running, then starts it. The exit in between triggers neither auto-removal nor the
@@ -83,12 +95,13 @@ impl Engine {
             return self.kill_exited(id).await;
         }
         let own = Signal::parse(&view.record.config.stop_signal).ok();
+        let mut saved = Ok(());
         // Other signals, such as SIGHUP for a reload, leave the restart policy in force.
         if signal == Signal::KILL || own == Some(signal) {
             let _lock = self.lock_unfenced(&id).await?;
-            self.set_should_run(&id, false).await?;
+            saved = self.record_stop(&id).await;
             if self.cancel_restart(&id).await? {
-                return Ok(());
+                return saved;
             }
         } else if view.restarting.is_some() {
             return Ok(());
@@ -115,9 +128,9 @@ impl Engine {
                 self.abort_hung_volumes(&id);
                 self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
                 let _lock = self.lock(&id).await;
-                self.release_endpoint(&id).await
+                self.release_endpoint(&id).await.and(saved)
             }
-            sent => sent,
+            sent => sent.and(saved),
         }
     }
 

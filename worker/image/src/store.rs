@@ -266,7 +266,8 @@ impl Inner {
 
     pub(super) fn move_to_trash(&self, path: PathBuf) -> Result<files::TempPath, ImageError> {
         let trash_path = self.paths.temp_path("trash");
-        std::fs::rename(&path, &trash_path).map_err(|e| ImageError::storage("remove", path, e))?;
+        shoal_fs::disk::reserve::retry(|| std::fs::rename(&path, &trash_path))
+            .map_err(|e| ImageError::storage("remove", path, e))?;
         Ok(files::TempPath::new(trash_path))
     }
 }

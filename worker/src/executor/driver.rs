@@ -50,8 +50,8 @@ pub(crate) struct Driver {
     session: JoinSet<()>,
     write_queue: WriteQueue,
     saving: JoinSet<Result<(), WorkerError>>,
-    /// The last save failed, so the next one waits for `SAVE_RETRY`.
-    save_failed: bool,
+    /// The last save failed, so the next one waits until this time.
+    save_retry: Option<tokio::time::Instant>,
     timer: Option<Timestamp>,
     leaving: Option<Leaving>,
     /// Becomes true in a host shutdown, when all tasks have stopped and that is on disk.
@@ -140,7 +140,7 @@ impl Driver {
             session: JoinSet::new(),
             write_queue: WriteQueue::default(),
             saving: JoinSet::new(),
-            save_failed: false,
+            save_retry: None,
             timer: None,
             leaving: None,
             is_shut_down: watch::Sender::new(false),
@@ -175,11 +175,11 @@ impl Driver {
                     self.on_save_finished(saved);
                     Vec::new()
                 }
-                () = tokio::time::sleep(SAVE_RETRY), if self.save_failed => {
-                    self.save_failed = false;
+                () = until_deadline(self.save_retry) => {
+                    self.save_retry = None;
                     Vec::new()
                 }
-                () = leave_deadline(self.leaving.as_ref()) => Vec::new(),
+                () = until_deadline(self.leaving.as_ref().map(|leaving| leaving.deadline)) => Vec::new(),
             };
             self.handle_inputs(inputs).await;
             if self.finish_leaving().await {
@@ -327,7 +327,7 @@ impl Driver {
     }
 
     fn save(&mut self) {
-        if !self.save_failed
+        if self.save_retry.is_none()
             && let Some(record) = self.write_queue.begin()
         {
             let state = self.state.clone();
@@ -340,7 +340,7 @@ impl Driver {
             Ok(Ok(())) => self.write_queue.saved(),
             Ok(Err(error)) => {
                 tracing::error!(error = &error as &dyn std::error::Error, "failed to save the assignments; retrying");
-                self.save_failed = true;
+                self.save_retry = Some(tokio::time::Instant::now() + SAVE_RETRY);
                 self.write_queue.failed()
             }
             Err(error) => {
@@ -480,9 +480,9 @@ async fn until(at: Option<Timestamp>, now: Timestamp) {
     }
 }
 
-async fn leave_deadline(leaving: Option<&Leaving>) {
-    match leaving {
-        Some(leaving) => tokio::time::sleep_until(leaving.deadline).await,
+async fn until_deadline(deadline: Option<tokio::time::Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }

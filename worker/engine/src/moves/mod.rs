@@ -16,13 +16,12 @@ mod source;
 mod target;
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
-use shoal_fs::state_file::{self, Durability, unreadable};
+use shoal_fs::disk::reserve;
+use shoal_fs::state_file::{self, unreadable};
 use shoal_fs::sync_directory;
 use shoal_proto::model::{MoveId, MoveSubject};
 use shoal_volume::VolumeLock;
@@ -193,8 +192,8 @@ impl Inner {
     fn save_move(&self, id: MoveId, record: &MoveRecord) -> Result<(), ContainerError> {
         let (directory, path) = (self.roots.dir(&directory_name(id)).data, self.move_path(id, RECORD_FILE));
         let save = || {
-            DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-            state_file::replace(&path, &serde_json::to_vec(record)?, Durability::Synced)
+            reserve::create_directory(&directory)?;
+            state_file::replace_essential(&path, &serde_json::to_vec(record)?)
         };
         save().map_err(|error| ContainerError::file("write", &path, error))?;
         self.sync_container_directory()
@@ -215,6 +214,7 @@ impl Inner {
         self.volumes.discard_staged(id)?;
         self.delete_files(&directory_name(id))?;
         self.sync_container_directory()?;
+        reserve::refill();
         self.volumes.unlock(id);
         self.lift_fence(id);
         let entry = self.moves.entries().remove(&id);

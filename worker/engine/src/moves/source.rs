@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, DirEntryExt};
+use std::os::unix::fs::DirEntryExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
+use shoal_fs::disk::reserve;
 use shoal_image::Platform;
 use shoal_proto::model::{MoveId, MoveSubject, container_id};
 use shoal_volume::VolumeLock;
@@ -222,13 +222,14 @@ fn link_log(container: &str, directory: &Path, links: &Path) -> io::Result<()> {
         let log = entries.iter().filter(|entry| is_log_file(container, &entry.file_name().to_string_lossy()));
         Ok(log.map(|entry| (entry.file_name(), entry.ino())).collect())
     };
-    DirBuilder::new().recursive(true).mode(0o700).create(links)?;
+    reserve::create_directory(links.parent().unwrap_or(links))?;
+    reserve::create_directory(links)?;
     let (wanted, linked) = (inodes(directory)?, inodes(links)?);
     for (name, _) in linked.iter().filter(|(name, inode)| wanted.get(*name) != Some(inode)) {
         fs::remove_file(links.join(name))?;
     }
     for (name, _) in wanted.iter().filter(|(name, inode)| linked.get(*name) != Some(inode)) {
-        match fs::hard_link(directory.join(name), links.join(name)) {
+        match reserve::retry(|| fs::hard_link(directory.join(name), links.join(name))) {
             // The log was rotated. The next pass finds the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             linked => linked?,
