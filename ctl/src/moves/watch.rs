@@ -102,7 +102,13 @@ fn failure(status: Move) -> Option<Error> {
     let (subject, target) = (format!("{} {}", status.kind, status.name), status.to.hostname);
     match status.phase {
         MovePhase::Started => None,
-        MovePhase::Aborted | MovePhase::Abandoned => Some(Error::MoveFailed { subject, target, reason: status.error }),
+        MovePhase::Aborted | MovePhase::Abandoned => {
+            let mut reason = status.error;
+            if !status.obstacle.is_empty() {
+                reason = format!("{reason}; {}", status.obstacle);
+            }
+            Some(Error::MoveFailed { subject, target, reason })
+        }
         _ => Some(Error::MoveStuck { id: status.id, subject, target, reason: status.obstacle }),
     }
 }
@@ -139,6 +145,10 @@ mod tests {
         let stuck = status(MovePhase::Committed, "no such file");
         assert!(!is_settled(&stuck, Duration::ZERO) && is_settled(&stuck, MOVE_OBSTACLE_WAIT));
         assert!(matches!(failure(stuck), Some(Error::MoveStuck { reason, .. }) if reason == "no such file"));
+        let aborted = Move { error: "cancelled".into(), ..status(MovePhase::Aborted, "no restart") };
+        assert!(
+            matches!(failure(aborted), Some(Error::MoveFailed { reason, .. }) if reason == "cancelled; no restart")
+        );
         let started = status(MovePhase::Started, "");
         assert!(!is_settled(&started, Duration::ZERO) && is_settled(&started, MOVE_CLEANUP_WAIT));
         assert!(is_settled(&Move { finished: true, ..started }, Duration::ZERO));

@@ -154,7 +154,7 @@ impl Engine {
     }
 
     /// Releases the volumes and addresses that were acquired for a restart that does not happen.
-    async fn release_unused_resources(&self, id: &str) -> Result<(), ContainerError> {
+    pub(crate) async fn release_unused_resources(&self, id: &str) -> Result<(), ContainerError> {
         let is_requested = self.inner.index.with_entry(id, |entry| entry.restart.requests > 0).unwrap_or(false);
         if is_requested || self.has_process(id) {
             return Ok(());

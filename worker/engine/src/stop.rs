@@ -48,6 +48,7 @@ impl Engine {
     /// Suspends the restart policy. If that cannot be stored, it still holds until the daemon restarts, and the caller
     /// must stop the container anyway: it may be what fills the disk. Requires the lock.
     async fn record_stop(&self, id: &str) -> Result<(), ContainerError> {
+        self.inner.moves.cancel_restart(id);
         let Err(error) = self.set_should_run(id, false).await else { return Ok(()) };
         if let Some(mut stored) = self.inner.index.stored(id).map(Arc::unwrap_or_clone) {
             stored.should_run = false;

@@ -206,6 +206,32 @@ fn one_copy_survives_crashes_and_a_partition() {
     client.join().expect("the client timed out");
 
     check_removal_before_the_start(&swarm, target, &shared);
+    check_failed_restart(&swarm, target, &shared);
+}
+
+/// After an abort, the source reports a failed restart, and retries it until it works or the user gives up.
+fn check_failed_restart(swarm: &Swarm, source: usize, shared: &Path) {
+    let (script, hidden) = (shared.join("run"), shared.join("hidden"));
+    let abort = || {
+        let client = begin_move(swarm, 3 - source, shared);
+        fs::rename(&script, &hidden).expect("failed to hide the script");
+        mover(swarm, "move cancel app")().ok();
+        fs::write(shared.join("go"), "").expect("failed to write the file");
+        let is_reported = || mover(swarm, "move ls")().ok().contains("failed to restart container app");
+        wait_until_eq("the failure is reported", TIMEOUT, &true, is_reported);
+        client
+    };
+    let client = abort();
+    fs::rename(&hidden, &script).expect("failed to restore the script");
+    assert_eq!(wait_settled(swarm, 7), source);
+    assert_ne!(client.join().expect("the client timed out").code, 0);
+
+    let client = abort();
+    docker(&swarm.hosts[source], "stop app");
+    fs::rename(&hidden, &script).expect("failed to restore the script");
+    wait_no_move(swarm);
+    assert_eq!(inspect(&swarm.hosts[source], "{{.State.Running}}"), "false");
+    assert_ne!(client.join().expect("the client timed out").code, 0);
 }
 
 /// The source keeps its copy if the target's is removed before it has started, as a prune would do.

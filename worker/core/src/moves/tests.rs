@@ -115,3 +115,25 @@ fn an_abort_cancels_the_transfer_before_it_discards_the_staging() {
     assert_eq!(run(&mut moves, NOW, &Ok(())), ["discard the staging"]);
     assert_eq!(moves.machines[&id()].report().completed, Some(MovePhase::Aborted));
 }
+
+#[test]
+fn the_volumes_of_a_slot_move_without_any_task() {
+    let [source, target] = [1, 2].map(NodeId::from_random);
+    let (service, volumes) = (ServiceId::from_random(1), vec!["data".to_owned()]);
+    let subject = MoveSubject::Task { service, service_name: "db".to_owned(), slot: 1, volumes };
+    let mut nodes = [(source, Moves::default()), (target, Moves::default())];
+    let mut enter = |phase| {
+        let (subject, source_address) = (subject.clone(), String::new());
+        let assignment = MoveAssignment { id: id(), subject, source, target, phase, source_address, task: None };
+        nodes.each_mut().map(|(own, moves)| {
+            moves.assign(*own, true, [(id(), Some(Arc::new(assignment.clone())))].into());
+            run(moves, NOW, &Ok(()));
+            moves.machines[&id()].report().completed
+        })
+    };
+    assert_eq!(enter(MovePhase::Checking)[0], Some(MovePhase::Checking));
+    assert_eq!(enter(MovePhase::Copying)[1], Some(MovePhase::Copying));
+    assert_eq!(enter(MovePhase::Stopping), [Some(MovePhase::Stopping); 2]);
+    assert_eq!(enter(MovePhase::Committed)[1], Some(MovePhase::Committed));
+    assert_eq!(enter(MovePhase::Started), [Some(MovePhase::Started); 2]);
+}

@@ -71,6 +71,15 @@ impl Moves {
         self.entries().values().any(|entry| entry.container.as_deref() == Some(container) && entry.awaits_start())
     }
 
+    /// Ends the attempts of an aborted move to start the container again. It must not be fenced.
+    pub(crate) fn cancel_restart(&self, container: &str) {
+        for entry in self.entries().values_mut().filter(|entry| entry.container.as_deref() == Some(container)) {
+            if let MoveStage::Fenced { was_running } = &mut Arc::make_mut(&mut entry.record).stage {
+                *was_running = false;
+            }
+        }
+    }
+
     fn get(&self, id: MoveId) -> Option<Arc<MoveRecord>> {
         self.entries().get(&id).map(|entry| Arc::clone(&entry.record))
     }
@@ -124,6 +133,10 @@ impl Engine {
         self.inner.volumes.unlock(id);
         let acquired = self.acquire_remote_resources(&container).await;
         let _lock = self.lock(&container).await;
+        // A user may have stopped it while it waited for its resources.
+        if self.inner.moves.stopped_by(id).is_none() {
+            return self.release_unused_resources(&container).await;
+        }
         self.inner.lift_fence(id);
         match self.start_on_request(&container, acquired).await {
             // After a failed attempt, a user may have started it.

@@ -107,6 +107,8 @@ impl Engine {
 
     /// Ends a move after which this host keeps its copy. With `restart`, a container that the move has stopped is
     /// started again. Otherwise it stays stopped until a user starts it.
+    ///
+    /// If the start fails, the fence is lifted but the move does not end, so that the caller tries again.
     pub async fn release_move(&self, id: MoveId, restart: bool) -> Result<(), ContainerError> {
         if let Some(container) = self.inner.moves.fenced_by(id) {
             // An earlier daemon may have sent the stop signal.
@@ -118,10 +120,17 @@ impl Engine {
                 self.park(&container).await?;
             }
         }
-        match if restart { self.resume(id).await } else { Ok(()) } {
-            Ok(()) => {}
-            Err(error @ ContainerError::ShuttingDown) => return Err(error),
-            Err(error) => tracing::warn!(error = shoal_fs::chain(&error), "failed to restart a container after a move"),
+        if restart && let Some(container) = self.inner.moves.stopped_by(id) {
+            let resumed = self.resume(id).await;
+            // A user may have removed the container after an earlier attempt.
+            if let (Err(error), Some(view)) = (resumed, self.inner.index.get(&container)) {
+                let name = &view.record.name;
+                return Err(ContainerError::Failed(format!(
+                    "failed to restart container {name} on the source, which keeps trying until you run `shoal stop \
+                     {name}` there: {}",
+                    shoal_fs::chain(&error)
+                )));
+            }
         }
         self.blocking(move |inner| inner.end_move(id)).await
     }
