@@ -154,7 +154,8 @@ impl Reserve {
         self.is_complete = false;
         for (_, spare) in self.files().into_iter().rev().take(RETRIES) {
             match operation() {
-                Err(error) if is_full(&error) => fs::remove_file(spare)?,
+                // XFS frees the blocks of a deleted file only in the background.
+                Err(error) if is_full(&error) => File::create(&spare).and_then(|_| fs::remove_file(&spare))?,
                 outcome => return outcome,
             }
         }

@@ -171,8 +171,12 @@ impl Store {
         };
         let store =
             Self { data: prepare(data_root.join(DATA_DIRECTORY))?, exec: prepare(exec_root.join(EXEC_DIRECTORY))? };
-        discard(&store.temporary());
-        create_private(&store.temporary())?;
+        // The directory itself stays, because a full disk may not allow creating it again.
+        let temporary = store.temporary();
+        create_private(&temporary)?;
+        for entry in fs::read_dir(&temporary).map_err(Error::file("list", &temporary))?.flatten() {
+            discard(&entry.path());
+        }
         Ok(store)
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use shoal_fs::disk::reserve;
 use shoal_fs::state_file::{self, Durability};
 use shoal_image::ContainerConfig;
 use shoal_network::{ContainerInterface, HostPort};
@@ -337,7 +338,7 @@ impl ContainerDir {
     /// The first step of a removal. If the daemon is killed after it, the next start finishes the removal instead of
     /// showing a container that has lost some of its files.
     pub(crate) fn mark_removed(&self) -> Result<(), ContainerError> {
-        match fs::rename(self.file(RECORD_FILE), self.file(REMOVED_FILE)) {
+        match reserve::retry(|| fs::rename(self.file(RECORD_FILE), self.file(REMOVED_FILE))) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(ContainerError::file("remove", self.file(RECORD_FILE), error))
             }

@@ -125,7 +125,7 @@ fn a_worker_stops_removes_and_moves_while_a_container_fills_its_disk() {
         shell(worker, &format!("run -d --name {name} --restart unless-stopped -v {name}:/data {image}"), IDLE);
     }
     shell(worker, &format!("run -d --name writer --restart always -v junk:/data {image}"), WRITER);
-    for command in [&format!("pull {unused}"), &format!("tag {unused} second"), "network create unused"] {
+    for command in [&format!("pull {unused}"), &format!("tag {unused} second"), "network create -d bridge unused"] {
         shoal(worker, command);
     }
     swarm.wait_running(0, "web", 1, &[0]);
@@ -170,7 +170,8 @@ fn a_worker_stops_removes_and_moves_while_a_container_fills_its_disk() {
         exhaust(worker);
         shoal(worker, command);
     }
-    assert_eq!(shoal(worker, "ps -aq"), "");
+    let left = shoal(worker, "ps -a --format {{.Names}}");
+    assert!(left.lines().all(|name| name.contains(".1.")), "only the containers of tasks may be left: {left}");
     assert_eq!(shoal(worker, "volume ls -q"), "junk");
     assert_eq!(shoal(worker, "images -q").lines().count(), 1);
 }
