@@ -103,6 +103,19 @@ fn command_exiting_before_its_input_ends_is_not_an_error() {
 }
 
 #[test]
+fn output_that_is_cut_short_is_an_error() {
+    for (length, state, message) in [
+        (11, json!({"Running": true}), "closed before the command exited"),
+        (10, json!({"ExitCode": 0}), "in the middle of a frame"),
+    ] {
+        let session = move |mut stream: UnixStream| stream.write_all(&frame(1, b"out")[..length]).unwrap();
+        let output = run(&daemon(session, state), &["c", "ls"], b"");
+        assert_eq!(output.status.code(), Some(1));
+        assert!(text(&output.stderr).contains(message), "{}", text(&output.stderr));
+    }
+}
+
+#[test]
 fn detached_returns_immediately() {
     let fake = daemon(echo, json!({"Running": true}));
     let output = run(&fake, &["-d", "c", "sleep", "9"], b"");
