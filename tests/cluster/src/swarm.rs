@@ -65,17 +65,24 @@ impl Swarm {
     /// Creates a swarm of managers that run the programs in the directory `release`.
     #[must_use]
     pub fn from_release(release: &Path, managers: usize) -> Self {
-        let (lan, directory) =
-            (Rc::new(Lan::new(managers + 1)), tempfile::tempdir().expect("failed to create a temporary directory"));
-        let registry = format!("--insecure-registry={}:5000", lan.address(managers + 1));
+        Self::form_swarm(Self::unjoined_release(release, managers, &[]), managers, 0)
+    }
+
+    /// Like [`Swarm::unjoined`], with the programs in the directory `release` and additional daemon flags.
+    #[must_use]
+    pub fn unjoined_release(release: &Path, hosts: usize, flags: &[&str]) -> Self {
+        let lan = Rc::new(Lan::new(hosts + 1));
+        let directory = tempfile::tempdir().expect("failed to create a temporary directory");
+        let registry = format!("--insecure-registry={}:5000", lan.address(hosts + 1));
+        let flags = [flags, &[registry.as_str()]].concat();
         let start = |number| {
-            let mut host = Host::stopped(Engine::Shoal, &lan, number, directory.path(), &[&registry]);
+            let mut host = Host::stopped(Engine::Shoal, &lan, number, directory.path(), &flags);
             host.install(release);
             host.start_daemon();
             host
         };
-        let hosts = (1..=managers).map(start).collect();
-        Self::form_swarm(Self { hosts, lan, client: Client::Shoal, directory }, managers, 0)
+        let hosts = (1..=hosts).map(start).collect();
+        Self { hosts, lan, client: Client::Shoal, directory }
     }
 
     fn form_swarm(swarm: Self, managers: usize, workers: usize) -> Self {

@@ -19,6 +19,7 @@ mod container_isolation;
 mod container_lifecycle;
 mod container_options;
 mod containers;
+mod contract;
 mod crashes;
 mod daemon_restart;
 mod daemon_settings;

@@ -1,0 +1,50 @@
+//! Runs the steps in `tests/contract`, and compares the results with those that each earlier release gave. Additions
+//! pass; changes and removals fail. See tests/contract/README.md.
+
+#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
+
+mod compare;
+mod facts;
+mod help;
+mod http;
+mod recording;
+mod steps;
+
+use std::env;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use shoal_cluster_tests::binary;
+
+use compare::Correction;
+
+/// The results of earlier releases that were wrong. Each is also described in docs/upgrading.md.
+const CORRECTIONS: &[Correction] = &[];
+
+#[test]
+fn results_of_earlier_releases_still_hold() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../contract");
+    let other_programs = env::var_os("SHOAL_CONTRACT_PROGRAMS").map(PathBuf::from);
+    let programs = other_programs.clone().unwrap_or_else(|| binary("shoald").with_file_name(""));
+    let mut current = help::record(&programs);
+    current.extend(steps::record(&directory, &programs));
+
+    let releases = directory.join("releases");
+    if let Ok(release) = env::var("SHOAL_CONTRACT_RECORD") {
+        fs::write(releases.join(format!("{release}.txt")), recording::format(&current)).unwrap();
+    }
+    let mut differences = Vec::new();
+    let files: Vec<PathBuf> = fs::read_dir(releases).unwrap().map(|entry| entry.unwrap().path()).collect();
+    assert!(!files.is_empty(), "no release is recorded");
+    for file in files {
+        let recorded = recording::parse(&fs::read_to_string(&file).unwrap());
+        let release = file.file_stem().unwrap().to_string_lossy();
+        differences.extend(compare::differences(&release, &recorded, &current));
+    }
+    let mut failures = compare::unexplained(&differences, CORRECTIONS);
+    // Other programs may be older than a correction.
+    if other_programs.is_none() {
+        failures.extend(compare::unused(&differences, CORRECTIONS));
+    }
+    assert!(failures.is_empty(), "the contract is broken; see tests/contract/README.md\n\n{}\n", failures.join("\n"));
+}
