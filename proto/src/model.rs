@@ -35,6 +35,7 @@ mod traffic_stats;
 mod tunnel;
 mod verification;
 mod volume;
+mod volume_record;
 
 pub use assignment::{
     AssignmentDiff, AssignmentSet, AttachmentDiff, Drained, HostAttachment, NetworkAssignment, NetworkService,
@@ -66,7 +67,7 @@ pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
 pub use id::{
     AttachmentId, ClusterId, ContainerKey, Id, IdError, MoveId, NetworkId, NodeId, SecretOrConfigId, ServiceId, TaskId,
-    VolumeId,
+    VolumeId, VolumeRecordId,
 };
 pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,
@@ -106,4 +107,8 @@ pub use volume::{
     CsiNode, CsiVolume, Publication, PublicationState, ReleasedVolumes, Topology, Volume, VolumeAccess,
     VolumeAssignment, VolumeFileSystem, VolumeInfo, VolumeOperation, VolumeOutcome, VolumeScope, VolumeSharing,
     VolumeSpec, VolumeUse,
+};
+pub use volume_record::{
+    REPORTED_VOLUMES_MAX, VolumeRecord, VolumeRecordView, VolumeReport, VolumeStorage, VolumeUser, WAIT_FOR_VOLUMES,
+    WaitForVolumes,
 };

@@ -7,12 +7,12 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(test)]
+mod data_test;
 mod event;
 pub mod fault_test;
 mod host;
 mod limits;
-#[cfg(test)]
-mod move_test;
 mod network;
 mod queue;
 mod rng;

@@ -18,6 +18,9 @@ use crate::world::World;
 
 /// The hooks by which a scenario drives and observes a world. Most are optional.
 pub(crate) trait Scenario: fmt::Debug + Sized {
+    /// Whether the workers report their local volumes.
+    const REPORTS_VOLUMES: bool = false;
+
     /// Reports an invariant violation.
     fn violate(&mut self, invariant: &'static str, found: String);
 

@@ -101,6 +101,10 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::Network(_) => "network".to_owned(),
         Change::SecretOrConfig(_) => "secret or config".to_owned(),
         Change::Volume(_) => "volume".to_owned(),
+        Change::VolumeRecord(difference) => match &difference.after {
+            Some(record) => format!("volume {} on {}, current: {}", record.name, record.hostname, record.is_current),
+            None => "volume record removed".to_owned(),
+        },
         Change::Move(difference) => match &difference.after {
             Some(object) => format!("move {} of {} {:?} {}", object.id, object.subject, object.phase, object.error),
             None => "move removed".to_owned(),

@@ -46,7 +46,7 @@ pub(crate) struct World<S> {
     /// The number of initial managers. They are the first entries of `hosts`.
     initial_managers: usize,
     registry: Registry,
-    latencies: Latencies,
+    pub(crate) latencies: Latencies,
     steps: u64,
     /// Whether managers accept inputs while they are still performing outputs.
     eager: bool,

@@ -194,6 +194,7 @@ impl Membership {
             description,
             hostname,
             peer_address: self.config.peers.address(),
+            local_volumes: self.parts.volumes.report(),
             announcer: self.parts.announcer.clone(),
             tunnel_keys,
             logs: Arc::new(self.parts.containers.clone()),

@@ -7,6 +7,7 @@ mod moves;
 mod objects;
 mod read;
 mod secrets;
+mod volume_records;
 mod volumes;
 mod write;
 

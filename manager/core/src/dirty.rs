@@ -8,6 +8,7 @@ use std::sync::Arc;
 use shoal_proto::model::{Node, NodeId, Service, ServiceId, Task, TaskState, VolumeId};
 
 use crate::limits::SWEEP_WORK;
+use crate::local_volumes::mounts::has_local_volumes;
 use crate::reconcile::predicates::exited_on_its_own;
 use crate::reconcile::scheduler::is_rebalance_enabled;
 use crate::store::{Change, Difference, Slot, SlotKey, Tables};
@@ -25,6 +26,10 @@ pub(crate) struct Dirty {
     pub(crate) nodes: BTreeSet<NodeId>,
     /// Cluster volumes whose users or publications may need updating.
     pub(crate) volumes: BTreeSet<VolumeId>,
+    /// Nodes whose volume records may differ from their reports.
+    pub(crate) volume_nodes: BTreeSet<NodeId>,
+    /// Check whether the swarm should begin to store volume records.
+    pub(crate) volume_upgrade: bool,
     /// Run the allocator.
     pub(crate) allocate: bool,
     /// Run the allocator for all services, even unchanged ones, because the networks changed.
@@ -45,6 +50,8 @@ impl Dirty {
             && self.slots.is_empty()
             && self.nodes.is_empty()
             && self.volumes.is_empty()
+            && self.volume_nodes.is_empty()
+            && !self.volume_upgrade
             && !self.allocate
             && !self.schedule
             && !self.rebalance
@@ -75,12 +82,23 @@ impl Dirty {
             }
             Change::Move(object) => {
                 self.services.extend(object.id(|it| it.subject.slot()).flatten().map(|(service, _)| service));
+                self.volume_nodes.extend(object.id(|it| [it.source, it.target]).into_iter().flatten());
                 (self.moves, self.schedule) = (true, true);
+            }
+            Change::VolumeRecord(record) => {
+                // A drain keeps a task running only while its record says that the data is there.
+                let user = record.id(|record| record.user.clone()).flatten();
+                self.services.extend(user.and_then(|user| tables.service_named(&user.service_name)).map(|it| it.id));
+                self.schedule = true;
             }
             // No reconciler depends on secrets or configs.
             Change::SecretOrConfig(_) => {}
             Change::Cluster(cluster) => {
                 self.rebalance = true;
+                // The swarm's labels set whether tasks wait for their volumes.
+                let with_volumes = tables.services().filter(|service| has_local_volumes(&service.spec.task));
+                self.services.extend(with_volumes.map(|service| service.id));
+                self.schedule = true;
                 let limit = |it: &shoal_proto::model::Cluster| it.spec.task_history_retention_limit;
                 if cluster.before.as_deref().map(limit) != cluster.after.as_deref().map(limit) {
                     self.slots.extend(tables.services().flat_map(|service| tables.slots_of(service.id)));
@@ -109,6 +127,9 @@ impl Dirty {
         self.services.insert(task.service);
         self.slots.insert((task.service, Slot::of(task)));
         self.volumes.extend(tables.task_volumes(task).map(|volume| volume.id));
+        if has_local_volumes(&task.spec) {
+            self.volume_nodes.extend(task.node);
+        }
         let state = after.map(|task| task.status.state);
         self.allocate |= state == Some(TaskState::New);
         // The task is waiting for a node, or has freed capacity for another.
@@ -129,6 +150,8 @@ impl Dirty {
         // A network attachment needs an address, or has released one.
         let attachments = |node: Option<&Node>| node.map(|node| node.attachments.clone()).unwrap_or_default();
         self.allocate |= attachments(difference.before.as_deref()) != attachments(difference.after.as_deref());
+        // The last manager of an earlier release may have been upgraded or demoted.
+        self.volume_upgrade |= difference.before.as_ref().is_some_and(|node| node.manager.is_some());
         if difference.before.as_deref().map(relevant_fields) == difference.after.as_deref().map(relevant_fields) {
             return;
         }
@@ -152,6 +175,7 @@ impl Dirty {
             let counted = tables.service_tasks(id).filter(|task| exited_on_its_own(task) || task.node.is_none());
             self.slots.extend(counted.map(|task| (id, Slot::of(task))));
         }
+        self.volume_upgrade |= difference.after.as_ref().is_some_and(|it| has_local_volumes(&it.spec.task));
         // A removed service may have freed ports.
         self.allocate = true;
         self.schedule = true;
@@ -199,6 +223,7 @@ impl Sweep {
                     Some(node) => {
                         work += tables.node_task_count(node);
                         dirty.nodes.insert(node);
+                        dirty.volume_nodes.insert(node);
                         Self::Nodes(Some(node))
                     }
                     None => Self::Done,

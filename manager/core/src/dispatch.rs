@@ -176,13 +176,14 @@ impl Dispatcher {
     /// Marks what a committed change makes stale, and for which workers. If a node was removed, returns the output that
     /// closes its session.
     pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables) -> Option<Output> {
-        self.is_urgent |= !matches!(change, Change::Task(_));
+        self.is_urgent |= !matches!(change, Change::Task(_) | Change::VolumeRecord(_));
         match change {
             Change::Task(task) => self.on_task_change(task, tables),
             Change::Service(service) => self.on_service_change(service, tables),
             Change::Network(_) | Change::Cluster(_) => self.discovery.stale.networks = true,
             // The data is immutable, and an object that tasks refer to cannot be removed.
             Change::SecretOrConfig(_) => {}
+            Change::VolumeRecord(_) => {}
             Change::Volume(volume) => self.on_volume_change(volume),
             Change::Move(object) => {
                 for node in object.id(|it| [it.source, it.target]).into_iter().flatten() {

@@ -9,7 +9,7 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, Departure, ImageReport,
     JoinTokens, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults, ReleasedVolumes, Revision, Role,
-    RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification,
+    RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification, VolumeReport,
 };
 
 use crate::Member;
@@ -161,6 +161,8 @@ pub enum Input {
     Verified { node: NodeId, session: SessionId, verification: Verification },
     /// The images that a worker has and needs.
     Images { node: NodeId, session: SessionId, report: ImageReport },
+    /// The named volumes that a worker has.
+    LocalVolumes { node: NodeId, session: SessionId, report: VolumeReport },
     /// The result of [`crate::Output::AskDriver`].
     DriverAnswered {
         /// The ID from the request.

@@ -10,6 +10,7 @@
 //! - `leader` holds all leader-only state in one value.
 //! - `control` and `admission` handle and validate control API requests.
 //! - [`reconcile`] contains the reconcilers, and [`cron`] parses job schedules.
+//! - `local_volumes` knows which node has the data of each slot.
 //! - [`explain`] diagnoses services that do not converge, and [`dry_run`] predicts the effect of a change.
 //! - `dispatch` sends assignments to workers, and `distribution` tells them where to fetch images.
 
@@ -29,6 +30,7 @@ pub mod explain;
 mod input;
 mod leader;
 pub mod limits;
+mod local_volumes;
 mod output;
 mod raft;
 mod random;

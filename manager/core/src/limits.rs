@@ -2,11 +2,13 @@
 
 mod distribution;
 mod moves;
+mod volumes;
 
 use std::time::Duration;
 
 pub(crate) use distribution::*;
 pub(crate) use moves::*;
+pub(crate) use volumes::*;
 
 /// The maximum size of a Raft message, excluding snapshot data. It must exceed the largest entry (one batch of
 /// maximum-size objects) and stay below the managers' transport limit. A larger entry would never reach a follower.

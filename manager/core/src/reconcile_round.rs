@@ -10,6 +10,7 @@ use shoal_proto::model::{Move, NodeId, Service, ServiceId, ServiceMode, Timestam
 
 use crate::dirty::Dirty;
 use crate::limits::PLAN_STEPS;
+use crate::local_volumes::{changes, reports, upgrade};
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::{
@@ -62,6 +63,7 @@ pub(crate) type ReconcileFn<F> = fn(&mut F, ServiceId, usize) -> Result<bool, <F
 /// Reconciles everything that is dirty, except liveness, which the caller handles first. Work beyond one round's limits
 /// stays dirty.
 pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
+    reconcile_volume_records(target, dirty)?;
     let (mut changed, mut unfinished) = (BTreeSet::new(), BTreeSet::new());
     while let Some(service) = dirty.take_service() {
         changed.insert(service);
@@ -126,6 +128,20 @@ pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSe
             return Ok(());
         }
     }
+}
+
+/// Builds the first volume records when that is due, and compares the records with the nodes' reports.
+fn reconcile_volume_records<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
+    if std::mem::take(&mut dirty.volume_upgrade) && reports::is_upgrade_due(target.tables(), &target.cache().volumes) {
+        let plan = upgrade::decide(target.tables());
+        target.perform(plan)?;
+        dirty.volume_nodes.extend(target.cache().volumes.nodes());
+    }
+    while let Some(node) = dirty.volume_nodes.pop_first() {
+        let plan = reports::decide(target.tables(), &target.cache().volumes, node);
+        target.perform(plan)?;
+    }
+    Ok(())
 }
 
 /// Reconciles the moves one by one, so that each sees the capacity that the others have taken.
@@ -245,7 +261,10 @@ fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> 
 
 fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut BTreeSet<SlotKey>) -> Result<(), F::Stop> {
     while let Some(slot) = slots.pop_first() {
-        let plan = reaper::decide(target.tables(), slot);
+        let mut plan = reaper::decide(target.tables(), slot);
+        if target.tables().has_volume_records() {
+            plan.steps.extend(changes::for_slot(target.tables(), slot));
+        }
         target.perform(plan)?;
         if !target.spend(1) {
             break;

@@ -16,6 +16,8 @@ use shoal_proto::model::{
 
 use crate::leader::new_node;
 use crate::raft::Replay;
+use crate::random::Random;
+use crate::reconcile::{Step, execute};
 use crate::store::{PendingState, StoreSnapshot};
 use crate::{Persist, RestoreError, Restored, SnapshotRecord};
 
@@ -123,7 +125,8 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
             departure: None,
             ..node.status.clone()
         };
-        pending_state.put(Node { status, ..node });
+        // The node may have received volumes since the backup was taken.
+        pending_state.put(Node { status, has_recorded_volumes: false, ..node });
     }
     let mut own = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);
     own.description = restore_node.description.clone();
@@ -139,7 +142,11 @@ fn abandon_moves(pending_state: &mut PendingState) {
     let in_progress = pending_state.tables().moves().filter(|object| !object.phase.is_outcome());
     for object in in_progress.map(|object| Move::clone(object)).collect::<Vec<_>>() {
         let error = "the swarm was recovered during the move; both nodes keep what they have".to_owned();
-        pending_state.put(Move { phase: MovePhase::Abandoned, error, ..object });
+        // The move's ID is random, so the IDs of the volume records that follow from it are too.
+        let bits = object.id.bits();
+        let mut random = Random::new([bits as u64, (bits >> 64) as u64, pending_state.index(), 1]);
+        let object = Box::new(Move { phase: MovePhase::Abandoned, error, ..object });
+        execute(pending_state, &mut random, Step::SetMove { object, with: Vec::new() });
     }
 }
 

@@ -23,6 +23,7 @@ mod slot_status;
 mod snapshot;
 mod tables;
 mod task_snapshot;
+mod volume_records;
 mod volumes;
 
 pub use change::{Change, Difference};

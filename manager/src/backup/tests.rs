@@ -23,6 +23,7 @@ fn snapshot() -> StoreSnapshot {
         subnet_size: 24,
         data_path_port: 4789,
         format_version: Default::default(),
+        has_volume_records: false,
     });
     pending_state.prepare();
     StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new())

@@ -198,6 +198,9 @@ impl Session {
                 Input::Attachments { node, session, requests: parse(&it.requests, "network attachment requests")? }
             }
             WorkerKind::Images(it) => Input::Images { node, session, report: parse(&it.report, "image report")? },
+            WorkerKind::LocalVolumes(it) => {
+                Input::LocalVolumes { node, session, report: parse(&it.report, "volume report")? }
+            }
             WorkerKind::Register(_) => return Err(Status::invalid_argument("Register must be the first frame").into()),
         };
         let needs_reply = matches!(input, Input::Heartbeat { .. } | Input::Renew { .. });

@@ -43,7 +43,7 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
             Some(event(object.kind.as_str(), difference, now, (secret_or_config_info, |_, _| ()), |_, _, _| ()))
         }
         Change::Volume(difference) => Some(event("volume", difference, now, (volume_info, |_, _| ()), |_, _, _| ())),
-        Change::Cluster(_) | Change::Move(_) => None,
+        Change::Cluster(_) | Change::Move(_) | Change::VolumeRecord(_) => None,
     };
     set.changes.iter().filter_map(event).collect()
 }

@@ -32,6 +32,7 @@ pub(crate) fn node() -> Node {
         data_path_address: String::new(),
         ingress_address: None,
         attachments: Default::default(),
+        has_recorded_volumes: false,
     }
 }
 

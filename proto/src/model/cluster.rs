@@ -34,6 +34,9 @@ pub struct Cluster {
         deserialize_with = "FormatVersion::deserialize_required"
     )]
     pub format_version: FormatVersion,
+    /// The volume records have been built from the tasks of earlier format versions, and are kept up to date.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_volume_records: bool,
 }
 
 /// Swarm settings. Zero values in an update request are stored as zero, not replaced by defaults.

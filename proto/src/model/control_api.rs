@@ -12,8 +12,8 @@ use super::{
     Availability, Cluster, ClusterSpec, CronStatus, CsiVolume, Forecast, HostVerification, MoveRequest, MoveView,
     Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, Reachability, Rotation, SecretOrConfig, SecretOrConfigId,
     SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Survival, Task,
-    TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeSpec,
-    WhatIf,
+    TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome,
+    VolumeRecordView, VolumeSpec, WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -117,6 +117,10 @@ pub enum ControlRequest {
     ListMoves,
     /// Also accepts a container's name or `SERVICE.SLOT`, which select its newest move. Reply: `Move`.
     GetMove { reference: Reference },
+    /// Reply: `VolumeRecords`.
+    ListVolumeRecords,
+    /// Drops the records of a local volume on a node, which may have been removed. Reply: `VolumeForgotten`.
+    ForgetVolume { name: String, node: Reference },
 }
 
 /// Selects the spec that an update applies.
@@ -198,6 +202,12 @@ pub enum ControlReply {
     VolumeOperations(Vec<(CsiVolume, VolumeOperation)>),
     Moves(Vec<MoveView>),
     Move(Box<MoveView>),
+    /// Sorted by volume, node and user.
+    VolumeRecords(Vec<VolumeRecordView>),
+    /// The notes say which copy each slot gets instead.
+    VolumeForgotten {
+        notes: Vec<String>,
+    },
 }
 
 /// A node, with the status that only the leader knows.

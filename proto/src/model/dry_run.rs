@@ -30,6 +30,9 @@ pub struct Forecast {
     pub services: Vec<ServiceForecast>,
     /// Swarm-wide notes, such as the effect on the managers' quorum.
     pub notes: Vec<String>,
+    /// The local volumes whose data the change loses or leaves on a drained node, each as `VOLUME of TASK`.
+    #[serde(default)]
+    pub volumes: Vec<String>,
     /// The expected duration, counting only update and restart delays.
     #[serde(rename = "lasts")]
     pub duration: Duration,
@@ -131,7 +134,7 @@ pub struct DomainSurvival {
     /// Number of services omitted from `losses`.
     #[serde(rename = "left_out")]
     pub omitted: u64,
-    /// Volumes that exist only in this domain, so their tasks would restart without their data.
+    /// The local volumes whose data exists only in this domain, each as `VOLUME of TASK`.
     pub volumes: Vec<String>,
     /// Images that are in no registry and exist only in this domain, each as `IMAGE of SERVICE`.
     #[serde(default)]
@@ -156,9 +159,10 @@ pub struct ServiceLoss {
 }
 
 impl DomainSurvival {
-    /// Returns whether the analysis completed and found no permanent loss of tasks, images or quorum.
+    /// Returns whether the analysis completed and found no permanent loss of tasks, data, images or quorum.
     #[must_use]
     pub fn survives(&self) -> bool {
-        self.losses.is_empty() && self.images.is_empty() && !self.loses_quorum && self.is_complete
+        let loses_nothing = self.losses.is_empty() && self.volumes.is_empty() && self.images.is_empty();
+        loses_nothing && !self.loses_quorum && self.is_complete
     }
 }

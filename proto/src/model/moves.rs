@@ -27,7 +27,7 @@ pub struct Move {
     pub source_done: bool,
     /// The target has acted on the outcome, or has left the swarm.
     pub target_done: bool,
-    /// The slot's tasks may run only on `home`. This lasts until the slot's task history leads there too.
+    /// The slot's tasks may run only on `home`. This lasts until a task runs there, or the slot needs none.
     pub holds_slot: bool,
     /// The tasks that were stopped for the move.
     pub stopped: Vec<TaskId>,
@@ -74,6 +74,15 @@ impl MoveSubject {
         match self {
             Self::Container { .. } => None,
             Self::Task { service, slot, .. } => Some((*service, *slot)),
+        }
+    }
+
+    /// Returns the names of a slot's volumes. The managers do not know those of a standalone container.
+    #[must_use]
+    pub fn volumes(&self) -> &[String] {
+        match self {
+            Self::Container { .. } => &[],
+            Self::Task { volumes, .. } => volumes,
         }
     }
 }

@@ -35,6 +35,9 @@ pub struct Node {
     #[serde(default)]
     #[serde(rename = "guests")]
     pub attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
+    /// The volumes that the node had when it joined or was upgraded have been given records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_recorded_volumes: bool,
 }
 
 impl Node {

@@ -7,7 +7,7 @@ use std::path::Path;
 use shoal_fs::{Durability, write_atomic};
 
 /// Covers the records, the handover file, and the messages to a created container that waits for its start.
-pub(super) const VERSION: u32 = 5;
+pub(super) const VERSION: u32 = 6;
 const FILE: &str = "format-version";
 
 /// Fails, naming the version file, unless this program can read the directory.

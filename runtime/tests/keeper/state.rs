@@ -21,7 +21,7 @@ fn keeper_rejects_newer_or_invalid_state() {
     let directory = tempfile::tempdir().unwrap();
     let (version, stray) = (directory.path().join("format-version"), directory.path().join("c.stdout"));
     fs::write(&stray, "").unwrap();
-    for (content, expected) in [("6\n", "the state has format version 6"), ("x", "invalid format version")] {
+    for (content, expected) in [("99\n", "the state has format version 99"), ("x", "invalid format version")] {
         fs::write(&version, content).unwrap();
         let options = KeeperOptions::in_directory(env!("CARGO_BIN_EXE_shoal-runtime"), directory.path());
         let error = Keeper::launch(options).unwrap_err().to_string();

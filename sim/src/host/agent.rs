@@ -56,6 +56,8 @@ pub(crate) struct LiveSession {
     /// For each heartbeat in flight, the last report sent before it. The heartbeat's response acknowledges that report.
     pub(crate) heartbeats: VecDeque<Option<u64>>,
     pub(crate) last_report: Option<u64>,
+    /// The volumes that were last reported.
+    pub(crate) volumes: Option<shoal_proto::model::VolumeReport>,
 }
 
 impl AgentProcess {

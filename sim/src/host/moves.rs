@@ -1,29 +1,73 @@
-//! The state of moves on a simulated host. The data of a container or of a slot's volumes is one number, its version,
-//! and is named after the subject of its moves.
+//! The local volumes and the state of moves on a simulated host. The data of a standalone container is one volume, named
+//! after the subject of its moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_proto::model::{MoveId, MoveSubject};
+use shoal_proto::model::{MountKind, MoveId, MoveSubject, Task, TaskId};
 use shoal_worker_core::MoveRecord;
 
 use crate::network::HostId;
 
+/// The content of a volume: for each slot, the number of its last write.
+pub(crate) type Content = BTreeMap<u64, u64>;
+
+/// Volumes by name.
+pub(crate) type Copies = BTreeMap<String, Content>;
+
 /// What is on the host's disk. All of it survives a power loss.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HostData {
-    /// The version of each visible copy.
-    pub(crate) copies: BTreeMap<String, u64>,
+    /// The visible volumes.
+    pub(crate) copies: Copies,
+    /// The volumes of each task's container.
+    pub(crate) mounts: BTreeMap<TaskId, Vec<VolumeMount>>,
     /// The standalone containers that run. They restart with their host.
     pub(crate) standalone: BTreeSet<String>,
     pub(crate) records: BTreeMap<MoveId, StoredMove>,
+}
+
+/// A container's use of a volume.
+#[derive(Debug, Clone)]
+#[cfg_attr(not(test), expect(dead_code, reason = "only tests write to volumes"))]
+pub(crate) struct VolumeMount {
+    pub(crate) slot: u64,
+    pub(crate) name: String,
+    pub(crate) is_writable: bool,
+}
+
+impl HostData {
+    /// Creates the volumes of a task whose templates are expanded, unless they exist.
+    pub(crate) fn create_volumes(&mut self, task: &Task) {
+        let mut mounts = Vec::new();
+        for mount in &task.spec.container.mounts {
+            if let MountKind::Volume { source, .. } = &mount.kind
+                && !source.is_empty()
+            {
+                self.copies.entry(source.clone()).or_default();
+                mounts.push(VolumeMount { slot: task.slot, name: source.clone(), is_writable: !mount.read_only });
+            }
+        }
+        if !mounts.is_empty() {
+            self.mounts.insert(task.id, mounts);
+        }
+    }
+
+    /// Returns the volumes that a move transfers, or `None` if one is missing.
+    pub(crate) fn copies_of(&self, subject: &MoveSubject) -> Option<Copies> {
+        volume_names(subject).into_iter().map(|name| Some((name.clone(), self.copies.get(&name)?.clone()))).collect()
+    }
+}
+
+pub(crate) fn volume_names(subject: &MoveSubject) -> Vec<String> {
+    if subject.slot().is_some() { subject.volumes().to_vec() } else { vec![subject.to_string()] }
 }
 
 /// A move's durable record.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredMove {
     pub(crate) record: MoveRecord,
-    /// The version in the target's staging.
-    pub(crate) staged: u64,
+    /// What is in the target's staging.
+    pub(crate) staged: Copies,
 }
 
 /// The transfers that a worker process takes part in.
@@ -35,6 +79,6 @@ pub(crate) struct Transfer {
     pub(crate) subject: MoveSubject,
     /// On the target: the source, until the transfer is cancelled.
     pub(crate) source: Option<HostId>,
-    /// On the source: the version that the final pass has read.
-    pub(crate) final_version: Option<u64>,
+    /// On the source: what the final pass has read.
+    pub(crate) final_pass: Option<Copies>,
 }

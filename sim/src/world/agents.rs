@@ -89,6 +89,7 @@ impl<S: Scenario> World<S> {
             match action {
                 Action::Report { sequence, reports } => {
                     self.check_running_tasks_healthy(host, &reports);
+                    self.report_volumes(host);
                     let session = self.hosts[host.0].agent.as_mut().and_then(|agent| agent.session.as_mut());
                     if let Some(live) = session {
                         live.last_report = Some(sequence);
@@ -256,7 +257,9 @@ impl<S: Scenario> World<S> {
                     last_received: now,
                     heartbeats: Default::default(),
                     last_report: None,
+                    volumes: None,
                 });
+                self.report_volumes(host);
                 self.fault_rates.stats.sessions += 1;
                 self.feed_agent(host, Input::SessionUp);
                 self.feed_agent(host, Input::LeaderVersion(FormatVersion::CURRENT));
@@ -282,6 +285,7 @@ impl<S: Scenario> World<S> {
         let Some(live) = agent.session.as_mut().filter(|live| live.id == session) else { return };
         live.heartbeats.push_back(live.last_report);
         self.send_up(session, Up::Heartbeat);
+        self.report_volumes(host);
         self.probe_peers(host);
         S::on_agent_heartbeat(self, host);
         self.schedule_daemon_event(HEARTBEAT, host, DaemonEvent::Heartbeat { session });

@@ -241,6 +241,7 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
             let endpoint = *namespace == NetworkNamespace::Endpoint;
             let created = kernel.create_container(id, image, endpoint);
             if let Some(container) = kernel.containers.get_mut(&id) {
+                kernel.data.create_volumes(task);
                 container.service = Some(task.service);
                 container.has_health_check =
                     task.spec.container.health_check.as_ref().is_some_and(|check| check.test.len() > 1);

@@ -1,10 +1,12 @@
-//! Simulates the steps of moves. They check nothing that the cores must guarantee, so a wrong decision loses data.
+//! Simulates the steps of moves, and the reports of volumes. The steps check nothing that the cores must guarantee, so a
+//! wrong decision loses data.
 
-use shoal_proto::model::{MoveAssignment, MoveId, MoveReports, MoveSubject};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{MoveAssignment, MoveId, MoveReports, MoveSubject, VolumeReport, VolumeStorage};
 use shoal_worker_core::{Action, Input, MoveInput, MoveRecord, MoveStage, MoveStep};
 
 use super::World;
-use crate::host::moves::{StoredMove, Transfer};
+use crate::host::moves::{Copies, StoredMove, Transfer, volume_names};
 use crate::network::HostId;
 use crate::scenario::Scenario;
 use crate::stream::Up;
@@ -18,15 +20,33 @@ impl<S: Scenario> World<S> {
     }
 
     pub(super) fn report_moves(&mut self, host: HostId, reports: MoveReports) {
+        self.report_volumes(host);
         if let Some(id) = self.session_of(host) {
             self.send_up(id, Up::Moves(reports));
+        }
+    }
+
+    /// Sends the list of the host's volumes if it has changed in this session.
+    pub(crate) fn report_volumes(&mut self, host: HostId) {
+        let host = &mut self.hosts[host.0];
+        let session = host.agent.as_mut().and_then(|agent| agent.session.as_mut());
+        let Some(session) = session else { return };
+        if !S::REPORTS_VOLUMES || host.description.format_version < FormatVersion::V6 {
+            return;
+        }
+        let volumes = host.kernel.data.copies.keys().map(|name| (name.clone(), VolumeStorage::DataRoot)).collect();
+        let report = VolumeReport { volumes, is_partial: false };
+        if session.volumes.as_ref() != Some(&report) {
+            session.volumes = Some(report.clone());
+            let id = session.id;
+            self.send_up(id, Up::LocalVolumes(report));
         }
     }
 
     /// Returns whether the action is a target's wait for a final pass that its source has yet to send.
     pub(super) fn move_step_waits(&self, host: HostId, action: &Action) -> bool {
         let Action::Move { id, step: MoveStep::ReceiveFinal } = action else { return false };
-        self.source_end(host, *id).is_some_and(|transfer| transfer.final_version.is_none())
+        self.source_end(host, *id).is_some_and(|transfer| transfer.final_pass.is_none())
     }
 
     pub(super) fn apply_move_step(&mut self, host: HostId, id: MoveId, step: &MoveStep) -> Option<Input> {
@@ -51,13 +71,13 @@ impl<S: Scenario> World<S> {
 
     fn open_transfer(&mut self, host: HostId, assignment: &MoveAssignment, source: Option<HostId>) {
         if let Some(agent) = &mut self.hosts[host.0].agent {
-            let transfer = Transfer { subject: assignment.subject.clone(), source, final_version: None };
+            let transfer = Transfer { subject: assignment.subject.clone(), source, final_pass: None };
             agent.transfers.insert(assignment.id, transfer);
         }
     }
 
     fn offer(&mut self, host: HostId, assignment: &MoveAssignment) -> Result<(), &'static str> {
-        if !self.hosts[host.0].kernel.data.copies.contains_key(&assignment.subject.to_string()) {
+        if self.hosts[host.0].kernel.data.copies_of(&assignment.subject).is_none() {
             return Err("no such container or volume");
         }
         self.open_transfer(host, assignment, None);
@@ -69,7 +89,7 @@ impl<S: Scenario> World<S> {
         self.open_transfer(host, assignment, source);
         self.source_end(host, assignment.id).ok_or(DISCONNECTED)?;
         let kernel = &mut self.hosts[host.0].kernel;
-        if kernel.data.copies.contains_key(&assignment.subject.to_string()) {
+        if volume_names(&assignment.subject).iter().any(|name| kernel.data.copies.contains_key(name)) {
             return Err("the name is in use");
         }
         kernel.images.extend(assignment.task.iter().map(|it| it.task.spec.container.image.clone()));
@@ -78,9 +98,9 @@ impl<S: Scenario> World<S> {
     }
 
     fn receive_final(&mut self, host: HostId, id: MoveId) -> Result<(), &'static str> {
-        let version = self.source_end(host, id).and_then(|transfer| transfer.final_version).ok_or(DISCONNECTED)?;
+        let copies = self.source_end(host, id).and_then(|transfer| transfer.final_pass.clone()).ok_or(DISCONNECTED)?;
         let stored = self.hosts[host.0].kernel.data.records.get_mut(&id).ok_or("there is no staging")?;
-        (stored.record.stage, stored.staged) = (MoveStage::Verified, version);
+        (stored.record.stage, stored.staged) = (MoveStage::Verified, copies);
         Ok(())
     }
 
@@ -93,7 +113,7 @@ impl<S: Scenario> World<S> {
                 data.records.insert(id, stored(id, &transfer.subject, MoveStage::Fenced));
                 data.standalone.remove(&name);
             }
-            MoveStep::SendFinal => transfer.final_version = data.copies.get(&name).copied(),
+            MoveStep::SendFinal => transfer.final_pass = data.copies_of(&transfer.subject),
             _ => transfer.source = None,
         }
         Ok(())
@@ -111,12 +131,15 @@ impl<S: Scenario> World<S> {
         match step {
             MoveStep::Publish if stored.record.stage != MoveStage::Published => {
                 stored.record.stage = MoveStage::Published;
-                data.copies.insert(name, stored.staged);
+                data.copies.extend(stored.staged.clone());
             }
             MoveStep::Start | MoveStep::Release { restart: true } if is_standalone => {
                 data.standalone.insert(name);
             }
-            MoveStep::DropOld => drop(data.copies.remove(&name)),
+            MoveStep::DropOld => {
+                let names = volume_names(&stored.record.subject);
+                data.copies.retain(|name, _| !names.contains(name));
+            }
             _ => {}
         }
         if !matches!(step, MoveStep::Publish | MoveStep::Start) {
@@ -126,7 +149,7 @@ impl<S: Scenario> World<S> {
 }
 
 fn stored(id: MoveId, subject: &MoveSubject, stage: MoveStage) -> StoredMove {
-    StoredMove { record: MoveRecord { id, subject: subject.clone(), stage }, staged: 0 }
+    StoredMove { record: MoveRecord { id, subject: subject.clone(), stage }, staged: Copies::new() }
 }
 
 /// Returns the input that answers a step, if it gets one.

@@ -138,6 +138,7 @@ impl<S: Scenario> World<S> {
             Up::Attachments(attachments) => Input::Attachments { node, session, requests: attachments },
             Up::Images(report) => Input::Images { node, session, report },
             Up::Moves(reports) => Input::MoveReports { node, session, reports },
+            Up::LocalVolumes(report) => Input::LocalVolumes { node, session, report },
             Up::Applied(revision) => Input::Applied { node, session, revision },
             Up::Closed => {
                 self.close_manager_end(session);
@@ -286,6 +287,7 @@ fn describe_up(frame: &Up) -> String {
         Up::Verified(verification) => format!("verified {}", verification.number),
         Up::Attachments(attachments) => format!("{} attachments", attachments.len()),
         Up::Images(report) => format!("{report:?}"),
+        Up::LocalVolumes(report) => format!("{} volumes", report.volumes.len()),
         Up::Moves(reports) => format!("{} moves", reports.len()),
         Up::Applied(revision) => format!("applied {}", revision.0),
         Up::Closed => "closed".to_owned(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use shoal_network::RequestedAttachments;
 use shoal_network::TunnelKeys;
 use shoal_proto::grpc::Departure;
-use shoal_proto::model::{AssignmentDiff, AssignmentSet, NodeDescription, Revision, Timestamp};
+use shoal_proto::model::{AssignmentDiff, AssignmentSet, NodeDescription, Revision, Timestamp, VolumeReport};
 use shoal_worker_core::{Action, CoreConfig, Input, MoveInput, PersistedState, PullId, WorkerCore, WriteQueue};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -34,6 +34,7 @@ pub(crate) struct Driver {
     description: NodeDescription,
     hostname: watch::Receiver<String>,
     peer_address: watch::Receiver<Option<String>>,
+    local_volumes: watch::Receiver<VolumeReport>,
     image_changes: watch::Receiver<()>,
     announcer: Announcer,
     tunnel_keys: TunnelKeys,
@@ -71,6 +72,7 @@ pub(crate) struct DriverParts {
     pub(crate) hostname: watch::Receiver<String>,
     /// Where other nodes reach this one.
     pub(crate) peer_address: watch::Receiver<Option<String>>,
+    pub(crate) local_volumes: watch::Receiver<VolumeReport>,
     pub(crate) announcer: Announcer,
     /// This node's public WireGuard keys.
     pub(crate) tunnel_keys: TunnelKeys,
@@ -125,6 +127,7 @@ impl Driver {
             description: parts.description,
             hostname: parts.hostname,
             peer_address: parts.peer_address,
+            local_volumes: parts.local_volumes,
             announcer: parts.announcer,
             tunnel_keys: parts.tunnel_keys,
             logs: parts.logs,
@@ -241,6 +244,7 @@ impl Driver {
                     announcer: self.announcer.clone(),
                     tunnel_keys: self.tunnel_keys.clone(),
                     volumes: self.runner.volumes.clone(),
+                    local_volumes: self.local_volumes.clone(),
                     data_path_address: session.data_path_address,
                     connect: session.connect,
                     outgoing: Arc::clone(&self.outgoing),

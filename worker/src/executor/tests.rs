@@ -68,6 +68,7 @@ impl Host {
             description: Default::default(),
             hostname: hostname.subscribe(),
             peer_address: watch::channel(None).1,
+            local_volumes: watch::channel(Default::default()).1,
             announcer: announcer.clone(),
             tunnel_keys: Default::default(),
             logs: Arc::new(crate::testing::NoLogs),

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use shoal_network::TunnelKeys;
-use shoal_proto::model::{AssignmentDiff, LogRequest, NodeDescription};
+use shoal_proto::model::{AssignmentDiff, LogRequest, NodeDescription, VolumeReport};
 use shoal_worker_core::Input;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -38,6 +38,7 @@ pub(crate) struct SessionParts {
     /// This node's WireGuard keys, sent with the description.
     pub(crate) tunnel_keys: TunnelKeys,
     pub(crate) volumes: ClusterVolumes,
+    pub(crate) local_volumes: watch::Receiver<VolumeReport>,
     /// The address at which this node receives overlay traffic.
     pub(crate) data_path_address: IpAddr,
     pub(crate) connect: Arc<dyn Connect>,

@@ -10,10 +10,12 @@ use shoal_proto::grpc::dispatcher_client::DispatcherClient;
 use shoal_proto::grpc::manager_frame::Kind as FromManager;
 use shoal_proto::grpc::worker_frame::Kind as ToManager;
 use shoal_proto::grpc::{
-    Applied, Attachments, Cluster, Heartbeat, Images, ManagerFrame, MoveStatuses, PathFaults, Pressure, Register,
-    TaskStatuses, Verified, VolumesReleased, WorkerFrame,
+    Applied, Attachments, Cluster, Heartbeat, Images, LocalVolumes, ManagerFrame, MoveStatuses, PathFaults, Pressure,
+    Register, TaskStatuses, Verified, VolumesReleased, WorkerFrame,
 };
-use shoal_proto::model::{self, AssignmentDiff, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey};
+use shoal_proto::model::{
+    self, AssignmentDiff, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey, VolumeReport,
+};
 use shoal_worker_core::Input;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -106,6 +108,8 @@ pub(super) struct Stream {
     /// Signals when the plugins change after registration.
     plugins: watch::Receiver<NodePlugins>,
     pressure: PressureGauge,
+    /// Marked as changed until this session has sent the current value.
+    local_volumes: watch::Receiver<VolumeReport>,
 }
 
 impl Stream {
@@ -158,7 +162,9 @@ impl Stream {
             routes,
             plugins,
             pressure: PressureGauge::default(),
+            local_volumes: parts.local_volumes.clone(),
         };
+        stream.local_volumes.mark_changed();
         match stream.next().await? {
             FromManager::Welcome(welcome) => {
                 parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
@@ -181,6 +187,8 @@ impl Stream {
         released.mark_changed();
         let (mut hostname, mut announcements) = (self.hostname.clone(), self.announcer.subscribe());
         let (mut peer_address, registered_address) = (parts.peer_address.clone(), self.peer_address.clone());
+        let mut local_volumes = self.local_volumes.clone();
+        local_volumes.mark_changed();
         loop {
             let deadline = last_received + self.period * HEARTBEATS_MISSED;
             let outcome = tokio::select! {
@@ -214,6 +222,7 @@ impl Stream {
                     let announcement = *announcements.borrow_and_update();
                     self.announce(announcement, parts).await
                 }
+                Ok(()) = local_volumes.changed() => self.send_local_volumes().await,
                 Ok(()) = released.changed() => {
                     let volumes = released.borrow_and_update().clone();
                     self.send_released(&volumes).await
@@ -302,10 +311,22 @@ impl Stream {
         send(&self.frames, ToManager::VolumesReleased(VolumesReleased { volumes })).await
     }
 
+    /// Sends the list of local volumes if it has changed.
+    async fn send_local_volumes(&mut self) -> Result<(), SessionEnd> {
+        // An older leader would end the session.
+        if self.leader_version < FormatVersion::V6 || !self.local_volumes.has_changed().unwrap_or(false) {
+            return Ok(());
+        }
+        let report = codec::encode(&*self.local_volumes.borrow_and_update())?.into();
+        send(&self.frames, ToManager::LocalVolumes(LocalVolumes { report })).await
+    }
+
     async fn send_pending(&mut self, pending: PendingReports) -> Result<(), SessionEnd> {
         if pending.resync {
             return Err(SessionEnd::Resync);
         }
+        // The leader drops the record of a volume that is not listed once its task has ended, so this goes first.
+        self.send_local_volumes().await?;
         if let Some(lease) = pending.renewal {
             self.send_heartbeat(lease).await?;
         }

@@ -13,8 +13,9 @@ use shoal_fs::disk::directory_size;
 use shoal_fs::state_file::{self, Durability};
 use shoal_fs::{descriptor_path, remove_tree, sync_directory};
 use shoal_plugin::Plugins;
-use shoal_proto::model::{Labels, Timestamp};
+use shoal_proto::model::{Labels, Timestamp, VolumeReport};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use super::mounts::MountUsers;
 use super::moves::VolumeLocks;
@@ -37,6 +38,7 @@ pub(super) struct Shared {
     pub(super) locks: VolumeLocks,
     pub(super) mount_users: MountUsers,
     listener: OnceLock<Listener>,
+    pub(super) report: watch::Sender<VolumeReport>,
     pub(super) plugins: Plugins,
     pub(super) records: PluginRecords,
     pub(super) plugin_mounts: PluginMounts,
@@ -125,11 +127,13 @@ impl Volumes {
                 plugins,
                 plugin_mounts: PluginMounts::default(),
                 runtime: Handle::try_current().ok(),
+                report: watch::Sender::default(),
                 mount_users,
                 listener,
             }),
         };
         volumes.finish_removals()?;
+        volumes.load_report(&volumes.names()?);
         volumes.unreadable().iter().for_each(|message| tracing::error!("{message}"));
         Ok(volumes)
     }
@@ -141,6 +145,11 @@ impl Volumes {
     }
 
     pub(super) fn notify(&self, name: &str, action: &str) {
+        if action == "create" {
+            self.report_present(name);
+        } else {
+            self.report_absent(name);
+        }
         if let Some(Listener(listener)) = self.shared.listener.get() {
             let driver = self.shared.records.get(name).ok().flatten().map(|volume| volume.driver);
             listener(name, driver.as_deref().unwrap_or("local"), action);

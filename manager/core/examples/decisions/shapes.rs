@@ -163,6 +163,7 @@ fn cluster() -> Cluster {
         subnet_size: 24,
         data_path_port: 4789,
         format_version: Default::default(),
+        has_volume_records: false,
         unlock_key: None,
     }
 }
@@ -193,6 +194,7 @@ fn node(number: u64) -> Node {
         data_path_address: String::new(),
         ingress_address: None,
         attachments: BTreeMap::default(),
+        has_recorded_volumes: false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Validation of the cluster settings.
 
-use shoal_proto::model::{ClusterSpec, ControlError, LogConfig};
+use shoal_proto::model::{ClusterSpec, ControlError, LogConfig, WaitForVolumes};
 
 use super::Problems;
 use super::control_characters::check_default_log_tag;
@@ -25,6 +25,9 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
         )
     });
     if let Err(problem) = parse_grace_period(&spec.labels) {
+        problems.add(problem);
+    }
+    if let Err(problem) = WaitForVolumes::from_labels(&spec.labels) {
         problems.add(problem);
     }
     if let Some(Err(errors)) = spec.log_driver.as_ref().map(LogConfig::parse) {

@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, Move, MovePhase, MoveSubject, Node, NodeId, NodeState, Service, ServiceId,
-    ServiceMode, Task,
+    ControlError, ControlErrorKind, Move, MovePhase, MoveSubject, Node, NodeId, NodeState, Service, ServiceMode, Task,
+    VolumeRecord,
 };
 
 use super::{Problems, truncate_middle};
 use crate::limits::{MOVED_NAME_LENGTH, MOVES_MAX};
+use crate::local_volumes::mounts::may_leave_data;
+use crate::local_volumes::records;
 use crate::reconcile::constraint::display_name;
-use crate::reconcile::moves::{check_target, next_task, volumes_to_move};
+use crate::reconcile::moves::{check_target, next_task, volumes_to_move, waits_for_data};
 use crate::reconcile::predicates::{is_live, node_name};
-use crate::reconcile::scheduler::{MoveTargets, data_node, may_leave_data};
+use crate::reconcile::scheduler::MoveTargets;
 use crate::store::{Slot, Tables};
 
 /// A move that has passed admission.
@@ -58,7 +60,8 @@ pub(crate) fn admit_task_move(
         return Err(refusal(format_args!("service {}", service.spec.name), reason));
     }
     let refuse = |reason: String| refusal(format_args!("task {}.{slot}", service.spec.name), &reason);
-    let (next, source) = locate(tables, (service.id, slot)).map_err(refuse)?;
+    let next = next_task(tables, service.id, &service.spec.name, slot);
+    let source = locate(tables, &next, target.id).map_err(refuse)?;
     let volumes = volumes_to_move(tables, &next, source).map_err(refuse)?;
     let subject = task_subject(&next, volumes.clone());
     check_nodes(tables, &subject, source, target).map_err(refuse)?;
@@ -67,46 +70,77 @@ pub(crate) fn admit_task_move(
     Ok(AdmittedMove { subject, source: source.id, target: target.id })
 }
 
-/// Chooses a move for each replicated slot whose data is on the node and is not already leaving it. A slot that cannot
-/// move fails the whole request, unless its service allows a start without the data.
+/// Chooses a move for each replicated slot whose data is on the node and is not already leaving it, whether or not the
+/// slot has a task. A slot that cannot move fails the whole request, unless its service allows a start without the data.
 pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<AdmittedMove>, ControlError> {
-    let slots: BTreeSet<(ServiceId, u64)> =
-        tables.node_tasks(source.id).map(|task| (task.service, task.slot)).collect();
-    let (mut targets, mut admitted) = (MoveTargets::new(tables), Vec::new());
-    for slot in slots {
-        let service = tables.service(slot.0).filter(|it| matches!(it.spec.mode, ServiceMode::Replicated { .. }));
-        let (Some(service), Ok((next, home))) = (service, locate(tables, slot)) else { continue };
-        let is_leaving = tables.move_holding(&next).is_some_and(|object| object.phase < MovePhase::Committed);
-        if home.id != source.id || is_leaving {
+    let mut targets = MoveTargets::new(tables);
+    let mut admitted: Vec<AdmittedMove> = Vec::new();
+    let mut leaving: BTreeSet<String> = BTreeSet::new();
+    let mut data = records::on_node(tables, source.id);
+    data.retain(|record| record.is_current && record.is_written);
+    // A copy that a service shares with a removed one moves for the former.
+    data.sort_by_cached_key(|record| !records::is_in_use(tables, record));
+    for record in data {
+        let Some(user) = record.user.as_ref().filter(|user| user.slot > 0) else { continue };
+        let service = tables.service_named(&user.service_name);
+        let next = next_task(tables, service.map_or(user.service, |it| it.id), &user.service_name, user.slot);
+        let is_replicated = service.is_none_or(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
+        let is_admitted = admitted.iter().any(|other| other.subject.slot() == Some((next.service, next.slot)));
+        if !is_replicated || is_admitted || leaving.contains(&record.name) || is_leaving(tables, &record) {
             continue;
         }
-        let chosen = volumes_to_move(tables, &next, source).and_then(|volumes| {
+        let chosen = check_has_task(tables, &next).and_then(|()| volumes_to_move(tables, &next, source));
+        let chosen = chosen.and_then(|volumes| {
             let subject = task_subject(&next, volumes.clone());
             let check = |target: &Node| {
                 check_nodes(tables, &subject, source, target)?;
                 check_target(tables, &next, &volumes, target)
             };
             let target = targets.choose(&next, source.id, check)?;
+            leaving.extend(volumes);
             Ok(AdmittedMove { subject, source: source.id, target })
         });
+        // Nothing waits for a volume that no service mounts, and a task that does not wait for a directory of the host
+        // takes the one on its new node.
+        let is_optional = !records::is_in_use(tables, &record)
+            || service.is_some_and(|service| may_leave_data(service))
+            || (record.device.is_some() && !waits_for_data(tables, &next));
         match chosen {
             Ok(chosen) => admitted.push(chosen),
-            Err(_) if may_leave_data(service) => {}
-            Err(reason) => return Err(refusal(format_args!("task {}.{}", service.spec.name, slot.1), &reason)),
+            Err(_) if is_optional => {}
+            Err(reason) => return Err(refusal(format_args!("task {}.{}", user.service_name, user.slot), &reason)),
         }
     }
     check_count(tables, admitted.len())?;
     Ok(admitted)
 }
 
-/// Returns the slot's next task and the node that has its data.
-fn locate(tables: &Tables, slot: (ServiceId, u64)) -> Result<(Task, &Arc<Node>), String> {
-    let has_task = tables.slot_tasks((slot.0, Slot::Number(slot.1))).iter().any(|task| is_live(task));
-    let next = next_task(tables, slot).filter(|_| has_task).ok_or("it was removed or has ended")?;
-    let source = data_node(tables, &next).and_then(|node| tables.node(node)).ok_or(
+/// Returns whether a move that has not been committed yet takes the volume off its node.
+fn is_leaving(tables: &Tables, record: &VolumeRecord) -> bool {
+    let mut moves = tables.moves().filter(|object| object.source == record.node && object.phase < MovePhase::Committed);
+    moves.any(|object| object.subject.volumes().contains(&record.name))
+}
+
+/// Without volume records, only a task on the target shows that the data is there.
+fn check_has_task(tables: &Tables, next: &Task) -> Result<(), String> {
+    let has_task = tables.slot_tasks((next.service, Slot::of(next))).iter().any(|task| is_live(task));
+    if has_task || tables.has_volume_records() {
+        return Ok(());
+    }
+    Err("it has no task: scale the service up, or upgrade all managers".to_owned())
+}
+
+/// Returns the node that has the slot's data. If several have a part of it, prefers one other than the target.
+fn locate<'a>(tables: &'a Tables, next: &Task, target: NodeId) -> Result<&'a Arc<Node>, String> {
+    check_has_task(tables, next)?;
+    let mut copies = records::needed_by(tables, next);
+    if copies.is_empty() {
+        copies = records::slot_data(tables, next);
+    }
+    let copy = copies.iter().min_by_key(|copy| (copy.node == target, tables.node(copy.node).is_none())).ok_or(
         "it has not written to a named local volume on any node; use a constraint or a drain to place it elsewhere",
     )?;
-    Ok((next, source))
+    tables.node(copy.node).ok_or_else(|| format!("its volume {} is on the removed node {}", copy.name, copy.hostname))
 }
 
 fn task_subject(next: &Task, volumes: Vec<String>) -> MoveSubject {

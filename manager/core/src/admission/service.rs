@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{
     AT_MOST_ONE, ControlError, ControlErrorKind, EndpointOptions, NetworkDriver, PublishMode, Service, ServiceId,
-    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, WaitForVolumes,
 };
 use shoal_syntax::host_access::{DEVICES, PRIVILEGED, SHM_SIZE};
 
@@ -18,7 +18,7 @@ use super::task::check_task;
 use super::templates::check_templates;
 use crate::cron::{SCHEDULE, Schedule};
 use crate::limits::{OVERLAYS_MAX, REPLICAS_MAX};
-use crate::reconcile::scheduler::{REBALANCE, WAIT_FOR_VOLUMES};
+use crate::reconcile::scheduler::REBALANCE;
 use crate::reconcile::unreachable::{RESCHEDULE_AFTER, reschedule_delay};
 use crate::store::Tables;
 
@@ -35,7 +35,7 @@ pub(crate) fn check_service(
     check_mode(&spec.mode, &mut problems);
     check_schedule(spec, &mut problems);
     check_at_most_one(spec, &mut problems);
-    check_boolean_labels(spec, &mut problems);
+    check_placement_labels(spec, &mut problems);
     check_misplaced_labels(spec, existing, &mut problems);
     check_reschedule_after(spec, &mut problems);
     watch_interval(spec).err().into_iter().for_each(|problem| problems.add(problem));
@@ -108,11 +108,12 @@ fn check_schedule(spec: &ServiceSpec, problems: &mut Problems) {
     }
 }
 
-fn check_boolean_labels(spec: &ServiceSpec, problems: &mut Problems) {
-    for label in [REBALANCE, WAIT_FOR_VOLUMES] {
-        if let Some(value) = spec.labels.get(label) {
-            problems.add_if(!is_boolean(value), || invalid_boolean_message(label, value));
-        }
+fn check_placement_labels(spec: &ServiceSpec, problems: &mut Problems) {
+    if let Some(value) = spec.labels.get(REBALANCE) {
+        problems.add_if(!is_boolean(value), || invalid_boolean_message(REBALANCE, value));
+    }
+    if let Err(problem) = WaitForVolumes::from_labels(&spec.labels) {
+        problems.add(problem);
     }
 }
 

@@ -14,6 +14,7 @@ use crate::admission::{AdmittedMove, admit_container_move, admit_drain_moves, ad
 use crate::random::Random;
 use crate::reconcile::moves::ReportedMoves;
 use crate::reconcile::predicates::{exited_on_its_own, is_live, node_name};
+use crate::reconcile::{Step, execute};
 use crate::store::{PendingState, Slot, Tables};
 
 pub(super) fn create(
@@ -56,6 +57,7 @@ pub(super) fn drain(
 
 pub(super) fn cancel(
     pending_state: &mut PendingState,
+    random: &mut Random,
     reference: &str,
     force: bool,
 ) -> Result<ControlReply, ControlError> {
@@ -84,7 +86,7 @@ pub(super) fn cancel(
         MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned => return refuse("it has ended".to_owned()),
     }
     let view = view(tables, &ReportedMoves::default(), &object);
-    pending_state.put(object);
+    execute(pending_state, random, Step::SetMove { object: Box::new(object), with: Vec::new() });
     Ok(ControlReply::Move(Box::new(view)))
 }
 
@@ -122,6 +124,7 @@ fn start_obstacle(tables: &Tables, object: &Move) -> Option<String> {
         return Some(format!("task {} failed: {reason}", task.id));
     }
     match tasks.iter().rfind(|task| is_live(task)) {
+        None if tables.has_volume_records() => None,
         None => Some("the slot has no task: scale the service up again".to_owned()),
         Some(task) if task.status.state == TaskState::Pending => Some(task.status.error.clone()),
         Some(_) => None,
@@ -133,6 +136,13 @@ fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service
     let service = match find_service(tables, reference) {
         Ok(service) => service,
         Err(unknown) => {
+            // A slot that was scaled away has no task to find.
+            let (name, slot) = reference.rsplit_once('.').unwrap_or_default();
+            if let (Some(service), Ok(slot)) = (tables.service_named(name), slot.parse())
+                && tables.slot_volume_records(name, slot).next().is_some()
+            {
+                return Ok((service, slot));
+            }
             let task = find_task_in_slot(tables, reference);
             let task = task.map_err(|error| if reference.contains('.') { error } else { unknown })?;
             return Ok((find_service(tables, &task.service.to_string())?, task.slot));

@@ -11,6 +11,7 @@ use shoal_proto::model::{
 use super::lookup::find_move;
 use super::{
     find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot, moves, secrets,
+    volume_records,
 };
 use crate::admission::check_service;
 use crate::cron::schedule_status;
@@ -39,6 +40,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::GetNetwork { .. }
         | Request::ListVolumes
         | Request::ListVolumeOperations
+        | Request::ListVolumeRecords
         | Request::ListMoves
         | Request::GetMove { .. }
         | Request::ListSecretsOrConfigs { .. }
@@ -59,6 +61,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::UpdateVolume { .. }
         | Request::RemoveVolume { .. }
         | Request::ReportVolume { .. }
+        | Request::ForgetVolume { .. }
         | Request::CreateMove { .. }
         | Request::DrainWithVolumes { .. }
         | Request::CancelMove { .. }
@@ -130,6 +133,7 @@ impl Reader<'_> {
             ControlRequest::ListVolumeOperations => {
                 ControlReply::VolumeOperations(volumes::controller_operations(tables))
             }
+            ControlRequest::ListVolumeRecords => ControlReply::VolumeRecords(volume_records::list(tables)),
             ControlRequest::ListMoves => ControlReply::Moves(moves::list(tables, self.moves)),
             ControlRequest::GetMove { reference } => {
                 ControlReply::Move(Box::new(moves::view(tables, self.moves, find_move(tables, reference)?)))

@@ -9,13 +9,14 @@ use shoal_proto::model::{
 };
 
 use super::objects::{check_version, unused_id};
-use super::{conflict_diff, find_network, find_node, find_service, moves, secrets, volumes};
+use super::{conflict_diff, find_network, find_node, find_service, moves, secrets, volume_records, volumes};
 use crate::ObjectKey;
 use crate::admission::{
     admit_network, check_at_most_one_tasks, check_cluster, check_network_removal, check_node_removal,
     check_node_update, check_service, check_service_change,
 };
 use crate::cron::SCHEDULE;
+use crate::local_volumes::advice;
 use crate::random::Random;
 use crate::reconcile::allocator::port_allocation_error;
 use crate::reconcile::membership::MembersView;
@@ -94,7 +95,8 @@ fn apply(
         }
         ControlRequest::CreateMove { subject, target } => moves::create(pending_state, random, subject, &target),
         ControlRequest::DrainWithVolumes { reference } => moves::drain(pending_state, random, &reference),
-        ControlRequest::CancelMove { reference, force } => moves::cancel(pending_state, &reference, force),
+        ControlRequest::CancelMove { reference, force } => moves::cancel(pending_state, random, &reference, force),
+        ControlRequest::ForgetVolume { name, node } => volume_records::forget(pending_state, random, &name, &node),
         read => {
             debug_assert!(!super::is_read(&read), "write received a read request");
             Ok(ControlReply::Done)
@@ -219,7 +221,9 @@ fn create_service(
         endpoint: Endpoint::default(),
         update_status: None,
     });
-    Ok(ControlReply::ServiceCreated { service: id, warnings: Vec::new() })
+    let tables = pending_state.tables();
+    let warning = tables.service(id).and_then(|service| advice::creation_warning(tables, service));
+    Ok(ControlReply::ServiceCreated { service: id, warnings: Vec::from_iter(warning) })
 }
 
 fn update_service(

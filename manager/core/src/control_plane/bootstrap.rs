@@ -67,6 +67,7 @@ impl ControlPlane {
             subnet_size: swarm.subnet_size,
             data_path_port: swarm.data_path_port,
             format_version: FormatVersion::V1,
+            has_volume_records: false,
         });
         let mut node: Node = new_node(self.config.node, Role::Manager, swarm.availability, self.now);
         node.description = swarm.description;

@@ -119,6 +119,7 @@ impl ControlPlane {
             Input::Attachments { node, session, requests } => leader_state.set_attachments(node, session, requests),
             Input::Verified { node, session, verification } => leader_state.verified(node, session, verification),
             Input::Images { node, session, report } => leader_state.images(node, session, report),
+            Input::LocalVolumes { node, session, report } => leader_state.local_volumes(node, session, report),
             Input::SessionClosed { node, session } => {
                 leader_state.session_closed(node, session);
                 None
@@ -170,6 +171,7 @@ fn session_of(input: &Input) -> Option<(NodeId, SessionId)> {
         | Input::Attachments { node, session, .. }
         | Input::Verified { node, session, .. }
         | Input::Images { node, session, .. }
+        | Input::LocalVolumes { node, session, .. }
         | Input::SessionClosed { node, session } => Some((*node, *session)),
         _ => None,
     }

@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, DomainSurvival, HostName, MountKind, NodeId, ServiceId, ServiceLoss, ServiceMode,
-    Stage, Survival, Task, TaskState,
+    ControlError, ControlErrorKind, DomainSurvival, HostName, NodeId, ServiceId, ServiceLoss, ServiceMode, Stage,
+    Survival, Task, TaskState,
 };
 
 use super::quorum::Quorum;
 use super::sandbox::{Budget, Sandbox};
 use crate::explain;
 use crate::limits::LOSSES_MAX;
+use crate::local_volumes::{advice, records};
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::constraint::display_name;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::membership::MembersView;
 use crate::reconcile::predicates::{is_down_or_removed, is_live, node_name};
-use crate::reconcile::scheduler::{label_value, volume_name};
+use crate::reconcile::scheduler::label_value;
 use crate::store::{Tables, occupies};
 
 /// A failure analysis in progress.
@@ -171,28 +172,10 @@ fn assigned_tasks(tables: &Tables, id: ServiceId) -> impl Iterator<Item = &Task>
     tables.service_tasks(id).map(AsRef::as_ref).filter(move |task| is_live(task) && host(tables, task).is_some())
 }
 
-/// Lists the local volumes used by tasks on these nodes, each as `VOLUME of TASK`.
+/// Lists the local volumes of services whose data is only on these nodes, each as `VOLUME of TASK`.
 #[must_use]
 pub fn local_volumes_on(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> {
-    let tasks = lost.iter().flat_map(|node| tables.node_tasks(*node)).filter(|task| is_live(task) && task.slot > 0);
-    let named = |task: &Task| {
-        let local = task.spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
-            MountKind::Volume { source, options } if !source.is_empty() => {
-                matches!(options.driver.as_str(), "" | "local").then(|| volume_of(tables, task, source))
-            }
-            _ => None,
-        });
-        let task = explain::task_name(task);
-        local.map(|volume| format!("{volume} of {task}")).collect::<Vec<_>>()
-    };
-    let all: BTreeSet<String> = tasks.flat_map(|task| named(task)).collect();
-    all.into_iter().take(LOSSES_MAX).collect()
-}
-
-/// Expands a volume name, which may be a template.
-fn volume_of(tables: &Tables, task: &Task, source: &str) -> String {
-    let node = task.node.and_then(|node| tables.node(node));
-    volume_name(task, &node.map(|node| node.description.clone()).unwrap_or_default(), source)
+    advice::volume_list(tables, &records::service_data_on(tables, lost))
 }
 
 fn domains(tables: &Tables, by: &str) -> VecDeque<FailureDomain> {

@@ -6,16 +6,18 @@ use std::sync::Arc;
 use shoal_proto::model::{
     Availability, ControlError, ControlErrorKind, ControlRequest, Forecast, HostName, NodeId, NodeSpec, Rollback,
     Service, ServiceForecast, ServiceId, ServiceSpec, Task, TaskChange, TaskExplanation, TaskForecast, TaskId,
-    TaskState, Timestamp, UpdateStatus, WhatIf,
+    TaskState, Timestamp, UpdateStatus, WAIT_FOR_VOLUMES, WhatIf,
 };
 
-use super::failure_analysis::{host, local_volumes_on};
+use super::failure_analysis::host;
 use super::quorum::Quorum;
 use super::sandbox::{Budget, RunningCounts, Sandbox};
 use crate::control::{find_node, status, write};
 use crate::cron::SCHEDULE;
 use crate::explain;
 use crate::limits::FORECAST_TASKS_MAX;
+use crate::local_volumes::advice::volume_list;
+use crate::local_volumes::records::{self, Records};
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::membership::MembersView;
 use crate::reconcile::migration::is_paused;
@@ -27,6 +29,8 @@ use crate::store::{Slot, Tables};
 pub(crate) struct PlanRun {
     sandbox: Sandbox,
     notes: Vec<String>,
+    /// The data on the nodes that the change drains or loses.
+    evacuated: Records,
     is_complete: bool,
 }
 
@@ -37,7 +41,9 @@ impl PlanRun {
     /// Fails with the error that the real change would get.
     pub(crate) fn new(mut sandbox: Sandbox, what_if: &WhatIf, members: &MembersView) -> Result<Self, ControlError> {
         let notes = apply(&mut sandbox, what_if, members)?;
-        Ok(Self { sandbox, notes, is_complete: false })
+        let nodes = find_nodes(sandbox.tables(), what_if.drain.iter().chain(&what_if.lose))?;
+        let evacuated = records::service_data_on(sandbox.tables(), &nodes);
+        Ok(Self { sandbox, notes, evacuated, is_complete: false })
     }
 
     /// Continues the simulation. Returns true once it has finished.
@@ -52,6 +58,7 @@ impl PlanRun {
         let touched = self.sandbox.touched().clone();
         let after: Vec<ServiceSnapshot> =
             touched.keys().map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, Some(now))).collect();
+        let mut left = self.left_behind();
         // One copy of the store serves for both ends: read the final state, then revert it to read the initial one.
         self.sandbox.undo();
         let before = touched.keys().map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, None));
@@ -60,7 +67,26 @@ impl PlanRun {
             pairs.filter_map(|((before, after), (id, counts))| service_forecast(*id, *counts, (before, after)));
         let mut services: Vec<ServiceForecast> = forecasts.collect();
         services.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
-        Forecast { services, notes: self.notes, duration, is_complete: self.is_complete }
+        let tables = self.sandbox.tables();
+        left.retain(|record| tables.volume_record(record.id).is_none_or(|before| before.is_current));
+        if !left.is_empty() {
+            let volumes = volume_list(tables, &left).join(", ");
+            self.notes.push(format!(
+                "these volumes are left behind, and their tasks start without the data: {volumes}; to make a task wait \
+                 instead, set the service label {WAIT_FOR_VOLUMES}=always"
+            ));
+        }
+        left.append(&mut self.evacuated);
+        let volumes = volume_list(tables, &left);
+        Forecast { services, notes: self.notes, volumes, duration, is_complete: self.is_complete }
+    }
+
+    /// Returns the copies that the affected services have left behind.
+    fn left_behind(&self) -> Records {
+        let tables = self.sandbox.tables();
+        let services = self.sandbox.touched().keys().filter_map(|id| tables.service(*id));
+        let records = services.flat_map(|service| tables.service_volume_records(&service.spec.name));
+        records.filter(|record| record.is_left_behind()).cloned().collect()
     }
 }
 
@@ -104,12 +130,23 @@ impl ServiceSnapshot {
     }
 }
 
+fn find_nodes<'a>(
+    tables: &Tables,
+    references: impl Iterator<Item = &'a String>,
+) -> Result<BTreeSet<NodeId>, ControlError> {
+    references.map(|reference| Ok(find_node(tables, reference)?.id)).collect()
+}
+
 /// Warns about what tasks lose by leaving the nodes: local volume data, or a working version during a paused update.
 fn evacuation_warnings(tables: &Tables, what_if: &WhatIf) -> Result<Vec<String>, ControlError> {
-    let nodes = what_if.drain.iter().chain(&what_if.lose).map(|reference| Ok(find_node(tables, reference)?.id));
-    let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, ControlError>>()?;
-    let volumes = local_volumes_on(tables, &nodes).join(", ");
-    let data = (!volumes.is_empty()).then(|| format!("the data in these volumes stays behind on its host: {volumes}"));
+    let nodes = find_nodes(tables, what_if.drain.iter().chain(&what_if.lose))?;
+    let volumes = volume_list(tables, &records::service_data_on(tables, &nodes)).join(", ");
+    let data = (!volumes.is_empty()).then(|| {
+        format!(
+            "the data in these volumes stays behind on its host: {volumes}; to keep it, move it while the host is up: \
+             shoal node update --availability drain --move-volumes NODE"
+        )
+    });
     let runs_on_nodes = |service: &Service| nodes.iter().any(|node| tables.active_on(service.id, *node) > 0);
     let paused = tables.services().filter(|service| is_paused(service) && runs_on_nodes(service)).map(|service| {
         let name = &service.spec.name;
@@ -149,10 +186,7 @@ fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Resu
         let request = ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec };
         write(&mut sandbox.pending_state, &mut sandbox.random, members, request)?;
     }
-    let mut lost = BTreeSet::new();
-    for reference in &what_if.lose {
-        lost.insert(find_node(sandbox.tables(), reference)?.id);
-    }
+    let lost = find_nodes(sandbox.tables(), what_if.lose.iter())?;
     let quorum = Quorum::without(sandbox.tables(), members, &lost);
     if quorum.is_lost() {
         let Quorum { voters, reachable, lost: lost_voters } = quorum;

@@ -12,6 +12,7 @@ use super::task::task;
 use crate::control::status;
 use crate::cron::schedule_status;
 use crate::limits::{BLOCKED_TASKS_MAX, EXPLANATIONS_MAX};
+use crate::local_volumes::advice;
 use crate::reconcile::new_task;
 use crate::reconcile::predicates::{
     accepts_tasks, exited_on_its_own, is_current, is_down_or_removed, is_eligible, is_live, is_stuck,
@@ -112,7 +113,7 @@ fn task_to_explain<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task
 }
 
 fn notes(tables: &Tables, service: &Service, completed: u64) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = advice::left_behind_by(tables, service);
     if let Some(update) = &service.update_status
         && update.state != UpdateState::Completed
         && update.state != UpdateState::RollbackCompleted

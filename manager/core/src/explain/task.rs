@@ -7,6 +7,7 @@ use shoal_proto::model::{
     UpdateState,
 };
 
+use crate::local_volumes::{advice, records};
 use crate::reconcile::liveness::grace_period;
 use crate::reconcile::predicates::{exited_on_its_own, is_current, is_disconnected, is_live, is_lost, node_name};
 use crate::reconcile::restart::start_hold;
@@ -246,7 +247,9 @@ fn running(tables: &Tables, task: &Task) -> Diagnosis {
     let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
     let service = tables.service(task.service);
     let Some(service) = service.filter(|service| !is_current(tables, service, task)) else {
-        return Diagnosis::new(Stage::Running, format!("running on {node}"));
+        let left = records::of_slot(tables, task).into_iter().filter(|record| record.is_left_behind());
+        let problems = left.map(|record| format!("; {}", advice::left_behind(tables, &record)));
+        return Diagnosis::new(Stage::Running, format!("running on {node}{}", problems.collect::<String>()));
     };
     let update = service.update_status.as_ref();
     let text = format!("running on {node} with an earlier service spec");

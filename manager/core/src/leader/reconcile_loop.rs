@@ -149,6 +149,7 @@ impl LeaderState {
     /// Starts a full resync.
     pub(super) fn begin_sweep(&mut self) {
         (self.dirty.allocate, self.dirty.schedule, self.dirty.liveness) = (true, true, true);
+        self.dirty.volume_upgrade = true;
         (self.sweep, self.sweep_due) = (Sweep::Services(None), true);
     }
 
@@ -164,7 +165,10 @@ impl LeaderState {
                     }
                 }
                 Change::Node(it) if it.after.is_none() => {
-                    it.id(|node| node.id).into_iter().for_each(|id| self.heartbeats.forget(id));
+                    if let Some(id) = it.id(|node| node.id) {
+                        self.heartbeats.forget(id);
+                        self.cache.volumes.forget(id);
+                    }
                 }
                 _ => {}
             }

@@ -128,5 +128,6 @@ pub(crate) fn new_node(id: NodeId, role: Role, availability: Availability, now: 
         data_path_address: String::new(),
         ingress_address: None,
         attachments: Default::default(),
+        has_recorded_volumes: false,
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, AttachmentSpec, ImageReport, NodeDescription, NodeId, NodePressure, NodeState,
     PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskReport, TaskState,
-    TaskStatus, Timestamp,
+    TaskStatus, Timestamp, VolumeReport,
 };
 
 use super::{LeaderState, sanitize};
@@ -36,6 +36,7 @@ impl LeaderState {
         self.fault_reports.on_connect(node, self.now);
         self.clock_offsets.remove(node);
         self.update_suspects();
+        self.cache.volumes.forget(node);
         self.distribution.open(node, session, &description);
         let (now, format_version) = (self.now, description.format_version);
         self.pending_state.change(node, |node| {
@@ -98,6 +99,17 @@ impl LeaderState {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
             self.distribution.report(node, report, self.now);
+        }
+        rejection
+    }
+
+    /// Handles a worker's report of its named volumes.
+    pub(crate) fn local_volumes(&mut self, node: NodeId, session: SessionId, report: VolumeReport) -> Option<Output> {
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
+            self.cache.volumes.record(self.pending_state.tables(), node, report);
+            self.dirty.volume_nodes.insert(node);
+            self.dirty.volume_upgrade = true;
         }
         rejection
     }
@@ -166,6 +178,7 @@ impl LeaderState {
         self.distribution.close(node, session);
         if self.dispatcher.is_open(node, session) {
             self.dispatcher.ended(node, session);
+            self.cache.volumes.forget(node);
             self.fault_reports.remove(node);
             self.clock_offsets.remove(node);
             self.update_suspects();

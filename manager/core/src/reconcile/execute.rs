@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use shoal_proto::model::{
-    Cluster, CronState, GenericResources, Meta, NextRootCa, NodeId, PublishMode, RootCa, ServiceId, Task, TaskId,
-    TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
+    Cluster, CronState, GenericResources, Meta, Move, NextRootCa, NodeId, PublishMode, RootCa, ServiceId, Task, TaskId,
+    TaskState, TaskStatus, Timestamp, UpdateStatus, Version, VolumeRecord,
 };
 
 use super::plan::Step;
 use super::{backoff, scheduler};
 use crate::ObjectKey;
+use crate::local_volumes::changes;
 use crate::random::Random;
 use crate::store::{PendingState, Slot, Tables};
 
@@ -36,12 +37,20 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             task.attachments = attachments;
             task.status = status(TaskState::Pending, "pending task scheduling", now);
         }),
-        Step::Assign { task, node, message } => assign(pending, task, node, message),
+        Step::Assign { task, node, message } => assign(pending, random, task, node, message),
         Step::SetMove { object, with } => {
-            pending.put(*object);
+            put_move(pending, random, *object);
             with.into_iter().for_each(|step| execute(pending, random, step));
         }
         Step::DeleteMove { id } => pending.remove(ObjectKey::Move(id)),
+        Step::CreateVolumeRecord(record) => {
+            let meta = Meta { created_at: now, ..Meta::default() };
+            pending.put(VolumeRecord { id: random.id(), meta, ..*record });
+        }
+        Step::SetVolumeRecord(record) => pending.put(*record),
+        Step::DeleteVolumeRecord { id } => pending.remove(ObjectKey::VolumeRecord(id)),
+        Step::EnableVolumeRecords => pending.change_cluster(|cluster| cluster.has_volume_records = true),
+        Step::SetVolumesRecorded { node } => pending.change(node, |node| node.has_recorded_volumes = true),
         Step::Release { volume, task } => pending.change(volume, |volume| drop(volume.users.remove(&task))),
         Step::Attach { volume, node, publication } => {
             pending.change(volume, |volume| drop(volume.publications.insert(node, *publication)));
@@ -78,7 +87,19 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
     }
 }
 
-fn assign(pending: &mut PendingState, task: TaskId, node: NodeId, message: &str) {
+/// Replaces a move, and makes the volume records follow it in the same log entry.
+fn put_move(pending: &mut PendingState, random: &mut Random, object: Move) {
+    let tables = pending.tables();
+    let steps = tables.move_by_id(object.id).map(|before| changes::for_move(tables, before, &object));
+    pending.put(object);
+    steps.into_iter().flatten().for_each(|step| execute(pending, random, step));
+}
+
+/// Assigns a task, and records its volumes in the same log entry.
+fn assign(pending: &mut PendingState, random: &mut Random, task: TaskId, node: NodeId, message: &str) {
+    let tables = pending.tables();
+    let records = tables.task(task).map(|task| changes::for_assignment(tables, task, node));
+    records.into_iter().flatten().for_each(|step| execute(pending, random, step));
     let (generic, now) = (generic_share(pending, task, node), pending.now());
     for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), task, node) {
         pending.change(volume, |volume| drop(volume.users.insert(task, volume_user)));

@@ -1,5 +1,5 @@
 //! Leader-local data that is not in the store and is dropped with leadership. Losing the failures only makes scheduling
-//! less precise, and the nodes report on their moves again.
+//! less precise, and the nodes report on their moves and volumes again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,12 +7,14 @@ use shoal_proto::model::{NodeId, ServiceId, Task, TaskState, Timestamp, Version}
 
 use super::moves::ReportedMoves;
 use crate::limits::{FAILURE_WINDOW, FAILURES_REMEMBERED};
+use crate::local_volumes::reports::ReportedVolumes;
 
-/// The recent task failures that this leader has observed, and the reports on moves that it has received.
+/// The recent task failures that this leader has observed, and the reports on moves and volumes that it has received.
 #[derive(Debug, Default)]
 pub struct LeaderCache {
     failures: BTreeMap<ServiceId, VecDeque<Failure>>,
     pub(crate) moves: ReportedMoves,
+    pub(crate) volumes: ReportedVolumes,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -14,8 +14,9 @@ use shoal_proto::model::{Availability, Node, Service, ServiceMode, Task, TaskSta
 
 use super::backoff;
 use super::plan::{Plan, Step};
-use super::predicates::{exited_on_its_own, is_current, is_live, is_lost, may_overlap};
+use super::predicates::{exited_on_its_own, initial_desired_state, is_current, is_live, is_lost, may_start_first};
 use super::restart_policy::is_finished;
+use super::scheduler::is_pinned_by_data;
 use super::unreachable::{is_presumed_running, replacement_due, unreachable_since};
 use crate::limits::DRAIN_BLOCKED_NAMES;
 use crate::store::{Slot, Tables, occupies};
@@ -92,21 +93,24 @@ impl<'a> Migrations<'a> {
             0 => usize::MAX,
             limit => usize::try_from(limit.saturating_sub(self.in_progress)).unwrap_or(usize::MAX),
         };
+        let desired = initial_desired_state(self.service, TaskState::Running);
         for slot in self.waiting.into_iter().take(limit) {
-            plan.push(Step::Create { service: self.service.id, slot, run: None, desired: TaskState::Running });
+            plan.push(Step::Create { service: self.service.id, slot, run: None, desired });
         }
     }
 }
 
-/// Returns whether the task should leave its drained node start-first. Other tasks leave a drained node at once: those
-/// that are not running yet, and those that must not run twice.
+/// Returns whether the task keeps running on its drained node until a replacement runs. That includes a task whose
+/// replacement waits for the data on that node. Other tasks leave a drained node at once: those that are not running yet,
+/// and those that must not run twice.
 pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) -> bool {
     let is_drained = |node: &Arc<Node>| node.spec.availability == Availability::Drain && !is_lost(tables, task);
-    task.status.state == TaskState::Running
-        && is_live(task)
+    let starts_first = || task.status.state == TaskState::Running && may_start_first(service, &task.spec);
+    is_live(task)
         && task.node.and_then(|node| tables.node(node)).is_some_and(is_drained)
-        && may_overlap(service, &task.spec)
+        && matches!(service.spec.mode, ServiceMode::Replicated { .. })
         && tables.move_holding(task).is_none()
+        && (starts_first() || is_pinned_by_data(tables, service, task))
 }
 
 /// Returns whether the task's node is unreachable and a replacement may run alongside it.

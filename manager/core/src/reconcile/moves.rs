@@ -16,11 +16,11 @@ use shoal_proto::model::{Availability, Move, MovePhase, NodeId, NodeState, Task,
 
 use super::plan::{Plan, Step};
 use super::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stopping, node_name};
-use super::scheduler::{has_left_data, may_leave_data};
 use crate::limits::{FINISHED_MOVES_KEPT, MOVE_STALL};
+use crate::local_volumes::mounts::may_leave_data;
 use crate::store::{Slot, Tables};
 pub(crate) use reports::ReportedMoves;
-pub(crate) use slot::{check_target, next_task, volumes_to_move};
+pub(crate) use slot::{check_target, next_task, volumes_to_move, waits_for_data};
 
 /// The status message of a task that was stopped for a move. Such a task uses up no restart attempt.
 pub(crate) const MOVED: &str = "stopped to move its volumes";
@@ -76,11 +76,20 @@ impl MoveChange<'_> {
         self.reports.get(self.next.id, node).is_some_and(|report| report.completed == Some(phase))
     }
 
+    fn has_live_task(&self) -> bool {
+        self.tasks.iter().any(|task| is_live(task))
+    }
+
+    /// Returns whether the slot has no task, and the volume records will lead a later one to its data.
+    fn needs_no_task(&self) -> bool {
+        !self.has_live_task() && self.tables.has_volume_records()
+    }
+
     /// Enters the next phase, up to the commit, if the current one is complete. An error is a reason to abort.
     fn advance(&mut self) -> Result<(), String> {
         let Move { source, target, phase, .. } = self.next;
         self.check_node("target", target)?;
-        if self.next.holds_slot && !self.tasks.iter().any(|task| is_live(task)) {
+        if self.next.holds_slot && !self.has_live_task() && !self.tables.has_volume_records() {
             return Err(format!("{} was removed or has ended", self.next.subject));
         }
         // A verified copy no longer depends on the source.
@@ -119,32 +128,27 @@ impl MoveChange<'_> {
         last.is_some_and(|at| self.now.since(at.max(self.next.meta.updated_at)) >= limit)
     }
 
-    /// Makes the target the home, and assigns it the replacement task in the same entry.
+    /// Makes the target the home. The volume records follow in the same entry.
     fn commit(&mut self) -> Result<(), String> {
         slot::recheck(self.tables, &self.next)?;
         (self.next.phase, self.next.home) = (MovePhase::Committed, self.next.target);
-        let replacement = self.tasks.iter().rfind(|task| is_live(task) && task.status.state == TaskState::Pending);
-        if let Some(task) = replacement {
-            let message = "assigned to the node that its volumes were moved to";
-            self.steps.push(Step::Assign { task: task.id, node: self.next.target, message });
-        }
         Ok(())
     }
 
     /// Waits, without a time limit, until the subject has started on the target.
     fn await_start(&mut self) {
         let Move { source, target, .. } = self.next;
-        let last_writer = self.tasks.iter().rfind(|task| has_left_data(task));
-        let has_run = last_writer.is_some_and(|task| {
+        let has_run = |task: &&Arc<Task>| {
             task.node == Some(target) && task.status.running_since() >= Some(self.next.meta.created_at)
-        });
-        let service = self.next.subject.slot().map(|(service, _)| self.tables.service(service));
+        };
+        let service = self.next.subject.slot().map(|(service, _)| service);
+        let is_started = service.is_none() || self.tasks.iter().any(has_run) || self.needs_no_task();
         if self.tables.node(target).is_none() {
             (self.next.phase, self.next.home) = (MovePhase::Abandoned, source);
             self.next.error = format!("target node {target} was removed from the swarm; the source keeps its copy");
-        } else if self.has_completed(target, MovePhase::Committed) && (service.is_none() || has_run) {
+        } else if self.has_completed(target, MovePhase::Committed) && is_started {
             (self.next.phase, self.next.holds_slot) = (MovePhase::Started, false);
-        } else if service.is_some_and(|service| service.is_none()) {
+        } else if !is_started && service.is_some_and(|service| self.tables.service(service).is_none()) {
             self.next.phase = MovePhase::Abandoned;
             self.next.error = "the service was removed before it started on the target; both nodes keep a copy".into();
         }
@@ -169,7 +173,7 @@ impl MoveChange<'_> {
         let service = self.next.subject.slot().and_then(|(service, _)| tables.service(service));
         let (Some(service), Some(node)) = (service, tables.node(home)) else { return false };
         let is_settled = !self.next.awaits(home) && !self.tasks.iter().any(|task| is_stopping(tables, task));
-        if may_leave_data(service) {
+        if may_leave_data(service) || self.needs_no_task() {
             return !is_settled && !is_down_or_removed(tables, home);
         }
         let runs =

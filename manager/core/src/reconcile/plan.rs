@@ -4,7 +4,8 @@ use std::fmt;
 
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, Move, MoveId, NetworkAttachment, NodeId, NodeState,
-    Publication, ServiceId, TaskId, TaskState, Timestamp, UpdateStatus, Version, VolumeId,
+    Publication, ServiceId, TaskId, TaskState, Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord,
+    VolumeRecordId,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -30,7 +31,10 @@ pub enum Step {
         desired: TaskState,
     },
     /// Advances a task's desired state.
-    SetDesired { task: TaskId, state: TaskState },
+    SetDesired {
+        task: TaskId,
+        state: TaskState,
+    },
     /// Sets a task's observed state on the managers' authority.
     SetObserved {
         task: TaskId,
@@ -45,7 +49,10 @@ pub enum Step {
         error: String,
     },
     /// Gives a task its network addresses and moves it to `Pending`.
-    Admit { task: TaskId, attachments: Vec<NetworkAttachment> },
+    Admit {
+        task: TaskId,
+        attachments: Vec<NetworkAttachment>,
+    },
     /// Assigns a task to a node.
     Assign {
         task: TaskId,
@@ -54,7 +61,9 @@ pub enum Step {
         message: &'static str,
     },
     /// Deletes a task from the store.
-    DeleteTask { task: TaskId },
+    DeleteTask {
+        task: TaskId,
+    },
     /// Sets a service's allocated ports and virtual IPs.
     Publish {
         service: ServiceId,
@@ -62,7 +71,10 @@ pub enum Step {
         endpoint: Box<Endpoint>,
     },
     /// Sets a service's update status.
-    SetUpdateStatus { service: ServiceId, status: UpdateStatus },
+    SetUpdateStatus {
+        service: ServiceId,
+        status: UpdateStatus,
+    },
     /// Rolls a service back to its previous spec.
     RollBack {
         service: ServiceId,
@@ -89,9 +101,14 @@ pub enum Step {
         allocation: AttachmentAllocation,
     },
     /// Releases all standalone network attachments of a node.
-    ReleaseAttachments { node: NodeId },
+    ReleaseAttachments {
+        node: NodeId,
+    },
     /// Sets a node's status message. An empty message clears it.
-    SetNodeMessage { node: NodeId, message: String },
+    SetNodeMessage {
+        node: NodeId,
+        message: String,
+    },
     /// Sets a node's state.
     SetNodeState {
         node: NodeId,
@@ -105,9 +122,16 @@ pub enum Step {
         root: String,
     },
     /// Releases a task's claim on a cluster volume.
-    Release { volume: VolumeId, task: TaskId },
+    Release {
+        volume: VolumeId,
+        task: TaskId,
+    },
     /// Updates the publication state of a cluster volume on a node.
-    Attach { volume: VolumeId, node: NodeId, publication: Box<Publication> },
+    Attach {
+        volume: VolumeId,
+        node: NodeId,
+        publication: Box<Publication>,
+    },
     /// Replaces a move.
     SetMove {
         object: Box<Move>,
@@ -115,7 +139,22 @@ pub enum Step {
         with: Vec<Step>,
     },
     /// Deletes a finished move from the store.
-    DeleteMove { id: MoveId },
+    DeleteMove {
+        id: MoveId,
+    },
+    /// Stores a volume record under a new ID.
+    CreateVolumeRecord(Box<VolumeRecord>),
+    /// Replaces a volume record.
+    SetVolumeRecord(Box<VolumeRecord>),
+    DeleteVolumeRecord {
+        id: VolumeRecordId,
+    },
+    /// Marks the swarm's volume records as complete.
+    EnableVolumeRecords,
+    /// Marks the volumes that a node had from the start as recorded.
+    SetVolumesRecorded {
+        node: NodeId,
+    },
 }
 
 impl Plan {
@@ -226,6 +265,13 @@ impl fmt::Display for Step {
                 with.iter().try_for_each(|step| write!(out, "; {step}"))
             }
             Step::DeleteMove { id } => write!(out, "delete move {id}"),
+            Step::CreateVolumeRecord(record) => write!(out, "record volume {} on {}", record.name, record.node),
+            Step::SetVolumeRecord(record) => {
+                write!(out, "set volume {} on {} current={}", record.name, record.node, record.is_current)
+            }
+            Step::DeleteVolumeRecord { id } => write!(out, "delete volume record {id}"),
+            Step::EnableVolumeRecords => write!(out, "enable volume records"),
+            Step::SetVolumesRecorded { node } => write!(out, "volumes of {node} are recorded"),
             Step::CompleteCaRotation { root } => write!(out, "complete-ca-rotation {root}"),
             Step::SetNodeState { node, state, message } => write!(out, "set-node-state {node} {state:?}: {message}"),
         }

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, Service, ServiceMode, Task, TaskSpec,
-    TaskState, Timestamp,
+    TaskState, Timestamp, UpdateOrder, VolumeStorage,
 };
 
 use super::constraint::{display_name, satisfies_all};
-use super::scheduler::is_host_local;
 use crate::admission::is_encrypted;
 use crate::limits::{BLOCKED_TASKS_MAX, RESTART_DELAY, STOP_GRACE};
 use crate::store::Tables;
@@ -49,7 +48,7 @@ fn gets_grace(tables: &Tables, task: &Task) -> bool {
     let works =
         task.status.effective_state() == TaskState::Running && !networks.any(|network| is_encrypted(&network.spec));
     // These may be running too, and a replacement would repeat their work or write to the same data.
-    let must_not_overlap = task.job_iteration.is_some() || has_shared_data(&task.spec);
+    let must_not_overlap = task.job_iteration.is_some() || may_share_data(&task.spec);
     !task.is_at_most_one() && (works || must_not_overlap)
 }
 
@@ -81,7 +80,7 @@ pub(super) fn is_stopped(tables: &Tables, task: &Task) -> bool {
     let has_gone = |node: NodeId| {
         tables.node(node).map(|node| &node.status).is_none_or(|status| {
             if status.state == NodeState::Disconnected || status.is_shutting_down() {
-                !has_shared_data(&task.spec)
+                !may_share_data(&task.spec)
             } else {
                 status.state == NodeState::Down
             }
@@ -221,12 +220,28 @@ pub(super) fn may_overlap(service: &Service, spec: &TaskSpec) -> bool {
     is_replicated && !service.spec.is_at_most_one() && !has_shared_data(spec)
 }
 
+/// Returns whether a running task may be moved by starting its replacement first. A directory of the host may be a network
+/// share, so a task that writes to one moves like that only if its updates do.
+pub(super) fn may_start_first(service: &Service, spec: &TaskSpec) -> bool {
+    may_overlap(service, spec) && (service.spec.update.order == UpdateOrder::StartFirst || !writes_bind_mount(spec))
+}
+
+fn may_share_data(spec: &TaskSpec) -> bool {
+    has_shared_data(spec) || writes_bind_mount(spec)
+}
+
+fn writes_bind_mount(spec: &TaskSpec) -> bool {
+    spec.container.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind { .. }) && !mount.read_only)
+}
+
 fn has_shared_data(spec: &TaskSpec) -> bool {
     spec.container.mounts.iter().any(is_shared)
 }
 
-/// Returns whether tasks on two hosts would write to the same data through this mount, because the volume is not
-/// host-local.
+/// Returns whether tasks on two hosts may write to the same data through this volume.
 fn is_shared(mount: &Mount) -> bool {
-    mount.is_cluster() || (matches!(mount.kind, MountKind::Volume { .. }) && !mount.read_only && !is_host_local(mount))
+    let MountKind::Volume { options, .. } = &mount.kind else { return mount.is_cluster() };
+    let is_in_data_root = matches!(options.driver.as_str(), "" | "local")
+        && VolumeStorage::from_options(&options.driver_options) == VolumeStorage::DataRoot;
+    !mount.read_only && !is_in_data_root
 }

@@ -1,12 +1,13 @@
 //! Deletes tasks from the store: removed tasks once they have stopped, and a slot's oldest tasks beyond the history
 //! limit.
 
-use shoal_proto::model::{ServiceId, Task, TaskState};
+use shoal_proto::model::{ServiceId, Task, TaskState, WaitForVolumes};
 
 use super::plan::{Plan, Step};
 use super::predicates::is_live;
-use super::scheduler::{has_left_data, waits_for_data};
 use super::update;
+use crate::local_volumes::mounts::wait_policy;
+use crate::local_volumes::upgrade::may_have_written;
 use crate::store::{SlotKey, Tables};
 
 /// Plans the cleanup of one slot.
@@ -15,10 +16,14 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     let mut plan = Plan::default();
     let tasks = tables.slot_tasks(slot);
     let service = tables.service(slot.0);
-    // This task records which node has the slot's data, even while the slot is scaled away.
-    let data_holder = tasks.iter().rfind(|task| has_left_data(task)).map(|task| task.id);
-    let pins_slot =
-        |task: &Task| Some(task.id) == data_holder && service.is_some_and(|it| waits_for_data(it, &task.spec));
+    // Until the swarm has volume records, they are built from this task, even while the slot is scaled away.
+    let data_holder = if tables.has_volume_records() {
+        None
+    } else {
+        tasks.iter().rfind(|task| task.status.state >= TaskState::Starting && may_have_written(task)).map(|task| task.id)
+    };
+    let waits = |task: &Task| service.is_some_and(|it| wait_policy(tables, it, &task.spec) != WaitForVolumes::No);
+    let pins_slot = |task: &Task| Some(task.id) == data_holder && waits(task);
     for task in &tasks {
         let state = task.status.state;
         // A task that never reached a node has no worker to report its shutdown.
@@ -63,7 +68,7 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     plan
 }
 
-/// Plans the removal of all tasks of a removed service, including those kept to record where data is.
+/// Plans the removal of all tasks of a removed service.
 #[must_use]
 pub fn decide_removed(tables: &Tables, service: ServiceId, steps_max: usize) -> Plan {
     let steps = tables.service_tasks(service).filter_map(|task| {

@@ -153,6 +153,10 @@ impl SlotView<'_> {
             if task.desired != TaskState::Ready || task.status.state.is_terminal() {
                 continue;
             }
+            // The end of a task that a drain keeps running is a change, so it needs no timer.
+            if self.tasks[..index].iter().any(|earlier| should_migrate(self.tables, self.service, earlier)) {
+                continue;
+            }
             match self.hold(index, now) {
                 Some(hold) => {
                     plan.wake_at(hold.until);

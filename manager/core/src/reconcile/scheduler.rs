@@ -18,6 +18,7 @@ mod units;
 mod volume_affinity;
 mod volumes;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{NodeId, Task, Timestamp};
@@ -34,10 +35,8 @@ pub(crate) use filter_results::evaluate_filters;
 pub(crate) use move_target::{MoveTargets, rejection};
 pub use rebalance::{REBALANCE, is_rebalance_enabled, rebalance};
 pub(crate) use spread::label_value;
-pub(crate) use volume_affinity::{
-    WAIT_FOR_VOLUMES, data_node, has_left_data, is_host_local, local_volumes, may_leave_data, waits_for_data,
-};
-pub(crate) use volumes::{chosen_volumes, volume_name};
+pub(crate) use volume_affinity::is_pinned_by_data;
+pub(crate) use volumes::chosen_volumes;
 
 /// Schedules pending tasks until the plan is full. At most one task with cluster volumes is placed per pass, because
 /// its volume claims are known only after the step is executed, which triggers the next pass.
@@ -49,6 +48,7 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     }
     let mut node_set = NodeSet::new(tables);
     let mut volume_task_placed = false;
+    let mut taken_over = BTreeSet::new();
     for task in tables.preassigned_tasks() {
         if !task.has_cluster_volumes() {
             confirm(task, &mut node_set, &mut plan);
@@ -69,11 +69,17 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
         }
         node_set.select_service(tables, service, &cache.failures(service, version, now));
         if first.has_cluster_volumes() {
-            let mut is_placed = |task| plan.assigns_any(|plan| place_with_volumes(tables, task, &mut node_set, plan));
+            let mut is_placed = |task| {
+                plan.assigns_any(|plan| {
+                    if !place_with_data(tables, task, &mut node_set, &mut taken_over, plan) {
+                        place_with_cluster_volumes(tables, task, &mut node_set, plan);
+                    }
+                })
+            };
             volume_task_placed = volume_task_placed || tasks.into_iter().any(&mut is_placed);
             continue;
         }
-        tasks.retain(|task| !place_by_volume_affinity(tables, task, &mut node_set, &mut plan));
+        tasks.retain(|task| !place_with_data(tables, task, &mut node_set, &mut taken_over, &mut plan));
         tasks.retain(|task| {
             let better =
                 rebalance::rebalance_source(tables, task).and_then(|from| node_set.place_better(from, task, now));
@@ -96,34 +102,53 @@ fn confirm<'a>(task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan)
     }
 }
 
-/// Places a task on the node that has its local volume, or makes it wait for that node. Returns whether it did either.
-fn place_by_volume_affinity<'a>(
+/// Places a task on the node that has its local volumes, or makes it wait. Returns whether it did either.
+///
+/// `taken_over` names the unused volumes that tasks have got in this pass. Another task that could take one over is left
+/// for the next pass, which the new record triggers.
+fn place_with_data<'a>(
     tables: &'a Tables,
     task: &'a Arc<Task>,
     node_set: &mut NodeSet<'a>,
+    taken_over: &mut BTreeSet<String>,
     plan: &mut Plan,
 ) -> bool {
-    let Some(affinity) = VolumeAffinity::for_task(tables, task)
-        .filter(|affinity| affinity.is_required || !node_set.fails_often(affinity.node.id))
-    else {
-        return false;
+    let data = match VolumeAffinity::for_task(tables, task) {
+        VolumeAffinity::Anywhere => return false,
+        VolumeAffinity::Node(data) => data,
+        VolumeAffinity::Blocked { reason, remedy } => {
+            set_error(task, with_remedy(reason, &remedy), plan);
+            return true;
+        }
     };
-    if let Some(reason) = affinity.wait_for_move(tables, task).or_else(|| affinity.wait_for_stop(tables, task)) {
-        set_error(task, reason, plan);
+    if data.is_takeover && data.copies.iter().any(|copy| taken_over.contains(&copy.name)) {
         return true;
     }
-    match node_set.place_unless(affinity.node.id, task, |reason| !affinity.overrides(reason)) {
-        Ok(()) => plan.push(Step::Assign { task: task.id, node: affinity.node.id, message: AT_VOLUMES }),
-        Err(reasons) if affinity.is_required => set_error(task, affinity.explain(&reasons), plan),
+    match node_set.place_unless(data.node.id, task, |reason| !data.overrides(reason)) {
+        Ok(()) => {
+            if data.is_takeover {
+                taken_over.extend(data.copies.iter().map(|copy| copy.name.clone()));
+            }
+            plan.push(Step::Assign { task: task.id, node: data.node.id, message: AT_VOLUMES });
+        }
+        Err(rejection) if data.is_required => {
+            set_error(task, with_remedy(data.reason(tables, &rejection), &data.remedy(tables, task)), plan);
+        }
         Err(_) => return false,
     }
     true
 }
 
-fn place_with_volumes<'a>(tables: &'a Tables, task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan) {
-    if place_by_volume_affinity(tables, task, node_set, plan) {
-        return;
-    }
+fn with_remedy(reason: String, remedy: &str) -> String {
+    if remedy.is_empty() { reason } else { format!("{reason}; {remedy}") }
+}
+
+fn place_with_cluster_volumes<'a>(
+    tables: &'a Tables,
+    task: &'a Arc<Task>,
+    node_set: &mut NodeSet<'a>,
+    plan: &mut Plan,
+) {
     let accepts = |node: &NodeId| !node_set.fails_often(*node) && node_set.place_at(*node, task).is_ok();
     match volumes::nodes_with_idle_volumes(tables, task).into_iter().find(accepts) {
         Some(node) => plan.push(Step::Assign { task: task.id, node, message: AT_VOLUMES }),

@@ -149,6 +149,7 @@ mod tests {
             subnet_size,
             data_path_port: 4789,
             format_version: Default::default(),
+            has_volume_records: false,
         });
         for (number, subnet) in (1..).zip(taken) {
             pending_state.put(Network {

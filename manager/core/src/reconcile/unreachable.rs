@@ -4,12 +4,11 @@
 //! starts elsewhere, either at once or after the delay that the service sets. The original is shut down once the
 //! replacement is running, and is kept if its node returns before the replacement has been assigned.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::model::{Availability, Labels, Node, Service, Task, TaskState, Timestamp};
+use shoal_proto::model::{Availability, Labels, Service, Task, TaskState, Timestamp};
 
-use super::predicates::{is_lost, may_overlap};
+use super::predicates::{is_lost, may_overlap, may_start_first};
 use crate::cron::parse_duration;
 use crate::store::Tables;
 
@@ -20,10 +19,11 @@ pub const RESCHEDULE_AFTER: &str = "shoal.reschedule-after";
 /// returns.
 pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Task) -> bool {
     let is_global = task.slot == 0 && task.job_iteration.is_none() && !service.spec.is_at_most_one();
-    let is_unreachable = |node: &Arc<Node>| is_lost(tables, task) && node.spec.availability != Availability::Drain;
-    task.status.state == TaskState::Running
-        && task.node.and_then(|node| tables.node(node)).is_some_and(is_unreachable)
-        && (is_global || may_overlap(service, &task.spec))
+    let Some(node) = task.node.and_then(|node| tables.node(node)) else { return false };
+    let is_unreachable = is_lost(tables, task) && node.spec.availability != Availability::Drain;
+    // A host that is shutting down can still stop the task first.
+    let may_overlap = if node.status.is_shutting_down() { may_start_first } else { may_overlap };
+    task.status.state == TaskState::Running && is_unreachable && (is_global || may_overlap(service, &task.spec))
 }
 
 /// Returns when a replacement for a task on an unreachable node should start.

@@ -12,6 +12,7 @@ use super::cow_map::CowMap;
 use super::node_usage::is_active;
 use super::slot_status::SlotStatusIndex;
 use super::{NodeLoad, Slot, SlotKey, occupies};
+use crate::local_volumes::mounts::has_local_volumes;
 
 /// All indexes over tasks.
 #[derive(Debug, Clone, Default)]
@@ -25,7 +26,7 @@ pub(super) struct TaskIndex {
     /// The live `Pending` tasks with a preassigned node.
     pub(super) bound: CowMap<TaskId, Arc<Task>>,
     /// The live `Pending` tasks without a node, ordered so that each scheduling batch is contiguous.
-    pub(super) unplaced: CowMap<(ServiceId, Version, u64, TaskId), Arc<Task>>,
+    pub(super) unplaced: CowMap<(bool, ServiceId, Version, u64, TaskId), Arc<Task>>,
     /// The running tasks that are about to be stopped.
     pub(super) leaving: CowMap<TaskId, Arc<Task>>,
     /// The non-terminal at-most-one tasks, by service name.
@@ -182,8 +183,9 @@ fn if_bound(task: &Task) -> Option<TaskId> {
     (awaits_scheduling(task) && task.node.is_some()).then_some(task.id)
 }
 
-fn if_unplaced(task: &Task) -> Option<(ServiceId, Version, u64, TaskId)> {
-    (awaits_scheduling(task) && task.node.is_none()).then_some((task.service, task.spec_version, task.slot, task.id))
+fn if_unplaced(task: &Task) -> Option<(bool, ServiceId, Version, u64, TaskId)> {
+    let key = || (!has_local_volumes(&task.spec), task.service, task.spec_version, task.slot, task.id);
+    (awaits_scheduling(task) && task.node.is_none()).then(key)
 }
 
 fn awaits_scheduling(task: &Task) -> bool {

@@ -46,6 +46,10 @@ macro_rules! with_kinds {
             Move(MoveId) {
                 list: "moves", get: move_by_id, all: moves, set: set_move, weight: NODE_WEIGHT, order: 5
             }
+            VolumeRecord(VolumeRecordId) {
+                list: "volume_records", get: volume_record, all: volume_records, set: set_volume_record,
+                weight: VOLUME_RECORD_WEIGHT, order: 5
+            }
         }
     };
 }

@@ -14,6 +14,7 @@ use super::networks::Networks;
 use super::nodes::Nodes;
 use super::secrets::SecretsAndConfigs;
 use super::services::Services;
+use super::volume_records::VolumeRecords;
 use super::volumes::Volumes;
 use super::{NodeLoad, ObjectKey, Slot, SlotKey};
 use crate::Member;
@@ -28,6 +29,7 @@ pub struct Tables {
     pub(super) secrets_and_configs: SecretsAndConfigs,
     pub(super) volumes: Volumes,
     pub(super) moves: Moves,
+    pub(super) volume_records: VolumeRecords,
     services: Services,
     tasks: CowMap<TaskId, Arc<Task>>,
     pub(super) task_index: TaskIndex,
@@ -271,7 +273,8 @@ impl Tables {
         self.task_index.bound.values()
     }
 
-    /// Returns the pending tasks without a node, grouped by service version and ordered by slot.
+    /// Returns the pending tasks without a node, grouped by service version and ordered by slot. Those with local volumes
+    /// come first, so that no other task takes their room on the node that has their data.
     pub fn unassigned_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.task_index.unplaced.values()
     }

@@ -15,7 +15,7 @@ checked_fields! {
     // The cluster
     Cluster {
         id, meta, spec, root_ca, join_tokens, unlock_key, default_address_pool, subnet_size, data_path_port,
-        format_version
+        format_version, has_volume_records
     }
     RaftConfig { snapshot_interval, keep_old_snapshots, log_entries_for_slow_followers, election_tick, heartbeat_tick }
     CaConfig { node_certificate_expiry, force_rotate, external }
@@ -25,7 +25,10 @@ checked_fields! {
     JoinTokens { worker, manager }
 
     // Nodes
-    Node { id, meta, spec, role, description, status, manager, data_path_address, ingress_address, attachments }
+    Node {
+        id, meta, spec, role, description, status, manager, data_path_address, ingress_address, attachments,
+        has_recorded_volumes
+    }
     NodeDescription {
         hostname, platform, resources, generic, engine_version, format_version, engine_labels, plugins, tunnel_keys,
         certificate, routes, csi, bridge_capacity, peer_address
@@ -101,4 +104,6 @@ checked_fields! {
     VolumeUse { node, mounts, writes }
     Publication { state, since, node_handle, context }
     Move { id, meta, subject, source, target, home, phase, error, source_done, target_done, holds_slot, stopped }
+    VolumeRecord { id, meta, name, node, hostname, user, is_written, is_current, device }
+    VolumeUser { service, service_name, slot }
 }

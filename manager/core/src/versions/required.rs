@@ -9,7 +9,7 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, EndpointOptions, MountKind, NetworkSpec, NodeSpec,
     Privileges, Resources, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec,
-    TaskSpec, TmpfsOptions, VolumeSpec,
+    TaskSpec, TmpfsOptions, VolumeSpec, WaitForVolumes,
 };
 use shoal_syntax::host_access::HostAccess;
 
@@ -20,11 +20,19 @@ use crate::store::{Tables, Write};
 const V1: FormatVersion = FormatVersion::V1;
 const V3: FormatVersion = FormatVersion::V3;
 const V4: FormatVersion = FormatVersion::V4;
+const V6: FormatVersion = FormatVersion::V6;
 
 /// The version that the managers need for the writes that a request causes.
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        // An older leader would ignore the swarm's default for waiting, and take `always` for `false`.
+        Request::UpdateCluster { spec, .. } if matches!(WaitForVolumes::from_labels(&spec.labels), Ok(Some(_))) => V6,
+        Request::CreateService { spec } | Request::UpdateService { spec, .. }
+            if WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::Always)) =>
+        {
+            V6
+        }
         Request::UpdateCluster { spec, .. } => for_cluster(spec),
         Request::UpdateNode { spec, .. } => for_node(spec),
         Request::CreateService { spec } | Request::UpdateService { spec, .. } => {
@@ -42,6 +50,7 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
         | Request::CancelMove { .. }
         | Request::ListMoves
         | Request::GetMove { .. } => FormatVersion::V5,
+        Request::ListVolumeRecords | Request::ForgetVolume { .. } => V6,
         Request::UpdateVolume { .. }
         | Request::ReportVolume { .. }
         | Request::RemoveNode { .. }
@@ -76,6 +85,9 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
 /// The version that a manager needs to apply a write.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
+        Write::Cluster { object, .. } if object.has_volume_records => V6,
+        Write::Node { object, .. } if object.has_recorded_volumes => V6,
+        Write::VolumeRecord { .. } => V6,
         Write::Cluster { object, .. } => for_cluster(&object.spec),
         Write::Node { object, .. } => for_node(&object.spec),
         Write::Service { object, .. } => for_service(&object.spec),
@@ -94,6 +106,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             | ObjectKey::SecretOrConfig(_)
             | ObjectKey::Volume(_) => V1,
             ObjectKey::Move(_) => FormatVersion::V5,
+            ObjectKey::VolumeRecord(_) => V6,
         },
     }
 }

@@ -68,6 +68,7 @@ impl Fixture {
             subnet_size: 24,
             data_path_port: 4789,
             format_version: Default::default(),
+            has_volume_records: false,
         });
         Self { pending_state, leader: LeaderView::default(), now, names: BTreeMap::new(), count: 0 }
     }
@@ -202,6 +203,7 @@ impl Fixture {
             data_path_address: String::new(),
             ingress_address: words.get("ingress").and_then(|text| text.parse().ok()),
             attachments: BTreeMap::new(),
+            has_recorded_volumes: false,
         });
         Ok(())
     }

@@ -58,7 +58,7 @@ fn update_is_rejected_when_no_dynamic_port_is_free() {
 }
 
 #[test]
-fn slot_keeps_its_volume_record_until_the_service_is_removed() {
+fn without_volume_records_a_slot_keeps_its_last_task_until_the_service_is_removed() {
     let (mut host, mut spec) = (Host::swarm(), web(1));
     let volume = MountKind::Volume { source: "data{{.Task.Slot}}".to_owned(), options: VolumeOptions::default() };
     spec.task.container.mounts.push(Mount::new(volume, "/data"));

@@ -30,6 +30,7 @@ fn node(n: u128, state: NodeState) -> Node {
         data_path_address: String::new(),
         ingress_address: None,
         attachments: Default::default(),
+        has_recorded_volumes: false,
     }
 }
 

@@ -151,8 +151,8 @@ impl CommittedState {
             Change::Network(difference) => apply_difference(&mut self.networks, difference, |network| network.id),
             // These are checked on the workers: see `secrets`.
             Change::SecretOrConfig(_) | Change::Volume(_) => {}
-            // `move_test` checks these.
-            Change::Move(_) => {}
+            // `data_test` checks these.
+            Change::Move(_) | Change::VolumeRecord(_) => {}
             Change::Node(difference) => return self.node(difference, request_log),
             Change::Service(difference) => {
                 request_log.service(difference.before.as_deref(), difference.after.as_deref())?;
@@ -177,6 +177,7 @@ impl CommittedState {
             | Change::Network(_)
             | Change::SecretOrConfig(_)
             | Change::Volume(_)
+            | Change::VolumeRecord(_)
             | Change::Move(_) => None,
         };
         let Some(now) = meta.map(|meta| meta.updated_at) else { return Ok(()) };

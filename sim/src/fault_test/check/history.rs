@@ -63,16 +63,9 @@ impl History {
     /// Checks the store that a manager has started with.
     pub(crate) fn restarted(&mut self, host: HostId, tables: &Tables) -> Result<(), Violation> {
         let mut replica = Replica { index: tables.index(), ..Replica::default() };
-        tables.cluster().into_iter().for_each(|it| replica.put(ObjectKey::Cluster, Some(digest(it.as_ref()))));
-        tables.nodes().for_each(|it| replica.put(ObjectKey::Node(it.id), Some(digest(it.as_ref()))));
-        tables.networks().for_each(|it| replica.put(ObjectKey::Network(it.id), Some(digest(it.as_ref()))));
-        tables
-            .secrets_and_configs()
-            .for_each(|it| replica.put(ObjectKey::SecretOrConfig(it.id), Some(digest(it.as_ref()))));
-        tables.volumes().for_each(|it| replica.put(ObjectKey::Volume(it.id), Some(digest(it.as_ref()))));
-        tables.moves().for_each(|it| replica.put(ObjectKey::Move(it.id), Some(digest(it.as_ref()))));
-        tables.services().for_each(|it| replica.put(ObjectKey::Service(it.id), Some(digest(it.as_ref()))));
-        tables.tasks().for_each(|it| replica.put(ObjectKey::Task(it.id), Some(digest(it.as_ref()))));
+        for change in tables.creations() {
+            replica.put(change.key(), self.digest_of(&change));
+        }
         let outcome = self.compare(host, &mut replica);
         self.replicas.insert(host, replica);
         outcome
@@ -127,6 +120,7 @@ impl History {
             Change::SecretOrConfig(difference) => difference.after.as_deref().map(digest),
             Change::Volume(difference) => difference.after.as_deref().map(digest),
             Change::Move(difference) => difference.after.as_deref().map(digest),
+            Change::VolumeRecord(difference) => difference.after.as_deref().map(digest),
             Change::Service(difference) => difference.after.as_deref().map(digest),
             Change::Task(difference) => difference.after.as_deref().map(digest),
         };

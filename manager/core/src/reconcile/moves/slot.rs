@@ -3,46 +3,98 @@
 //! These checks run at admission, before the task is stopped, and at the commit. Errors are messages for the user.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use shoal_proto::model::{Id, Move, MoveSubject, Node, ServiceId, Task, TaskId, TaskState, Timestamp};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Id, Meta, Move, MoveSubject, Node, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, Version,
+    VolumeRecord, WaitForVolumes,
+};
 
+use crate::local_volumes::mounts::{is_mounted, local_mounts, wait_policy};
+use crate::local_volumes::{advice, records};
 use crate::reconcile::constraint::display_name;
 use crate::reconcile::new_task;
 use crate::reconcile::predicates::is_live;
-use crate::reconcile::scheduler::{local_volumes, rejection, volume_name};
+use crate::reconcile::scheduler::rejection;
 use crate::store::{Slot, Tables};
 
-/// Returns the task that the slot would get now.
-pub(crate) fn next_task(tables: &Tables, (service, slot): (ServiceId, u64)) -> Option<Task> {
-    let at = (tables, Timestamp::default());
-    new_task(at, TaskId::from_random(0), (service, Slot::Number(slot), None), TaskState::Running)
+/// Returns the task that the slot would get now. For a removed service, it has no mounts and fits on any active node.
+pub(crate) fn next_task(tables: &Tables, service: ServiceId, service_name: &str, slot: u64) -> Task {
+    let id = TaskId::from_random(0);
+    let task = new_task((tables, Timestamp::default()), id, (service, Slot::Number(slot), None), TaskState::Running);
+    task.unwrap_or_else(|| Task {
+        id,
+        meta: Meta::default(),
+        spec: Arc::default(),
+        spec_version: Version::default(),
+        service,
+        service_name: service_name.to_owned(),
+        service_labels: Default::default(),
+        slot,
+        node: None,
+        status: TaskStatus::new(TaskState::New, "", Timestamp::default()),
+        desired: TaskState::Running,
+        host_ports: Vec::new(),
+        attachments: Vec::new(),
+        job_iteration: None,
+        failures: 0,
+        generic: Default::default(),
+    })
 }
 
-/// Returns the names of the volumes that move with a slot. A read-only volume stays if other tasks use it too.
+pub(crate) fn waits_for_data(tables: &Tables, task: &Task) -> bool {
+    tables.service(task.service).is_some_and(|service| wait_policy(tables, service, &task.spec) != WaitForVolumes::No)
+}
+
+/// Returns the names of the volumes that move with a slot: all that it has written on the source, and those that it only
+/// reads unless other tasks use them too.
 pub(crate) fn volumes_to_move(tables: &Tables, next: &Task, source: &Node) -> Result<Vec<String>, String> {
+    let node = display_name(source);
     let mut volumes = BTreeSet::new();
-    for (name, is_written) in volumes_on(next, source) {
-        match other_user(tables, next, source, &name) {
-            None => drop(volumes.insert(name)),
-            Some(user) if is_written => {
-                let node = display_name(source);
-                return Err(format!("volume {name} on {node} is also used by task {user}: give each task its own"));
+    let mut obstacle = format!("it has no volume on {node}");
+    for record in records::of_slot(tables, next).iter().filter(|record| record.is_current && record.node == source.id) {
+        let name = &record.name;
+        let is_mounted = is_mounted(tables, next, record);
+        let is_needed = is_mounted && record.is_written;
+        if let Some(device) = &record.device {
+            let forget = advice::forget_command(tables, record);
+            obstacle =
+                format!("volume {name} is {device} on {node}, which a move does not copy: copy it, then {forget}");
+            if is_needed && waits_for_data(tables, next) {
+                return Err(obstacle);
             }
-            Some(_) => {}
+        } else if let Some(user) = other_user(tables, next, record) {
+            obstacle = format!("volume {name} on {node} is also used by task {user}: give each task its own");
+            if is_needed {
+                return Err(obstacle);
+            }
+        } else if is_mounted || record.is_written {
+            volumes.insert(name.clone());
         }
     }
-    Ok(volumes.into_iter().collect())
+    if volumes.is_empty() { Err(obstacle) } else { Ok(volumes.into_iter().collect()) }
 }
 
-/// Checks that the slot's next task would use these volumes on the target, and that no other task there does.
+/// Checks that the slot's next task would use these volumes on the target, and that the target has none of their names.
 pub(crate) fn check_target(tables: &Tables, next: &Task, volumes: &[String], target: &Node) -> Result<(), String> {
-    let (names, node) = (volumes_on(next, target), display_name(target));
-    for name in volumes {
-        if !names.iter().any(|(there, _)| there == name) {
+    let node = display_name(target);
+    for record in records::of_slot(tables, next).iter().filter(|record| volumes.contains(&record.name)) {
+        let name = &record.name;
+        let mut mounts = local_mounts(&next.spec).filter(|mount| mount.is_for(tables, next, record));
+        if mounts.any(|mount| mount.name_on(tables, next, target.id) != *name) {
             return Err(format!("volume {name} would have another name on {node}: remove .Node from its template"));
         }
-        if let Some(user) = other_user(tables, next, target, name) {
+    }
+    let taken = records::on_node(tables, target.id);
+    for record in taken.iter().filter(|record| volumes.contains(&record.name)) {
+        let name = &record.name;
+        if let Some(user) = other_user(tables, next, record) {
             return Err(format!("task {user} already uses a volume {name} on {node}: choose another node"));
+        }
+        // The target of an earlier release does not report that a volume was removed, and checks the name itself.
+        if target.description.format_version >= FormatVersion::V6 && tables.has_volume_records() {
+            return Err(format!("{node} already has a volume {name}: remove it there, or choose another node"));
         }
     }
     rejection(tables, next, target).map_or(Ok(()), |reason| Err(format!("the task cannot run on {node}: {reason}")))
@@ -50,10 +102,9 @@ pub(crate) fn check_target(tables: &Tables, next: &Task, volumes: &[String], tar
 
 /// Checks that nothing has changed since admission that would make the move wrong.
 pub(super) fn recheck(tables: &Tables, object: &Move) -> Result<(), String> {
-    let MoveSubject::Task { service, slot, volumes, .. } = &object.subject else { return Ok(()) };
-    let (Some(next), Some(target)) = (next_task(tables, (*service, *slot)), tables.node(object.target)) else {
-        return Err("the service was removed".to_owned());
-    };
+    let MoveSubject::Task { service, service_name, slot, volumes } = &object.subject else { return Ok(()) };
+    let next = next_task(tables, *service, service_name, *slot);
+    let target = tables.node(object.target).ok_or("the target node was removed")?;
     if let Some(source) = tables.node(object.source)
         && volumes_to_move(tables, &next, source)? != *volumes
     {
@@ -62,23 +113,14 @@ pub(super) fn recheck(tables: &Tables, object: &Move) -> Result<(), String> {
     check_target(tables, &next, volumes, target)
 }
 
-/// Returns the name that each of the task's local volumes has on a node, and whether the task may write to it.
-fn volumes_on(task: &Task, node: &Node) -> Vec<(String, bool)> {
-    let name = |template| volume_name(&Task { node: Some(node.id), ..task.clone() }, &node.description, template);
-    local_volumes(&task.spec).map(|(template, mount)| (name(template), !mount.read_only)).collect()
-}
-
-/// Names a task of another slot that uses the volume on this node, or whose replacement is about to.
-fn other_user(tables: &Tables, next: &Task, node: &Node, volume: &str) -> Option<String> {
-    let is_between_tasks = |task: &Task| {
-        let tasks = tables.slot_tasks((task.service, Slot::of(task)));
-        let last_placed = tasks.iter().rfind(|other| other.node.is_some());
-        last_placed.is_some_and(|last| last.id == task.id) && tasks.iter().any(|other| is_live(other))
-    };
-    let mut others = tables.node_tasks(node.id).filter(|task| (task.service, task.slot) != (next.service, next.slot));
-    let user = others.find(|task| {
-        volumes_on(task, node).iter().any(|(name, _)| name == volume)
-            && (!task.status.state.is_terminal() || is_between_tasks(task))
-    });
-    user.map(|task| task.name())
+/// Names a task of another slot that uses the record's copy, or that is about to.
+fn other_user(tables: &Tables, next: &Task, record: &VolumeRecord) -> Option<String> {
+    let is_other = |task: &&Arc<Task>| (task.service, task.slot) != (next.service, next.slot);
+    if let Some(task) = records::tasks_on_copy(tables, record).find(is_other) {
+        return Some(task.name());
+    }
+    let others = tables.copy_records(record.node, &record.name).filter(|it| it.is_current && it.is_written);
+    let expected = others.filter_map(|other| records::next_task(tables, other.user.as_ref()?, other.node));
+    let mut tasks = expected.flat_map(|task| tables.slot_tasks((task.service, Slot::of(&task)))).filter(is_other);
+    tasks.find(|task| is_live(task) && is_mounted(tables, task, record)).map(|task| task.name())
 }

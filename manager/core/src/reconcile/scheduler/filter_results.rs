@@ -25,8 +25,14 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
     let mut summary = RejectionSummary::default();
     let mut fits = false;
     let mut results = Vec::new();
-    let affinity = VolumeAffinity::for_task(tables, task).filter(|affinity| affinity.is_required);
-    let bound = task.node.or(affinity.as_ref().map(|affinity| affinity.node.id));
+    let data = match VolumeAffinity::for_task(tables, task) {
+        VolumeAffinity::Blocked { reason, remedy } => {
+            return FilterResults { nodes: Vec::new(), rejection: Some(reason), remedy };
+        }
+        VolumeAffinity::Node(data) if data.is_required => Some(data),
+        VolumeAffinity::Node(_) | VolumeAffinity::Anywhere => None,
+    };
+    let bound = task.node.or(data.as_ref().map(|data| data.node.id));
     for node in tables.nodes().filter(|node| bound.is_none_or(|bound| bound == node.id)) {
         let load = tables.load(node.id);
         let mut candidate = Candidate::new(tables, node, Some(&load));
@@ -35,7 +41,8 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
         summary.add(node, all.clone());
         let first = all.clone().next().map(|first| {
             let (needed, free) = first.needed_and_free(node);
-            let (reason, remedy) = (first.detail(), first.remedy(node));
+            let reason = first.detail();
+            let remedy = data.as_ref().map_or_else(|| first.remedy(node), |data| data.remedy(tables, task));
             let failed_filters = all.count() as u64;
             NodeRejection { filter: first.filter(), reason, needed, free, remedy, failed_filters }
         });
@@ -43,10 +50,10 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
         results.push(NodeFilterResult { node: node.id, hostname: display_name(node), rejection: first });
     }
     results.sort_by(|left, right| (&left.hostname, left.node).cmp(&(&right.hostname, right.node)));
-    if let Some(reason) = affinity.as_ref().and_then(|affinity| affinity.wait_for_move(tables, task)) {
-        return FilterResults { nodes: results, rejection: Some(reason), remedy: "see shoal move ls".to_owned() };
-    }
-    let reason = affinity.map_or_else(|| summary.reason(), |affinity| affinity.explain(&summary.reason()));
-    let remedy = if fits { String::new() } else { summary.remedy() };
-    FilterResults { nodes: results, rejection: (!fits).then_some(reason), remedy }
+    let (rejection, remedy) = match data {
+        _ if fits => (None, String::new()),
+        Some(data) => (Some(data.reason(tables, &summary.reason())), data.remedy(tables, task)),
+        None => (Some(summary.reason()), summary.remedy()),
+    };
+    FilterResults { nodes: results, rejection, remedy }
 }

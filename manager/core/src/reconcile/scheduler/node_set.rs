@@ -136,11 +136,11 @@ impl<'a> NodeSet<'a> {
         counts: impl Fn(&FilterReason<'_>) -> bool + Copy,
     ) -> Result<(), String> {
         let mut summary = RejectionSummary::default();
-        let Ok(index) = self.ids.binary_search(&id) else { return Err(summary.to_string()) };
+        let Ok(index) = self.ids.binary_search(&id) else { return Err(summary.reason()) };
         let node = &mut self.nodes[index];
         if rejections(task, node).any(|reason| counts(&reason)) {
             summary.add(node.node, rejections(task, node).filter(move |reason| counts(reason)));
-            return Err(summary.to_string());
+            return Err(summary.reason());
         }
         node.add_task(task);
         self.service_nodes.push(index);

@@ -17,11 +17,12 @@ use super::candidate::Candidate;
 use super::filter::first_rejection;
 use super::spread::{has_spread_label, label_value};
 use crate::limits::{REBALANCE_COOLDOWN, REBALANCED_AT_ONCE};
+use crate::local_volumes::records;
 use crate::reconcile::backoff;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::plan::{Plan, Step};
 use crate::reconcile::predicates::{
-    accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_live, may_overlap,
+    accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_live, may_start_first,
 };
 use crate::reconcile::unreachable::is_presumed_running;
 use crate::store::{Slot, Tables};
@@ -99,8 +100,8 @@ fn stable_tasks<'a>(
             leaving.push(first);
         }
         is_stable &= first.status.state == TaskState::Running
-            && may_overlap(service, &first.spec)
-            && !has_data(&first.spec)
+            && may_start_first(service, &first.spec)
+            && !has_data(tables, first)
             && !is_presumed_running(tables, service, first)
             && !first.node.is_some_and(|node| is_disconnected(tables, node))
             && is_current(tables, service, first);
@@ -114,12 +115,13 @@ fn failed_recently(task: &Task, now: Timestamp) -> bool {
     exited_on_its_own(task) && now < backoff::retry_at(task).max(task.status.timestamp + REBALANCE_COOLDOWN)
 }
 
-/// Returns whether the task writes to a named volume, whose data would be left behind.
-fn has_data(spec: &TaskSpec) -> bool {
-    spec.container.mounts.iter().any(|mount| match &mount.kind {
+/// Returns whether the task writes to a named volume or reads what its slot has written. That data would be left behind.
+fn has_data(tables: &Tables, task: &Task) -> bool {
+    let writes = task.spec.container.mounts.iter().any(|mount| match &mount.kind {
         MountKind::Volume { source, .. } => !source.is_empty() && !mount.read_only,
         _ => false,
-    })
+    });
+    writes || !records::needed_by(tables, task).is_empty()
 }
 
 /// Returns the worst-placed task that is worth moving, and the index of its best destination.

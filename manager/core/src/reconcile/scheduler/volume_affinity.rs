@@ -1,158 +1,347 @@
-//! Keeps a slot on the node whose local volume its previous task wrote to.
+//! Decides from the volume records where a task with local volumes may run.
 //!
-//! Volumes of the `local` driver stay on the node where they were created, so a replacement prefers that node. If each
-//! slot has its own volume, or the service sets the label, the replacement waits for that node instead of starting with
-//! an empty volume. Volumes that are available everywhere, such as NFS shares, create no affinity.
-//!
-//! A move that holds the slot overrides all this: the task may run only on the move's home, even if that is drained.
+//! A task goes to the node that has the volumes which its slot has written. If the slot has none, it goes to a copy that
+//! no service uses. `shoal.wait-for-volumes` says whether it waits if that node cannot take it. A move that holds the
+//! slot overrides this: the task may run only on the move's home, even if that is drained.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use shoal_proto::model::{
-    Mount, MountKind, Move, MovePhase, MoveSubject, Node, NodeId, Service, Task, TaskSpec, TaskState,
+    Availability, Move, MovePhase, Node, NodeId, NodeState, Service, Task, TaskState, UpdateOrder, VolumeRecord,
+    WaitForVolumes,
 };
 
+use super::candidate::Candidate;
+use super::filter::{first_rejection, rejections};
 use super::filter_reasons::FilterReason;
-use super::volume_name;
-use crate::reconcile::constraint::display_name;
-use crate::reconcile::predicates::{accepts_tasks, is_stopped, is_stopping, node_name};
-use crate::store::{Slot, Tables};
+use crate::explain::task_name;
+use crate::limits::VOLUME_RECORDS_MAX;
+use crate::local_volumes::advice;
+use crate::local_volumes::mounts::{has_local_volumes, is_mounted, local_mounts, wait_policy};
+use crate::local_volumes::records::{self, Records};
+use crate::local_volumes::reports::is_being_moved;
+use crate::reconcile::constraint::{display_name, satisfies_all};
+use crate::reconcile::predicates::{accepts_tasks, is_live, is_stopped, may_start_first, node_name};
+use crate::store::{Slot, Tables, is_active, occupies};
 
-/// The service label that sets whether tasks wait for the node that has their volumes: `true` or `false`.
-pub(crate) const WAIT_FOR_VOLUMES: &str = "shoal.wait-for-volumes";
+/// What its local volumes mean for an unassigned task.
+#[derive(Debug)]
+pub(super) enum VolumeAffinity<'a> {
+    /// No node has data for the task.
+    Anywhere,
+    Node(DataNode<'a>),
+    /// The task must not be assigned to any node now.
+    Blocked {
+        reason: String,
+        remedy: String,
+    },
+}
 
 /// The node that has a task's data.
 #[derive(Debug)]
-pub(super) struct VolumeAffinity<'a> {
+pub(super) struct DataNode<'a> {
     pub(super) node: &'a Node,
-    /// The task must run on this node.
+    /// The task waits if it does not fit on the node.
     pub(super) is_required: bool,
-    volume: String,
-    /// The service's name.
-    service: &'a str,
+    /// The copies belong to no service yet.
+    pub(super) is_takeover: bool,
+    pub(super) copies: Records,
     /// The move that holds the slot.
     held_by: Option<&'a Move>,
 }
 
 impl<'a> VolumeAffinity<'a> {
-    /// Returns the affinity of an unassigned task, or `None` if no node has data for it.
-    pub(super) fn for_task(tables: &'a Tables, task: &'a Task) -> Option<Self> {
-        let service = tables.service(task.service)?;
-        if let Some(object) = tables.move_holding(task)
-            && let MoveSubject::Task { volumes, .. } = &object.subject
-        {
-            let (node, volume) = (tables.node(object.home)?, volumes.join(", "));
-            return Some(Self { node, is_required: true, volume, service: &service.spec.name, held_by: Some(object) });
+    pub(super) fn for_task(tables: &'a Tables, task: &Task) -> Self {
+        let Some(service) = tables.service(task.service).filter(|_| task.slot > 0) else { return Self::Anywhere };
+        let held_by = tables.move_holding(task).filter(|object| tables.node(object.home).is_some());
+        if held_by.is_none() && !has_local_volumes(&task.spec) {
+            return Self::Anywhere;
         }
-        let volume = persistent_local_volume(&task.spec)?;
-        let mut before = tables.slot_tasks((task.service, Slot::of(task))).into_iter().rev();
-        let before = before.find(|other| {
-            let has_run = other.id != task.id && other.status.running_since().is_some();
-            has_run && persistent_local_volume(&other.spec).is_some_and(|written| written == volume)
-        })?;
-        // The data is lost if its node has left the swarm.
-        let node = tables.node(before.node?)?;
-        let volume = volume_name(task, &node.description, volume);
-        let is_required = waits_for_data(service, &task.spec);
-        Some(Self { node, is_required, volume, service: &service.spec.name, held_by: None })
+        let search = Search { tables, service, task, policy: wait_policy(tables, service, &task.spec) };
+        let found = match held_by {
+            Some(object) => search.at_home_of(object),
+            None => search.find_data(),
+        };
+        found.and_then(|found| search.check_start(found)).unwrap_or_else(|blocked| *blocked)
     }
 
-    /// Explains why a move keeps the task from being placed at all, if it does.
-    pub(super) fn wait_for_move(&self, tables: &Tables, task: &Task) -> Option<String> {
-        let (object, volume) = (self.held_by?, &self.volume);
-        let tasks = tables.slot_tasks((task.service, Slot::of(task)));
-        let is_in_use = tasks.iter().any(|other| !is_stopped(tables, other));
-        let is_fenced = object.phase.is_outcome() && object.awaits(object.home);
-        if object.phase == MovePhase::Stopping || (is_in_use && object.phase < MovePhase::Stopping) {
-            Some(format!("its volume {volume} is being moved to {}", node_name(tables, object.target)))
+    fn blocked(reason: String, remedy: impl Into<String>) -> Box<Self> {
+        Box::new(Self::Blocked { reason, remedy: remedy.into() })
+    }
+}
+
+/// The search for one task's data. Its steps fail with [`VolumeAffinity::Blocked`].
+struct Search<'a, 't> {
+    tables: &'a Tables,
+    service: &'a Service,
+    task: &'t Task,
+    policy: WaitForVolumes,
+}
+
+type Found<'a> = Result<Option<DataNode<'a>>, Box<VolumeAffinity<'a>>>;
+
+impl<'a> Search<'a, '_> {
+    fn waits(&self) -> bool {
+        self.policy != WaitForVolumes::No
+    }
+
+    /// Removes the copies on removed nodes, unless the task waits for those too.
+    fn awaited(&self, mut copies: Records) -> Records {
+        copies.retain(|copy| self.policy == WaitForVolumes::Always || self.tables.node(copy.node).is_some());
+        copies
+    }
+
+    fn find_data(&self) -> Found<'a> {
+        let own = self.awaited(records::needed_by(self.tables, self.task));
+        if !own.is_empty() {
+            self.check_together(&own)?;
+            let found = self.newest(own)?;
+            let is_required = self.waits() || found.as_ref().is_some_and(|found| self.will_fit(found.node));
+            return Ok(found.map(|found| DataNode { is_required, ..found }));
+        }
+        let unused = self.unused_copies();
+        if !unused.is_empty() {
+            self.check_unambiguous(&unused)?;
+            return Ok(self.newest(unused)?.map(|found| DataNode { is_takeover: true, ..found }));
+        }
+        // Keep the slot's volumes on one node, in case a later spec mounts them together.
+        let mut others = records::slot_data(self.tables, self.task);
+        others.retain(|copy| self.tables.node(copy.node).is_some());
+        Ok(self.newest(others)?.map(|found| DataNode { is_required: false, ..found }))
+    }
+
+    /// Returns the node of the copy that was recorded last.
+    fn newest(&self, mut copies: Records) -> Found<'a> {
+        let Some(id) = copies.iter().max_by_key(|copy| copy.meta.version).map(|copy| copy.node) else {
+            return Ok(None);
+        };
+        copies.retain(|copy| copy.node == id);
+        let Some(node) = self.tables.node(id) else {
+            let remedy = format!("if the host still has the data, join it again first; {}", self.give_up(&copies));
+            return Err(VolumeAffinity::blocked(self.locations(&copies), remedy));
+        };
+        Ok(Some(DataNode { node, is_required: self.waits(), is_takeover: false, copies, held_by: None }))
+    }
+
+    /// Returns the copies that the task may take over. Its constraints choose among them.
+    fn unused_copies(&self) -> Records {
+        let (tables, task) = (self.tables, self.task);
+        let written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
+        let copies =
+            self.awaited(written.flat_map(|it| records::unused_copies(tables, task, &it.name(task))).collect());
+        let is_allowed = |copy: &&Arc<VolumeRecord>| {
+            tables.node(copy.node).is_none_or(|node| satisfies_all(&task.spec.placement.constraints, node))
+        };
+        let allowed: Records = copies.iter().filter(is_allowed).cloned().collect();
+        if allowed.is_empty() && self.policy == WaitForVolumes::Always { copies } else { allowed }
+    }
+
+    fn check_together(&self, copies: &Records) -> Result<(), Box<VolumeAffinity<'a>>> {
+        if !self.waits() || is_on_one_node(copies) {
+            return Ok(());
+        }
+        let remedy = format!(
+            "move them to one of those nodes: shoal service move {} NODE; to lose one of them: {}",
+            task_name(self.task),
+            self.forget_commands(copies)
+        );
+        Err(VolumeAffinity::blocked(self.locations(copies), remedy))
+    }
+
+    fn check_unambiguous(&self, copies: &Records) -> Result<(), Box<VolumeAffinity<'a>>> {
+        if !self.waits() || is_on_one_node(copies) {
+            return Ok(());
+        }
+        let describe = |copy: &Arc<VolumeRecord>| format!("{} on {}", copy.name, advice::location(self.tables, copy));
+        let mut candidates: Vec<String> = copies.iter().map(describe).collect();
+        candidates.sort();
+        let reason = format!("several nodes have a volume that may hold its data: {}", candidates.join(", "));
+        let remedy = format!(
+            "compare them with shoal volume ls --swarm, and forget all but the right one: {}",
+            self.forget_commands(copies)
+        );
+        Err(VolumeAffinity::blocked(reason, remedy))
+    }
+
+    /// Returns whether the node is neither down nor drained, and has room once the slot's earlier tasks have stopped.
+    fn will_fit(&self, node: &Node) -> bool {
+        let tables = self.tables;
+        let mut load = tables.load(node.id);
+        let mut service_tasks = tables.active_on(self.task.service, node.id);
+        for earlier in self.earlier_tasks(node.id).filter(|task| occupies(task)) {
+            load.subtract(earlier);
+            service_tasks -= u64::from(earlier.service == self.task.service && is_active(earlier));
+        }
+        let candidate = Candidate { service_tasks, ..Candidate::new(tables, node, Some(&load)) };
+        node.spec.availability != Availability::Drain
+            && rejections(self.task, &candidate).all(|reason| {
+                matches!(reason, FilterReason::Paused | FilterReason::Unreachable | FilterReason::DaemonAway)
+            })
+    }
+
+    /// Returns the slot's other tasks on the node, and those of removed services that mount one of its volumes.
+    fn earlier_tasks(&self, node: NodeId) -> impl Iterator<Item = &'a Arc<Task>> {
+        let (tables, task) = (self.tables, self.task);
+        let names: BTreeSet<String> = local_mounts(&task.spec).map(|mount| mount.name_on(tables, task, node)).collect();
+        tables.node_tasks(node).filter(move |other| {
+            if other.service == task.service {
+                return other.slot == task.slot && other.job_iteration == task.job_iteration;
+            }
+            tables.service(other.service).is_none()
+                && local_mounts(&other.spec).any(|mount| names.contains(&mount.name_on(tables, other, node)))
+        })
+    }
+
+    fn at_home_of(&self, object: &'a Move) -> Found<'a> {
+        let (tables, task) = (self.tables, self.task);
+        let Some(node) = tables.node(object.home) else { return Ok(None) };
+        let volumes = object.subject.volumes().join(", ");
+        let is_in_use = tables.slot_tasks((task.service, Slot::of(task))).iter().any(|it| !is_stopped(tables, it));
+        let on_home = |reason| format!("its volume {volumes} is on {}: {reason}", display_name(node));
+        let reason = if object.phase == MovePhase::Stopping || (is_in_use && object.phase < MovePhase::Stopping) {
+            format!("its volume {volumes} is being moved to {}", node_name(tables, object.target))
         } else if is_in_use {
-            Some(self.explain("another task of its slot has not stopped"))
+            on_home("another task of its slot has not stopped")
+        } else if object.phase.is_outcome() && object.awaits(object.home) {
+            on_home("that node has not cleaned up after a move")
         } else {
-            is_fenced.then(|| self.explain("that node has not cleaned up after a move"))
+            let mut copies = self.awaited(records::needed_by(tables, task));
+            if self.waits() && copies.iter().any(|copy| copy.node != node.id) {
+                return Err(VolumeAffinity::blocked(self.locations(&copies), SEE_MOVES));
+            }
+            copies = records::slot_data(tables, task);
+            copies.retain(|copy| copy.node == node.id);
+            return Ok(Some(DataNode { node, is_required: true, is_takeover: false, copies, held_by: Some(object) }));
+        };
+        Err(VolumeAffinity::blocked(reason, SEE_MOVES))
+    }
+
+    /// Checks that nothing else uses the data, and that the task's volumes can be recorded.
+    fn check_start(&self, found: Option<DataNode<'a>>) -> Result<VolumeAffinity<'a>, Box<VolumeAffinity<'a>>> {
+        let (tables, task) = (self.tables, self.task);
+        let has_record = found.as_ref().is_some_and(|found| found.is_required && !found.is_takeover);
+        if !has_record && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
+            let reason = format!("the swarm has reached its limit of {VOLUME_RECORDS_MAX} volume records");
+            return Err(VolumeAffinity::blocked(
+                reason,
+                "remove or forget unused volumes: see shoal volume ls --swarm",
+            ));
+        }
+        if !has_record && let Some(earlier) = self.task_kept_by_drain() {
+            return Err(VolumeAffinity::blocked(format!("waiting for task {} to stop", earlier.id), ""));
+        }
+        let Some(found) = found else { return Ok(VolumeAffinity::Anywhere) };
+        let mounted: Records = found.copies.iter().filter(|copy| is_mounted(tables, task, copy)).cloned().collect();
+        if found.held_by.is_some() || mounted.is_empty() || found.node.status.state == NodeState::Down {
+            return Ok(VolumeAffinity::Node(found));
+        }
+        if mounted.iter().any(|copy| is_being_moved(tables, copy)) {
+            let reason = format!("{}: a move of it has not finished", self.locations(&mounted));
+            return Err(VolumeAffinity::blocked(reason, SEE_MOVES));
+        }
+        match self.earlier_tasks(found.node.id).find(|earlier| self.must_wait_for(earlier)) {
+            Some(earlier) if accepts_tasks(found.node) => {
+                let reason = format!("{}: waiting for task {} to stop", self.locations(&mounted), earlier.id);
+                Err(VolumeAffinity::blocked(reason, ""))
+            }
+            _ => Ok(VolumeAffinity::Node(found)),
         }
     }
 
-    /// Explains why the task must not start yet if an earlier one is still stopping on its volume. That happens when a
-    /// node returns whose task was given up.
-    pub(super) fn wait_for_stop(&self, tables: &Tables, task: &Task) -> Option<String> {
-        if task.desired <= TaskState::Ready || !accepts_tasks(self.node) {
+    /// Returns whether the task must not be assigned to the node on which an earlier one has its volumes.
+    fn must_wait_for(&self, earlier: &Task) -> bool {
+        if is_stopped(self.tables, earlier) {
+            return false;
+        }
+        if earlier.service != self.task.service {
+            return true;
+        }
+        let spec = &self.service.spec;
+        let may_overlap = [&spec.update, &spec.rollback].iter().any(|config| config.order == UpdateOrder::StartFirst);
+        // The restart reconciler holds a task that is only being prepared.
+        if is_live(earlier) { !may_overlap } else { self.task.desired > TaskState::Ready }
+    }
+
+    /// Returns the task that a drain has kept running for its data, if its replacement must not overlap with it.
+    fn task_kept_by_drain(&self) -> Option<&'a Arc<Task>> {
+        let (tables, task) = (self.tables, self.task);
+        if task.desired <= TaskState::Ready || may_start_first(self.service, &task.spec) {
             return None;
         }
+        let is_drained = |node| tables.node(node).is_some_and(|node| node.spec.availability == Availability::Drain);
         let mut tasks = tables.slot_tasks((task.service, Slot::of(task))).into_iter();
-        let earlier = tasks.find(|other| other.node == Some(self.node.id) && is_stopping(tables, other))?;
-        Some(format!(
-            "its volume {} is on {}: waiting for task {} to stop",
-            self.volume,
-            display_name(self.node),
-            earlier.id
-        ))
+        tasks.find(|earlier| earlier.node.is_some_and(is_drained) && !is_stopped(tables, earlier))
     }
 
-    /// Returns whether the task goes to its node despite this rejection. A failed move restarts what it stopped.
+    fn locations(&self, copies: &Records) -> String {
+        locations(self.tables, copies)
+    }
+
+    fn give_up(&self, copies: &Records) -> String {
+        advice::give_up(self.tables, copies)
+    }
+
+    fn forget_commands(&self, copies: &Records) -> String {
+        let commands: BTreeSet<String> = copies.iter().map(|copy| advice::forget_command(self.tables, copy)).collect();
+        Vec::from_iter(commands).join(", or ")
+    }
+}
+
+const SEE_MOVES: &str = "see shoal move ls";
+
+fn is_on_one_node(copies: &Records) -> bool {
+    copies.windows(2).all(|pair| pair[0].node == pair[1].node)
+}
+
+fn locations(tables: &Tables, copies: &Records) -> String {
+    let describe =
+        |copy: &Arc<VolumeRecord>| format!("its volume {} is on {}", copy.name, advice::location(tables, copy));
+    let all: BTreeSet<String> = copies.iter().map(describe).collect();
+    Vec::from_iter(all).join(", and ")
+}
+
+impl DataNode<'_> {
+    /// Returns whether the task goes to the node despite this rejection. A failed move restarts what it stopped.
     pub(super) fn overrides(&self, reason: &FilterReason<'_>) -> bool {
         self.held_by.is_some() && matches!(reason, FilterReason::Drained | FilterReason::Paused)
     }
 
-    /// Explains why the task is unassigned, given the reasons why its node was rejected.
-    pub(super) fn explain(&self, reasons: &str) -> String {
-        let (volume, node) = (&self.volume, display_name(self.node));
+    /// Explains why the task is unassigned, given why the node was rejected.
+    pub(super) fn reason(&self, tables: &Tables, rejection: &str) -> String {
+        match locations(tables, &self.copies).as_str() {
+            "" => format!("a move keeps it on {}: {rejection}", display_name(self.node)),
+            locations => format!("{locations}: {rejection}"),
+        }
+    }
+
+    /// Says how to start a task that the node has rejected. Fixes that involve another node would lose the data.
+    pub(super) fn remedy(&self, tables: &Tables, task: &Task) -> String {
         if let Some(object) = self.held_by.filter(|object| !object.phase.is_outcome()) {
-            return format!("its volume {volume} is on {node}: {reasons}; move {} is in progress", object.id);
+            return format!("move {} is in progress: {SEE_MOVES}", object.id);
         }
-        format!(
-            "its volume {volume} is on {node}: {reasons}; to start it elsewhere with an empty volume: service update --label-add {WAIT_FOR_VOLUMES}=false {}",
-            self.service
-        )
+        let host = display_name(self.node);
+        let load = tables.load(self.node.id);
+        let candidate = Candidate::new(tables, self.node, Some(&load));
+        let move_it = format!("move the task with its data: shoal service move {} NODE", task_name(task));
+        let keep = match first_rejection(task, &candidate) {
+            Some(reason @ (FilterReason::Down | FilterReason::Unreachable | FilterReason::DaemonAway)) => {
+                format!("{}; while it is up, you can {move_it}", reason.remedy(self.node))
+            }
+            Some(reason @ (FilterReason::Drained | FilterReason::Paused)) => format!(
+                "{move_it}, or shoal node update --availability drain --move-volumes {host}; or {}",
+                reason.remedy(self.node)
+            ),
+            _ => format!("{move_it}; or make the task fit on {host}"),
+        };
+        format!("{keep}; {}", advice::give_up(tables, &self.copies))
     }
 }
 
-/// Returns whether the task may have written local data that the next task in its slot needs.
-pub(crate) fn has_left_data(task: &Task) -> bool {
-    task.status.running_since().is_some() && persistent_local_volume(&task.spec).is_some()
-}
-
-/// Returns the unexpanded name of a writable local volume that the next task in the slot would reuse. A per-slot volume
-/// is preferred.
-fn persistent_local_volume(spec: &TaskSpec) -> Option<&str> {
-    let written = local_volumes(spec).filter(|(_, mount)| !mount.read_only);
-    written.map(|(name, _)| name).min_by_key(|name| !is_per_slot(name))
-}
-
-/// Returns the mounts of the local volumes that outlive a task, each with the volume's unexpanded name.
-pub(crate) fn local_volumes(spec: &TaskSpec) -> impl Iterator<Item = (&str, &Mount)> {
-    let named = spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
-        MountKind::Volume { source, .. } if !source.is_empty() && is_host_local(mount) => {
-            Some((source.as_str(), mount))
-        }
-        _ => None,
-    });
-    named.filter(|(name, _)| !name.contains(".Task.ID") && !name.contains(".Task.Name"))
-}
-
-/// Returns the node that has the data for an unassigned task.
-pub(crate) fn data_node(tables: &Tables, task: &Task) -> Option<NodeId> {
-    VolumeAffinity::for_task(tables, task).map(|affinity| affinity.node.id)
-}
-
-/// Returns whether the user has allowed the service's tasks to start without their local data, or they have none.
-pub(crate) fn may_leave_data(service: &Service) -> bool {
-    service.spec.labels.get(WAIT_FOR_VOLUMES).is_some_and(|value| value != "true")
-        || persistent_local_volume(&service.spec.task).is_none()
-}
-
-fn is_per_slot(volume: &str) -> bool {
-    volume.contains(".Task.Slot")
-}
-
-/// Returns whether the mount is a volume that exists only on one host.
-pub(crate) fn is_host_local(mount: &Mount) -> bool {
-    let MountKind::Volume { options, .. } = &mount.kind else { return false };
-    matches!(options.driver.as_str(), "" | "local") && !options.driver_options.contains_key("type")
-}
-
-/// Returns whether tasks with this spec wait for the node that has their data.
-pub(crate) fn waits_for_data(service: &Service, spec: &TaskSpec) -> bool {
-    match service.spec.labels.get(WAIT_FOR_VOLUMES).map(String::as_str) {
-        Some(value) => value == "true",
-        // A per-slot volume holds data that the task cannot do without.
-        None => persistent_local_volume(spec).is_some_and(is_per_slot),
-    }
+/// Returns whether a started task is on the node that has its data, and its replacement would have to wait for that node.
+pub(crate) fn is_pinned_by_data(tables: &Tables, service: &Service, task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Starting | TaskState::Running)
+        && has_local_volumes(&task.spec)
+        && wait_policy(tables, service, &task.spec) != WaitForVolumes::No
+        && records::needed_by(tables, task).iter().any(|copy| Some(copy.node) == task.node)
 }

@@ -6,9 +6,9 @@ use shoal_proto::model::{
     Availability, MountKind, Node, NodeDescription, NodeId, Task, TaskId, Volume, VolumeId, VolumeScope, VolumeSharing,
     VolumeUse,
 };
-use shoal_proto::template::{Budget, Scope, TaskContext, Template};
 
 use crate::limits::VOLUME_USERS_MAX;
+use crate::local_volumes::mounts::volume_name;
 use crate::store::Tables;
 
 /// The reason why a cluster volume mount cannot be satisfied.
@@ -107,13 +107,6 @@ pub(super) fn nodes_with_idle_volumes(tables: &Tables, task: &Task) -> BTreeSet<
     });
     let idle = sources.flat_map(|source| tables.volumes_by_source(&source)).filter(|volume| volume.users.is_empty());
     idle.flat_map(|volume| volume.publications.keys().copied()).collect()
-}
-
-/// Expands a mount source, which may be a template. If expansion fails, returns the source unchanged, which matches no
-/// volume.
-pub(crate) fn volume_name(task: &Task, node: &NodeDescription, source: &str) -> String {
-    let expand = |template: Template| template.expand(&TaskContext::new(task, node), &mut Budget::for_spec());
-    Template::parse(source, Scope::Spec).and_then(expand).unwrap_or_else(|_| source.to_owned())
 }
 
 fn check_accessible<'a>(

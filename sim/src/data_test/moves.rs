@@ -1,7 +1,4 @@
-//! Tests moves in a simulated swarm. [`swarm`] checks throughout that one process at most writes to the data, that it
-//! has the latest version, and that no write is lost.
-
-mod swarm;
+//! Moves under faults at every step.
 
 use std::time::Duration;
 
@@ -9,14 +6,12 @@ use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{RecoveryNode, RestoreNode, restore_backup};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AT_MOST_ONE, Availability, ControlRequest, Id, MovePhase, NodeDescription, NodeId, NodeState, Rollback,
-    ServiceMode, ServiceSpec, TaskState,
+    AT_MOST_ONE, Availability, ControlRequest, Id, MovePhase, NodeDescription, NodeId, NodeState, ServiceMode,
+    ServiceSpec, TaskState,
 };
 
-use crate::network::{Cut, HostId, HostSet};
-use swarm::{HOSTS, Swarm, service};
-
-const PER_SLOT: &str = "data-{{.Task.Slot}}";
+use super::swarm::{Fault, MANAGERS, PER_SLOT, Swarm, drain_with_volumes as drain, service};
+use crate::network::HostId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Workload {
@@ -24,13 +19,6 @@ enum Workload {
     Task,
     AtMostOneTask,
     DrainedTask,
-}
-
-#[derive(Debug, Clone, Copy)]
-enum Fault {
-    Kill,
-    Reboot,
-    Partition,
 }
 
 const WORKLOADS: [Workload; 4] = [Workload::Container, Workload::Task, Workload::AtMostOneTask, Workload::DrainedTask];
@@ -47,34 +35,8 @@ fn begin(seed: u64, workload: Workload, case: &str) -> (Swarm, [HostId; 2]) {
     (swarm, [source, target])
 }
 
-fn drain(host: HostId) -> ControlRequest {
-    ControlRequest::DrainWithVolumes { reference: format!("h{}", host.0) }
-}
-
 fn cancel(force: bool) -> ControlRequest {
     ControlRequest::CancelMove { reference: "db".to_owned(), force }
-}
-
-fn inject(swarm: &mut Swarm, host: HostId, fault: Fault, duration: Duration) {
-    let (alone, all) = (HostSet::default().with(host), HostSet::first(HOSTS));
-    match fault {
-        Fault::Kill | Fault::Reboot => swarm.world.kill_daemon(host, matches!(fault, Fault::Reboot)),
-        Fault::Partition => {
-            swarm.world.network.cut(Cut { from: alone, to: all });
-            swarm.world.network.cut(Cut { from: all, to: alone });
-        }
-    }
-    swarm.run_for(duration);
-    swarm.world.boot(host);
-    swarm.world.network.clear_faults();
-    swarm.world.resume_streams();
-}
-
-fn update(swarm: &mut Swarm, change: impl FnOnce(&mut ServiceSpec)) {
-    let current = swarm.tables().unwrap().service_named("db").unwrap();
-    let (service, version, mut spec) = (current.id, current.meta.version, Box::new(current.spec.clone()));
-    change(&mut spec);
-    swarm.request(ControlRequest::UpdateService { service, version, spec, rollback: Rollback::No }).unwrap();
 }
 
 #[test]
@@ -110,7 +72,7 @@ fn survives_every_fault(workload: Workload) {
                 let host = [source, target, swarm.world.leader().unwrap()][victim];
                 // The longer absence marks the node down.
                 let duration = Duration::from_millis(if swarm.world.rng.chance(500) { 200 } else { 6_000 });
-                inject(&mut swarm, host, fault, duration);
+                swarm.inject(host, fault, duration);
                 outcomes.push(swarm.settle().phase);
                 swarm.run_for(Duration::from_secs(2));
             }
@@ -158,7 +120,7 @@ fn a_failed_drain_keeps_the_task_on_its_data_until_it_is_repeated() {
     let [source, target] = swarm.source_and_target();
     swarm.submit(drain(source));
     swarm.run_to_phase(MovePhase::Stopping);
-    inject(&mut swarm, target, Fault::Kill, Duration::from_millis(200));
+    swarm.inject(target, Fault::Kill, Duration::from_millis(200));
     assert_eq!(swarm.settle().phase, MovePhase::Aborted);
     swarm.run_for(Duration::from_secs(30));
     assert_eq!(swarm.writers(), [source]);
@@ -178,10 +140,7 @@ fn a_cancelled_move_restarts_the_task_and_uses_no_restart_attempt() {
     swarm.request(cancel(false)).unwrap();
     assert_eq!(swarm.settle().error, "cancelled");
     swarm.run_for(Duration::from_secs(1));
-    let kernel = &swarm.world.hosts[source.0].kernel;
-    let task = kernel.running().next().unwrap();
-    let start = kernel.containers[&task].start;
-    swarm.world.on_container_exit(source, task, start, 1);
+    swarm.fail_containers(source);
     swarm.run_while("the task is restarted", |swarm| swarm.writers().is_empty());
 }
 
@@ -192,11 +151,11 @@ fn an_update_or_a_scale_down_in_any_phase_loses_nothing() {
             let (mut swarm, _) = begin(4, Workload::Task, &format!("{phase:?}, scale down: {scales_down}"));
             swarm.run_to_phase(phase);
             if scales_down {
-                update(&mut swarm, |spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
+                swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
                 swarm.run_for(Duration::from_secs(2));
-                update(&mut swarm, |spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
+                swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
             } else {
-                update(&mut swarm, |spec| spec.task.force_update += 1);
+                swarm.update(|spec| spec.task.force_update += 1);
             }
             swarm.run_for(Duration::from_secs(10));
             swarm.settle();
@@ -219,6 +178,9 @@ fn the_old_copy_is_used_if_the_target_is_given_up_before_the_start() {
         swarm.request(if is_removed { remove } else { cancel(true) }).unwrap();
         swarm.run_while("the task runs again", |swarm| swarm.writers().is_empty());
         assert_eq!((swarm.writers(), swarm.newest_move().unwrap().phase), (vec![source], MovePhase::Abandoned));
+        let mut expected = [format!("data-1 h{} db.1", source.0), format!("data-1 h{} db.1 left", target.0)];
+        expected.sort();
+        assert_eq!(swarm.records(), expected);
     }
 }
 
@@ -278,4 +240,41 @@ fn impossible_moves_are_refused_with_the_reason() {
     swarm.world.boot(target);
     swarm.run_for(Duration::from_secs(3));
     refusal(&mut swarm, target, "upgrade it");
+}
+
+#[test]
+fn volumes_move_without_a_task() {
+    for is_removed in [false, true] {
+        let mut swarm = Swarm::new(8, Some(service("data")), &format!("no task, removed: {is_removed}"));
+        let [source, target] = swarm.source_and_target();
+        if is_removed {
+            swarm.request(ControlRequest::RemoveService { reference: "db".to_owned() }).unwrap();
+            (0..MANAGERS).for_each(|manager| assert!(swarm.set_availability(HostId(manager), Availability::Pause)));
+        } else {
+            swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
+        }
+        swarm.run_until("the task is deleted", |tables| tables.task_count() == 0);
+        swarm.request(drain(source)).unwrap();
+        swarm.run_until("the move has ended", |tables| tables.moves().any(|it| it.is_finished() && !it.holds_slot));
+        assert_eq!((swarm.newest_move().unwrap().phase, swarm.copies()), (MovePhase::Started, vec![target]));
+        assert_eq!(swarm.records(), [format!("data h{} db.1", target.0)]);
+        swarm.set_availability(source, Availability::Active);
+        if is_removed {
+            swarm.request(ControlRequest::CreateService { spec: Box::new(service("data")) }).unwrap();
+        } else {
+            swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
+        }
+        swarm.expect_writers(&[target]);
+    }
+}
+
+#[test]
+fn a_committed_move_ends_although_an_update_removes_its_volumes() {
+    let (mut swarm, [_, target]) = begin(9, Workload::Task, "volumes removed after the commit");
+    swarm.run_to_phase(MovePhase::Committed);
+    swarm.world.hosts[target.0].suspended_until = swarm.world.now() + Duration::from_secs(1);
+    swarm.update(|spec| spec.task.container.mounts.clear());
+    swarm.run_to_phase(MovePhase::Started);
+    swarm.update(|spec| spec.task.container.mounts = service(PER_SLOT).task.container.mounts);
+    assert_eq!(swarm.settle().home, swarm.world.hosts[target.0].node);
 }

@@ -1,0 +1,138 @@
+//! Lists and forgets volume records.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Availability, ControlError, ControlErrorKind, ControlReply, NodeId, NodeState, Task, TaskState, VolumeRecord,
+    VolumeRecordView,
+};
+
+use super::find_node;
+use crate::admission::truncate_middle;
+use crate::local_volumes::reports::is_being_moved;
+use crate::local_volumes::{advice, changes, records};
+use crate::random::Random;
+use crate::reconcile::predicates::is_live;
+use crate::reconcile::{Step, execute};
+use crate::store::{PendingState, Slot, Tables};
+
+/// Returns all records, sorted by volume, node and user.
+pub(super) fn list(tables: &Tables) -> Vec<VolumeRecordView> {
+    let mut views: Vec<VolumeRecordView> = records::all(tables).iter().map(|record| view(tables, record)).collect();
+    views.sort_by_cached_key(|view| (view.record.name.clone(), view.record.hostname.clone(), view.user_name.clone()));
+    views
+}
+
+fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
+    let is_only_copy = || tables.named_volume_records(&record.name).all(|other| other.node == record.node);
+    let is_current = record.is_current && (record.user.is_some() || is_only_copy());
+    VolumeRecordView {
+        record: VolumeRecord { hostname: records::host_name(tables, record), is_current, ..record.clone() },
+        user_name: records::user_name(tables, record),
+        is_in_use: records::is_in_use(tables, record),
+        is_node_removed: tables.node(record.node).is_none(),
+        problem: if record.is_left_behind() { advice::left_behind(tables, record) } else { String::new() },
+    }
+}
+
+/// Drops the records of one copy, and replaces the tasks that use it. The volume itself is not touched.
+pub(super) fn forget(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    name: &str,
+    node: &str,
+) -> Result<ControlReply, ControlError> {
+    let tables = pending_state.tables();
+    let node = find_copy(tables, name, node)?;
+    let (mut steps, mut dropped) = (Vec::new(), Vec::new());
+    let mut refusal = None;
+    for record in tables.copy_records(node, name) {
+        match plan_forget(tables, record) {
+            Ok(planned) => {
+                steps.extend(planned);
+                dropped.push(record.clone());
+            }
+            Err(reason) => refusal = Some(reason),
+        }
+    }
+    if let Some(reason) = refusal.as_ref().filter(|_| dropped.is_empty()) {
+        let text = truncate_middle(format!("cannot forget volume {name}: {reason}"));
+        return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+    }
+    steps.into_iter().for_each(|step| execute(pending_state, random, step));
+    let kept = refusal.map(|reason| format!("one record of volume {name} is kept: {reason}"));
+    let notes = dropped.iter().filter_map(|record| next_copy_note(pending_state.tables(), record));
+    Ok(ControlReply::VolumeForgotten { notes: notes.chain(kept).collect() })
+}
+
+/// Plans to drop one record, or says why it must stay. A task must not go on writing to a copy that has no record.
+fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, String> {
+    if is_being_moved(tables, record) && tables.node(record.node).is_some() {
+        return Err("a move of it has not finished: see shoal move ls".to_owned());
+    }
+    let mut steps = changes::for_removal(tables, record);
+    let node = tables.node(record.node);
+    let is_serving =
+        node.is_some_and(|node| node.status.state == NodeState::Ready && node.spec.availability != Availability::Drain);
+    let tasks = records::tasks_on_copy(tables, record).filter(|task| is_live(task) && records::is_user(record, task));
+    for task in tasks {
+        // The replacement could be assigned to the same node, which would record the copy again.
+        if is_serving && changes::earlier_copy(tables, record).is_none() {
+            return Err(format!("task {} uses it: scale the service down, or drain the node", task.name()));
+        }
+        steps.extend(replace(tables, task));
+    }
+    Ok(steps)
+}
+
+fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
+    let slot = Slot::of(task);
+    let mut steps = vec![Step::SetDesired { task: task.id, state: TaskState::Shutdown }];
+    let is_replaced = tables.slot_tasks((task.service, slot)).iter().any(|other| other.id != task.id && is_live(other));
+    if task.slot > 0 && !is_replaced {
+        steps.push(Step::Create { service: task.service, slot, run: task.job_iteration, desired: TaskState::Ready });
+    }
+    steps
+}
+
+/// Says which copy the slot gets instead of a current one that was forgotten.
+fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
+    let user = dropped.user.as_ref().filter(|user| user.slot > 0 && dropped.is_current && dropped.is_written)?;
+    let task = records::next_task(tables, user, dropped.node).filter(|_| records::is_in_use(tables, dropped))?;
+    let mut copies = records::slot_data(tables, &task);
+    copies.retain(|record| record.name == dropped.name);
+    copies.extend(records::unused_copies(tables, &task, &dropped.name));
+    let hosts: BTreeSet<String> = copies.iter().map(|record| advice::location(tables, record)).collect();
+    let user = records::user_name(tables, dropped);
+    Some(match Vec::from_iter(hosts).join(" or ").as_str() {
+        "" => format!("{user} starts with an empty volume {}", dropped.name),
+        hosts => format!("{user} gets the copy of volume {} on {hosts}", dropped.name),
+    })
+}
+
+/// Resolves the node of a copy. It may have been removed, so records are matched by host name and ID first.
+fn find_copy(tables: &Tables, name: &str, reference: &str) -> Result<NodeId, ControlError> {
+    let member = find_node(tables, reference).ok().map(|node| node.id);
+    let is_named = |record: &&Arc<VolumeRecord>| {
+        Some(record.node) == member
+            || record.node.to_string() == reference
+            || records::host_name(tables, record) == reference
+    };
+    let nodes: BTreeSet<NodeId> = tables.named_volume_records(name).filter(is_named).map(|it| it.node).collect();
+    let error = |kind, text: String| Err(ControlError::new(kind, truncate_middle(text)));
+    match Vec::from_iter(nodes).as_slice() {
+        [node] => Ok(*node),
+        [] => error(
+            ControlErrorKind::NotFound,
+            format!("there is no record of volume {name} on node {reference}: see shoal volume ls --swarm"),
+        ),
+        several => {
+            let describe = |node: &NodeId| {
+                if tables.node(*node).is_some() { node.to_string() } else { format!("{node} (removed)") }
+            };
+            let ids = several.iter().map(describe).collect::<Vec<_>>().join(" or ");
+            error(ControlErrorKind::Ambiguous, format!("several nodes named {reference} have volume {name}: use {ids}"))
+        }
+    }
+}

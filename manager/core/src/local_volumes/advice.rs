@@ -1,0 +1,88 @@
+//! The messages about local data that explanations, dry runs and warnings share. Advice that keeps the data comes
+//! first, and advice that loses it says so.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{Service, ServiceMode, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes};
+
+use super::mounts::{chosen_setting, local_mounts, wait_policy};
+use super::records::{host_name, user_name};
+use crate::limits::LOSSES_MAX;
+use crate::store::Tables;
+
+/// Returns the command that drops the records of a copy.
+pub(crate) fn forget_command(tables: &Tables, record: &VolumeRecord) -> String {
+    let host = host_name(tables, record);
+    // A host that has joined again is another node with the same name.
+    let is_reused = tables.node(record.node).is_none() && tables.nodes().any(|node| node.description.hostname == host);
+    let node = if is_reused { record.node.to_string() } else { host };
+    format!("shoal volume forget {} --node {node}", record.name)
+}
+
+/// Names a copy's node, and says if it has been removed.
+pub(crate) fn location(tables: &Tables, record: &VolumeRecord) -> String {
+    let host = host_name(tables, record);
+    if tables.node(record.node).is_some() { host } else { format!("the removed node {host}") }
+}
+
+/// Says how to let a waiting task start without these copies.
+pub(crate) fn give_up(tables: &Tables, records: &[Arc<VolumeRecord>]) -> String {
+    let commands: Vec<String> = records.iter().map(|record| forget_command(tables, record)).collect();
+    format!("to lose the data and start with an empty volume: {}", commands.join(", and "))
+}
+
+/// Describes a copy that was left behind, and how to return to it or give it up.
+pub(crate) fn left_behind(tables: &Tables, record: &VolumeRecord) -> String {
+    let user = record.user.iter();
+    let mut of_slot = user.flat_map(|user| tables.slot_volume_records(&user.service_name, user.slot));
+    let current = of_slot.find(|other| other.is_current && other.name == record.name);
+    let mut text = format!(
+        "{} was started without its data in volume {} on {}",
+        user_name(tables, record),
+        record.name,
+        location(tables, record)
+    );
+    if let Some(current) = current.filter(|_| tables.node(record.node).is_some()) {
+        let host = host_name(tables, current);
+        text += &format!("; to return to that data and lose what was written on {host}: ");
+        text += &forget_command(tables, current);
+    }
+    format!("{text}; to give up the old data: {}", forget_command(tables, record))
+}
+
+/// Describes the copies that a service has left behind.
+pub(crate) fn left_behind_by(tables: &Tables, service: &Service) -> Vec<String> {
+    let left: Vec<_> = tables.service_volume_records(&service.spec.name).filter(|it| it.is_left_behind()).collect();
+    let mut notes: Vec<String> = left.iter().take(LOSSES_MAX).map(|record| left_behind(tables, record)).collect();
+    if left.len() > LOSSES_MAX {
+        notes.push(format!("{} more volumes were left behind: see shoal volume ls --swarm", left.len() - LOSSES_MAX));
+    }
+    notes
+}
+
+/// Lists records as `VOLUME of TASK`, up to a limit.
+pub(crate) fn volume_list(tables: &Tables, records: &[Arc<VolumeRecord>]) -> Vec<String> {
+    let describe = |record: &Arc<VolumeRecord>| format!("{} of {}", record.name, user_name(tables, record));
+    let all: BTreeSet<String> = records.iter().map(describe).collect();
+    let omitted = all.len().saturating_sub(LOSSES_MAX);
+    let more = (omitted > 0).then(|| format!("and {omitted} more"));
+    all.into_iter().take(LOSSES_MAX).chain(more).collect()
+}
+
+/// Warns about a new service that looks like a database, and would start empty if its node failed.
+pub(crate) fn creation_warning(tables: &Tables, service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    let is_at_risk = spec.mode == ServiceMode::Replicated { replicas: 1 }
+        && local_mounts(&spec.task).any(|mount| mount.is_writable)
+        && chosen_setting(tables, &spec.labels).is_none()
+        && wait_policy(tables, service, &spec.task) == WaitForVolumes::No;
+    is_at_risk.then(|| {
+        format!(
+            "service {} writes to a local volume, and will start on another node with an empty one if its node is down \
+             or drained: set the service label {WAIT_FOR_VOLUMES}=always to make it wait for its data, or =false to \
+             allow this",
+            spec.name
+        )
+    })
+}

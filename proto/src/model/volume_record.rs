@@ -1,0 +1,182 @@
+//! The managers' records of where local volumes are, and the nodes' reports of the volumes that they have.
+//!
+//! docs/internals/volume-records.md describes when records are created, changed and dropped.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Labels, Meta, NodeId, ServiceId, VolumeRecordId};
+
+/// The label, on a service or on the swarm as the default, that holds a [`WaitForVolumes`].
+pub const WAIT_FOR_VOLUMES: &str = "shoal.wait-for-volumes";
+
+/// When a task may start on a node that does not have its local volumes. Later variants are stricter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WaitForVolumes {
+    /// `false`: if their node is down or drained, or the task no longer fits there.
+    No,
+    /// `true`: if their node has been removed from the swarm.
+    UntilNodeRemoved,
+    /// `always`: only if their records have been dropped.
+    Always,
+}
+
+impl WaitForVolumes {
+    /// Returns the setting among the labels, if there is one.
+    ///
+    /// # Errors
+    /// Returns a message for the user if the value is invalid.
+    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, String> {
+        match labels.get(WAIT_FOR_VOLUMES).map(String::as_str) {
+            None => Ok(None),
+            Some("false") => Ok(Some(Self::No)),
+            Some("true") => Ok(Some(Self::UntilNodeRemoved)),
+            Some("always") => Ok(Some(Self::Always)),
+            Some(value) => Err(format!("label {WAIT_FOR_VOLUMES}: invalid value '{value}': use true, false or always")),
+        }
+    }
+}
+
+/// One copy of a named local volume, and one slot that has used it. A copy that several slots share has several records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeRecord {
+    pub id: VolumeRecordId,
+    pub meta: Meta,
+    /// The volume's name, with templates expanded.
+    pub name: String,
+    /// The node may have been removed from the swarm.
+    pub node: NodeId,
+    /// The node's host name when the record was written.
+    pub hostname: String,
+    /// `None` for a volume that the node already had when it first reported its volumes.
+    pub user: Option<VolumeUser>,
+    /// A task of the slot has mounted the volume writable, or the volume's history is unknown.
+    pub is_written: bool,
+    /// False once the slot has been assigned to another node without this copy.
+    pub is_current: bool,
+    /// The host's directory or block device that holds the data, if that is not in the data root.
+    pub device: Option<String>,
+}
+
+impl VolumeRecord {
+    /// Returns whether this copy holds data that its slot has written and no longer sees.
+    #[must_use]
+    pub fn is_left_behind(&self) -> bool {
+        self.is_written && !self.is_current
+    }
+}
+
+/// The slot that uses a volume. It is identified by the service's name, which outlives the service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeUser {
+    /// The service that had this name when the record was written.
+    pub service: ServiceId,
+    pub service_name: String,
+    /// As in `Task::slot`: zero for a global service.
+    pub slot: u64,
+}
+
+/// A volume record, with what follows from the rest of the swarm's state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeRecordView {
+    /// Has the node's present host name. A record without a user is current only if the volume has no other copy.
+    pub record: VolumeRecord,
+    /// The user as task lists name it, such as `db.1`, or the name of a global service. Empty if there is none.
+    pub user_name: String,
+    /// The user's service exists, and its spec mounts the volume.
+    pub is_in_use: bool,
+    pub is_node_removed: bool,
+    /// If the copy was left behind, says so and gives the commands that resolve it. Otherwise empty.
+    pub problem: String,
+}
+
+/// Where a volume keeps its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeStorage {
+    /// In the node's data root.
+    DataRoot,
+    /// In a directory, a block device or a plugin, which other nodes may or may not reach.
+    Host,
+    /// On a network share or in memory, so that no node is better than another.
+    Anywhere,
+}
+
+impl VolumeStorage {
+    /// Classifies a volume of the `local` driver by its options.
+    #[must_use]
+    pub fn from_options(options: &Labels) -> Self {
+        let option = |key: &str| options.get(key).map_or("", String::as_str);
+        let is_bind = option("o").split(',').any(|flag| matches!(flag, "bind" | "rbind"));
+        if is_bind || option("device").starts_with("/dev/") {
+            Self::Host
+        } else if options.contains_key("type") {
+            Self::Anywhere
+        } else {
+            Self::DataRoot
+        }
+    }
+}
+
+/// The most volumes in one report. With the longest names, it stays below the limit of a message from a worker.
+pub const REPORTED_VOLUMES_MAX: usize = 50_000;
+
+/// The named volumes that a node has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeReport {
+    pub volumes: BTreeMap<String, VolumeStorage>,
+    /// The node has more than [`REPORTED_VOLUMES_MAX`] volumes, or could not read them all.
+    pub is_partial: bool,
+}
+
+impl VolumeReport {
+    /// Returns whether reports include a volume of this name. They omit the generated names of anonymous volumes, which
+    /// come and go with containers.
+    #[must_use]
+    pub fn covers(name: &str) -> bool {
+        name.len() != 64 || !name.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+
+    /// Adds a volume, or marks the report as partial if it is full.
+    pub fn insert(&mut self, name: &str, storage: VolumeStorage) {
+        if self.volumes.len() < REPORTED_VOLUMES_MAX {
+            self.volumes.insert(name.to_owned(), storage);
+        } else {
+            self.is_partial = true;
+        }
+    }
+
+    /// Returns whether the report proves that the node has no such volume.
+    #[must_use]
+    pub fn lacks(&self, name: &str) -> bool {
+        !self.is_partial && Self::covers(name) && !self.volumes.contains_key(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_shares_and_memory_are_available_anywhere() {
+        let storage = |options: &[(&str, &str)]| {
+            VolumeStorage::from_options(
+                &options.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            )
+        };
+        assert_eq!(storage(&[]), VolumeStorage::DataRoot);
+        assert_eq!(storage(&[("type", "none"), ("o", "rw,bind"), ("device", "/srv")]), VolumeStorage::Host);
+        assert_eq!(storage(&[("type", "ext4"), ("device", "/dev/sdb")]), VolumeStorage::Host);
+        assert_eq!(storage(&[("type", "nfs"), ("o", "addr=nas"), ("device", ":/export")]), VolumeStorage::Anywhere);
+        assert_eq!(storage(&[("type", "tmpfs"), ("device", "tmpfs")]), VolumeStorage::Anywhere);
+    }
+
+    #[test]
+    fn a_full_report_proves_no_absence() {
+        let mut report = VolumeReport::default();
+        assert!(report.lacks("db") && !report.lacks(&"a".repeat(64)));
+        (0..=REPORTED_VOLUMES_MAX).for_each(|number| report.insert(&number.to_string(), VolumeStorage::DataRoot));
+        assert_eq!(report.volumes.len(), REPORTED_VOLUMES_MAX);
+        assert!(!report.lacks("db"));
+    }
+}

@@ -1,0 +1,393 @@
+//! A swarm of three managers and two workers, whose data is checked after every event.
+//!
+//! Whatever runs writes all the time, and every write counts as acknowledged. A slot must therefore always find its last
+//! write to each volume, wherever that was.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use shoal_manager_core::Answer;
+use shoal_manager_core::store::Tables;
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Availability, ControlError, ControlReply, ControlRequest, Id, Mount, MountKind, Move, MovePhase, MoveRequest,
+    NodeDescription, NodeId, NodeSpec, NodeState, ResourceReservations, Rollback, ServiceMode, ServiceSpec, TaskState,
+    Timestamp, VolumeOptions, WAIT_FOR_VOLUMES,
+};
+use shoal_worker_core::{Action, WorkerCore};
+
+use crate::event::{Outcome, Reply, RequestBody};
+use crate::host::moves::VolumeMount;
+use crate::host::{Host, Requester};
+use crate::network::{Cut, HostId, HostSet};
+use crate::rng::SimRng;
+use crate::scenario::{Latencies, Scenario};
+use crate::trace::Trace;
+use crate::world::{World, WorldParts};
+
+pub(super) const HOSTS: usize = 5;
+pub(super) const MANAGERS: usize = 3;
+pub(super) const PER_SLOT: &str = "data-{{.Task.Slot}}";
+/// The name of the standalone container and of its data.
+const CONTAINER: &str = "container db";
+/// Longer than any restart backoff.
+const PATIENCE: Duration = Duration::from_secs(400);
+
+/// The scenario, which only records what happens.
+#[derive(Debug, Default)]
+pub(super) struct Observer {
+    violation: Option<String>,
+    attempt: u64,
+    response: Option<Outcome>,
+    /// Counts the steps and reports of moves that the workers have issued.
+    pub(super) milestones: usize,
+}
+
+impl Scenario for Observer {
+    const REPORTS_VOLUMES: bool = true;
+
+    fn violate(&mut self, invariant: &'static str, found: String) {
+        self.violation.get_or_insert(format!("{invariant}: {found}"));
+    }
+
+    fn on_client_response(world: &mut World<Self>, _: usize, attempt: u64, outcome: Outcome) {
+        if world.scenario.attempt == attempt {
+            world.scenario.response = Some(outcome);
+        }
+    }
+
+    fn on_agent_actions(&mut self, _: &WorkerCore, actions: &[Action]) {
+        self.milestones +=
+            actions.iter().filter(|it| matches!(it, Action::Move { .. } | Action::ReportMoves(_))).count();
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Swarm {
+    pub(super) world: World<Observer>,
+    /// Names the case in failures.
+    pub(super) case: String,
+    /// The number of each slot's last write to each volume.
+    pub(super) acknowledged: BTreeMap<(u64, String), u64>,
+    writes: u64,
+    /// Two tasks of a slot may write to one volume, because an update has started the new one first.
+    pub(super) allows_overlap: bool,
+    /// If set, counts the starts without data instead of failing on them.
+    pub(super) empty_starts: Option<usize>,
+    last_write: Option<Timestamp>,
+    /// The longest time between two writes.
+    pub(super) pause: Duration,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Fault {
+    Kill,
+    Reboot,
+    Partition,
+}
+
+pub(super) fn mount(volume: &str, target: &str) -> Mount {
+    Mount::new(MountKind::Volume { source: volume.to_owned(), options: VolumeOptions::default() }, target)
+}
+
+/// Returns the service `db`, whose one task runs on a worker and writes to a volume.
+pub(super) fn service(volume: &str) -> ServiceSpec {
+    let mut spec =
+        ServiceSpec { name: "db".to_owned(), mode: ServiceMode::Replicated { replicas: 1 }, ..Default::default() };
+    spec.task.container.image = "registry.example/db:1".to_owned();
+    spec.task.container.mounts = vec![mount(volume, "/data")];
+    spec.task.placement.constraints = vec!["node.role==worker".to_owned()];
+    spec
+}
+
+/// Returns the service `db` with the volume `data` and this value of `shoal.wait-for-volumes`.
+pub(super) fn waiting(value: &str) -> ServiceSpec {
+    let mut spec = service("data");
+    spec.labels.insert(WAIT_FOR_VOLUMES.to_owned(), value.to_owned());
+    spec
+}
+
+pub(super) fn drain_with_volumes(host: HostId) -> ControlRequest {
+    ControlRequest::DrainWithVolumes { reference: format!("h{}", host.0) }
+}
+
+pub(super) fn forget(volume: &str, host: HostId) -> ControlRequest {
+    ControlRequest::ForgetVolume { name: volume.to_owned(), node: format!("h{}", host.0) }
+}
+
+impl Swarm {
+    /// Forms the swarm and starts the service, or else a standalone container.
+    pub(super) fn new(seed: u64, spec: Option<ServiceSpec>, case: &str) -> Self {
+        let mut swarm = Self::form(seed, FormatVersion::CURRENT, case);
+        if let Some(spec) = spec {
+            swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+            swarm.run_until("the task runs", |tables| tables.tasks().any(|it| it.status.state == TaskState::Running));
+        } else {
+            let data = &mut swarm.world.hosts[MANAGERS].kernel.data;
+            data.standalone.insert(CONTAINER.to_owned());
+            data.copies.entry(CONTAINER.to_owned()).or_default();
+            swarm.step();
+        }
+        swarm
+    }
+
+    /// Forms a swarm whose nodes report this format version.
+    pub(super) fn form(seed: u64, format_version: FormatVersion, case: &str) -> Self {
+        let mut rng = SimRng::new(seed);
+        let host = |number| {
+            let description = NodeDescription {
+                hostname: format!("h{number}"),
+                format_version,
+                resources: ResourceReservations { nano_cpus: 4_000_000_000, memory_bytes: 4 << 30 },
+                peer_address: Some(format!("h{number}:2377")),
+                ..NodeDescription::default()
+            };
+            Host::new(HostId(number), NodeId::from_random(rng.wide_bits()), description, (0, 0))
+        };
+        let hosts = (0..HOSTS).map(host).collect();
+        let world = World::new(WorldParts {
+            scenario: Observer::default(),
+            hosts,
+            initial_managers: MANAGERS,
+            latencies: Latencies { ignores_stop: 0, ..Latencies::FAST },
+            eager: seed.is_multiple_of(2),
+            rng,
+            trace: Trace::new(false),
+        });
+        let mut swarm = Self {
+            world,
+            case: format!("seed {seed}, {case}"),
+            acknowledged: BTreeMap::new(),
+            writes: 0,
+            allows_overlap: false,
+            empty_starts: None,
+            last_write: None,
+            pause: Duration::ZERO,
+        };
+        swarm.run_until("the swarm forms", |tables| {
+            let ready = tables.nodes().filter(|node| node.status.state == NodeState::Ready);
+            tables.members().len() == MANAGERS && ready.count() == HOSTS
+        });
+        swarm.run_for(Duration::from_secs(1));
+        swarm
+    }
+
+    /// Returns the leader's store.
+    pub(super) fn tables(&self) -> Option<&Tables> {
+        Some(self.world.hosts[self.world.leader()?.0].manager.as_ref()?.plane.tables())
+    }
+
+    /// Returns each mount of each running process, with its host.
+    fn mounts(&self) -> Vec<(HostId, Vec<VolumeMount>)> {
+        let mut all = Vec::new();
+        for host in &self.world.hosts {
+            let data = &host.kernel.data;
+            let of_tasks = host.kernel.running().filter_map(|task| data.mounts.get(&task).cloned());
+            let standalone = |name: &String| vec![VolumeMount { slot: 0, name: name.clone(), is_writable: true }];
+            all.extend(of_tasks.chain(data.standalone.iter().map(standalone)).map(|mounts| (host.id, mounts)));
+        }
+        all
+    }
+
+    /// Returns a host once for each process that has volumes there.
+    pub(super) fn writers(&self) -> Vec<HostId> {
+        self.mounts().into_iter().map(|(host, _)| host).collect()
+    }
+
+    /// Returns the hosts that have any volume.
+    pub(super) fn copies(&self) -> Vec<HostId> {
+        self.world.hosts.iter().filter(|host| !host.kernel.data.copies.is_empty()).map(|host| host.id).collect()
+    }
+
+    /// Returns the worker that has the data, and the other one.
+    pub(super) fn source_and_target(&self) -> [HostId; 2] {
+        let source = self.copies()[0];
+        [source, HostId(2 * MANAGERS + 1 - source.0)]
+    }
+
+    pub(super) fn move_request(&self, source: HostId, target: HostId) -> ControlRequest {
+        let source = &self.world.hosts[source.0];
+        let subject = if self.acknowledged.contains_key(&(0, CONTAINER.to_owned())) {
+            MoveRequest::Container { node: source.node, id: "c".into(), name: "db".into() }
+        } else {
+            MoveRequest::Task { reference: "db".to_owned() }
+        };
+        ControlRequest::CreateMove { subject, target: format!("h{}", target.0) }
+    }
+
+    pub(super) fn step(&mut self) {
+        self.world.step();
+        assert_eq!(self.world.scenario.violation, None, "{}", self.case);
+        let mut written = BTreeSet::new();
+        for (host, mounts) in self.mounts() {
+            let writable = mounts.iter().filter(|mount| mount.is_writable);
+            for key in writable.map(|mount| (mount.slot, mount.name.clone())).collect::<BTreeSet<_>>() {
+                let is_first = written.insert(key.clone());
+                assert!(is_first || self.allows_overlap, "{}: several writers of {key:?}", self.case);
+            }
+            mounts.into_iter().for_each(|mount| self.use_volume(host, mount));
+        }
+        for ((slot, name), last) in &self.acknowledged {
+            let has_it = |host: &Host| host.kernel.data.copies.get(name).is_some_and(|it| it.get(slot) == Some(last));
+            assert!(self.world.hosts.iter().any(has_it), "{}: writes to {name} were lost", self.case);
+        }
+    }
+
+    /// Checks that a process finds its slot's last write, and lets it write again.
+    fn use_volume(&mut self, host: HostId, mount: VolumeMount) {
+        let now = self.world.now();
+        let key = (mount.slot, mount.name);
+        let content = self.world.hosts[host.0].kernel.data.copies.entry(key.1.clone()).or_default();
+        if self.acknowledged.get(&key).is_some_and(|last| content.get(&key.0) != Some(last)) {
+            match &mut self.empty_starts {
+                Some(count) => *count += 1,
+                None => panic!("{}: {key:?} runs on stale or empty data on {host:?}", self.case),
+            }
+        }
+        if mount.is_writable {
+            self.writes += 1;
+            content.insert(key.0, self.writes);
+            self.acknowledged.insert(key, self.writes);
+            self.pause = self.pause.max(now.since(self.last_write.replace(now).unwrap_or(now)));
+        }
+    }
+
+    /// Injects a fault into a host, and repairs it after a time.
+    pub(super) fn inject(&mut self, host: HostId, fault: Fault, duration: Duration) {
+        let alone = HostSet::default().with(host);
+        let all = HostSet::first(HOSTS);
+        match fault {
+            Fault::Kill | Fault::Reboot => self.world.kill_daemon(host, matches!(fault, Fault::Reboot)),
+            Fault::Partition => {
+                self.world.network.cut(Cut { from: alone, to: all });
+                self.world.network.cut(Cut { from: all, to: alone });
+            }
+        }
+        self.run_for(duration);
+        self.world.boot(host);
+        self.world.network.clear_faults();
+        self.world.resume_streams();
+    }
+
+    /// Makes every container on the host fail.
+    pub(super) fn fail_containers(&mut self, host: HostId) {
+        let kernel = &self.world.hosts[host.0].kernel;
+        let running: Vec<_> = kernel.running().map(|task| (task, kernel.containers[&task].start)).collect();
+        running.into_iter().for_each(|(task, start)| self.world.on_container_exit(host, task, start, 1));
+    }
+
+    /// Updates the service `db`.
+    pub(super) fn try_update(&mut self, change: impl FnOnce(&mut ServiceSpec)) -> Result<ControlReply, ControlError> {
+        self.run_until("there is a leader", |_| true);
+        let current = self.tables().unwrap().service_named("db").unwrap();
+        let mut spec = Box::new(current.spec.clone());
+        change(&mut spec);
+        let (service, version) = (current.id, current.meta.version);
+        self.request(ControlRequest::UpdateService { service, version, spec, rollback: Rollback::No })
+    }
+
+    pub(super) fn update(&mut self, change: impl FnOnce(&mut ServiceSpec)) {
+        self.try_update(change).unwrap();
+    }
+
+    pub(super) fn set_availability(&mut self, host: HostId, availability: Availability) -> bool {
+        self.run_until("there is a leader", |_| true);
+        let Some(node) = self.tables().unwrap().node(self.world.hosts[host.0].node) else { return false };
+        let spec = NodeSpec { availability, ..node.spec.clone() };
+        self.request(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec }).is_ok()
+    }
+
+    /// Powers a worker off for good, and removes it from the swarm.
+    pub(super) fn lose_and_remove(&mut self, host: HostId) {
+        self.world.kill_daemon(host, true);
+        let node = self.world.hosts[host.0].node;
+        // The removal is refused until the node is down and its lease has expired.
+        while self.tables().is_none_or(|tables| tables.node(node).is_some()) {
+            self.run_for(Duration::from_secs(2));
+            let _refused = self.request(ControlRequest::RemoveNode { reference: node.to_string(), force: false });
+        }
+    }
+
+    /// Returns each volume record as `VOLUME HOST USER`, followed by ` left` if it was left behind.
+    pub(super) fn records(&mut self) -> Vec<String> {
+        let Ok(ControlReply::VolumeRecords(views)) = self.request(ControlRequest::ListVolumeRecords) else {
+            panic!("{}: expected the volume records", self.case)
+        };
+        let left = |problem: &str| if problem.is_empty() { "" } else { " left" };
+        let rows = views
+            .iter()
+            .map(|it| format!("{} {} {}{}", it.record.name, it.record.hostname, it.user_name, left(&it.problem)));
+        rows.collect()
+    }
+
+    /// Returns the notes, reasons and remedies in the explanation of the service `db`.
+    pub(super) fn explain(&mut self) -> String {
+        let request = ControlRequest::ExplainService { reference: "db".to_owned() };
+        let Ok(ControlReply::ServiceExplained(found)) = self.request(request) else {
+            panic!("expected an explanation")
+        };
+        let tasks = found.tasks.iter().map(|task| format!("{}; {}", task.reason, task.remedy));
+        found.notes.iter().cloned().chain(tasks).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Waits until exactly these hosts run a process with volumes.
+    pub(super) fn expect_writers(&mut self, hosts: &[HostId]) {
+        self.run_while("the expected hosts write", |swarm| swarm.writers() != hosts);
+    }
+
+    pub(super) fn run_while(&mut self, what: &str, is_waiting: impl Fn(&Self) -> bool) {
+        let deadline = self.world.now() + PATIENCE;
+        while is_waiting(self) {
+            assert!(self.world.now() < deadline, "{}: timed out until {what}: {:?}", self.case, self.newest_move());
+            self.step();
+        }
+    }
+
+    pub(super) fn run_until(&mut self, what: &str, is_done: impl Fn(&Tables) -> bool) {
+        self.run_while(what, |swarm| !swarm.tables().is_some_and(&is_done));
+    }
+
+    pub(super) fn run_for(&mut self, time: Duration) {
+        let until = self.world.now() + time;
+        self.run_while("time has passed", |swarm| swarm.world.now() < until);
+    }
+
+    pub(super) fn run_to_phase(&mut self, phase: MovePhase) {
+        self.run_while("the move reaches its phase", |swarm| swarm.newest_move().is_none_or(|it| it.phase != phase));
+    }
+
+    /// Sends a request without waiting for its response.
+    pub(super) fn submit(&mut self, request: ControlRequest) {
+        self.run_until("there is a leader", |_| true);
+        self.world.scenario.attempt += 1;
+        self.world.scenario.response = None;
+        let requester = Requester::Client { client: 0, attempt: self.world.scenario.attempt };
+        self.world.submit_request(requester, self.world.leader().unwrap(), RequestBody::Control(request));
+    }
+
+    pub(super) fn request(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
+        self.submit(request);
+        self.run_while("the response arrives", |swarm| swarm.world.scenario.response.is_none());
+        match self.world.scenario.response.take().unwrap()? {
+            Reply::Plane { answer: Answer::Control(reply), .. } => Ok(reply),
+            other => panic!("unexpected reply {other:?}"),
+        }
+    }
+
+    pub(super) fn newest_move(&self) -> Option<Move> {
+        self.tables()?.moves().max_by_key(|object| object.meta.created_at).map(|object| Move::clone(object))
+    }
+
+    /// Waits until the newest move has finished, and checks that its home has the only copy and runs it.
+    pub(super) fn settle(&mut self) -> Move {
+        self.run_while("the move finishes", |swarm| {
+            swarm.writers().is_empty() || !swarm.newest_move().is_some_and(|object| object.is_finished())
+        });
+        let object = self.newest_move().unwrap();
+        let home = self.world.hosts.iter().find(|host| host.node == object.home).unwrap().id;
+        assert_eq!((self.copies(), self.writers()), (vec![home], vec![home]), "{}: {object:?}", self.case);
+        assert!(self.world.hosts.iter().all(|host| host.kernel.data.records.is_empty()), "{}", self.case);
+        assert_eq!(object.phase == MovePhase::Started, object.home == object.target, "{}", self.case);
+        object
+    }
+}
