@@ -157,6 +157,8 @@ pub(crate) enum Error {
     RolledBack { service: String, message: String },
     #[error("node {node} cannot be drained: {reason}")]
     NotDrained { node: String, reason: String },
+    #[error("node {node} was not removed")]
+    RemovalDeclined { node: String },
     #[error("stopped watching; the operation continues in the background")]
     Interrupted { service: String },
     #[error("failed to move {subject} to {target}: {reason}")]
@@ -299,6 +301,9 @@ impl Error {
                 "it keeps trying in the background: `shoal service ps --no-trunc {service}` shows its tasks, and `shoal service logs {service}` shows their output"
             ),
             Self::TasksExited { remedy, .. } => remedy.clone(),
+            Self::NotDrained { node, reason } if reason.contains("its volume ") => format!(
+                "while the node is up, move its tasks with their data: `shoal node update --availability drain --move-volumes {node}`"
+            ),
             Self::NotDrained { .. } => {
                 "free up capacity for its tasks on other nodes (see `shoal explain SERVICE`), or stop the node and accept that they are down until it returns".into()
             }

@@ -87,6 +87,9 @@ pub(crate) const INTERRUPTS_MAX: usize = 3;
 pub(crate) const STATS_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of slots or nodes that an error about an unknown one lists: about a line of text.
 pub(crate) const SLOTS_LISTED_MAX: usize = 20;
+
+/// The number of volumes that the warning after a drain names. It counts the rest, and says how to list them.
+pub(crate) const DRAIN_VOLUMES_LISTED_MAX: usize = 20;
 /// Concurrent connections of one `port-forward`; further ones wait in the listen queue. Over ssh each takes five file
 /// descriptors, of the usual 1,024.
 pub(crate) const FORWARDED_CONNECTIONS_MAX: usize = 128;

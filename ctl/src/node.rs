@@ -5,10 +5,13 @@ mod command;
 mod drain;
 mod list;
 mod name;
+mod remove;
 mod samples;
 mod show;
 mod stats;
+mod volumes;
 
 pub(crate) use command::NodeCommand;
 pub(crate) use name::resolve;
 pub(crate) use samples::{SampleFlags, Samples};
+pub(crate) use volumes::{drain_warning, fetch_records};

@@ -148,7 +148,7 @@ fn is_successful(simulation: &Simulation) -> bool {
     runs(&simulation.deployment)
         && runs(&simulation.update)
         && ended
-        && loss.is_none_or(|loss| !loss.loses_quorum && runs(&loss.act))
+        && loss.is_none_or(|loss| !loss.loses_quorum && loss.volumes.is_empty() && runs(&loss.act))
 }
 
 /// The stack name used in simulations, which prefixes its network names.

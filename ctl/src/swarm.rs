@@ -10,3 +10,4 @@ mod settings;
 mod tokens;
 
 pub(crate) use command::SwarmCommand;
+pub(crate) use settings::WAIT_FOR_VOLUMES_LABEL;

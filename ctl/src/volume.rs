@@ -1,6 +1,7 @@
 //! `shoal volume`: manages local volumes and cluster volumes.
 
 mod command;
+mod copies;
 mod create;
 mod list;
 

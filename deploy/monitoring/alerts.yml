@@ -18,7 +18,8 @@ groups:
         annotations:
           summary: Node {{ $labels.node }} is down.
           description: >-
-            Run `systemctl status shoald` on it. If it is gone for good, run `shoal node rm {{ $labels.node_id }}`.
+            Run `systemctl status shoald` on it. If it is gone for good, run `shoal node rm {{ $labels.node_id }}`,
+            which abandons the data in its local volumes.
 
       - alert: ShoalScrapeFailing
         expr: up{job="shoal"} == 0
@@ -145,6 +146,17 @@ groups:
           description: >-
             Run `shoal service logs {{ $labels.service }}`. `shoal service update --force {{ $labels.service }}` runs
             the job again.
+
+      - alert: ShoalVolumeLeftBehind
+        expr: last_over_time(max by (service, volume, node, node_id) (shoal_volume_left_behind)[1m:15s])
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            A task of service {{ $labels.service }} was started without its data in volume {{ $labels.volume }} on
+            {{ $labels.node }}.
+          description: >-
+            Run `shoal explain {{ $labels.service }}` to see how to return to the data. To give it up, run
+            `shoal volume forget {{ $labels.volume }} --node {{ $labels.node_id }}`.
 
       # A new leader has to repeat the analysis, so the gap is longer. A swarm of one node is not meant to survive.
       - alert: ShoalServiceWouldNotSurviveNodeLoss

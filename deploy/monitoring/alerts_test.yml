@@ -56,7 +56,9 @@ tests:
           - exp_labels: {severity: critical, node: host2, node_id: n2}
             exp_annotations:
               summary: Node host2 is down.
-              description: Run `systemctl status shoald` on it. If it is gone for good, run `shoal node rm n2`.
+              description: >-
+                Run `systemctl status shoald` on it. If it is gone for good, run `shoal node rm n2`, which abandons the
+                data in its local volumes.
 
   - name: a scrape fails
     interval: 15s
@@ -160,6 +162,24 @@ tests:
             exp_annotations:
               summary: If one node fails, some tasks of service db may have nowhere to run.
               description: Run `shoal survive` to see which node, and why.
+
+  - name: a volume is left behind until it is forgotten
+    interval: 15s
+    input_series:
+      - series: shoal_volume_left_behind{instance="a", service="db", volume="data", node="host2", node_id="n2"}
+        values: _x4 1x8 stale
+    alert_rule_test:
+      - {eval_time: 30s, alertname: ShoalVolumeLeftBehind}
+      - eval_time: 2m
+        alertname: ShoalVolumeLeftBehind
+        exp_alerts:
+          - exp_labels: {severity: critical, service: db, volume: data, node: host2, node_id: n2}
+            exp_annotations:
+              summary: A task of service db was started without its data in volume data on host2.
+              description: >-
+                Run `shoal explain db` to see how to return to the data. To give it up, run
+                `shoal volume forget data --node n2`.
+      - {eval_time: 5m, alertname: ShoalVolumeLeftBehind}
 
   - name: certificates expire
     interval: 15s

@@ -18,6 +18,8 @@ services:
       - {source: prometheus, target: /etc/prometheus/prometheus.yml}
       - {source: alerts, target: /etc/prometheus/alerts.yml}
     deploy:
+      # Alerts must continue if the node fails, even without the history.
+      labels: {shoal.wait-for-volumes: "false"}
       placement:
         constraints: [node.role==manager]
 
@@ -35,6 +37,8 @@ services:
       - {source: datasource, target: /etc/grafana/provisioning/datasources/prometheus.yml}
       - {source: provider, target: /etc/grafana/provisioning/dashboards/shoal.yml}
       - {source: dashboard, target: /etc/grafana/dashboards/shoal.json}
+    deploy:
+      labels: {shoal.wait-for-volumes: "false"}
 
 volumes:
   prometheus:

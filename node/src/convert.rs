@@ -46,6 +46,7 @@ pub(crate) mod testing;
 mod usage;
 mod validation;
 mod volume;
+mod volume_record;
 
 pub use availability::availability;
 pub use ca::{RootCas, rotation_target};
@@ -79,3 +80,4 @@ pub use task_usage::{
 pub use usage::container_stats;
 pub use validation::{ValidationError, timestamp};
 pub use volume::{cluster_volume, task_volumes, volume_spec};
+pub use volume_record::volume_record;

@@ -163,6 +163,8 @@ pub(crate) const PORT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const NODE_STATS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a manager waits for all nodes' volumes. A node waits up to 5 s for its volume plugins.
 pub(crate) const NODE_VOLUMES_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long a node measures its volumes before it lists the rest without sizes: enough for a few million cached files.
+pub(crate) const VOLUME_SIZES_TIMEOUT: Duration = Duration::from_secs(20);
 /// Nodes that one request asks concurrently. Each takes a connection, and a silent one keeps it until the deadline.
 pub(crate) const NODES_ASKED_AT_ONCE: usize = 256;
 

@@ -8,6 +8,7 @@ mod containers;
 mod family;
 mod format;
 mod history;
+mod left_behind;
 mod local_node;
 mod node_loss;
 mod pending;
@@ -34,6 +35,7 @@ use crate::settings::Settings;
 use crate::swarm::SwarmHandle;
 use containers::ContainerMetrics;
 use history::History;
+use left_behind::LeftBehindSeries;
 use local_node::{LocalNodeSeries, RaftSample};
 use node_loss::NodeLossCache;
 use recent::Recent;
@@ -58,6 +60,7 @@ pub(crate) async fn serve(settings: Arc<Settings>, swarm: SwarmHandle, worker: W
         containers: ContainerMetrics::default(),
         history: history.clone(),
         snapshot: Recent::new(),
+        left_behind: Recent::new(),
         node_loss: Mutex::default(),
     };
     tokio::join!(server::serve(listener, sources), history.follow(&swarm));
@@ -71,20 +74,28 @@ struct Sources {
     containers: ContainerMetrics,
     history: History,
     snapshot: Recent<LeaderSnapshot>,
+    left_behind: Recent<LeftBehindSeries>,
     node_loss: Mutex<NodeLossCache>,
 }
 
 #[async_trait]
 impl server::Source for Sources {
     async fn read(&self) -> Registry {
-        let (leader, ports, containers) =
-            tokio::join!(self.leader(), self.ports(), self.containers.collect(self.worker.containers()));
+        let (leader, left_behind, ports, containers) = tokio::join!(
+            self.leader(),
+            self.left_behind(),
+            self.ports(),
+            self.containers.collect(self.worker.containers())
+        );
         let mut registry = Registry::default();
         // Read last, because leadership may have changed during the wait.
         registry.register_collector(Box::new(self.local_node(ports).await));
         if let Some((services, nodes)) = leader {
             registry.register_collector(Box::new(services));
             registry.register_collector(Box::new(nodes));
+            if let Some(left_behind) = left_behind {
+                registry.register_collector(Box::new(Arc::unwrap_or_clone(left_behind)));
+            }
         }
         registry.register_collector(Box::new(containers));
         registry
@@ -107,6 +118,15 @@ impl Sources {
         let services = ServiceSeries::new(&snapshot.services, pending, &self.history, &node_loss);
         let nodes = SwarmNodeSeries::new(snapshot.nodes().cloned(), snapshot.voters(), node_loss);
         Some((services, nodes))
+    }
+
+    async fn left_behind(&self) -> Option<Arc<LeftBehindSeries>> {
+        let manager = self.swarm.view().manager.clone()?;
+        let take = async {
+            let tables = manager.tables().await?;
+            Some(LeftBehindSeries::new(tables.volume_records().map(|record| &**record)))
+        };
+        timeout(SOURCE_TIMEOUT, self.left_behind.get(Instant::now(), take)).await.ok()?
     }
 
     async fn ports(&self) -> Vec<PortTraffic> {

@@ -42,7 +42,7 @@ pub(crate) struct PlanArgs {
     service: CreateArgs,
 }
 
-/// Returns exit code 1 if any task would end up not running.
+/// Returns exit code 1 if any task would end up not running, or local data would be lost or left on a drained node.
 pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
     let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
     let spec = args.spec(client).await?;
@@ -54,7 +54,7 @@ pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
         None => print(&text(&result))?,
     }
     let all_run = result.whole && result.services.iter().all(|service| service.waiting.is_empty());
-    Ok(if all_run { EXIT_SUCCESS } else { EXIT_FAILED })
+    Ok(if all_run && result.volumes.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 /// Returns the daemon's plan for a change.
@@ -203,6 +203,7 @@ mod tests {
         let result = Forecast {
             services: vec![web],
             notes: vec!["service web is updated".into()],
+            volumes: Vec::new(),
             lasts: 31_000_000_000,
             whole: false,
         };

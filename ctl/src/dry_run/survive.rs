@@ -1,4 +1,5 @@
-//! `shoal survive`: shows which nodes or failure domains can be lost without a service permanently losing tasks.
+//! `shoal survive`: shows which nodes or failure domains can be lost without a service permanently losing tasks
+//! or data.
 
 use std::fmt::Write;
 
@@ -48,10 +49,6 @@ fn text(mut analysis: Survival) -> String {
     let table = aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>());
     let mut text: String = table.lines().map(|line| line.trim_end().to_owned() + "\n").collect();
     text.push('\n');
-    for domain in analysis.domains.iter().filter(|domain| !domain.volumes.is_empty()) {
-        let volumes = domain.volumes.join(", ");
-        let _infallible = writeln!(text, "Losing {} also loses the data in these volumes: {volumes}.", domain.name);
-    }
     let Survival { managers, managers_reachable: reachable, managers_expendable: expendable, .. } = analysis;
     let _infallible =
         writeln!(text, "Managers: {managers} voting, {reachable} reachable; quorum survives the loss of {expendable}.");
@@ -77,6 +74,10 @@ fn rows(domain: &DomainSurvival) -> Vec<Vec<String>> {
     if domain.left_out > 0 {
         rows.push(row([&format!("and {} more", domain.left_out), "", "", ""]));
     }
+    if !domain.volumes.is_empty() {
+        let reason = format!("local data is on no other node: {}", domain.volumes.join(", "));
+        rows.push(row(["(volumes)", "-", &reason, VOLUME_REMEDY]));
+    }
     for image in &domain.images {
         let reason = format!("image {image} is in no registry and on no other node");
         rows.push(row(["(images)", "-", &reason, "push it to a registry, or add a node that can keep a copy"]));
@@ -89,6 +90,10 @@ fn rows(domain: &DomainSurvival) -> Vec<Vec<String>> {
     }
     rows
 }
+
+/// What protects the data in a local volume from the loss of its node.
+pub(crate) const VOLUME_REMEDY: &str =
+    "back it up, or use shared storage; before planned work, move it with shoal service move";
 
 const ACTION: &str = "analyze failure tolerance";
 
@@ -119,7 +124,6 @@ mod tests {
             survives: false,
             loses_quorum: true,
             losses: vec![loss],
-            volumes: vec!["data of db.1".into()],
             ..domain("rack2", &["host1", "host2"])
         };
         let domains = vec![domain("rack10", &["host3"]), fatal];
@@ -131,9 +135,17 @@ mod tests {
         rack2     host1,host2   no         db           1 -> 0    no suitable node                 bring host1 back
         rack10    host3         yes
 
-        Losing rack2 also loses the data in these volumes: data of db.1.
         Managers: 3 voting, 3 reachable; quorum survives the loss of 1.
         ");
+    }
+
+    #[test]
+    fn prints_a_row_for_local_data() {
+        let volumes = vec!["data of db.1".to_owned(), "logs of db.1".to_owned()];
+        let domain = DomainSurvival { name: "host1".into(), whole: true, volumes, ..DomainSurvival::default() };
+        let [row] = &rows(&domain)[..] else { panic!("expected one row") };
+        let reason = "local data is on no other node: data of db.1, logs of db.1";
+        assert_eq!(row[2..], ["no", "(volumes)", "-", reason, VOLUME_REMEDY]);
     }
 
     #[test]

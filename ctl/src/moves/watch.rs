@@ -118,9 +118,12 @@ fn line(status: &Move, is_live: bool) -> Line {
     let (source, target) = (&status.from.hostname, &status.to.hostname);
     let text = match status.phase {
         MovePhase::Copying => format!("copying from {source} to {target}"),
+        MovePhase::Stopping if status.idle => "copying the last changes".to_owned(),
         MovePhase::Stopping => "stopping, and copying the last changes".to_owned(),
+        MovePhase::Committed if status.idle && status.obstacle.is_empty() => format!("finishing on {target}"),
         MovePhase::Committed if status.obstacle.is_empty() => format!("starting on {target}"),
         MovePhase::Committed => format!("starting on {target}: {}", status.obstacle),
+        MovePhase::Started if status.idle => format!("volumes moved to {target}"),
         MovePhase::Started => format!("moved to {target}"),
         phase @ (MovePhase::Checking | MovePhase::Aborted | MovePhase::Abandoned) => phase_name(phase).to_owned(),
     };

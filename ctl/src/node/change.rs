@@ -1,10 +1,11 @@
 //! `shoal node update`, `promote` and `demote`. Each fetches the node's current spec, changes it and sends it back.
 
 use clap::Args;
-use shoal_api::types::{Node, NodeAvailability, NodeRole, NodeSpec};
+use shoal_api::types::{Move, Node, NodeAvailability, NodeRole, NodeSpec};
 
 use super::drain::wait_for_drain;
 use super::name::resolve;
+use super::volumes::drain_warning;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::flags::enum_value::parse_enum;
@@ -45,23 +46,39 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     let mut node = fetch(client, &args.node).await?;
     let before = node.spec.clone();
     args.apply(&mut node)?;
+    let mut moves: Vec<Move> = Vec::new();
     if args.move_volumes {
         // The drain and its moves must be one change, or the tasks would be replaced without their volumes.
         let spec = NodeSpec { availability: before.availability, ..node.spec.clone() };
         if spec != before {
             send(client, &Node { spec, ..node.clone() }).await?;
         }
-        let moves = client.post(format!("/shoal/nodes/{}/move-volumes", node.id), "drain the node").fetch().await?;
-        print_line(&args.node)?;
-        follow(client, moves, &args.moves).await?;
+        moves = client.post(format!("/shoal/nodes/{}/move-volumes", node.id), "drain the node").fetch().await?;
     } else {
         send(client, &node).await?;
-        print_line(&args.node)?;
     }
-    if args.wait && node.spec.availability == NodeAvailability::Drain {
-        wait_for_drain(client, &node, &args.node).await?;
+    print_line(&args.node)?;
+    if node.spec.availability != NodeAvailability::Drain || (args.availability.is_none() && !args.wait) {
+        return Ok(EXIT_SUCCESS);
     }
-    Ok(EXIT_SUCCESS)
+    let outcome = follow_drain(&args, client, &node, moves.clone()).await;
+    let unfinished = if args.moves.detach { moves.as_slice() } else { &[] };
+    if !matches!(outcome, Err(Error::MoveInterrupted))
+        && let Some(warning) = drain_warning(client, &node, unfinished).await
+    {
+        note(&format!("WARNING: {warning}"));
+    }
+    outcome.map(|()| EXIT_SUCCESS)
+}
+
+async fn follow_drain(args: &UpdateArgs, client: &Client, node: &Node, moves: Vec<Move>) -> Result<(), Error> {
+    if args.move_volumes {
+        follow(client, moves, &args.moves).await?;
+    }
+    if args.wait {
+        wait_for_drain(client, node, &args.node).await?;
+    }
+    Ok(())
 }
 
 /// Sets the role of nodes. A node that already has the role gets a message, not an error.

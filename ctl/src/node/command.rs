@@ -5,11 +5,11 @@ use shoal_api::types::NodeRole;
 
 use super::change::{UpdateArgs, change_roles, update};
 use super::list::list;
+use super::remove::{RemoveArgs, remove};
 use super::show::{InspectArgs, TasksArgs, inspect, tasks};
 use super::stats::{NodeStatsArgs, stats};
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::Error;
 use crate::flags::ListFlags;
-use crate::output::console::print_line;
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
@@ -41,15 +41,6 @@ pub(crate) struct NodesArgs {
     nodes: Vec<String>,
 }
 
-#[derive(Args, Debug)]
-pub(crate) struct RemoveArgs {
-    /// Force remove a node from the swarm
-    #[arg(short, long)]
-    force: bool,
-    #[command(flatten)]
-    nodes: NodesArgs,
-}
-
 impl NodeCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         match self {
@@ -63,19 +54,4 @@ impl NodeCommand {
             Self::Update(args) => update(args, client).await,
         }
     }
-}
-
-async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
-    let mut failures = Vec::new();
-    for node in &args.nodes.nodes {
-        let mut call = client.delete(format!("/nodes/{node}"), "remove the node");
-        if args.force {
-            call = call.query("force", "1");
-        }
-        match call.done().await {
-            Ok(()) => print_line(node)?,
-            Err(error) => failures.push(error),
-        }
-    }
-    Error::all(failures).map(|()| EXIT_SUCCESS)
 }

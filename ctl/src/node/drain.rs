@@ -99,7 +99,11 @@ impl DrainStatus {
     /// The check is per service, because not all of its tasks are replaced at once.
     fn is_stuck(&self) -> bool {
         let is_unschedulable = |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
-        let is_starting = |task: &Task| (TaskState::Assigned..TaskState::Running).contains(&task.status.state);
+        // A task that is kept for its data may itself be starting, if its health check has not passed.
+        let is_starting = |task: &Task| {
+            (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
+                && self.remaining.iter().all(|remaining| remaining.id != task.id)
+        };
         self.remaining.iter().all(|task| {
             let is_wanted =
                 |other: &&Task| other.service_id == task.service_id && other.desired_state <= TaskState::Running;
@@ -165,6 +169,8 @@ mod tests {
             status(&[&first, &second], &[&first, &second, &unschedulable]).is_stuck(),
             "the second task is waiting for its turn"
         );
+        let unhealthy = task("a", 1, TaskState::Starting, "");
+        assert!(status(&[&unhealthy], &[&unhealthy, &unschedulable]).is_stuck(), "it is kept for its data");
         let other = Task { service_id: "other".to_owned(), ..second };
         assert!(
             !status(&[&first, &other], &[&first, &other, &unschedulable]).is_stuck(),

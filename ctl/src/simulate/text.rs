@@ -7,6 +7,7 @@ use shoal_api::types::{
     SimulatedLoss, SimulatedPhase, SimulatedService, Simulation, SimulationRequest, TaskExplanation,
 };
 
+use crate::dry_run::VOLUME_REMEDY;
 use crate::flags::duration::Nanoseconds;
 use crate::output::human;
 use crate::output::order::natural;
@@ -101,6 +102,7 @@ fn node_loss(by: &str, loss: &SimulatedLoss) -> String {
     text.push_str(&reasons(&loss.act, |service| service.running < service.before.min(service.wanted)));
     if !loss.volumes.is_empty() {
         let _infallible = writeln!(text, "  Also lost: the data in the volumes {}.", loss.volumes.join(", "));
+        let _infallible = writeln!(text, "    remedy: {VOLUME_REMEDY}");
     }
     text.push_str(unfinished(&loss.act));
     text

@@ -35,6 +35,10 @@ pub(crate) struct SettingsFlags {
     /// Task history retention limit (default 5)
     #[arg(long, value_name = "int")]
     task_history_limit: Option<i64>,
+    /// Default for when a task waits for the node that has its local volumes: "false", "true" (until that node is
+    /// removed) or "always"
+    #[arg(long, value_name = "string", value_parser = ["false", "true", "always"], hide_possible_values = true)]
+    wait_for_volumes: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -70,6 +74,9 @@ impl SettingsFlags {
         if let Some(limit) = self.task_history_limit {
             spec.orchestration.task_history_retention_limit = Some(limit);
         }
+        if let Some(setting) = &self.wait_for_volumes {
+            spec.labels.insert(WAIT_FOR_VOLUMES_LABEL.to_owned(), setting.clone());
+        }
     }
 }
 
@@ -96,7 +103,8 @@ impl SettingsFlags {
         let times =
             self.cert_expiry.is_some() || self.dispatcher_heartbeat.is_some() || self.node_grace_period.is_some();
         let counts = self.max_snapshots.is_some() || self.snapshot_interval.is_some();
-        times || counts || !self.external_ca.is_empty() || self.task_history_limit.is_some()
+        let others = !self.external_ca.is_empty() || self.task_history_limit.is_some();
+        times || counts || others || self.wait_for_volumes.is_some()
     }
 }
 
@@ -118,6 +126,9 @@ pub(super) async fn send(client: &Client, version: u64, spec: &SwarmSpec, rotati
 
 /// This setting is a label because the Docker CLI preserves labels, but not unknown fields, when it updates a swarm.
 const NODE_GRACE_PERIOD_LABEL: &str = "shoal.node-grace-period";
+
+/// A label of a service, or of the swarm as the default.
+pub(crate) const WAIT_FOR_VOLUMES_LABEL: &str = "shoal.wait-for-volumes";
 
 #[cfg(test)]
 mod tests {

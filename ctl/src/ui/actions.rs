@@ -18,6 +18,7 @@ use super::api::{App, checked_id};
 use super::failure::Failure;
 use crate::dry_run::request_plan;
 use crate::error::Error;
+use crate::node::drain_warning;
 use crate::service::{Credentials, RegistryFlags, UpdateOptions, fetch, pin_image, set_replicas, submit};
 use crate::transport::Client;
 
@@ -155,7 +156,10 @@ impl Change {
             Self::Node { current, spec } => {
                 let call = client.post(format!("/nodes/{}/update", current.id), "update the node");
                 call.query("version", current.version.index.to_string()).json(spec).done().await?;
-                Ok(Vec::new())
+                if spec.availability != NodeAvailability::Drain {
+                    return Ok(Vec::new());
+                }
+                Ok(Vec::from_iter(drain_warning(client, current, &[]).await))
             }
         }
     }

@@ -24,6 +24,7 @@ use super::hub::Hub;
 use super::view;
 use crate::error::Error;
 use crate::limits::{UI_STREAMS_MAX, UI_SURVIVE_AGE_MAX, UI_SURVIVE_REST_FACTOR};
+use crate::node::fetch_records;
 use crate::transport::{Client, Filters};
 
 pub(super) struct App {
@@ -123,8 +124,12 @@ pub(super) async fn volumes(
     query: Result<Query<VolumesQuery>, QueryRejection>,
 ) -> Result<Response, Failure> {
     let Query(VolumesQuery { node }) = query?;
-    let call = app.client.get("/shoal/volumes", "list the volumes").query_if("node", node);
+    let call = app.client.get("/shoal/volumes", "list the volumes").query("records", "1").query_if("node", node);
     Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
+}
+
+pub(super) async fn volume_records(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    Ok(Json(fetch_records(&app.client, "list the volume records").await?).into_response())
 }
 
 #[derive(Deserialize)]

@@ -3,14 +3,17 @@
 use clap::Subcommand;
 use hyper::Method;
 use serde_json::Value;
-use shoal_api::types::{ClusterVolumeSpec, NodeAvailability, Volume, VolumeUpdateRequest, VolumesPruneResponse};
+use shoal_api::types::{
+    ClusterVolumeSpec, NodeAvailability, Volume, VolumeForgetResponse, VolumeUpdateRequest, VolumesPruneResponse,
+};
 
 use super::create::{CreateArgs, create};
 use super::list::{ListArgs, list};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Filter, to_filters};
-use crate::output::console::{confirmed, print_formatted, print_line};
+use crate::node::resolve;
+use crate::output::console::{confirmed, note, print_formatted, print_line};
 use crate::output::{Inspection, human};
 use crate::transport::Client;
 
@@ -18,6 +21,17 @@ use crate::transport::Client;
 pub(crate) enum VolumeCommand {
     /// Create a volume
     Create(Box<CreateArgs>),
+    /// Drop the swarm's record of a local volume on one node; no data is deleted
+    ///
+    /// The volume stays on the node, but no task waits for it or returns to it. If it was a task's current copy, that
+    /// task gets its previous copy, or starts with an empty volume.
+    Forget {
+        /// The name or ID of the node that has the copy, which may have been removed from the swarm
+        #[arg(long, value_name = "node")]
+        node: String,
+        /// Volume name
+        volume: String,
+    },
     /// Display detailed information on one or more volumes
     Inspect {
         /// Format output: 'json' or a Go template
@@ -66,6 +80,7 @@ impl VolumeCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         let done = match self {
             Self::Create(args) => create(*args, client).await,
+            Self::Forget { node, volume } => forget(client, &volume, &node).await,
             Self::Inspect { format, volumes } => inspect(client, format.as_deref(), &volumes).await,
             Self::Ls(args) => list(args, client).await,
             Self::Prune { force: false, .. } if !confirmed("WARNING! This will remove unused volumes.")? => Ok(()),
@@ -75,6 +90,14 @@ impl VolumeCommand {
         };
         done.map(|()| EXIT_SUCCESS)
     }
+}
+
+async fn forget(client: &Client, name: &str, node: &str) -> Result<(), Error> {
+    let node = resolve(client, node).await?;
+    let call = client.delete(format!("/shoal/volume-records/{name}"), "forget the volume").query("node", node);
+    let response: VolumeForgetResponse = call.fetch().await.map_err(Error::or_unsupported)?;
+    response.notes.iter().for_each(|text| note(text));
+    print_line(name)
 }
 
 async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Result<(), Error> {

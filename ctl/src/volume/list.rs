@@ -3,6 +3,7 @@
 use clap::Args;
 use shoal_api::types::{ClusterVolume, Volume, VolumeListResponse};
 
+use super::copies::list_copies;
 use crate::error::Error;
 use crate::flags::ListFlags;
 use crate::output::console::{note, print_formatted};
@@ -17,9 +18,15 @@ pub(crate) struct ListArgs {
     cluster: bool,
     #[command(flatten)]
     flags: ListFlags,
+    /// Display the volumes of all nodes, each copy with its size, its users and whether it is the current one
+    #[arg(long, conflicts_with = "cluster")]
+    swarm: bool,
 }
 
 pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
+    if args.swarm {
+        return list_copies(&args.flags, client).await;
+    }
     let call = client.get("/volumes", "list the volumes").filters(&args.flags.filters());
     let VolumeListResponse { mut volumes, warnings } = call.fetch().await?;
     warnings.iter().flatten().for_each(|warning| note(warning));

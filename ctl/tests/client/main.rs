@@ -27,3 +27,4 @@ mod tls_proxy;
 mod ui;
 mod ui_harness;
 mod usage_errors;
+mod volume_records;

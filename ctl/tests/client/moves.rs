@@ -24,16 +24,17 @@ fn daemon(phases: &'static [&'static str]) -> FakeDaemon {
         }
         "/nodes/host1" => ok(json!({"ID": "node1", "Spec": {"Role": "worker", "Availability": "active"}})),
         "/shoal/nodes/node1/move-volumes" => ok(json!([status("checking", 0)])),
+        "/shoal/volume-records" => ok(json!([])),
         _ => ok(status("checking", 0)),
     })
 }
 
-fn run(fake: &FakeDaemon, command: &str) -> (Option<i32>, String, String) {
+pub(crate) fn run(fake: &FakeDaemon, command: &str) -> (Option<i32>, String, String) {
     let output = fake.shoal(&command.split(' ').collect::<Vec<_>>());
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
-fn targets(fake: &FakeDaemon) -> Vec<String> {
+pub(crate) fn targets(fake: &FakeDaemon) -> Vec<String> {
     fake.take().into_iter().map(|request| request.target).collect()
 }
 

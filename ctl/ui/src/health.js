@@ -1,21 +1,25 @@
 // Judges the state of nodes, services and tasks, and lists the swarm's problems with their causes and fixes.
 
-/** @import {Service, SwarmNode, Task} from './types.js' */
+/** @import {Service, SwarmNode, Task, VolumeRecord} from './types.js' */
 
 import { count, sentence } from './format.js';
+import { volumeRecords } from './queries.js';
 import { allNodes, allServices, store, tasksOf } from './store.js';
 
 /** How long a service may lack tasks before that is a problem. Tasks need time to start, more so in an update. */
 const GRACE_MS = { steady: 10_000, updating: 60_000 };
 /** A service is failing if this many of its tasks failed within this time. */
 const FAILING = { tasks: 2, withinMs: 60_000 };
+/** How many volumes the advice to remove a node names. */
+const VOLUMES_NAMED_MAX = 10;
 
 /** @typedef {'good' | 'busy' | 'warning' | 'bad' | 'neutral'} Tone */
 /** @typedef {{tone: Tone, label: string}} Status */
 
 /**
  * The cause and the fix of a problem with `explain` set come from the daemon, if it has any.
- * @typedef {{tone: Tone, subject: Service | SwarmNode, title: string, cause: string, fix: string, explain?: Service}} Problem
+ * @typedef {{tone: Tone, subject: Service | SwarmNode | VolumeRecord, title: string, cause: string, fix: string,
+ *   explain?: Service}} Problem
  */
 
 /**
@@ -108,7 +112,11 @@ function recentFailures(service) {
  * @returns {Problem[]}
  */
 export function allProblems() {
-  const problems = [...allNodes().flatMap(nodeProblems), ...allServices().flatMap(serviceProblems)];
+  const problems = [
+    ...allNodes().flatMap(nodeProblems),
+    ...volumeProblems(),
+    ...allServices().flatMap(serviceProblems),
+  ];
   return problems.sort((a, b) => Number(b.tone === 'bad') - Number(a.tone === 'bad'));
 }
 
@@ -123,9 +131,8 @@ export function nodeProblems(node) {
     const remove = node.role === 'manager' ? 'demote and remove it' : 'remove it';
     const title = node.state === 'down' ? `${name} is down` : `${name} is not connected`;
     const cause = sentence(node.message || 'The leader receives no heartbeats from it');
-    return [
-      { tone: nodeStatus(node).tone, subject: node, title, cause, fix: `${check} If it is gone for good, ${remove}.` },
-    ];
+    const fix = `${check} If it is gone for good, ${remove}.${removalWarning(node)}`;
+    return [{ tone: nodeStatus(node).tone, subject: node, title, cause, fix }];
   }
   if (node.managerStatus === 'unreachable') {
     const cause = 'The leader cannot reach this manager, so it does not count towards the quorum.';
@@ -138,6 +145,31 @@ export function nodeProblems(node) {
     : 'Give its busiest services reservations and limits, or add a node.';
   const cause = 'The node reports resource pressure, so the scheduler prefers other nodes.';
   return [{ tone: 'warning', subject: node, title: `${name} is short of ${resources}`, cause, fix }];
+}
+
+/** @param {SwarmNode} node */
+function removalWarning(node) {
+  const names = (volumeRecords().data ?? [])
+    .filter((record) => record.NodeID === node.id)
+    .map(({ Name, User }) => (User ? `${Name} of ${User}` : Name));
+  if (names.length === 0) return '';
+  const more = names.length > VOLUMES_NAMED_MAX ? ` and ${names.length - VOLUMES_NAMED_MAX} more` : '';
+  return ` Removing it abandons the data in these volumes: ${names.slice(0, VOLUMES_NAMED_MAX).join(', ')}${more}.`;
+}
+
+/**
+ * Lists the copies of volumes that tasks have left behind.
+ * @param {Service} [service] Selects those of one service.
+ * @returns {Problem[]}
+ */
+export function volumeProblems(service) {
+  return (volumeRecords().data ?? [])
+    .filter((record) => record.Problem && (!service || record.Service === service.name))
+    .map((record) => {
+      const [cause = '', ...fixes] = (record.Problem ?? '').split('; ');
+      const title = `${record.User} left its volume ${record.Name} behind on ${record.Hostname}`;
+      return { tone: 'bad', subject: record, title, cause, fix: fixes.join('; ') };
+    });
 }
 
 /**

@@ -1,7 +1,7 @@
 // The requests that several screens share, each with the rule for when it is repeated.
 
 /** @import {Resource} from './resource.js' */
-/** @import {Explanation, Network, SecretOrConfig, Service, Survival, Task} from './types.js' */
+/** @import {Explanation, Network, SecretOrConfig, Service, Survival, Task, VolumeRecord} from './types.js' */
 
 import { load } from './resource.js';
 import { revisionOf, store } from './store.js';
@@ -29,6 +29,14 @@ export function taskHistory(service) {
  */
 export function survival() {
   return load('/survive', { revision: store.revision, every: 30_000, rest: 3000 });
+}
+
+/**
+ * Only a copy that is left behind has events, so the records are also polled.
+ * @returns {Resource<VolumeRecord[]>}
+ */
+export function volumeRecords() {
+  return load('/volume-records', { revision: lastEvent('volume'), every: 10_000, rest: 1000 });
 }
 
 /** @returns {Resource<Network[]>} */

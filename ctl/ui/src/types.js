@@ -189,9 +189,15 @@
  */
 
 /**
- * An entry of `Nodes` in `GET /api/volumes`, which takes the query of `/shoal/volumes`.
+ * An entry of `Nodes` in `GET /api/volumes`, which is `/shoal/volumes?records=1` and takes its `node`.
  * @typedef {{NodeID: string, Hostname: string, Error?: string,
- *   Volumes?: {Name: string, Driver: string, Containers?: string[]}[]}} NodeVolumes
+ *   Volumes?: {Name: string, Driver: string, Containers?: string[], Records?: VolumeRecord[]}[]}} NodeVolumes
+ */
+
+/**
+ * An entry of `GET /api/volume-records`, which is empty if a manager is too old to have records.
+ * @typedef {{Name: string, NodeID: string, Hostname: string, NodeRemoved: boolean, User: string, Service: string,
+ *   Current: boolean, Problem?: string}} VolumeRecord
  */
 
 export {};

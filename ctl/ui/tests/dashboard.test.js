@@ -197,6 +197,21 @@ describe('the dashboard', () => {
     assert.equal(await availability('host3'), 'active');
   });
 
+  it('reports a volume that a task left behind, until it is forgotten', async () => {
+    const options = ['--mount=source=rows,target=/rows', '--constraint=node.hostname==host3'];
+    await createService('db', options, 'busybox:1', 'sleep', '1d');
+    await open('/volumes?q=rows', 'Volumes');
+    await sees(page.getByRole('row', { name: 'db.1' }), 'current');
+    await open('/', 'Overview');
+    const constraints = ['--constraint-rm=node.hostname==host3', '--constraint-add=node.hostname==host1'];
+    await sandbox.shoal('service', 'update', '--detach', ...constraints, 'db');
+    const problem = page.getByRole('link', { name: 'db.1 left its volume rows behind on host3' });
+    await problem.waitFor();
+    await sandbox.shoal('volume', 'forget', 'rows', '--node=host3');
+    await problem.waitFor({ state: 'detached' });
+    await sandbox.shoal('service', 'rm', 'db');
+  });
+
   it('reports tasks that keep failing, and a paused update', async () => {
     await open('/', 'Overview');
     await createService('flaky', ['--restart-delay=100ms', '--restart-max-attempts=3'], 'busybox:1', 'false');

@@ -49,6 +49,7 @@ services:
     volumes: ["data:/data"]
     networks: [back]
     deploy:
+      labels: {shoal.wait-for-volumes: always}
       placement:
         constraints: [node.labels.storage == ssd]
 

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 
 use crate::error::ApiError;
-use crate::types::{NodeStats, NodeVolumes, SwarmStats, SwarmVolumes};
+use crate::types::{NodeStats, NodeVolumes, SwarmStats, SwarmVolumes, VolumeForgetResponse, VolumeRecord};
 
 /// The `swarm_` methods need a manager, and collect what the `node_` methods return on each node. Nodes and services
 /// are given by name or ID, and an empty list selects all.
@@ -14,9 +14,16 @@ pub trait SwarmUsageBackend: Send + Sync + 'static {
 
     async fn node_stats(&self, tasks: TaskStatsQuery) -> Result<NodeStats, ApiError>;
 
-    async fn swarm_volumes(&self, nodes: Vec<String>) -> Result<SwarmVolumes, ApiError>;
+    /// `measure` adds sizes, which takes a walk over all files. The result has no records.
+    async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError>;
 
-    async fn node_volumes(&self) -> Result<NodeVolumes, ApiError>;
+    async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError>;
+
+    /// Needs a manager. Sorted by volume, node and user.
+    async fn volume_records(&self) -> Result<Vec<VolumeRecord>, ApiError>;
+
+    /// Drops the records of a volume on a node, which may have been removed.
+    async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError>;
 }
 
 /// Which tasks a sample lists.

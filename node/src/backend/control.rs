@@ -11,7 +11,7 @@ use shoal_proto::model::{
     Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, Forecast, HostVerification,
     LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, SecretOrConfig, SecretOrConfigId,
     SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Survival, Task, TaskEndpoint, TaskExplanation,
-    TaskFilter, Volume, VolumeOperation, VolumeSpec, WhatIf,
+    TaskFilter, Volume, VolumeOperation, VolumeRecordView, VolumeSpec, WhatIf,
 };
 
 use crate::convert::{RootCas, ValidationError};
@@ -230,6 +230,21 @@ impl ControlClient {
     pub(super) async fn volume_operations(&self) -> Result<Vec<(CsiVolume, VolumeOperation)>, ApiError> {
         match self.call(ControlRequest::ListVolumeOperations).await? {
             ControlReply::VolumeOperations(operations) => Ok(operations),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn volume_records(&self) -> Result<Vec<VolumeRecordView>, ApiError> {
+        match self.call(ControlRequest::ListVolumeRecords).await? {
+            ControlReply::VolumeRecords(views) => Ok(views),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns the notes for the user.
+    pub(super) async fn forget_volume(&self, name: &str, node: &str) -> Result<Vec<String>, ApiError> {
+        match self.call(ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() }).await? {
+            ControlReply::VolumeForgotten { notes } => Ok(notes),
             other => Err(unexpected(&other)),
         }
     }

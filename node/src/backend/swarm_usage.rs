@@ -10,11 +10,14 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use nix::sys::statvfs::statvfs;
 use serde::de::DeserializeOwned;
-use shoal_api::types::{NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes};
+use shoal_api::types::{
+    NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, VolumeForgetResponse, VolumeRecord,
+};
 use shoal_api::{ApiError, SwarmUsageBackend, TaskStatsQuery};
 use shoal_engine::events::now;
 use shoal_engine::{ContainerRecord, HostCpu, HostMemory, Owner};
 use shoal_proto::model::{Node, NodeState, TaskFilter, TaskState};
+use shoal_volume::Volume;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
@@ -23,7 +26,7 @@ use super::containers::container_error;
 use super::control::ControlClient;
 use super::volumes::volume_error;
 use crate::convert::{self, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, label};
-use crate::limits::{NODE_STATS_TIMEOUT, NODE_VOLUMES_TIMEOUT, NODES_ASKED_AT_ONCE};
+use crate::limits::{NODE_STATS_TIMEOUT, NODE_VOLUMES_TIMEOUT, NODES_ASKED_AT_ONCE, VOLUME_SIZES_TIMEOUT};
 
 #[async_trait]
 impl SwarmUsageBackend for Daemon {
@@ -82,18 +85,20 @@ impl SwarmUsageBackend for Daemon {
         spawn_blocking(read_host).await.map_err(|error| ApiError::from_source(&error))?
     }
 
-    async fn swarm_volumes(&self, nodes: Vec<String>) -> Result<SwarmVolumes, ApiError> {
+    async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {
         let nodes = select_nodes(&self.control()?, &nodes).await?;
-        let results = self.ask_nodes(nodes, "/shoal/node/volumes", || self.node_volumes(), NODE_VOLUMES_TIMEOUT).await;
+        let path = format!("/shoal/node/volumes?size={measure}");
+        let timeout = if measure { NODE_VOLUMES_TIMEOUT + VOLUME_SIZES_TIMEOUT } else { NODE_VOLUMES_TIMEOUT };
+        let results = self.ask_nodes(nodes, &path, || self.node_volumes(measure), timeout).await;
         let nodes = results.into_iter().map(|(node, result)| NodeVolumes {
             node_id: node.id.to_string(),
             hostname: node.description.hostname,
             ..result.unwrap_or_else(|error| NodeVolumes { error, ..NodeVolumes::default() })
         });
-        Ok(SwarmVolumes { nodes: nodes.collect() })
+        Ok(SwarmVolumes { nodes: nodes.collect(), ..SwarmVolumes::default() })
     }
 
-    async fn node_volumes(&self) -> Result<NodeVolumes, ApiError> {
+    async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError> {
         let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for view in self.worker.containers().list() {
             for volume in view.record.mounts.iter().filter_map(|mount| mount.volume()) {
@@ -104,19 +109,52 @@ impl SwarmUsageBackend for Daemon {
         let local = store.list().map_err(volume_error)?;
         let (plugin_volumes, mut warnings) = store.list_in_plugins(&users.keys().cloned().collect()).await;
         warnings.extend(store.unreadable());
-        let local = local.into_iter().map(|volume| (volume.name, "local".to_owned()));
-        let all: BTreeSet<_> =
-            local.chain(plugin_volumes.into_iter().map(|it| (it.volume.name, it.volume.driver))).collect();
-        let volumes = all.into_iter().map(|(name, driver)| {
-            let containers = users.get(&name).into_iter().flatten().cloned().collect();
-            NodeVolume { name, driver, containers }
+        let sizes = if measure { self.volume_sizes(&local, &mut warnings).await } else { BTreeMap::new() };
+        let local = local.into_iter().map(|volume| ((volume.name, "local".to_owned()), volume.labels));
+        let in_plugins = plugin_volumes.into_iter().map(|it| ((it.volume.name, it.volume.driver), it.volume.labels));
+        let all: BTreeMap<_, _> = local.chain(in_plugins).collect();
+        let volumes = all.into_iter().map(|((name, driver), labels)| NodeVolume {
+            containers: users.get(&name).into_iter().flatten().cloned().collect(),
+            labels: labels.into_iter().collect(),
+            size: sizes.get(&name).copied(),
+            name,
+            driver,
+            ..NodeVolume::default()
         });
         let (node_id, hostname) = self.own_names();
         Ok(NodeVolumes { node_id, hostname, error: warnings.join("; "), volumes: volumes.collect() })
     }
+
+    async fn volume_records(&self) -> Result<Vec<VolumeRecord>, ApiError> {
+        Ok(self.control()?.volume_records().await?.into_iter().map(convert::volume_record).collect())
+    }
+
+    async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
+        Ok(VolumeForgetResponse { notes: self.control()?.forget_volume(name, node).await? })
+    }
 }
 
 impl Daemon {
+    /// Measures volumes until [`VOLUME_SIZES_TIMEOUT`] has passed, and then adds a warning.
+    async fn volume_sizes(&self, volumes: &[Volume], warnings: &mut Vec<String>) -> BTreeMap<String, u64> {
+        let deadline = Instant::now() + VOLUME_SIZES_TIMEOUT;
+        let mut sizes = BTreeMap::new();
+        for volume in volumes {
+            let store = self.worker.volumes().clone();
+            let measured = volume.clone();
+            let Ok(size) = timeout_at(deadline, spawn_blocking(move || store.size(&measured))).await else {
+                let seconds = VOLUME_SIZES_TIMEOUT.as_secs();
+                warnings
+                    .push(format!("not all sizes were measured in {seconds} s: run 'shoal system df -v' on the node"));
+                break;
+            };
+            if let Ok(Some(size)) = size {
+                sizes.insert(volume.name.clone(), size);
+            }
+        }
+        sizes
+    }
+
     /// Returns this node's ID, which is empty outside a swarm, and its hostname.
     fn own_names(&self) -> (String, String) {
         let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();

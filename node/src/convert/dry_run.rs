@@ -24,6 +24,7 @@ pub fn forecast(source: Forecast) -> types::Forecast {
     types::Forecast {
         services: source.services.into_iter().map(service).collect(),
         notes: source.notes,
+        volumes: source.volumes,
         lasts: nanoseconds(source.duration),
         whole: source.is_complete,
     }

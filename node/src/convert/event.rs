@@ -1,5 +1,5 @@
-//! Converts changes to swarm objects into events, with Docker's types, actions and attributes. Task events are a Shoal
-//! extension.
+//! Converts changes to swarm objects into events, with Docker's types, actions and attributes. The events of tasks and
+//! of left-behind volumes are Shoal extensions.
 //!
 //! As for containers, an object's labels are included in the attributes, so that clients can filter by them.
 
@@ -10,6 +10,7 @@ use shoal_api::types::{EventActor, EventMessage, StringMap};
 use shoal_manager::{Change, ChangeSet, Difference, MemberStatus};
 use shoal_proto::model::{
     Labels, Meta, Network, Node, SecretOrConfig, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState, Volume,
+    VolumeRecord,
 };
 
 /// The type of task events, which are sent only to clients that filter for it.
@@ -43,7 +44,8 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
             Some(event(object.kind.as_str(), difference, now, (secret_or_config_info, |_, _| ()), |_, _, _| ()))
         }
         Change::Volume(difference) => Some(event("volume", difference, now, (volume_info, |_, _| ()), |_, _, _| ())),
-        Change::Cluster(_) | Change::Move(_) | Change::VolumeRecord(_) => None,
+        Change::VolumeRecord(difference) => left_behind_event(difference, now),
+        Change::Cluster(_) | Change::Move(_) => None,
     };
     set.changes.iter().filter_map(event).collect()
 }
@@ -110,15 +112,44 @@ fn event<T>(
             ("update", meta.updated_at)
         }
     };
+    message(kind, action, EventActor { id, attributes: attributes.0 }, time)
+}
+
+fn message(kind: &str, action: &str, actor: EventActor, time: Timestamp) -> EventMessage {
     EventMessage {
         kind: kind.to_owned(),
         action: action.to_owned(),
-        actor: EventActor { id, attributes: attributes.0 },
+        actor,
         scope: "swarm".to_owned(),
         time: time.0.div_euclid(1_000_000_000),
         time_nano: time.0,
         ..EventMessage::default()
     }
+}
+
+/// Returns an event if a slot was started without this copy of its volume, or if that is no longer so.
+fn left_behind_event(difference: &Difference<VolumeRecord>, now: Timestamp) -> Option<EventMessage> {
+    let before = difference.before.as_deref().filter(|record| record.is_left_behind());
+    let after = difference.after.as_deref().filter(|record| record.is_left_behind());
+    let mut attributes = Attributes(StringMap::new());
+    let (action, record) = match (before, after) {
+        (None, Some(record)) => ("left_behind", record),
+        (Some(record), None) => {
+            attributes.set("outcome", if difference.after.is_some() { "current" } else { "dropped" });
+            ("resolved", record)
+        }
+        (None, None) | (Some(_), Some(_)) => return None,
+    };
+    attributes.set("name", &record.name);
+    attributes.set("node", &record.hostname);
+    attributes.set("node.id", record.node);
+    if let Some(user) = &record.user {
+        attributes.set("service", &user.service_name);
+        attributes.set("service.id", user.service);
+        attributes.set("slot", user.slot);
+    }
+    let time = difference.after.as_ref().map_or(now, |record| record.meta.updated_at);
+    Some(message("volume", action, EventActor { id: record.name.clone(), attributes: attributes.0 }, time))
 }
 
 fn node_info(node: &Node) -> ObjectInfo<'_> {

@@ -12,6 +12,7 @@ pub fn api_move(view: MoveView) -> types::Move {
         MoveSubject::Container { name, .. } => ("container", name.clone()),
         MoveSubject::Task { service_name, slot, .. } => ("task", format!("{service_name}.{slot}")),
     };
+    let is_past_copying = object.phase >= MovePhase::Stopping && object.phase != MovePhase::Aborted;
     types::Move {
         id: object.id.to_string(),
         created_at: timestamp(object.meta.created_at),
@@ -21,6 +22,7 @@ pub fn api_move(view: MoveView) -> types::Move {
         to: types::HostName { node_id: object.target.to_string(), hostname: target_name },
         phase: phase(object.phase),
         finished: object.is_finished(),
+        idle: is_past_copying && object.subject.slot().is_some() && object.stopped.is_empty(),
         progress: types::MoveProgress { total: progress.total, done: progress.done, sent: progress.sent },
         error: object.error,
         obstacle,

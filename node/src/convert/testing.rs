@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     GenericResources, Id, Labels, Meta, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Role, Service,
-    ServiceId, ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    ServiceId, ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, VolumeRecord,
+    VolumeRecordId, VolumeUser,
 };
 
 fn meta() -> Meta {
@@ -74,5 +75,21 @@ pub(crate) fn task(state: TaskState) -> Task {
         job_iteration: None,
         failures: 0,
         generic: GenericResources::default(),
+    }
+}
+
+/// Returns the current copy of the volume `data`, which slot 1 of [`service`] has written on [`node`].
+pub(crate) fn volume_record() -> VolumeRecord {
+    let service = service();
+    VolumeRecord {
+        id: VolumeRecordId::from_random(9),
+        meta: Meta::default(),
+        name: "data".to_owned(),
+        node: node().id,
+        hostname: "host1".to_owned(),
+        user: Some(VolumeUser { service: service.id, service_name: service.spec.name, slot: 1 }),
+        is_written: true,
+        is_current: true,
+        device: None,
     }
 }

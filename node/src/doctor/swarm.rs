@@ -53,7 +53,10 @@ fn node_problem(node: &Node) -> Option<DoctorCheck> {
     let hostname = &node.description.hostname;
     let name = format!("node {hostname}");
     if node.status.state != NodeState::Ready {
-        let fix = format!("run 'shoal doctor' on {hostname}; if that host is gone, run 'shoal node rm {hostname}'");
+        let fix = format!(
+            "run 'shoal doctor' on {hostname}; if that host is gone, run 'shoal node rm {hostname}', which abandons the \
+             data in its local volumes"
+        );
         return Some(warning(&name, format!("not ready: {}", node.status.message), fix));
     }
     let fix = format!("see 'shoal node inspect --pretty {hostname}'");

@@ -20,7 +20,7 @@ use crate::swarm::now;
 pub(super) struct NodeLoss {
     /// Whether the service keeps its tasks, whichever node is lost.
     pub(super) services: BTreeMap<ServiceId, bool>,
-    /// Whether all services keep their tasks, and the managers their quorum, if this node is lost.
+    /// Whether all services keep their tasks and data, and the managers their quorum, if this node is lost.
     pub(super) nodes: BTreeMap<NodeId, bool>,
 }
 

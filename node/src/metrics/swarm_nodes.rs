@@ -18,8 +18,10 @@ const INFO: Family = Family::new("shoal_swarm_node_info", "A node, its role and 
 const STATE: Family = Family::new("shoal_swarm_node_state", "Whether a node is in this state.");
 const AVAILABILITY: Family = Family::new("shoal_swarm_node_availability", "Whether a node has this availability.");
 const PRESSURE: Family = Family::new("shoal_swarm_node_pressure", "Whether a node is short of this resource.");
-const SURVIVABLE: Family =
-    Family::new("shoal_swarm_node_loss_survivable", "Whether the swarm keeps its tasks and quorum without a node.");
+const SURVIVABLE: Family = Family::new(
+    "shoal_swarm_node_loss_survivable",
+    "Whether the swarm keeps its tasks, data and quorum without a node.",
+);
 
 const STATES: [(&str, NodeState); 4] = [
     ("ready", NodeState::Ready),

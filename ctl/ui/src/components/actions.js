@@ -61,7 +61,9 @@ export function nodeActions({ id, hostname, availability }) {
       actionButton({
         label: 'Drain',
         title: `Drain ${hostname}`,
-        description: 'Replaces its tasks on other nodes, and schedules no new ones on it. Local volumes stay on it.',
+        description:
+          'Replaces its tasks on other nodes, and schedules no new ones on it. Local volumes stay on it: to keep tasks ' +
+          `with their data, run shoal node update --availability drain --move-volumes ${hostname} instead.`,
         action: () => ({ kind: 'drain', node: id }),
         done: `Draining ${hostname}`,
       }),

@@ -22,10 +22,11 @@ const NODES_PER_PAGE = 10;
 export function problemItem({ tone, subject, title, cause, fix, explain }, isLinked) {
   const explained = explain && explanation(explain).data;
   const task = explained?.Tasks?.find((task) => task.Remedy) ?? explained?.Tasks?.[0];
-  const href = 'hostname' in subject ? url('nodes', subject.id) : url('services', subject.name);
+  const href = subjectUrl(subject);
+  const key = 'id' in subject ? subject.id : `${subject.NodeID} ${subject.Name} ${subject.User}`;
   return h(
     'div.problem',
-    { key: subject.id, class: tone },
+    { key, class: tone },
     icon('alert'),
     h(
       'div',
@@ -34,6 +35,12 @@ export function problemItem({ tone, subject, title, cause, fix, explain }, isLin
       causeAndFix(task?.Reason ?? explained?.Notes?.[0] ?? cause, task?.Remedy ?? fix),
     ),
   );
+}
+
+/** @param {Problem['subject']} subject */
+function subjectUrl(subject) {
+  if ('Name' in subject) return `${url('volumes')}?q=${encodeURIComponent(subject.Name)}`;
+  return 'hostname' in subject ? url('nodes', subject.id) : url('services', subject.name);
 }
 
 /**

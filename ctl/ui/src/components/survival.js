@@ -8,6 +8,8 @@ import { h } from '../dom.js';
 import { count } from '../format.js';
 import { causeAndFix } from './problems.js';
 
+const VOLUME_FIX = 'Back it up, or use shared storage. Before planned work, move it with shoal service move.';
+
 /**
  * @param {Survival | undefined} survival
  * @param {SwarmNode} node
@@ -21,9 +23,10 @@ export function domainOf(survival, node) {
  * @returns {Status}
  */
 export function survivalStatus(domain) {
-  if (consequences(domain).length > 0) return { tone: 'warning', label: 'Cannot be lost' };
-  return domain.Survives && domain.Whole
-    ? { tone: 'good', label: 'Can be lost' }
+  if (domain.Survives) return { tone: 'good', label: 'Can be lost' };
+  // An analysis that ran out of time before it found a loss has no verdict.
+  return domain.Whole || consequences(domain).length > 0
+    ? { tone: 'warning', label: 'Cannot be lost' }
     : { tone: 'neutral', label: 'Not analysed' };
 }
 
@@ -39,7 +42,9 @@ function consequences(domain) {
       causeAndFix(Reason, Remedy),
     ]),
     ...(domain.LeftOut ? [`${count(domain.LeftOut, 'more service')} would lose tasks.`] : []),
-    ...(domain.Volumes ?? []).map((volume) => `It has the only copy of the volume ${volume}.`),
+    ...(domain.Volumes?.length
+      ? [[`It has the only copy of the data in these volumes: ${domain.Volumes.join(', ')}. `, VOLUME_FIX]]
+      : []),
     ...(domain.Images ?? []).map((image) => `It has the only copy of the image ${image}.`),
   ];
 }

@@ -15,7 +15,7 @@ import { pagedTable } from '../components/table.js';
 import { TASK_COLUMNS } from '../components/tasks.js';
 import { h } from '../dom.js';
 import { bytes, count, number, sentence } from '../format.js';
-import { isJob, isUpdating, serviceProblems, serviceStatus } from '../health.js';
+import { isJob, isUpdating, serviceProblems, serviceStatus, volumeProblems } from '../health.js';
 import { explanation, networks, secretsOrConfigs, taskHistory } from '../queries.js';
 import { load } from '../resource.js';
 import { url } from '../router.js';
@@ -73,7 +73,7 @@ export function serviceScreen(name, tab = '') {
  */
 function tasksTab(service) {
   const error = sampleService(service);
-  const problem = serviceProblems(service).find((problem) => !problem.explain);
+  const problem = serviceProblems(service).find((problem) => !problem.explain) ?? volumeProblems(service)[0];
   return [
     problem && h('section.card', { 'aria-label': 'Problem' }, problemItem(problem, false)),
     rollout(service),

@@ -3,16 +3,16 @@
 /** @import {Screen} from '../components/shell.js' */
 /** @import {Child} from '../dom.js' */
 /** @import {Resource} from '../resource.js' */
-/** @import {ClusterVolume, NodeVolumes} from '../types.js' */
+/** @import {ClusterVolume, NodeVolumes, VolumeRecord} from '../types.js' */
 
-import { card, filterInput, nodeLink, serviceLinks, tags } from '../components/elements.js';
+import { card, filterInput, nodeLink, none, serviceLinks, statusText, tags } from '../components/elements.js';
 import { empty, failure, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { h } from '../dom.js';
 import { compareText, count, matches } from '../format.js';
 import { lastEvent } from '../queries.js';
 import { load } from '../resource.js';
-import { parameter } from '../router.js';
+import { parameter, url } from '../router.js';
 import { allServices } from '../store.js';
 
 /** @returns {Screen} */
@@ -84,10 +84,44 @@ function nodeVolumes(nodes) {
       ? nothing
       : pagedTable('volumes', found, (volume) => `${volume.node.NodeID} ${volume.Name}`, [
           { title: 'Volume', cell: (volume) => h('strong', {}, volume.Name) },
-          { title: 'Node', cell: (volume) => nodeLink(volume.node.NodeID) },
+          {
+            title: 'Node',
+            cell: ({ node, Records }) =>
+              Records?.[0]?.NodeRemoved ? `${node.Hostname} (removed)` : nodeLink(node.NodeID),
+          },
           { title: 'Driver', cell: (volume) => volume.Driver, style: 'wide' },
-          { title: 'Used by', cell: (volume) => serviceLinks(mountedBy('volume', [volume.Name])) },
+          { title: 'Used by', cell: (volume) => users(volume.Name, volume.Records ?? []) },
+          { title: 'Copy', cell: (volume) => copyStatus(volume.Records ?? []) },
           { title: 'Containers', cell: (volume) => tags(volume.Containers ?? []), style: 'wide' },
         ]),
   ];
+}
+
+/**
+ * Names the tasks that have used a copy. Without any, names the services that mount a volume of this name.
+ * @param {string} name
+ * @param {VolumeRecord[]} records
+ * @returns {Child}
+ */
+function users(name, records) {
+  const used = records.filter((record) => record.User);
+  if (used.length === 0) return serviceLinks(mountedBy('volume', [name]));
+  const exists = (/** @type {string} */ service) => allServices().some((other) => other.name === service);
+  return h(
+    'div.inline-list',
+    {},
+    used.map(({ User, Service }) =>
+      exists(Service) ? h('a', { href: url('services', Service) }, User) : h('span', {}, User),
+    ),
+  );
+}
+
+/**
+ * @param {VolumeRecord[]} records
+ * @returns {Child}
+ */
+function copyStatus(records) {
+  if (records.some((record) => record.Problem)) return statusText({ tone: 'bad', label: 'left behind' });
+  if (records.some((record) => record.Current)) return statusText({ tone: 'good', label: 'current' });
+  return records.some((record) => record.User) ? statusText({ tone: 'neutral', label: 'not current' }) : none();
 }

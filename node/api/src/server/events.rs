@@ -101,12 +101,13 @@ fn matches_action(pattern: &str, action: &str) -> bool {
             && action.strip_prefix(pattern).is_some_and(|tail| tail.starts_with(':'))
 }
 
-/// Matches by ID, ID prefix or name. Task events also match by their service or node.
+/// Matches by ID, ID prefix or name. Task events, and those of volume records, also match by their service or
+/// node.
 fn matches_object(kind: &str, pattern: &str, event: &EventMessage) -> bool {
     let begins = |key: &str| event.actor.attributes.get(key).is_some_and(|value| value.starts_with(pattern));
     match (kind, event.kind.as_str()) {
-        ("service", "task") => begins("service") || begins("service.id"),
-        ("node", "task") => begins("node.id"),
+        ("service", "task" | "volume") => begins("service") || begins("service.id"),
+        ("node", "task" | "volume") => begins("node.id"),
         (kind, event_kind) => event_kind == kind && (event.actor.id.starts_with(pattern) || begins("name")),
     }
 }
@@ -202,6 +203,14 @@ mod tests {
         let live = futures_util::stream::iter(queued).chain(futures_util::stream::pending()).boxed();
         let events = live_until(live, Timestamp::from_unix_nanos(2).unwrap());
         assert_eq!(events.map(|event| event.unwrap().time_nano).collect::<Vec<_>>().await, [1, 2]);
+    }
+
+    #[test]
+    fn a_left_behind_volume_matches_its_service_and_node() {
+        let volume = event("volume", "left_behind", &[("name", "data"), ("service", "db"), ("node.id", "n1")]);
+        let pass = |filters: &str| matches(&Filters::parse(filters).unwrap(), &volume);
+        assert!(pass("{}") && pass(r#"{"service":["db"],"node":["n1"],"volume":["data"]}"#));
+        assert!(!pass(r#"{"service":["web"]}"#));
     }
 
     #[test]

@@ -52,6 +52,7 @@ mod session;
 mod stdcopy;
 mod swarm;
 mod swarm_usage;
+mod swarm_volumes;
 mod system;
 mod tasks;
 mod tls;

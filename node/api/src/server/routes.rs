@@ -7,8 +7,8 @@ use axum::routing::{get, post};
 use super::app::App;
 use super::{
     backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files, images,
-    lifecycle, moves, networks, nodes, plugins, port_forward, secrets, services, swarm, swarm_usage, system, tasks,
-    usage,
+    lifecycle, moves, networks, nodes, plugins, port_forward, secrets, services, swarm, swarm_usage, swarm_volumes,
+    system, tasks, usage,
 };
 use crate::error::ApiError;
 
@@ -27,6 +27,7 @@ pub(super) fn router(app: App) -> Router {
         .merge(plugins::routes())
         .merge(moves::routes())
         .merge(swarm_usage::routes())
+        .merge(swarm_volumes::routes())
         .fallback(page_not_found)
         .method_not_allowed_fallback(page_not_found)
         .with_state(app)

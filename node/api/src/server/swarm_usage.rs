@@ -1,4 +1,4 @@
-//! Routes and handlers for the resource usage and the volumes of all nodes of a swarm.
+//! Routes and handlers for the resource usage of all nodes of a swarm.
 
 use axum::Router;
 use axum::extract::State;
@@ -10,11 +10,7 @@ use super::response::{self, HandlerResult};
 use crate::swarm_usage::TaskStatsQuery;
 
 pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/shoal/stats", get(swarm_stats))
-        .route("/shoal/node/stats", get(node_stats))
-        .route("/shoal/volumes", get(swarm_volumes))
-        .route("/shoal/node/volumes", get(node_volumes))
+    Router::new().route("/shoal/stats", get(swarm_stats)).route("/shoal/node/stats", get(node_stats))
 }
 
 async fn swarm_stats(State(app): State<App>, params: Params) -> HandlerResult {
@@ -25,19 +21,11 @@ async fn node_stats(State(app): State<App>, params: Params) -> HandlerResult {
     response::json(&app.backend.node_stats(tasks(&params)).await?)
 }
 
-async fn swarm_volumes(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.swarm_volumes(references(&params, "node")).await?)
-}
-
-async fn node_volumes(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.node_volumes().await?)
-}
-
 fn tasks(params: &Params) -> TaskStatsQuery {
     TaskStatsQuery { services: references(params, "service"), listed: params.flag_or("tasks", true) }
 }
 
 /// Returns the comma-separated values of a parameter that may also be repeated.
-fn references(params: &Params, name: &str) -> Vec<String> {
+pub(super) fn references(params: &Params, name: &str) -> Vec<String> {
     params.all(name).join(",").split(',').filter(|value| !value.is_empty()).map(str::to_owned).collect()
 }

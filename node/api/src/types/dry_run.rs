@@ -31,6 +31,8 @@ pub struct Forecast {
     /// The affected services.
     pub services: Vec<ServiceForecast>,
     pub notes: Vec<String>,
+    /// The local volumes whose data the change loses or leaves on a drained node, each as `VOLUME of TASK`.
+    pub volumes: Vec<String>,
     /// The expected duration in nanoseconds, counting only update and restart delays.
     pub lasts: i64,
     /// Whether the simulation ran to completion.
@@ -118,7 +120,7 @@ pub struct DomainSurvival {
     pub losses: Vec<ServiceLoss>,
     #[serde(skip_serializing_if = "unset")]
     pub left_out: u64,
-    /// Volumes that exist only in this domain, so their tasks would restart without their data.
+    /// The local volumes whose data exists only in this domain, each as `VOLUME of TASK`.
     pub volumes: Vec<String>,
     /// Images that are in no registry and exist only in this domain, each as `IMAGE of SERVICE`.
     #[serde(skip_serializing_if = "Vec::is_empty")]

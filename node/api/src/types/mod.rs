@@ -43,6 +43,7 @@ mod task;
 mod timestamp;
 mod usage;
 mod volume;
+mod volume_records;
 
 pub use auth::{AuthConfig, AuthStatus};
 pub use backup::{BackupRequest, BackupSummary, RestoreQuery};
@@ -126,6 +127,7 @@ pub use volume::{
     PublishStatus, Topology, TopologyRequirement, Volume, VolumeCreateRequest, VolumeListResponse, VolumeScope,
     VolumeSecret, VolumeSharing, VolumeUpdateRequest, VolumeUsage,
 };
+pub use volume_records::{VolumeForgetResponse, VolumeRecord};
 
 use std::collections::BTreeMap;
 

@@ -21,6 +21,9 @@ pub struct Move {
     pub phase: MovePhase,
     /// Both nodes have cleaned up.
     pub finished: bool,
+    /// The slot had no task to stop. Set from the phase `stopping` on.
+    #[serde(skip_serializing_if = "unset")]
+    pub idle: bool,
     pub progress: MoveProgress,
     /// Why the move was aborted or abandoned.
     #[serde(skip_serializing_if = "unset")]

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Timestamp;
 use super::json::unset;
+use super::{StringMap, Timestamp, VolumeRecord};
 
 /// `GET /shoal/stats`: one sample from each selected node, sorted by hostname.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +75,12 @@ pub struct TaskStats {
 #[serde(rename_all = "PascalCase", default)]
 pub struct SwarmVolumes {
     pub nodes: Vec<NodeVolumes>,
+    /// The managers' records were requested, and are included.
+    #[serde(skip_serializing_if = "unset")]
+    pub has_records: bool,
+    /// Why the requested records are missing.
+    #[serde(skip_serializing_if = "unset")]
+    pub records_error: String,
 }
 
 /// The volumes of one node, without cluster volumes.
@@ -99,4 +105,14 @@ pub struct NodeVolume {
     /// The names of the containers that use it, running or not.
     #[serde(skip_serializing_if = "unset")]
     pub containers: Vec<String>,
+    #[serde(skip_serializing_if = "unset")]
+    pub labels: StringMap,
+    /// In bytes, if it was requested and the data is in the data root.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
+    #[serde(skip_serializing_if = "unset")]
+    pub records: Vec<VolumeRecord>,
+    /// Only the records know this copy, for example because its node is down.
+    #[serde(skip_serializing_if = "unset")]
+    pub unlisted: bool,
 }

@@ -7,7 +7,7 @@ use shoal_proto::model::{
 };
 
 use super::*;
-use crate::convert::testing::{node, service, task};
+use crate::convert::testing::{node, service, task, volume_record};
 
 const NOW: Timestamp = Timestamp(9_000_000_000);
 
@@ -101,4 +101,27 @@ fn only_task_transitions_produce_events() {
 #[test]
 fn snapshot_restore_produces_no_events() {
     assert_eq!(lines(vec![Change::Node(difference(None, Some(node())))], true), [""; 0]);
+}
+
+#[test]
+fn a_volume_record_has_events_only_when_its_copy_is_left_behind_or_that_ends() {
+    let current = volume_record();
+    let left = VolumeRecord { is_current: false, ..volume_record() };
+    let unwritten = VolumeRecord { is_written: false, ..left.clone() };
+    let events = |before: Option<&VolumeRecord>, after: Option<&VolumeRecord>| {
+        lines(vec![Change::VolumeRecord(difference(before.cloned(), after.cloned()))], false)
+    };
+    let copy = format!("name=data, node=host1, node.id={}", node().id);
+    let user = format!("service=web, service.id={}, slot=1", service().id);
+    let started = format!("0 volume left_behind data ({copy}, {user})");
+    assert_eq!(events(Some(&current), Some(&left)), [started.as_str()]);
+    assert_eq!(events(None, Some(&left)), [started]);
+    let returned = format!("0 volume resolved data ({copy}, outcome=current, {user})");
+    assert_eq!(events(Some(&left), Some(&current)), [returned]);
+    assert_eq!(events(Some(&left), None), [format!("9 volume resolved data ({copy}, outcome=dropped, {user})")]);
+    for (before, after) in
+        [(None, Some(&current)), (Some(&current), None), (Some(&current), Some(&unwritten)), (Some(&left), Some(&left))]
+    {
+        assert_eq!(events(before, after), [""; 0]);
+    }
 }

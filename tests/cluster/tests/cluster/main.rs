@@ -79,4 +79,5 @@ mod unreadable;
 mod updates;
 mod upgrade;
 mod userns_remap;
+mod volume_commands;
 mod volume_plugins;

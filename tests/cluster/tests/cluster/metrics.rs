@@ -122,6 +122,11 @@ fn start_workloads(swarm: &Swarm, shell: &str, web: &str) {
         swarm.cli(0, &[&["service", "create", "-d", "--name", name], &job[..], &[shell, program]].concat()).ok();
         swarm.cli_ok(&format!("service update -d --force {name}"));
     }
+    // A task that no longer fits on its node leaves its volume behind.
+    let db = "--name db --init --mount src=data,dst=/data --constraint node.hostname==host1";
+    swarm.cli_ok(&format!("service create -d {db} {shell} sleep 1000"));
+    swarm.wait_running(0, "db", 1, &[]);
+    swarm.cli_ok("service update -d --constraint-rm node.hostname==host1 --constraint-add node.hostname!=host1 db");
     let label = format!("--label=com.docker.compose.project={AWKWARD}");
     swarm.cli(0, &["run", "-d", "--name=standalone", &label, shell, "sleep", "1000"]).ok();
 }
@@ -153,6 +158,7 @@ fn check_services(prometheus: &Prometheus) {
     prometheus.expect(r#"shoal_job_last_run_failed{service="good"}"#, 0);
     prometheus.expect(&firing("ShoalScheduledJobFailed", r#"service="bad""#), 1);
     prometheus.expect(&firing("ShoalReplicasShort", r#"service="shop_big""#), 1);
+    prometheus.expect(&firing("ShoalVolumeLeftBehind", r#"service="db", volume="data", node="host1""#), 1);
     prometheus.expect(r#"shoal_service_survives_node_loss{service="shop_web"}"#, 1);
     prometheus.expect(r#"shoal_service_survives_node_loss{service="monitoring_prometheus"}"#, 0);
 }

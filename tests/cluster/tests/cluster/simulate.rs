@@ -47,7 +47,7 @@ fn check_golden(name: &str) {
 }
 
 #[test]
-fn shop_stack_survives_losing_two_nodes() {
+fn shop_stack_recovers_from_losing_two_nodes_but_loses_data() {
     check_golden("shop.yml");
 }
 

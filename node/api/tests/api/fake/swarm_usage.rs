@@ -1,7 +1,9 @@
 //! The usage and volumes of one node that responds and one that is down.
 
 use async_trait::async_trait;
-use shoal_api::types::{NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, TaskStats};
+use shoal_api::types::{
+    NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, TaskStats, VolumeForgetResponse, VolumeRecord,
+};
 use shoal_api::{ApiError, SwarmUsageBackend, TaskStatsQuery};
 
 use super::Fake;
@@ -11,9 +13,19 @@ fn stats(query: &TaskStatsQuery) -> NodeStats {
     NodeStats { hostname: "a".into(), tasks: Vec::from_iter(query.listed.then_some(task)), ..NodeStats::default() }
 }
 
-fn volumes() -> NodeVolumes {
-    let volume = NodeVolume { name: "data".into(), driver: "local".into(), containers: vec!["db".into()] };
-    NodeVolumes { hostname: "a".into(), volumes: vec![volume], ..NodeVolumes::default() }
+fn volumes(measure: bool) -> NodeVolumes {
+    let volume = NodeVolume {
+        name: "data".into(),
+        driver: "local".into(),
+        containers: vec!["db".into()],
+        size: measure.then_some(9),
+        ..NodeVolume::default()
+    };
+    NodeVolumes { node_id: "na".into(), hostname: "a".into(), volumes: vec![volume], ..NodeVolumes::default() }
+}
+
+fn record(name: &str, host: &str) -> VolumeRecord {
+    VolumeRecord { name: name.into(), node_id: format!("n{host}"), hostname: host.into(), ..VolumeRecord::default() }
 }
 
 #[async_trait]
@@ -28,14 +40,25 @@ impl SwarmUsageBackend for Fake {
         Ok(stats(&tasks))
     }
 
-    async fn swarm_volumes(&self, nodes: Vec<String>) -> Result<SwarmVolumes, ApiError> {
-        self.record(format!("swarm_volumes({nodes:?})"));
-        let down = NodeVolumes { hostname: "b".into(), error: "node b is down".into(), ..NodeVolumes::default() };
-        Ok(SwarmVolumes { nodes: vec![volumes(), down] })
+    async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {
+        self.record(format!("swarm_volumes({nodes:?}, {measure})"));
+        let error = "node b is down".into();
+        let down = NodeVolumes { node_id: "nb".into(), hostname: "b".into(), error, ..NodeVolumes::default() };
+        Ok(SwarmVolumes { nodes: vec![volumes(measure), down], ..SwarmVolumes::default() })
     }
 
-    async fn node_volumes(&self) -> Result<NodeVolumes, ApiError> {
-        self.record("node_volumes()".into());
-        Ok(volumes())
+    async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError> {
+        self.record(format!("node_volumes({measure})"));
+        Ok(volumes(measure))
+    }
+
+    async fn volume_records(&self) -> Result<Vec<VolumeRecord>, ApiError> {
+        self.record("volume_records()".into());
+        Ok(vec![record("data", "a"), record("data", "b"), VolumeRecord { node_removed: true, ..record("old", "c") }])
+    }
+
+    async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
+        self.record(format!("forget_volume({name}, {node})"));
+        Ok(VolumeForgetResponse { notes: vec!["db.1 starts with an empty volume data".into()] })
     }
 }

@@ -1,0 +1,111 @@
+//! `shoal volume ls --swarm`: one row for each copy of a volume, whether its node lists it or the managers record it.
+
+use shoal_api::types::{NodeVolume, NodeVolumes, SwarmVolumes, VolumeRecord};
+
+use crate::error::Error;
+use crate::flags::ListFlags;
+use crate::output::console::{note, print_formatted};
+use crate::output::order::natural;
+use crate::output::{Listing, Row, Style, human};
+use crate::transport::Client;
+
+const ACTION: &str = "list the swarm's volumes";
+
+pub(super) async fn list_copies(flags: &ListFlags, client: &Client) -> Result<(), Error> {
+    let style = flags.style();
+    let call = client.get("/shoal/volumes", ACTION).query("records", "1").filters(&flags.filters());
+    let call = call.query_if("size", shows_sizes(&style).then_some("1"));
+    let list: SwarmVolumes = call.fetch().await.map_err(Error::or_unsupported)?;
+    if !list.records_error.is_empty() {
+        note(&format!("WARNING: the managers' volume records are not included: {}", list.records_error));
+    } else if !list.has_records {
+        // An earlier release ignores the parameters, including the filters.
+        return Err(Error::Unsupported { action: ACTION });
+    }
+    let mut copies = Vec::new();
+    for node in &list.nodes {
+        if !node.error.is_empty() {
+            note(&format!("WARNING: the list is incomplete for {}: {}", node.hostname, node.error));
+        }
+        copies.extend(node.volumes.iter().map(|volume| (volume, node)));
+    }
+    copies.sort_by(|left, right| {
+        natural(&left.0.name, &right.0.name).then_with(|| natural(&left.1.hostname, &right.1.hostname))
+    });
+    let listing = Listing {
+        table: vec![
+            ("Name", "VOLUME NAME"),
+            ("Node", "NODE"),
+            ("Size", "SIZE"),
+            ("Users", "USED BY"),
+            ("Current", "CURRENT"),
+            ("Status", "STATUS"),
+        ],
+        extra_columns: vec![("NodeID", "NODE ID"), ("Driver", "DRIVER"), ("Labels", "LABELS")],
+        identifier: "Name",
+        rows: copies.into_iter().map(|(volume, node)| row(volume, node)).collect(),
+    };
+    print_formatted(&listing.render(&style)?)
+}
+
+/// To measure a volume, its node walks over all of its files.
+fn shows_sizes(style: &Style) -> bool {
+    match style {
+        Style::Table | Style::Json => true,
+        Style::TableTemplate(template) | Style::Template(template) => {
+            template.contains("Size") || template.contains("json")
+        }
+        Style::Quiet => false,
+    }
+}
+
+fn row(volume: &NodeVolume, node: &NodeVolumes) -> Row {
+    let size = volume.size.map(|bytes| human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 4));
+    let labels: Vec<String> = volume.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    Row::default()
+        .with("Name", &volume.name)
+        .with("Node", &node.hostname)
+        .with("NodeID", &node.node_id)
+        .with("Size", size.unwrap_or_else(|| "N/A".to_owned()))
+        .with("Users", users(volume).join(", "))
+        .with("Current", current(&volume.records))
+        .with("Status", status(volume).join(", "))
+        .with("Driver", &volume.driver)
+        .with("Labels", labels.join(","))
+}
+
+/// Returns the slots that have used the copy, or else its containers.
+fn users(volume: &NodeVolume) -> Vec<String> {
+    let slots: Vec<String> =
+        volume.records.iter().map(|record| record.user.clone()).filter(|user| !user.is_empty()).collect();
+    if slots.is_empty() { volume.containers.clone() } else { slots }
+}
+
+fn current(records: &[VolumeRecord]) -> &'static str {
+    if records.is_empty() {
+        "N/A"
+    } else if records.iter().any(|record| record.current) {
+        "yes"
+    } else if records.iter().all(|record| record.user.is_empty()) {
+        "unknown"
+    } else {
+        "no"
+    }
+}
+
+fn status(volume: &NodeVolume) -> Vec<&'static str> {
+    let records = &volume.records;
+    let mut status = Vec::new();
+    if records.iter().any(|record| !record.problem.is_empty()) {
+        status.push("left behind");
+    }
+    if volume.containers.is_empty() && !records.iter().any(|record| record.in_use) {
+        status.push("unused");
+    }
+    if records.iter().any(|record| record.node_removed) {
+        status.push("node removed");
+    } else if volume.unlisted {
+        status.push("not listed by node");
+    }
+    status
+}

@@ -1,0 +1,108 @@
+//! Routes and handlers for the volumes that the nodes list, the managers' records of them, and the two combined.
+
+use std::collections::BTreeMap;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::routing::{delete, get};
+
+use super::app::App;
+use super::params::Params;
+use super::response::{self, HandlerResult};
+use super::swarm_usage::references;
+use crate::error::ApiError;
+use crate::types::{Filters, NodeVolume, NodeVolumes, VolumeRecord};
+
+pub(super) fn routes() -> Router<App> {
+    Router::new()
+        .route("/shoal/volumes", get(swarm_volumes))
+        .route("/shoal/node/volumes", get(node_volumes))
+        .route("/shoal/volume-records", get(list_records))
+        .route("/shoal/volume-records/{name}", delete(forget))
+}
+
+async fn swarm_volumes(State(app): State<App>, params: Params) -> HandlerResult {
+    let filters = params.filters(&["dangling", "driver", "label", "name", "node"])?;
+    filters.allow_values("dangling", &["true", "1", "false", "0"])?;
+    let nodes = references(&params, "node");
+    let has_all_nodes = nodes.is_empty();
+    let mut list = app.backend.swarm_volumes(nodes, params.flag("size")).await?;
+    if params.flag("records") {
+        match app.backend.volume_records().await {
+            Ok(records) => {
+                add_records(&mut list.nodes, records, has_all_nodes);
+                list.has_records = true;
+            }
+            Err(error) => list.records_error = error.message,
+        }
+    }
+    list.nodes.retain(|node| filters.matches("node", |value| node.hostname == value || node.node_id == value));
+    for node in &mut list.nodes {
+        node.volumes.retain(|volume| is_match(&filters, volume));
+    }
+    response::json(&list)
+}
+
+async fn node_volumes(State(app): State<App>, params: Params) -> HandlerResult {
+    response::json(&app.backend.node_volumes(params.flag("size")).await?)
+}
+
+async fn list_records(State(app): State<App>) -> HandlerResult {
+    response::json(&app.backend.volume_records().await?)
+}
+
+async fn forget(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
+    match params.text("node") {
+        "" => {
+            Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the copy's node"))
+        }
+        node => response::json(&app.backend.forget_volume(&name, node).await?),
+    }
+}
+
+/// Attaches each record to its copy, and adds the copies that no node listed. If `adds_nodes`, that includes those on
+/// nodes that are not in the list.
+fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_nodes: bool) {
+    let mut by_node: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
+    for record in records {
+        by_node.entry(record.node_id.clone()).or_default().push(record);
+    }
+    for node in nodes.iter_mut() {
+        let records = by_node.remove(&node.node_id).unwrap_or_default();
+        add_to_node(node, records);
+    }
+    if !adds_nodes {
+        return;
+    }
+    for (node_id, records) in by_node {
+        let hostname = records.first().map(|record| record.hostname.clone()).unwrap_or_default();
+        let mut node = NodeVolumes { node_id, hostname, ..NodeVolumes::default() };
+        add_to_node(&mut node, records);
+        nodes.push(node);
+    }
+    nodes.sort_by(|left, right| left.hostname.cmp(&right.hostname));
+}
+
+fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
+    let mut by_name: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
+    for record in records {
+        by_name.entry(record.name.clone()).or_default().push(record);
+    }
+    for volume in &mut node.volumes {
+        volume.records = by_name.remove(&volume.name).unwrap_or_default();
+    }
+    for (name, records) in by_name {
+        let driver = "local".to_owned();
+        node.volumes.push(NodeVolume { name, driver, records, unlisted: true, ..NodeVolume::default() });
+    }
+    node.volumes.sort_by(|left, right| left.name.cmp(&right.name));
+}
+
+fn is_match(filters: &Filters, volume: &NodeVolume) -> bool {
+    let is_used = !volume.containers.is_empty() || volume.records.iter().any(|record| record.in_use);
+    let plugin = volume.driver.trim_end_matches(":latest");
+    filters.matches_name("name", &volume.name)
+        && filters.matches("driver", |driver| driver.trim_end_matches(":latest") == plugin)
+        && filters.matches_labels("label", &volume.labels)
+        && filters.matches("dangling", |value| matches!(value, "true" | "1") != is_used)
+}

@@ -1,0 +1,42 @@
+//! Responses of the routes for the managers' records of local volumes.
+
+use serde::{Deserialize, Serialize};
+
+use super::json::unset;
+
+/// An entry of `GET /shoal/volume-records`: one copy of a local volume, and one slot that has used it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeRecord {
+    pub name: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub hostname: String,
+    pub node_removed: bool,
+    /// `SERVICE.SLOT`, or the name of a global service. Empty if no task is known to have used the copy.
+    pub user: String,
+    /// The name of the user's service, which may have been removed.
+    pub service: String,
+    /// Zero for a global service.
+    pub slot: u64,
+    /// The service exists, and its spec mounts the volume.
+    pub in_use: bool,
+    /// The slot has not been assigned to another node since. Without a user: the volume has no other copy.
+    pub current: bool,
+    /// The slot has mounted the copy writable, or its history is unknown.
+    pub written: bool,
+    /// The host's directory or block device that holds the data, if that is not in the data root.
+    #[serde(skip_serializing_if = "unset")]
+    pub device: String,
+    /// Set if the slot was started without this data. It includes the commands that resolve that.
+    #[serde(skip_serializing_if = "unset")]
+    pub problem: String,
+}
+
+/// The response to `DELETE /shoal/volume-records/{name}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeForgetResponse {
+    /// Which copy each slot gets instead.
+    pub notes: Vec<String>,
+}
