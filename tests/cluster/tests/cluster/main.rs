@@ -23,6 +23,7 @@ mod contract;
 mod crashes;
 mod daemon_restart;
 mod daemon_settings;
+mod database;
 mod dns;
 mod docker_py;
 mod dry_run;

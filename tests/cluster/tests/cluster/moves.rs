@@ -335,7 +335,7 @@ fn postgresql_loses_no_committed_row() {
     assert!(lost.is_empty(), "lost {lost:?} of {} committed rows", committed.len());
 }
 
-fn postgresql_programs() -> PathBuf {
+pub(super) fn postgresql_programs() -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").expect("Debian's postgresql package is not installed");
     versions.flatten().map(|version| version.path().join("bin")).max().expect("PostgreSQL has no programs")
 }
