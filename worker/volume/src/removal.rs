@@ -2,6 +2,7 @@
 
 use std::{fs, io};
 
+use shoal_fs::disk::reserve;
 use shoal_fs::{mount_table, remove_tree, sync_directory};
 
 use super::file_system::unmount;
@@ -35,7 +36,7 @@ impl Volumes {
         }
         // Renamed first, so that a crash cannot leave a volume that has lost some of its files.
         let removed = self.root().join(format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>()));
-        match fs::rename(&directory, &removed) {
+        match reserve::retry(|| fs::rename(&directory, &removed)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             renamed => renamed.map_err(|error| VolumeError::file("remove", directory, error))?,
         }
