@@ -61,18 +61,23 @@ fn a_failed_takeover_leaves_the_keeper_working() {
 }
 
 #[test]
-#[ignore = "needs the binaries of commit fc443f3 in the directory SHOAL_OLD_BINARIES"]
+#[ignore = "needs the programs of an earlier release; run tests/upgrade.sh"]
 fn the_keeper_of_an_old_release_is_taken_over() {
     let directory = std::env::var_os("SHOAL_OLD_BINARIES").expect("SHOAL_OLD_BINARIES is not set");
     let old = Path::new(&directory).join("shoal-runtime");
+    let version = format_version(&old);
     containers_survive(&old, Method::Launch);
-    deadlines_survive(&old, Method::Launch, false);
+    // A version 1 keeper cannot hand over the timeout of a stop.
+    deadlines_survive(&old, Method::Launch, version > 1);
     failures_change_nothing(&old);
 
     let fixture = start_keeper(&old);
     let id = start_dialog(&fixture, "dialog", false);
-    assert!(!fixture.keeper.hold(&id, "stdin", std::io::stdin().as_fd()).unwrap());
-    assert!(fixture.keeper.held(&id).unwrap().is_empty());
+    let holds_descriptors = version >= 3;
+    assert_eq!(fixture.keeper.hold(&id, "stdin", std::io::stdin().as_fd()).unwrap(), holds_descriptors);
+    assert_eq!(fixture.keeper.held(&id).unwrap().len(), usize::from(holds_descriptors));
+    upgrade(&fixture, &fixture.options.binary, Method::Launch);
+    assert_eq!(fixture.keeper.held(&id).unwrap().len(), usize::from(holds_descriptors));
 }
 
 #[test]
@@ -125,7 +130,8 @@ fn containers_survive(old: &Path, method: Method) {
     exits.join().unwrap();
     upgrade(&fixture, &fixture.path("shoal-runtime-next"), Method::Launch);
     assert_eq!(launch(&fixture, &fixture.path("shoal-runtime-next")), Takeover::NotNeeded);
-    assert_eq!(fs::read_to_string(fixture.path("run/format-version")).unwrap(), "5\n");
+    let version = fs::read_to_string(fixture.path("run/format-version")).unwrap();
+    assert_eq!(version, format!("{}\n", format_version(Path::new(PROGRAM))));
 
     assert_eq!(pids(&fixture), pids_before);
     assert_eq!(fixture.wait(&before.id).termination, Termination::Code(4));
@@ -187,8 +193,9 @@ fn failures_change_nothing(old: &Path) {
     assert_fails(Path::new("/bin/false"), "/bin/false failed");
 
     let version = fixture.path("run/format-version");
-    fs::write(&version, "6\n").unwrap();
-    assert_fails(&new, &format!("{}: the state has format version 6", version.display()));
+    let newer = format_version(Path::new(PROGRAM)) + 1;
+    fs::write(&version, format!("{newer}\n")).unwrap();
+    assert_fails(&new, &format!("{}: the state has format version {newer}", version.display()));
     fs::remove_file(version).unwrap();
 
     let record = fixture.path("run/dialog.state");
@@ -213,6 +220,12 @@ fn failures_change_nothing(old: &Path) {
 
 fn start_keeper(program: &Path) -> Fixture {
     Fixture::with_program(|directory| install(program, &directory.join("shoal-runtime")))
+}
+
+/// Returns the format version that a new keeper of `program` writes. Version 1 wrote none.
+fn format_version(program: &Path) -> u32 {
+    let fixture = start_keeper(program);
+    fs::read_to_string(fixture.path("run/format-version")).map_or(1, |text| text.trim().parse().unwrap())
 }
 
 /// Copies in a subprocess: a file that this process had open for writing during a fork could not be executed.

@@ -32,6 +32,7 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
     swarm.cli_ok(&format!("swarm backup -o {backup} --passphrase-file {passphrase}"));
 
     let before = running(&swarm);
+    let old_version = format_version(&swarm.hosts[0]);
     let published = swarm.hosts.iter().map(|host| host.port(8080)).chain([swarm.hosts[0].port(8081)]);
     let traffic = HttpPoller::start(swarm.external_namespace(), published.collect(), 200);
     for index in 0..HOSTS {
@@ -39,7 +40,7 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
         swarm.wait_ready_from(index, HOSTS);
         assert_keeper_is_upgraded(&swarm.hosts[index]);
         hold_for(SETTLE, || assert_eq!(running(&swarm), before, "after the upgrade of host {}", index + 1));
-        check_mixed_swarm(&swarm, index);
+        check_mixed_swarm(&swarm, index, old_version);
     }
     println!("{} requests to published ports, none failed", traffic.finish_ok());
     assert_eq!(running(&swarm), before);
@@ -107,20 +108,29 @@ fn assert_keeper_is_upgraded(host: &Host) {
 }
 
 /// Managers of both releases accept writes and read each other's, and the nodes that still need the upgrade are named.
-fn check_mixed_swarm(swarm: &Swarm, upgraded: usize) {
+fn check_mixed_swarm(swarm: &Swarm, upgraded: usize, old_version: u32) {
     let file = write(swarm, "config", "config\n");
     for (index, host) in swarm.hosts.iter().enumerate() {
         let name = format!("step{upgraded}-host{index}");
         host.shoal(&["config", "create", &name, &file]).ok();
         swarm.hosts[(index + 1) % HOSTS].shoal(&["config", "inspect", &name]).ok();
     }
+    let is_same_format = format_version(&swarm.hosts[upgraded]) == old_version;
+    let behind: Vec<usize> = if is_same_format { Vec::new() } else { (upgraded + 1..HOSTS).collect() };
     wait_for("`node ls` names the nodes to upgrade", TIMEOUT, || {
         let note = swarm.hosts[upgraded].shoal(&["node", "ls"]).err;
+        let named: Vec<usize> = (0..HOSTS).filter(|index| note.contains(&format!("host{}", index + 1))).collect();
         // Under a leader of version 1, only that leader is named.
-        let first_named = (0..HOSTS).find(|index| note.contains(&format!("host{}", index + 1)));
-        let is_right = if upgraded + 1 == HOSTS { note.is_empty() } else { first_named > Some(upgraded) };
+        let names_old_leader = old_version == 1 && matches!(named[..], [leader] if behind.contains(&leader));
+        let is_right = if behind.is_empty() { note.is_empty() } else { named == behind || names_old_leader };
         if is_right { Ok(()) } else { Err(note) }
     });
+}
+
+/// Returns the format version of a host's data root. Version 1 wrote no file.
+fn format_version(host: &Host) -> u32 {
+    let text = fs::read_to_string(host.data_root().join("format-version"));
+    text.map_or(1, |text| text.trim().parse().expect("the format version should be a number"))
 }
 
 fn assert_output_and_exit_code_are_complete(host: &Host) {
