@@ -17,6 +17,7 @@ pub mod doctor;
 pub mod events;
 pub mod host;
 pub mod identity;
+mod labels;
 pub mod limits;
 mod listeners;
 pub mod logging;

@@ -13,6 +13,7 @@ use super::containers::container_error;
 use super::control::bad_request;
 use super::images::image_error;
 use crate::convert::{self, CreateContext};
+use crate::labels::{self, LabelTarget};
 
 impl Daemon {
     pub(super) async fn create_standalone(
@@ -32,13 +33,14 @@ impl Daemon {
             legacy: query.legacy,
             cgroup_version: HostSupport::get().cgroup_version,
         };
+        let label_warnings = labels::warnings(&request.config.labels, LabelTarget::StandaloneContainer);
         let (mut spec, mut warnings) = convert::standalone_spec(name, request, context).map_err(bad_request)?;
         spec.networks = networks;
         self.resolve_links(&mut spec)?;
         for mount in &mut spec.image_mounts {
             mount.image_id = self.images().inspect(&mount.source).map_err(|error| image_error(&error))?.id.to_string();
         }
-        warnings.extend(resource_warnings(&spec).into_iter().chain(platform_warning));
+        warnings.extend(resource_warnings(&spec).into_iter().chain(platform_warning).chain(label_warnings));
         let id = self.worker.containers().create(spec).await.map_err(container_error)?;
         Ok(ContainerCreateResponse { id, warnings })
     }

@@ -20,6 +20,7 @@ use shoal_proto::model::{
 use super::Daemon;
 use super::control::{ControlClient, bad_request};
 use crate::convert::{self, Defaults};
+use crate::labels;
 
 #[async_trait]
 impl ServiceBackend for Daemon {
@@ -44,7 +45,9 @@ impl ServiceBackend for Daemon {
         if query.resolve_image && !spec.task.container.image.contains('@') {
             self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
         }
-        let (id, warnings) = control.create_service(ControlRequest::CreateService { spec: Box::new(spec) }).await?;
+        let label_warnings = labels::service_warnings(&spec);
+        let (id, mut warnings) = control.create_service(ControlRequest::CreateService { spec: Box::new(spec) }).await?;
+        warnings.extend(label_warnings);
         Ok(ServiceCreateResponse { id, warnings })
     }
 
@@ -72,6 +75,7 @@ impl ServiceBackend for Daemon {
     ) -> Result<ServiceUpdateResponse, ApiError> {
         let control = self.control()?;
         let current = control.service(id).await?.service;
+        let rollback_warnings = current.previous_spec.as_deref().map(labels::service_warnings).unwrap_or_default();
         let (image, force_update) = (current.spec.task.container.image.clone(), current.spec.task.force_update);
         convert::keep_bindings(&mut spec, &current.spec.endpoint);
         // Convert a rollback's spec leniently, because an earlier release may have accepted values that this one
@@ -99,6 +103,7 @@ impl ServiceBackend for Daemon {
                 self.pin_image(&mut spec.task, auth).await;
             }
         }
+        let label_warnings = if query.rollback { rollback_warnings } else { labels::service_warnings(&spec) };
         let rollback = if query.rollback { Rollback::Previous } else { Rollback::No };
         let request = ControlRequest::UpdateService {
             service: current.id,
@@ -106,7 +111,9 @@ impl ServiceBackend for Daemon {
             spec: Box::new(spec),
             rollback,
         };
-        Ok(ServiceUpdateResponse { warnings: control.update_service(request).await? })
+        let mut warnings = control.update_service(request).await?;
+        warnings.extend(label_warnings);
+        Ok(ServiceUpdateResponse { warnings })
     }
 
     async fn remove_service(&self, id: &str) -> Result<Vec<String>, ApiError> {
@@ -140,7 +147,11 @@ impl ServiceBackend for Daemon {
     }
 
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ApiError> {
-        Ok(convert::service_explanation(self.control()?.explain_service(id).await?))
+        let control = self.control()?;
+        let mut explanation = convert::service_explanation(control.explain_service(id).await?);
+        let service = control.service(&explanation.service_id).await?.service;
+        explanation.notes.extend(labels::service_warnings(&service.spec));
+        Ok(explanation)
     }
 
     async fn service_endpoints(&self, id: &str) -> Result<Vec<TaskEndpoint>, ApiError> {
@@ -149,7 +160,10 @@ impl ServiceBackend for Daemon {
 
     async fn plan(&self, request: PlanRequest) -> Result<Forecast, ApiError> {
         let what_if = convert::what_if(request).map_err(bad_request)?;
-        Ok(convert::forecast(self.control()?.plan(what_if).await?))
+        let label_warnings = what_if.spec.as_deref().map(labels::service_warnings).unwrap_or_default();
+        let mut forecast = convert::forecast(self.control()?.plan(what_if).await?);
+        forecast.notes.extend(label_warnings);
+        Ok(forecast)
     }
 
     async fn survive(&self, by: &str) -> Result<Survival, ApiError> {

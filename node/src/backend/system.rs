@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 
 use super::Daemon;
 use crate::host::{HostFacts, file_system_name};
+use crate::labels::{self, LabelTarget};
 use crate::swarm::Membership;
 use crate::{convert, doctor};
 
@@ -235,6 +236,7 @@ impl Daemon {
                 info.cluster = Some(convert::cluster_info(&cluster, roots.desired()));
                 info.warnings.extend(shoal_manager::version_skew(&nodes));
                 info.warnings.extend(rotation_warning(&cluster, &nodes));
+                info.warnings.extend(labels::warnings(&cluster.spec.labels, LabelTarget::Swarm));
                 info.warnings.extend(nodes.iter().filter_map(node_warning).take(WARNING_NODES_MAX));
                 info.nodes = nodes.len() as u64;
                 info.managers = nodes.iter().filter(|node| node.node.manager.is_some()).count() as u64;

@@ -44,6 +44,7 @@ mod ingress;
 mod ipv6;
 mod isolation;
 mod jobs;
+mod label_warnings;
 mod links;
 mod local_networks;
 mod log_drivers;
