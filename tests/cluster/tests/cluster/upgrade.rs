@@ -26,7 +26,9 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
     let old = PathBuf::from(std::env::var_os("SHOAL_OLD_BINARIES").expect("SHOAL_OLD_BINARIES must be set"));
     let mut swarm = Swarm::from_release(&old, HOSTS);
     let registry = swarm.start_registry();
-    deploy(&swarm, &registry.push_web("web", "1"), &registry.push_shell("shell", "1"));
+    let shell = registry.push_shell("shell", "1");
+    deploy(&swarm, &registry.push_web("web", "1"), &shell);
+    leave_a_volume(&swarm, &shell);
     let backup = swarm.directory().join("backup").display().to_string();
     let passphrase = write(&swarm, "passphrase", "correct horse");
     swarm.cli_ok(&format!("swarm backup -o {backup} --passphrase-file {passphrase}"));
@@ -49,6 +51,7 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
         assert_eq!(swarm.exec_in_task("app", index, READ_ALL).ok(), "secret\nconfig\nvolume\nreached");
         assert_output_and_exit_code_are_complete(host);
     }
+    assert_volumes_are_recorded(&swarm, &shell);
     swarm.cli_ok("service update -d --env-add UPGRADED=1 web");
     let state = || swarm.cli(0, &["service", "inspect", "web", "--format", "{{.UpdateStatus.State}}"]).out;
     wait_until_eq("the state of an update after the upgrade", TIMEOUT, &"completed\n", state);
@@ -81,6 +84,25 @@ fn deploy(swarm: &Swarm, web: &str, shell: &str) {
         host.docker(&["run", "-d", "--name", "counter", shell, "sh", "-c", COUNTER]).ok();
         host.docker(&["run", "-dit", "--name", "terminal", shell, "sh"]).ok();
     }
+}
+
+/// Leaves data on the first host, where no task or service refers to it.
+fn leave_a_volume(swarm: &Swarm, shell: &str) {
+    swarm.hosts[0].docker(&["run", "--rm", "-v", "rows:/data", shell, "sh", "-c", "echo rows > /data/file"]).ok();
+}
+
+/// The records come from the tasks and from the nodes' reports, and a new service finds the volume that was left.
+fn assert_volumes_are_recorded(swarm: &Swarm, shell: &str) {
+    let expected = "data/host1/app data/host2/app data/host3/app rows/host1/";
+    wait_until_eq("the recorded volumes", TIMEOUT, &expected.to_owned(), || {
+        let list = swarm.hosts[0].shoal(&["volume", "ls", "--swarm", "--format", "{{.Name}}/{{.Node}}/{{.Users}}"]);
+        let rows: BTreeSet<&str> = list.out.lines().collect();
+        Vec::from_iter(rows).join(" ")
+    });
+    let options = "--label shoal.wait-for-volumes=always --mount src=rows,dst=/data --stop-signal KILL";
+    swarm.cli_ok(&format!("service create -d --name db {options} {shell} sleep 1d"));
+    swarm.wait_running(0, "db", 1, &[]);
+    assert_eq!(swarm.exec_in_task("db", 0, "cat /data/file").ok(), "rows");
 }
 
 /// Returns every task, and every container with its PID and start time. A restart or a replacement changes this set.
