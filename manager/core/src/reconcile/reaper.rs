@@ -20,7 +20,10 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     let data_holder = if tables.has_volume_records() {
         None
     } else {
-        tasks.iter().rfind(|task| task.status.state >= TaskState::Starting && may_have_written(task)).map(|task| task.id)
+        tasks
+            .iter()
+            .rfind(|task| task.status.state >= TaskState::Starting && may_have_written(task))
+            .map(|task| task.id)
     };
     let waits = |task: &Task| service.is_some_and(|it| wait_policy(tables, it, &task.spec) != WaitForVolumes::No);
     let pins_slot = |task: &Task| Some(task.id) == data_holder && waits(task);
