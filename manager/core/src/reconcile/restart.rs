@@ -153,8 +153,9 @@ impl SlotView<'_> {
             if task.desired != TaskState::Ready || task.status.state.is_terminal() {
                 continue;
             }
-            // The end of a task that a drain keeps running is a change, so it needs no timer.
-            if self.tasks[..index].iter().any(|earlier| should_migrate(self.tables, self.service, earlier)) {
+            // An at-most-one task waits for one that a drain keeps running. Its end is a change, so it needs no timer.
+            let is_kept_by_drain = |earlier: &&Arc<Task>| should_migrate(self.tables, self.service, earlier);
+            if self.service.spec.is_at_most_one() && self.tasks[..index].iter().any(is_kept_by_drain) {
                 continue;
             }
             match self.hold(index, now) {
