@@ -121,8 +121,9 @@ impl SegmentWriter {
     /// full disk is detected here, before any record data is written.
     fn preallocate(&mut self, bytes: u64) -> Result<(), LogError> {
         while self.end + bytes > self.allocated {
-            self.file.write_all_at(&ZEROS, self.allocated).map_err(LogError::io("extend", &self.path))?;
-            self.allocated += ZEROS.len() as u64;
+            // A nearly full disk takes only a part, which may be enough.
+            let written = self.file.write_at(&ZEROS, self.allocated).map_err(LogError::io("extend", &self.path))?;
+            self.allocated += written as u64;
         }
         Ok(())
     }
