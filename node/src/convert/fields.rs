@@ -60,6 +60,7 @@ fn container_examples() -> Vec<Value> {
     let mut examples: Vec<Value> = serde_json::from_str(include_str!("fields/containers.json")).unwrap();
     // Not in the file: inspect shows these differently, or they need devices, containers or features of the host.
     examples.push(json!({ "MacAddress": "02:00:00:00:00:07", "HostConfig": { "Links": ["db:store"] } }));
+    examples.push(json!({ "HostConfig": { "NetworkMode": "host" } }));
     examples.push(json!({ "HostConfig": host_dependent_fields() }));
     examples
 }
