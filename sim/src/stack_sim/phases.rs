@@ -99,7 +99,7 @@ impl Runner {
     }
 
     /// Picks the worst failure domain from the managers' own analysis: first by loss of quorum, then by tasks lost
-    /// permanently, then by running tasks.
+    /// permanently, then by volumes lost, then by running tasks.
     fn worst_domain(&mut self, label: &str) -> Result<(String, Vec<HostId>), StackSimError> {
         let reply =
             self.send_request("the failure domains", |_| Some(ControlRequest::Survive { by: label.to_owned() }))?;
@@ -115,7 +115,7 @@ impl Runner {
             let lost: u64 = domain.losses.iter().map(|loss| loss.before - loss.after).sum();
             let running: usize =
                 hosts(domain).iter().map(|host| self.world.hosts[host.0].kernel.running().count()).sum();
-            (domain.loses_quorum, lost, running)
+            (domain.loses_quorum, lost, domain.volumes.len(), running)
         };
         // Ties go to the first by name.
         let worst = survival.domains.iter().rev().max_by_key(weight);

@@ -62,6 +62,11 @@ fn rack_failure_takes_down_its_managers() {
 }
 
 #[test]
+fn a_rack_with_data_is_a_worse_loss_than_a_busier_one() {
+    check_golden("data.yml");
+}
+
+#[test]
 fn invalid_values_name_the_flag_and_the_fix() {
     let assert_rejected = |arguments: &[&str], code: i32, words: &[&str]| {
         let output = simulate(&[arguments, &["shop.yml"]].concat());
