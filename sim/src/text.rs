@@ -3,8 +3,7 @@
 use shoal_manager_core::{Answer, Input, Output};
 use shoal_proto::model::ControlRequest;
 
-use crate::fault_test::check::MessageHeader;
-use crate::fault_test::client::written_by;
+use crate::raft_message::MessageHeader;
 
 /// Describes a control plane input.
 pub(crate) fn input(input: &Input) -> String {
@@ -64,7 +63,7 @@ pub(crate) fn request(request: &ControlRequest) -> String {
     match request {
         ControlRequest::CreateService { spec } => format!("create {} {:?}", spec.name, spec.mode),
         ControlRequest::UpdateService { spec, version, .. } => {
-            format!("update {} {:?} at {} by {}", spec.name, spec.mode, version.0, written_by(&spec.labels))
+            format!("update {} {:?} at {} with {:?}", spec.name, spec.mode, version.0, spec.labels)
         }
         other => format!("{other:?}").chars().take(LINE).collect(),
     }

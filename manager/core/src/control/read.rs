@@ -139,7 +139,7 @@ impl Reader<'_> {
                 ControlReply::Move(Box::new(moves::view(tables, self.moves, find_move(tables, reference)?)))
             }
             write => {
-                debug_assert!(is_read(write), "Reader received a write request");
+                assert!(is_read(write), "Reader received a write request");
                 ControlReply::Done
             }
         })

@@ -98,7 +98,7 @@ fn apply(
         ControlRequest::CancelMove { reference, force } => moves::cancel(pending_state, random, &reference, force),
         ControlRequest::ForgetVolume { name, node } => volume_records::forget(pending_state, random, &name, &node),
         read => {
-            debug_assert!(!super::is_read(&read), "write received a read request");
+            assert!(!super::is_read(&read), "write received a read request");
             Ok(ControlReply::Done)
         }
     }

@@ -36,7 +36,6 @@ use history::History;
 use linearizability::{OpHistory, OpResult};
 use request_log::RequestLog;
 use stalls::Stalls;
-pub(crate) use terms::MessageHeader;
 use terms::Terms;
 
 /// A violated invariant.
