@@ -1,10 +1,12 @@
 //! Project conventions that are enforced as tests.
 //!
-//! The rules cover crate dependencies (the table in `tests/imports.rs`), Markdown links, file length, module headers
-//! and forbidden constructs. A file opts out of a rule with a line of the form `// tidy: allow RULE: reason`.
+//! The rules cover crate dependencies (the table in `tests/imports.rs`), Markdown links, the size of objects, module
+//! headers and forbidden constructs. A file opts out of a rule with a line of the form `// tidy: allow RULE: reason`.
 
+mod objects;
 mod rules;
 mod tree;
 
+pub use objects::object_sizes;
 pub use rules::{RULES, Rule};
 pub use tree::{Source, workspace_sources};

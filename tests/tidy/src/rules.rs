@@ -13,19 +13,17 @@ pub struct Rule {
 
 pub const RULES: &[Rule] = &[
     Rule { name: "head", check: check_module_doc },
-    Rule { name: "length", check: check_length },
     Rule { name: "main-length", check: check_main_length },
     Rule { name: "names", check: check_file_name },
     Rule { name: "unbounded", check: check_unbounded_channels },
     Rule { name: "remove-tree", check: check_recursive_removal },
     Rule { name: "sleep-in-test", check: check_sleep_in_test },
+    Rule { name: "debug-assert", check: check_debug_assertions },
     Rule { name: "unfinished", check: check_unfinished_markers },
     Rule { name: "reason", check: check_allow_reasons },
 ];
 
-/// Maximum lines per file, excluding tests, so that each file keeps to one responsibility.
-const LINES_MAX: usize = 500;
-/// Maximum lines in a `main.rs`, which should only wire modules together.
+/// Maximum lines in a program's `main.rs`, which should only wire modules together.
 const MAIN_LINES_MAX: usize = 80;
 
 fn check_module_doc(source: &Source) -> Vec<String> {
@@ -37,18 +35,9 @@ fn check_module_doc(source: &Source) -> Vec<String> {
     }
 }
 
-fn check_length(source: &Source) -> Vec<String> {
-    let lines = source.without_tests().lines().count();
-    if lines <= LINES_MAX {
-        Vec::new()
-    } else {
-        vec![format!("has {lines} lines excluding tests; the limit is {LINES_MAX}")]
-    }
-}
-
 fn check_main_length(source: &Source) -> Vec<String> {
     let lines = source.text.lines().count();
-    if !source.path.ends_with("main.rs") || lines <= MAIN_LINES_MAX {
+    if !source.path.ends_with("src/main.rs") || lines <= MAIN_LINES_MAX {
         return Vec::new();
     }
     vec![format!("has {lines} lines; the limit for a main.rs is {MAIN_LINES_MAX}")]
@@ -78,6 +67,11 @@ fn check_sleep_in_test(source: &Source) -> Vec<String> {
     }
     let tests = if source.is_test() { source.text.as_str() } else { &source.text[source.without_tests().len()..] };
     if tests.contains("sleep(") { vec!["sleeps in a test; wait for the event instead".to_owned()] } else { Vec::new() }
+}
+
+fn check_debug_assertions(source: &Source) -> Vec<String> {
+    let macros = ["debug_assert!", "debug_assert_eq!", "debug_assert_ne!"];
+    lines_with(source, &macros, "has a debug assertion, which the tests do not compile; use assert!")
 }
 
 fn check_unfinished_markers(source: &Source) -> Vec<String> {

@@ -52,7 +52,6 @@ impl LayerBuilder {
         self.entry(b'1', path, target, b"", &Meta::default())
     }
 
-    #[expect(clippy::too_many_arguments, reason = "a tar entry has this many fields")]
     pub(super) fn entry(mut self, kind: u8, path: &str, link: &str, data: &[u8], meta: &Meta) -> Self {
         let mut records: Vec<(String, &[u8])> =
             meta.xattrs.iter().map(|(key, value)| (format!("SCHILY.xattr.{key}"), value.as_slice())).collect();
@@ -73,7 +72,6 @@ impl LayerBuilder {
         self.bytes
     }
 
-    #[expect(clippy::too_many_arguments, reason = "a tar entry has this many fields")]
     fn block(&mut self, kind: u8, path: &[u8], link: &[u8], data: &[u8], meta: &Meta) {
         let mut header = tar::Header::new_ustar();
         header.set_mode(meta.mode);
