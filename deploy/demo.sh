@@ -31,9 +31,9 @@ if [ ${#missing[@]} -gt 0 ]; then
 fi
 
 if [ -z "$bin" ]; then
-    say "building (the first time it takes about 15 minutes on two processors)"
-    cargo build --release --locked --bin shoald --bin shoal --bin shoal-runtime
-    bin=$PWD/target/release
+    say "building without optimization, which is quick to compile but runs slower than the packages"
+    CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=80 cargo build --profile quick --locked
+    bin=$(realpath "${CARGO_TARGET_DIR:-target}/quick")
 fi
 if $keep; then exec deploy/demo/keep.sh "$bin"; fi
 

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Installs what the tests need, then runs them all: format, lints, units, golden scripts, simulation, clusters of real
-# daemons, and the dashboard in Chromium. As root, on a fresh Debian 12 or Ubuntu host with Rust; about 35 minutes on
-# two cores.
+# daemons, and the dashboard in Chromium. As root, on a fresh Debian 12 or Ubuntu host with Rust.
 #
 # With --quick, runs only the format check, Clippy and the fast tests that need no privileges (see
 # tests/scripts/quick-filter.sh). It installs nothing, and shares its build artifacts with the full run.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source tests/scripts/build-settings.sh
 
 case "$*" in
 "") quick=false ;;
@@ -17,52 +17,71 @@ case "$*" in
     ;;
 esac
 
-test_options=()
-if $quick; then
-    # Selecting packages with -p would change their features and rebuild them, so filter the test binaries instead.
-    test_options=(--config "target.'cfg(unix)'.runner = ['tests/scripts/quick-filter.sh']")
-else
-    tests/scripts/install-packages.sh
-    [ -d /proc/sys/net/bridge ] || modprobe br_netfilter
-fi
-
 # Snapshots are compared, never written.
 export INSTA_UPDATE=no
-# Cluster tests spend much of their time waiting, so two threads would leave two cores half idle.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) < 4 ? 4 : $(nproc)))}
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
+# Without --all-targets, the features of dev-dependencies would make the tests compile every crate a second time.
+build() { cargo build --workspace --all-targets --locked; }
 
 step format
 cargo fmt --all --check
 tests/scripts/mistakes/try --check
-$quick || tests/scripts/lint.sh
-# Clippy's compiler lints what it builds, so nothing is compiled once for each. It takes its arguments as cargo-clippy
-# gives them.
-export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
-step build
-# Without --all-targets, the features of dev-dependencies would make `cargo test` compile every crate a second time.
-cargo build --workspace --all-targets --locked
-step tests
-# One failure must not hide another.
-cargo test --workspace --locked --no-fail-fast "${test_options[@]}"
-if ! $quick; then
-    step dashboard
-    # tests/scripts/lint.sh has installed the npm packages.
-    SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug npm --prefix ctl/ui test
-    step Traefik
-    traefik=$PWD/target/traefik-3.7.1
-    if [ -x "$traefik/bin/traefik" ] || micromamba create --yes --quiet --prefix "$traefik" --channel conda-forge traefik=3.7.1; then
-        SHOAL_TRAEFIK=$traefik/bin/traefik cargo test --workspace --locked --test cluster -- --ignored traefik::
-    else
-        echo "SKIPPED: the Traefik test, because Traefik could not be installed with micromamba"
-    fi
-    step "buildx and Compose"
-    plugins=$PWD/target/buildx-0.34.1-compose-5.5.1
-    if [ -x "$plugins/bin/docker-buildx" ] ||
-        micromamba create --yes --quiet --prefix "$plugins" --channel conda-forge docker-buildx=0.34.1 docker-compose=5.5.1; then
-        SHOAL_DOCKER_PLUGINS=$plugins cargo test --workspace --locked --test cluster -- --ignored buildx::
-    else
-        echo "SKIPPED: the buildx and Compose tests, because those could not be installed with micromamba"
-    fi
+
+if $quick; then
+    step build
+    build
+    step tests
+    # Selecting packages with -p would change their features and rebuild them, so filter the test binaries instead.
+    cargo test --workspace --locked --no-fail-fast --config "target.'cfg(unix)'.runner = ['tests/scripts/quick-filter.sh']"
+    step "done"
+    exit
 fi
+
+step "build, installs and lints"
+# The build needs only a C compiler, so the rest is installed meanwhile.
+command -v cc >/dev/null || tests/scripts/install-packages.sh
+mkdir -p target
+(tests/scripts/install-packages.sh && tests/scripts/install-tools.sh && tests/scripts/lint.sh) >target/lint.log 2>&1 &
+lints=$!
+failed=()
+build || failed+=(build)
+wait $lints || failed+=("installs or lints")
+cat target/lint.log
+[ ${#failed[@]} = 0 ] || { echo "failed: ${failed[*]}" >&2; exit 1; }
+[ -d /proc/sys/net/bridge ] || modprobe br_netfilter
+export PATH=$PATH:$PWD/target/tools/bin
+
+# Lists the keepers and the cgroups of tests.
+leftovers() {
+    pgrep -af 'shoal-runtime keep' || true
+    find /sys/fs/cgroup -maxdepth 2 -type d -name 'shoal*'
+}
+leftovers >target/leftovers-before
+
+# One failure must not hide another.
+run_tests() {
+    if command -v cargo-nextest >/dev/null; then
+        cargo nextest run --workspace --locked --test-threads $(($(nproc) + 3)) "$@"
+    else
+        RUST_TEST_THREADS=$(($(nproc) + 2)) cargo test --workspace --locked --no-fail-fast "$@"
+    fi
+}
+step tests
+run_tests || failed+=(tests)
+
+step "Traefik, buildx and Compose"
+if [ -d target/tools/bin ]; then
+    SHOAL_TRAEFIK=$PWD/target/tools/bin/traefik SHOAL_DOCKER_PLUGINS=$PWD/target/tools \
+        run_tests --test cluster -- --ignored traefik:: buildx:: || failed+=("Traefik, buildx or Compose")
+else
+    echo "SKIPPED, because these programs are installed with micromamba, which is missing"
+fi
+
+step dashboard
+SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug npm --prefix ctl/ui test || failed+=(dashboard)
+
+step leftovers
+if leftovers | grep -vxFf target/leftovers-before; then failed+=("the tests left these keepers or cgroups behind"); fi
+
+[ ${#failed[@]} = 0 ] || { printf 'failed: %s\n' "${failed[@]}" >&2; exit 1; }
 step "done"

@@ -8,8 +8,7 @@ cd "$(dirname "$0")/.."
 [ $# -gt 0 ] || set -- fc443f3 b2113ef
 
 tests/scripts/install-packages.sh
-# The same settings as in tests/run.sh, so that the two share one build.
-export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
+source tests/scripts/build-settings.sh
 cargo build --workspace --all-targets --locked
 failed=()
 for release in "$@"; do

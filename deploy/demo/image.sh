@@ -23,7 +23,7 @@ if [ "$(basename "$program")" = busybox ]; then
     start='"Cmd":["/bin/sh"],"Env":["PATH=/bin","VERSION='$tag'"]'
     mkdir -p "$work/root/bin" "$work/root/etc"
     cp "$program" "$work/root/bin/busybox"
-    for applet in $("$program" --list); do [ "$applet" = busybox ] || ln -s busybox "$work/root/bin/$applet"; done
+    (cd "$work/root/bin" && ./busybox sh -c 'for applet in $(./busybox --list); do [ "$applet" = busybox ] || ln -s busybox "$applet"; done')
     printf 'root:x:0:0:root:/:/bin/sh\nguest:x:1000:1000:guest:/tmp:/bin/sh\n' >"$work/root/etc/passwd"
     printf 'root:x:0:\nguest:x:1000:\n' >"$work/root/etc/group"
 else
@@ -31,7 +31,7 @@ else
     cp "$program" "$work/root/program"
 fi
 tar --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner -C "$work/root" -cf "$work/layer.tar" .
-gzip -n -k "$work/layer.tar"
+gzip -1 -n -k "$work/layer.tar"
 case $(uname -m) in x86_64) architecture=amd64 ;; aarch64) architecture=arm64 ;; *) architecture=$(uname -m) ;; esac
 cat >"$work/config.json" <<JSON
 {"created":"1970-01-01T00:00:00Z","architecture":"$architecture","os":"linux",

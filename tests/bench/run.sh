@@ -43,4 +43,5 @@ if [ -z "${SHOAL_DOCKER_PLUGINS:-}" ] && command -v micromamba >/dev/null; then
         micromamba create --yes --quiet --prefix "$SHOAL_DOCKER_PLUGINS" --channel conda-forge docker-buildx=0.34.1
 fi
 cargo build --release --locked
+cargo build --release --locked -p shoal-bench
 exec target/release/shoal-bench "$@"

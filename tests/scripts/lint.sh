@@ -15,20 +15,17 @@ npm --prefix ctl/ui ci --ignore-scripts --no-audit --no-fund --loglevel error
 npm --prefix ctl/ui run --silent lint
 npm --prefix ctl/ui run --silent typecheck
 # Add new shell and C files here; the older ones predate these checks.
-shellcheck deploy/sandbox.sh tests/{run,upgrade}.sh tests/scripts/{build-commit,install-packages,lint,quick-filter}.sh \
+shellcheck deploy/sandbox.sh tests/{release,run,upgrade}.sh \
+    tests/scripts/{build-commit,build-settings,install-packages,install-tools,lint,quick-filter}.sh \
     deploy/package.sh deploy/package/{install.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh \
     tests/scripts/v2-host/{engine,metrics,oci}.sh tests/conformance/*.sh tests/conformance/scenarios/*.sh \
     deploy/demo/keep.sh deploy/demo/keep/*.sh tests/bench/*.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c
 
-deny_version=0.19.0
-deny=$PWD/target/cargo-deny-$deny_version
-if [ ! -x "$deny/bin/cargo-deny" ]; then
-    # Prefer the prebuilt package: compiling cargo-deny takes several minutes.
-    if command -v micromamba >/dev/null; then
-        micromamba create --yes --quiet --prefix "$deny" --channel conda-forge "cargo-deny=$deny_version"
-    else
-        cargo install --locked --root "$deny" "cargo-deny@$deny_version"
-    fi
+deny=target/tools/bin/cargo-deny
+if [ ! -x "$deny" ]; then
+    # install-tools.sh had no micromamba. Compiling takes several minutes.
+    deny=$tools/bin/cargo-deny
+    [ -x "$deny" ] || cargo install --locked --debug --root "$tools" cargo-deny@0.19.0
 fi
-"$deny/bin/cargo-deny" --locked check licenses bans
+"$deny" --locked --workspace check licenses bans

@@ -21,6 +21,7 @@ use shoal_cluster_tests::Engine;
 use table::Table;
 
 fn main() {
+    shoal_cluster_tests::poll_closely();
     let mut selected: Vec<String> = std::env::args().skip(1).collect();
     let mut flag =
         |name| selected.iter().position(|word| word == name).map(|position| selected.remove(position)).is_some();

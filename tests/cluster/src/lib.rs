@@ -24,6 +24,6 @@ pub use host::{Client, Engine, Host, binary};
 pub use lan::Lan;
 pub use packets::{CaptureStats, PacketCapture, forged_vxlan, in_netns, send_from};
 pub use registry::Registry;
-pub use run::{CommandOutput, hold_for, run, run_ok, sized, wait_for, wait_until_eq};
+pub use run::{CommandOutput, hold_for, poll_closely, run, run_ok, sized, wait_for, wait_until_eq};
 pub use storage::Storage;
 pub use swarm::Swarm;

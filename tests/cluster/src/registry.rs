@@ -1,12 +1,13 @@
 //! A real registry (Debian's docker-registry) on the test network, and the images that tests run.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::Lan;
 use crate::run::{run, wait_for};
+use crate::{Lan, binary};
 
 /// A registry in a namespace of its own.
 #[derive(Debug)]
@@ -138,6 +139,18 @@ fn demo() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/demo")
 }
 
+/// Puts the static program for `source` at `program`. It is compiled once for all tests, into the target directory.
 fn compile(source: &Path, program: &Path) {
-    run(Command::new("cc").args(["-static", "-O2", "-o"]).arg(program).arg(source), Duration::from_secs(30)).ok();
+    let mut hasher = DefaultHasher::new();
+    std::fs::read(source).expect("failed to read the source").hash(&mut hasher);
+    let compiled = binary("shoald").with_file_name(format!("test-program-{:016x}", hasher.finish()));
+    if !compiled.exists() {
+        // Other tests may compile it at the same time, and must not find half a file.
+        let partial = tempfile::NamedTempFile::new_in(compiled.with_file_name("")).expect("failed to create a file");
+        let partial = partial.into_temp_path();
+        run(Command::new("cc").args(["-static", "-O2", "-o"]).arg(&partial).arg(source), Duration::from_secs(30)).ok();
+        partial.persist(&compiled).expect("failed to store the program");
+    }
+    // Not `fs::copy`: a process that another thread forks would inherit the open file, and executing it would fail.
+    run(Command::new("cp").arg(compiled).arg(program), Duration::from_secs(30)).ok();
 }

@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::io::Read;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// A command's exit status and output.
@@ -80,18 +81,28 @@ pub fn run_ok(program: &str, arguments: &[&str]) -> String {
     run(Command::new(program).args(arguments), Duration::from_secs(30)).ok().to_owned()
 }
 
-/// Polls `condition` until it returns `Ok`.
+static POLLS_CLOSELY: AtomicBool = AtomicBool::new(false);
+
+/// Keeps the pauses of all waits in this process short, for benchmarks that time them.
+pub fn poll_closely() {
+    POLLS_CLOSELY.store(true, Ordering::Relaxed);
+}
+
+/// Polls `condition` until it returns `Ok`. Most conditions start a client, which takes CPU time from what they wait
+/// for, so the pause grows with the wait.
 ///
 /// # Panics
 /// Panics with the last error if `limit` elapses first.
 #[track_caller]
 pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Result<T, String>) -> T {
+    let pause_min = Duration::from_millis(20);
+    let pause_max = if POLLS_CLOSELY.load(Ordering::Relaxed) { pause_min } else { Duration::from_millis(250) };
     let started = Instant::now();
     loop {
         match condition() {
             Ok(found) => return found,
             Err(last) if started.elapsed() > limit => panic!("{what}: timed out after {limit:?}; last error: {last}"),
-            Err(_) => std::thread::park_timeout(Duration::from_millis(20)),
+            Err(_) => std::thread::park_timeout((started.elapsed() / 3).clamp(pause_min, pause_max)),
         }
     }
 }

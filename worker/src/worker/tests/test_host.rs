@@ -159,17 +159,42 @@ impl TestHost {
         assert!(left.is_empty(), "{left:?}");
     }
 
-    /// Stops the worker and the keeper, and removes the cgroups.
+    /// Leaves the swarm, which removes the tasks, and stops the worker.
     pub(super) async fn shut_down(self, worker: RunningWorker) {
         with_timeout(worker.handle.leave_swarm()).await.unwrap();
         worker.kill().await;
-        let socket = self.exec_root().join("keeper/keeper.sock");
-        tokio::task::spawn_blocking(move || Keeper::connect(socket).unwrap().shutdown().unwrap()).await.unwrap();
-        for hierarchy in fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
-            let _absent = fs::remove_dir(hierarchy.path().join(&self.cgroup[1..]));
-        }
-        let _absent = fs::remove_dir(Path::new("/sys/fs/cgroup").join(&self.cgroup[1..]));
     }
+}
+
+impl Drop for TestHost {
+    /// Stops the keeper, which outlives the worker, and removes its containers and cgroups.
+    fn drop(&mut self) {
+        if let Ok(keeper) = Keeper::connect(self.exec_root().join("keeper/keeper.sock")) {
+            for container in keeper.list().unwrap_or_default() {
+                let _checked_by_shutdown = keeper.delete(&container.id);
+            }
+            let stopped = keeper.shutdown();
+            assert!(stopped.is_ok() || std::thread::panicking(), "{stopped:?}");
+        }
+        // The keeper exits after it has responded, which releases its lock.
+        if let Ok(lock) = fs::File::open(self.exec_root().join("keeper/lock"))
+            && !std::thread::panicking()
+        {
+            lock.lock().unwrap();
+        }
+        for hierarchy in fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
+            remove_cgroups(&hierarchy.path().join(&self.cgroup[1..]));
+        }
+        remove_cgroups(&Path::new("/sys/fs/cgroup").join(&self.cgroup[1..]));
+    }
+}
+
+/// Removes a cgroup and those below it, if it exists.
+fn remove_cgroups(path: &Path) {
+    for entry in fs::read_dir(path).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir()) {
+        remove_cgroups(&entry.path());
+    }
+    let _absent = fs::remove_dir(path);
 }
 
 impl RunningWorker {
