@@ -10,6 +10,8 @@
 #   oci-runtime                    run of /bin/true, beside crun and runc
 #   encryption                     an encrypted network beside a clear one
 #   data-path                      or parts of it: throughput connections in-a-row resolver updates cut barrier
+# Or: tests/bench/run.sh --against COMMIT [NAME...]
+#   runs the short benchmarks on that commit and on the working tree, and fails if a figure is over 10% worse
 # Without daemons, each alone:
 #   decisions [--short] [PART...]  a manager's decisions; parts: scheduler pass snapshot
 #   managers                       three managers and a thousand workers
@@ -37,10 +39,13 @@ if [ ${#missing[@]} -gt 0 ]; then
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 fi
-if [ -z "${SHOAL_DOCKER_PLUGINS:-}" ] && command -v micromamba >/dev/null; then
-    export SHOAL_DOCKER_PLUGINS=$PWD/target/buildx-0.34.1
-    [ -x "$SHOAL_DOCKER_PLUGINS/bin/docker-buildx" ] ||
-        micromamba create --yes --quiet --prefix "$SHOAL_DOCKER_PLUGINS" --channel conda-forge docker-buildx=0.34.1
+if [ -z "${SHOAL_DOCKER_PLUGINS:-}" ]; then
+    tests/scripts/install-tools.sh
+    export SHOAL_DOCKER_PLUGINS=$PWD/target/tools
+fi
+if [ "${1:-}" = --against ]; then
+    programs=$(tests/scripts/build-commit.sh "${2:?--against needs a commit}" release)
+    set -- --against "$programs" "${@:3}"
 fi
 cargo build --release --locked
 cargo build --release --locked -p shoal-bench

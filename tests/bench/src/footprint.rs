@@ -4,6 +4,8 @@ use std::fs;
 use std::thread::park_timeout;
 use std::time::Duration;
 
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
 use shoal_cluster_tests::{Engine, Swarm, wait_for};
@@ -28,7 +30,7 @@ pub(crate) fn peak_resident_kib(pid: &str) -> u64 {
 
 /// Returns the PIDs of processes whose command line contains all of `words`. Callers identify an engine's processes by
 /// its directory.
-fn processes_with(words: &[&str]) -> Vec<String> {
+pub(crate) fn processes_with(words: &[&str]) -> Vec<String> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     entries
         .flatten()
@@ -51,6 +53,12 @@ fn field(text: &str, name: &str) -> u64 {
 pub(crate) fn cpu_seconds(pid: &str) -> f64 {
     let clock = pid.parse().ok().and_then(|pid| ClockId::pid_cpu_clock_id(Pid::from_raw(pid)).ok());
     clock.and_then(|clock| clock_gettime(clock).ok()).map_or(0.0, |time| Duration::from(time).as_secs_f64())
+}
+
+/// Returns the CPU time of this process's children that have exited, in milliseconds.
+pub(crate) fn children_cpu_ms() -> f64 {
+    let usage = getrusage(UsageWho::RUSAGE_CHILDREN);
+    usage.map_or(f64::NAN, |usage| (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1000.0)
 }
 
 /// Returns the PIDs of the engine's processes on all hosts, excluding the containers' own processes.

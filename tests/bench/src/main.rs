@@ -2,6 +2,7 @@
 //! one run. Also compares Shoal's data path with direct connections and HAProxy. See docs/performance.md for the
 //! results.
 
+mod against;
 mod data_path;
 mod encryption;
 mod engine;
@@ -23,6 +24,12 @@ use table::Table;
 fn main() {
     shoal_cluster_tests::poll_closely();
     let mut selected: Vec<String> = std::env::args().skip(1).collect();
+    if let [flag, other, names @ ..] = &selected[..]
+        && flag == "--against"
+    {
+        let outcome = against::compare(other.as_ref(), names).inspect_err(|error| eprintln!("{error}"));
+        std::process::exit(outcome.map_or(2, |is_as_good| i32::from(!is_as_good)));
+    }
     let mut flag =
         |name| selected.iter().position(|word| word == name).map(|position| selected.remove(position)).is_some();
     let (shoal_only, short) = (flag("--shoal-alone"), flag("--short"));

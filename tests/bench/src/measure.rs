@@ -26,8 +26,7 @@ pub(crate) const ALL: &[Measurement] = &[
     METRICS,
 ];
 
-const SCALE_UP: Row =
-    Row { name: "scale 100 -> 200, one host, host network", unit: "s", target: "5 times faster, aim 10" };
+const SCALE_UP: Row = Row { name: "scale 100 -> 200, one host, host network", unit: "s", target: "30 times faster" };
 const REMOVE: Row = Row { name: "remove 200", unit: "s", target: "10 times faster" };
 const MEMORY: Row = Row { name: "memory per running container, PSS", unit: "MiB", target: "at most 0.5, aim 0.1" };
 const FIRST_RESPONSE: Row =

@@ -20,7 +20,7 @@ const SCRAPE: Row = Row { name: "CPU per scrape, 1,000 idle tasks, mean of 20", 
 const STATS: Row = Row { name: "CPU for one stats request per task instead", unit: "ms", target: "" };
 const RATIO: Row = Row { name: "scrape / stats requests", unit: "ratio", target: "" };
 const SIZE: Row = Row { name: "size of a scrape, 1,000 tasks", unit: "MB", target: "" };
-const IDLE_WITHOUT: Row = Row { name: "idle CPU, 1,000 tasks, without --metrics-addr", unit: "ms/s", target: "" };
+const IDLE_WITHOUT: Row = Row { name: "idle CPU, 1,000 tasks, without --metrics-addr", unit: "ms/s", target: "5" };
 const IDLE_WITH: Row = Row { name: "idle CPU, 1,000 tasks, with --metrics-addr", unit: "ms/s", target: "the same" };
 
 const TASKS: usize = 1000;

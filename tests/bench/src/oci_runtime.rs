@@ -14,12 +14,11 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl::set_child_subreaper;
-use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::time::TimeValLike;
 use serde_json::{Value, json};
 use shoal_cluster_tests::{binary, run_ok};
 
 use crate::data_path::RunLength;
+use crate::footprint::children_cpu_ms;
 use crate::interrupt;
 
 /// The command-line name of this benchmark.
@@ -65,16 +64,12 @@ fn create_bundle(bundle: &Path) {
 
 /// Runs the container once. Returns the CPU time of the runtime and its children, and the wall-clock time, in ms.
 fn run_once(runtime: &Path, bundle: &Path, output: Stdio) -> [f64; 2] {
-    let cpu_time = || {
-        let usage = getrusage(UsageWho::RUSAGE_CHILDREN).expect("getrusage failed");
-        (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1000.0
-    };
     interrupt::check();
-    let (before, started) = (cpu_time(), Instant::now());
+    let (before, started) = (children_cpu_ms(), Instant::now());
     let mut command = Command::new(runtime);
     let status = command.args(["run", "bench"]).current_dir(bundle).stdin(Stdio::null()).stdout(output).status();
     assert!(status.as_ref().is_ok_and(|status| status.success()), "{} failed: {status:?}", runtime.display());
-    [cpu_time() - before, started.elapsed().as_secs_f64() * 1000.0]
+    [children_cpu_ms() - before, started.elapsed().as_secs_f64() * 1000.0]
 }
 
 fn compare(bundle: &Path, rounds: usize) {
@@ -86,14 +81,15 @@ fn compare(bundle: &Path, rounds: usize) {
             samples[index].push(run_once(&runtimes[index], bundle, Stdio::null()));
         }
     }
-    println!("| `run` of `/bin/true`, median of {rounds} | crun | runc | Shoal | Shoal / crun | target |");
+    println!("| `run` of `/bin/true`, median of {rounds} | unit | crun, runc | Shoal | Shoal / crun | target |");
     println!("|---|---|---|---|---|---|");
-    for (figure, (name, target)) in [("CPU time, ms", "at most 0.7"), ("wall-clock time, ms", "-")].iter().enumerate() {
+    let figures = [("OCI runtime, CPU time", "at most 0.7"), ("OCI runtime, wall-clock time", "-")];
+    for (figure, (name, target)) in figures.iter().enumerate() {
         let [crun, runc, shoal] = samples.each_mut().map(|samples| {
             samples.sort_by(|a, b| a[figure].total_cmp(&b[figure]));
             samples[rounds / 2][figure]
         });
-        println!("| {name} | {crun:.2} | {runc:.2} | {shoal:.2} | {:.2} | {target} |", shoal / crun);
+        println!("| {name} | ms | {crun:.2}, {runc:.2} | {shoal:.2} | {:.2} | {target} |", shoal / crun);
     }
 }
 

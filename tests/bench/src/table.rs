@@ -43,7 +43,7 @@ impl fmt::Display for Table {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(out, "| figure | unit | docker.io | Shoal | docker.io / Shoal | target |")?;
         writeln!(out, "|---|---|---|---|---|---|")?;
-        let figure = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.2}"));
+        let figure = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.3}"));
         for (row, docker, shoal) in &self.rows {
             let ratio = docker.zip(*shoal).map(|(docker, shoal)| docker / shoal);
             let (docker, shoal, ratio) = (figure(*docker), figure(*shoal), figure(ratio));

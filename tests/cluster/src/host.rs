@@ -350,12 +350,15 @@ impl Host {
     }
 }
 
-/// Returns the path of a workspace binary in the same target directory as this test.
+/// Returns the path of one of Shoal's programs: in `SHOAL_BIN_DIR`, or in the same target directory as this test.
 ///
 /// # Panics
 /// Panics if it has not been built.
 #[must_use]
 pub fn binary(name: &str) -> PathBuf {
+    if let Some(directory) = std::env::var_os("SHOAL_BIN_DIR") {
+        return std::path::absolute(directory).expect("SHOAL_BIN_DIR is empty").join(name);
+    }
     let test_binary = std::env::current_exe().expect("failed to get the test's path");
     let directory = test_binary.ancestors().find(|directory| directory.join(name).is_file());
     directory.unwrap_or_else(|| panic!("{name} is not built: run `cargo build --workspace` first")).join(name)

@@ -6,8 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::Lan;
 use crate::run::{run, wait_for};
-use crate::{Lan, binary};
 
 /// A registry in a namespace of its own.
 #[derive(Debug)]
@@ -143,7 +143,8 @@ fn demo() -> PathBuf {
 fn compile(source: &Path, program: &Path) {
     let mut hasher = DefaultHasher::new();
     std::fs::read(source).expect("failed to read the source").hash(&mut hasher);
-    let compiled = binary("shoald").with_file_name(format!("test-program-{:016x}", hasher.finish()));
+    let compiled = std::env::current_exe().expect("failed to get the test's path");
+    let compiled = compiled.with_file_name(format!("test-program-{:016x}", hasher.finish()));
     if !compiled.exists() {
         // Other tests may compile it at the same time, and must not find half a file.
         let partial = tempfile::NamedTempFile::new_in(compiled.with_file_name("")).expect("failed to create a file");

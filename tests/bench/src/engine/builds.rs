@@ -1,11 +1,12 @@
 //! A cold build and a fully cached one, through each way to build. Each of Shoal's is compared with dockerd's faster one.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use shoal_cluster_tests::{Client, Engine};
 
 use super::contexts;
 use super::testbed::{Daemon, Samples, Testbed, time};
+use crate::footprint::{cpu_seconds, processes_with};
 use crate::table::{Row, Table};
 
 /// A way to start a build.
@@ -53,9 +54,36 @@ const CACHED: [Row; 5] = [
     Row { name: "cached rebuild with 10,000 files, `shoal build`", unit: "s", target: "2 times faster" },
 ];
 
+const FEW_STEPS: Row =
+    Row { name: "the daemon's and keeper's CPU time for a build of 45 steps", unit: "s", target: "" };
+const MANY_STEPS: Row = Row { name: "the same for 450 steps", unit: "s", target: "11 times that of 45" };
+
+/// Creates a context whose Dockerfile has `count` trivial `RUN` steps.
+fn steps_context(testbed: &Testbed, count: usize) -> PathBuf {
+    let steps: Vec<String> = (1..=count).map(|step| format!("RUN echo {step} >/{step}\n")).collect();
+    testbed.context(&format!("steps{count}"), &format!("FROM {}\n{}", testbed.shell, steps.concat()))
+}
+
+/// Measures how the cost of a build grows with its steps. dockerd cannot stack this many layers.
+pub(super) fn growth(testbed: &Testbed, table: &mut Table) {
+    let daemon = testbed.shoal();
+    let pids = processes_with(&[&daemon.host.exec_root().to_string_lossy()]);
+    let cpu = || pids.iter().map(|pid| cpu_seconds(pid)).sum::<f64>();
+    let cases = [(FEW_STEPS, steps_context(testbed, 45)), (MANY_STEPS, steps_context(testbed, 450))];
+    let mut samples = Samples::default();
+    for _ in testbed.rounds("long builds", 3) {
+        for (row, context) in &cases {
+            let before = cpu();
+            Builder::Shoal.build(daemon, context, "long", &["--no-cache"]);
+            samples.add(*row, Engine::Shoal, cpu() - before);
+            daemon.remove("long");
+        }
+    }
+    samples.report(table);
+}
+
 pub(super) fn cold(testbed: &Testbed, table: &mut Table) {
-    let steps: Vec<String> = (1..=20).map(|step| format!("RUN echo {step} >/{step}\n")).collect();
-    let context = testbed.context("cold", &format!("FROM {}\n{}", testbed.shell, steps.concat()));
+    let context = steps_context(testbed, 20);
     let mut samples = Samples::default();
     for _ in testbed.rounds("cold builds", 3) {
         for (row, daemon, builder) in cases(testbed, COLD) {

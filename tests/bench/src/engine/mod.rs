@@ -5,6 +5,7 @@
 
 mod builds;
 mod contexts;
+mod logs;
 mod testbed;
 mod transfers;
 
@@ -17,7 +18,7 @@ use crate::table::{Row, Table};
 /// The command-line name of these benchmarks.
 pub(crate) const NAME: &str = "engine";
 
-const RUN: Row = Row { name: "`docker run --rm IMAGE true`", unit: "ms", target: "10 times faster" };
+const RUN: Row = Row { name: "`docker run --rm IMAGE true`", unit: "ms", target: "12 times faster" };
 
 /// Runs the benchmarks on `engines` and prints the results.
 pub(crate) fn measure(engines: &[Engine], length: RunLength) {
@@ -27,13 +28,17 @@ pub(crate) fn measure(engines: &[Engine], length: RunLength) {
     run_container(&testbed, &mut table);
     builds::cold(&testbed, &mut table);
     builds::cached(&testbed, &mut table);
+    builds::growth(&testbed, &mut table);
+    logs::measure(&testbed, &mut table);
     transfers::measure(&testbed, &mut table);
     println!("{table}");
 }
 
 fn run_container(testbed: &Testbed, table: &mut Table) {
     let mut samples = Samples::default();
-    for _ in testbed.rounds("docker run", 21) {
+    // These rounds are quick, and one alone would be too noisy to compare.
+    eprintln!("measuring docker run");
+    for _ in 0..21 {
         for daemon in &testbed.daemons {
             samples.add(RUN, daemon.engine, daemon.time(&["run", "--rm", &testbed.shell, "true"]) * 1000.0);
         }

@@ -48,6 +48,10 @@ impl Testbed {
         Self { daemons, shell, registry, length, _server: server, directory }
     }
 
+    pub(super) fn shoal(&self) -> &Daemon {
+        self.daemons.iter().find(|daemon| daemon.engine == Engine::Shoal).expect("Shoal is always measured")
+    }
+
     /// Announces a benchmark and returns its rounds: `full` of them, or one in a short run.
     pub(super) fn rounds(&self, what: &str, full: usize) -> Range<usize> {
         eprintln!("measuring {what}");
@@ -77,6 +81,12 @@ impl Daemon {
         let mut command = self.host.client_command(client);
         command.env("DOCKER_CONFIG", &self.config);
         command
+    }
+
+    /// Removes an image and the build cache, which would keep its layers.
+    pub(super) fn remove(&self, image: &str) {
+        self.host.docker(&["rmi", image]).ok();
+        self.host.docker(&["builder", "prune", "--all", "--force"]).ok();
     }
 
     /// Returns the seconds that a `docker` command takes.

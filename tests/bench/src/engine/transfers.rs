@@ -1,4 +1,4 @@
-//! Push, save and pull of a 300 MB image, and the daemon's memory meanwhile.
+//! Push, save and pull of a 400 MB image, and the daemon's memory meanwhile.
 
 use std::fs;
 
@@ -8,13 +8,13 @@ use super::testbed::{Daemon, Samples, Testbed};
 use crate::footprint::{mib, peak_resident_kib};
 use crate::table::{Row, Table};
 
-const PUSH: Row = Row { name: "push a built image of 300 MB", unit: "s", target: "1.5 times faster" };
+const PUSH: Row = Row { name: "push a built image of 400 MB", unit: "s", target: "1.5 times faster" };
 const SAVE: Row = Row { name: "save it", unit: "s", target: "1.5 times faster" };
-const PULL: Row = Row { name: "pull it", unit: "s", target: "2 times faster" };
+const PULL: Row = Row { name: "pull it", unit: "s", target: "3 times faster" };
 const MEMORY: Row = Row { name: "the daemon's peak RSS in any push or save", unit: "MiB", target: "at most 100" };
 
 /// Each layer has 1,000 files of 100 kB.
-const LAYERS: [&str; 3] = ["a", "b", "c"];
+const LAYERS: [&str; 4] = ["a", "b", "c", "d"];
 
 pub(super) fn measure(testbed: &Testbed, table: &mut Table) {
     let steps = LAYERS.map(|layer| format!("COPY {layer} /{layer}\n")).concat();
@@ -37,23 +37,17 @@ pub(super) fn measure(testbed: &Testbed, table: &mut Table) {
             samples.add(PUSH, daemon.engine, daemon.time(&["push", &image]));
             samples.add(SAVE, daemon.engine, daemon.time(&["save", &image]));
             *peak = peak_resident_kib(&pid).max(*peak);
-            remove(daemon, &image);
+            daemon.remove(&image);
         }
         // All daemons pull the same blobs.
         let image = reference(&testbed.daemons[0]);
         for daemon in &testbed.daemons {
             samples.add(PULL, daemon.engine, daemon.time(&["pull", &image]));
-            remove(daemon, &image);
+            daemon.remove(&image);
         }
     }
     samples.report(table);
     for (daemon, peak) in testbed.daemons.iter().zip(peaks) {
         table.add(MEMORY, daemon.engine, mib(peak));
     }
-}
-
-/// Removes an image and the build cache, which would keep its layers.
-fn remove(daemon: &Daemon, image: &str) {
-    daemon.host.docker(&["rmi", image]).ok();
-    daemon.host.docker(&["builder", "prune", "--all", "--force"]).ok();
 }
