@@ -39,7 +39,9 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
             continue;
         }
         frames.push(&chunk);
-        while let Some((channel, bytes)) = frames.next().map_err(|source| Error::Frames { action: ACTION, source })? {
+        while let Some((channel, bytes)) =
+            frames.next_joined().map_err(|source| Error::Frames { action: ACTION, source })?
+        {
             match channel {
                 Channel::Stdout => print_bytes(&bytes)?,
                 Channel::Stderr => print_error_bytes(&bytes)?,

@@ -29,7 +29,7 @@ pub(crate) struct LogFlags {
 impl LogFlags {
     /// Adds the query parameters for these flags, requesting both stdout and stderr.
     pub(crate) fn apply<'a>(&self, call: Call<'a>, now: OffsetDateTime) -> Result<Call<'a>, FlagError> {
-        let mut call = call.query("stdout", "1").query("stderr", "1").query("tail", &self.tail);
+        let mut call = call.query("stdout", "1").query("stderr", "1").query("tail", &self.tail).query("batched", "1");
         if self.follow {
             call = call.query("follow", "1");
         }

@@ -106,6 +106,21 @@ impl Frames {
         if self.buffer.is_empty() { Ok(()) } else { Err(FrameError::Truncated) }
     }
 
+    /// Like [`Self::next`], and appends the complete frames of the same output channel that follow, to save writes.
+    pub(crate) fn next_joined(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
+        let Some(&first_byte) = self.buffer.first() else { return Ok(None) };
+        let Some((channel, first)) = self.next()? else { return Ok(None) };
+        let mut joined = first.to_vec();
+        // An invalid frame stays in the buffer, and the next call reports it.
+        while channel != Channel::System
+            && self.buffer.first() == Some(&first_byte)
+            && let Ok(Some((_, more))) = self.next()
+        {
+            joined.extend_from_slice(&more);
+        }
+        Ok(Some((channel, joined.into())))
+    }
+
     /// Returns the next frame, or `None` if it has not arrived completely.
     pub(crate) fn next(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<HEADER>() else { return Ok(None) };
@@ -151,6 +166,19 @@ mod tests {
                 [(Channel::Stdout, b"hi"), (Channel::Stderr, b""), (Channel::System, b"x")];
             assert_eq!(seen, expected.map(|(channel, bytes)| (channel, Bytes::from_static(bytes))));
         }
+    }
+
+    #[test]
+    fn joined_frames_keep_the_order_of_the_channels() {
+        let mut frames = Frames::default();
+        for (channel, byte) in [(1, b'a'), (1, b'b'), (2, b'c'), (1, b'd')] {
+            frames.push(&[channel, 0, 0, 0, 0, 0, 0, 1, byte]);
+        }
+        frames.push(b"\x01\0\0\0\xff\xff\xff\xff");
+        for (channel, text) in [(Channel::Stdout, "ab"), (Channel::Stderr, "c"), (Channel::Stdout, "d")] {
+            assert_eq!(frames.next_joined().unwrap(), Some((channel, Bytes::from(text))));
+        }
+        assert!(matches!(frames.next_joined(), Err(FrameError::TooLong(_))));
     }
 
     #[test]

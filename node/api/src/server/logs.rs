@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use bytes::{BufMut as _, Bytes, BytesMut};
+use futures_util::stream::TryReadyChunksError;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use time::macros::format_description;
 use tokio_util::sync::CancellationToken;
@@ -17,14 +18,17 @@ use super::stdcopy::{FrameStream, Framed, MULTIPLEXED, RAW, frame, notice};
 use super::version::ApiVersion;
 use crate::backend::{LogFeed, LogRecord};
 use crate::error::ApiError;
+use crate::limits::LOG_BATCH_LINES_MAX;
 use crate::query::{LogStreams, LogsQuery};
 use crate::types::{StringMap, Timestamp};
 
-/// The prefixes to write before each line.
+/// How lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LineFormat {
     timestamps: bool,
     details: bool,
+    /// Lines that are ready share an HTTP chunk. This is on request, because some clients take each chunk for a line.
+    batched: bool,
 }
 
 /// Parses the parameters that the container, task and service log routes share.
@@ -35,7 +39,11 @@ pub(super) fn parse_params(params: &Params) -> Result<(LogsQuery, LineFormat), A
             "Bad parameters: you must choose at least one stream (stdout=1, stderr=1)",
         ));
     }
-    let line_format = LineFormat { timestamps: params.flag("timestamps"), details: params.flag("details") };
+    let line_format = LineFormat {
+        timestamps: params.flag("timestamps"),
+        details: params.flag("details"),
+        batched: params.flag("batched"),
+    };
     let query = LogsQuery {
         follow: params.flag("follow"),
         streams,
@@ -59,8 +67,20 @@ pub(super) fn stream(
         let text = line(&record, line_format);
         if tty { text } else { frame(record.stream.into(), &text) }
     });
+    let chunks = if line_format.batched { batches(chunks).left_stream() } else { chunks.right_stream() };
     let content_type = if tty || version.before(42) { RAW } else { MULTIPLEXED };
     ([(header::CONTENT_TYPE, content_type)], Extension(Framed(!tty)), body(chunks, !tty, shutdown)).into_response()
+}
+
+/// Joins the chunks that are ready, without waiting for more.
+fn batches(chunks: impl Stream<Item = Result<Bytes, ApiError>>) -> impl Stream<Item = Result<Bytes, ApiError>> {
+    chunks.try_ready_chunks(LOG_BATCH_LINES_MAX).flat_map(|ready| {
+        let (lines, error) = match ready {
+            Ok(lines) => (lines, None),
+            Err(TryReadyChunksError(lines, error)) => (lines, Some(Err(error))),
+        };
+        futures_util::stream::iter([Ok(Bytes::from(lines.concat()))].into_iter().chain(error))
+    })
 }
 
 /// Ends the logs with a message at the first error or at a shutdown. Without frames, a client cannot tell that message
@@ -78,7 +98,7 @@ pub(super) fn body(
 }
 
 fn line(record: &LogRecord, line_format: LineFormat) -> Bytes {
-    if line_format == (LineFormat { timestamps: false, details: false }) {
+    if !line_format.timestamps && !line_format.details {
         return record.line.clone();
     }
     let mut text = BytesMut::new();
@@ -131,6 +151,14 @@ mod tests {
     use super::*;
     use crate::backend::OutputStream;
 
+    #[tokio::test]
+    async fn a_batch_keeps_the_lines_before_an_error() {
+        let error = ApiError::unavailable("gone");
+        let lines = [Ok(Bytes::from("a\n")), Ok(Bytes::from("b\n")), Err(error)];
+        let sent: Vec<_> = batches(futures_util::stream::iter(lines)).map_err(|error| error.message).collect().await;
+        assert_eq!(sent, [Ok(Bytes::from("a\nb\n")), Err("gone".to_owned())]);
+    }
+
     #[test]
     fn lines_carry_time_then_details() {
         let record = LogRecord {
@@ -139,7 +167,7 @@ mod tests {
             details: StringMap::from([("b".into(), "x y".into()), ("a.b".into(), "1,2=3".into())]),
             line: Bytes::from_static(b"hello\n"),
         };
-        let line_format = |timestamps, details| LineFormat { timestamps, details };
+        let line_format = |timestamps, details| LineFormat { timestamps, details, batched: false };
         assert_eq!(line(&record, line_format(false, false)), "hello\n");
         assert_eq!(line(&record, line_format(true, false)), "1970-01-01T00:00:01.500000000Z hello\n");
         assert_eq!(line(&record, line_format(false, true)), "a.b=1%2C2%3D3,b=x+y hello\n");
