@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
-use shoal_api::types::{NetworkResource, VolumeListResponse};
+use shoal_api::types::{NetworkResource, Service, VolumeListResponse};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
@@ -78,6 +78,12 @@ pub(super) async fn stream(State(app): State<Arc<App>>) -> Result<Response, Fail
 pub(super) async fn tasks(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
     let filters = Filters::from([("service".to_owned(), [(checked_id(&id)?.to_owned(), true)].into())]);
     Ok(Json(list_tasks(&app.client, &filters).await?).into_response())
+}
+
+pub(super) async fn settings(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+    let call = app.client.get(format!("/services/{}", checked_id(&id)?), "inspect the service");
+    let service: Service = call.query("insertDefaults", "true").fetch().await?;
+    Ok(Json(view::Settings::from(service.spec)).into_response())
 }
 
 pub(super) async fn explain(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {

@@ -1,4 +1,4 @@
-//! The dashboard's copy of the swarm: nodes, services, live tasks and recent events. It does no I/O.
+//! The dashboard's copy of the swarm: nodes, services, tasks and recent events. It does no I/O.
 //!
 //! An event only marks objects as stale; their new state always comes from a list request. The model remembers which
 //! objects differ afterwards, so that a delta holds nothing else.
@@ -129,12 +129,15 @@ impl Model {
         self.services.replace(|service| selection.contains(&service.id), listed);
     }
 
-    /// Replaces the selected tasks with the listed ones that should run or still run. Adds the services of changed tasks
-    /// to `services`, because their counts may have changed too.
+    /// Replaces the selected tasks with the listed ones that should run or still run, and with the ended tasks of jobs,
+    /// which show whether a run failed. Adds the services of changed tasks to `services`, because their counts may have
+    /// changed too.
     pub(super) fn set_tasks(&mut self, selection: &TaskSelection, tasks: Vec<Task>, services: &mut Selection) {
-        let live = tasks.into_iter().filter(|task| task.state.min(task.desired) <= TaskState::Running);
+        let is_live = |task: &Task| task.state.min(task.desired) <= TaskState::Running;
+        let is_job_result = |task: &Task| task.run.is_some() && task.state > TaskState::Running;
+        let kept = tasks.into_iter().filter(|task| is_live(task) || is_job_result(task));
         let is_selected = |task: &Task| selection.ids.contains(&task.id) && selection.services.contains(&task.service);
-        self.tasks.replace(is_selected, live.map(|task| (task.id.clone(), task)));
+        self.tasks.replace(is_selected, kept.map(|task| (task.id.clone(), task)));
         let changed = self.tasks.changed.iter().filter_map(|id| self.tasks.objects.get(id));
         changed.for_each(|task| services.insert(&task.service));
     }

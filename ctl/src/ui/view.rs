@@ -100,6 +100,7 @@ pub(super) struct Service {
     desired: u64,
     completed: u64,
     next_run: Option<i64>,
+    schedule_status: String,
     pub(super) update: Option<Update>,
     ports: Vec<Port>,
     constraints: Vec<String>,
@@ -168,6 +169,11 @@ impl From<types::Service> for Service {
         let resources = task.resources.unwrap_or_default();
         let (reservations, limits) = (resources.reservations.unwrap_or_default(), resources.limits.unwrap_or_default());
         let status = service.service_status.unwrap_or_default();
+        // Jobs have no rolling updates. The daemon uses their update status to describe a cron job's runs.
+        let (update_status, schedule_status) = match service.update_status {
+            Some(status) if service.job_status.is_some() => (None, status.message),
+            status => (status, String::new()),
+        };
         let update = |status: types::UpdateStatus| {
             let started_at = status.started_at.map(milliseconds);
             Some(Update { state: status.state?, message: status.message, done: 0, started_at })
@@ -200,7 +206,8 @@ impl From<types::Service> for Service {
             desired: status.desired_tasks,
             completed: status.completed_tasks,
             next_run: service.job_status.and_then(|job| job.next_execution).map(milliseconds),
-            update: service.update_status.and_then(update),
+            schedule_status,
+            update: update_status.and_then(update),
             ports: service.endpoint.ports.into_iter().map(port).collect(),
             constraints: task.placement.unwrap_or_default().constraints,
             labels,
@@ -224,12 +231,39 @@ impl Resources {
     }
 }
 
+/// The parts of a service's spec that only its settings tab needs, and that the stream therefore omits.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Settings {
+    entrypoint: Vec<String>,
+    command: Vec<String>,
+    health_check: Option<types::HealthConfig>,
+    restart: Option<types::RestartPolicy>,
+    update: Option<types::UpdateConfig>,
+    rollback: Option<types::UpdateConfig>,
+}
+
+impl From<types::ServiceSpec> for Settings {
+    fn from(spec: types::ServiceSpec) -> Self {
+        let container = spec.task_template.container_spec.unwrap_or_default();
+        Self {
+            entrypoint: container.command,
+            command: container.args,
+            health_check: container.healthcheck,
+            restart: spec.task_template.restart_policy,
+            update: spec.update_config,
+            rollback: spec.rollback_config,
+        }
+    }
+}
+
 #[derive(Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Task {
     pub(super) id: String,
     pub(super) service: String,
     pub(super) slot: u64,
+    pub(super) run: Option<u64>,
     pub(super) node: String,
     pub(super) state: TaskState,
     pub(super) desired: TaskState,
@@ -250,6 +284,7 @@ pub(super) struct TaskRecord {
     #[serde(rename = "NodeID")]
     node: String,
     slot: u64,
+    job_iteration: Option<types::Version>,
     status: TaskStatusRecord,
     desired_state: TaskState,
     created_at: Timestamp,
@@ -282,6 +317,7 @@ impl From<TaskRecord> for Task {
             id: task.id,
             service: task.service,
             slot: task.slot,
+            run: task.job_iteration.map(|iteration| iteration.index),
             node: task.node,
             state: task.status.state,
             desired: task.desired_state,
@@ -368,5 +404,36 @@ impl ClusterVolume {
     pub(super) fn new(volume: types::Volume) -> Option<Self> {
         let spec = volume.cluster_volume?.spec;
         Some(Self { name: volume.name, driver: volume.driver, group: spec.group, availability: spec.availability })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_runs_of_a_cron_job_are_not_an_update() {
+        let status = json!({"State": "completed", "Message": "no next run"});
+        let job: types::Service = serde_json::from_value(json!({"JobStatus": {}, "UpdateStatus": status})).unwrap();
+        let other = Service::from(types::Service { job_status: None, ..job.clone() });
+        assert!(other.update.is_some());
+        assert_eq!(other.schedule_status, "");
+
+        let job = Service::from(job);
+        assert_eq!(job.update, None);
+        assert_eq!(job.schedule_status, "no next run");
+    }
+
+    #[test]
+    fn settings_have_the_command_but_no_environment_variables() {
+        let container = json!({"Command": ["sh"], "Args": ["-c", "true"], "Env": ["PASSWORD=hidden"],
+            "Healthcheck": {"Test": ["NONE"]}});
+        let spec: types::ServiceSpec =
+            serde_json::from_value(json!({"TaskTemplate": {"ContainerSpec": container}})).unwrap();
+        let expected = json!({"entrypoint": ["sh"], "command": ["-c", "true"], "healthCheck": {"Test": ["NONE"]},
+            "restart": null, "update": null, "rollback": null});
+        assert_eq!(json!(Settings::from(spec)), expected);
     }
 }

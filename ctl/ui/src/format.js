@@ -5,7 +5,6 @@ export const compareText = new Intl.Collator('en', { numeric: true }).compare;
 
 const NUMBER = new Intl.NumberFormat('en');
 const CLOCK = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
-const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
 
 /** @param {number} value */
 export function number(value) {
@@ -46,14 +45,43 @@ export function clock(time) {
   return CLOCK.format(time);
 }
 
-/** @param {number} time */
-export function date(time) {
-  return DATE.format(time);
+/**
+ * Returns the local date and time, such as `2030-01-31 23:59:00`.
+ * @param {number} time
+ */
+export function timestamp(time) {
+  const offsetMs = new Date(time).getTimezoneOffset() * 60_000;
+  return new Date(time - offsetMs).toISOString().slice(0, 19).replace('T', ' ');
+}
+
+/**
+ * @param {number} time
+ * @param {number} now
+ */
+export function relative(time, now) {
+  const elapsed = now - time;
+  return elapsed < -1000 ? `in ${duration(-elapsed)}` : `${duration(elapsed)} ago`;
 }
 
 /** @param {string} image */
 export function withoutDigest(image) {
   return image.split('@')[0] || image;
+}
+
+/**
+ * Returns the last part of an image's name with its tag, which is what differs between versions.
+ * @param {string} image
+ */
+export function shortImage(image) {
+  return withoutDigest(image).replace(/.*\//, '');
+}
+
+/**
+ * Shortens the 64 hexadecimal digits that name an anonymous volume.
+ * @param {string} name
+ */
+export function shortName(name) {
+  return /^[0-9a-f]{64}$/.test(name) ? `${name.slice(0, 12)}…` : name;
 }
 
 /**

@@ -3,9 +3,12 @@
 /** @import {Message, Service, Session, SwarmEvent, SwarmNode, Task} from './types.js' */
 
 import { compareText } from './format.js';
+import { isLive } from './jobs.js';
 
 /** Matches the server's history. */
 const EVENTS_MAX = 1000;
+/** The most names of removed nodes that the page remembers. */
+const REMOVED_NODES_MAX = 1000;
 
 export const store = {
   /** @type {Session | null} `null` until the first snapshot. */
@@ -28,6 +31,8 @@ export const store = {
 const tasksByOwner = new Map();
 /** @type {Map<string, number>} */
 const serviceRevisions = new Map();
+/** @type {Map<string, string>} The host names of removed nodes by ID, oldest first. Tasks and events outlive a node. */
+const removedNodes = new Map();
 /** @type {SwarmNode[] | null} */
 let nodesInOrder = null;
 /** @type {Service[] | null} */
@@ -53,10 +58,26 @@ export function apply(message) {
   for (const service of message.services) putService(service, isSnapshot ? 0 : Date.now());
   for (const task of message.tasks) putTask(task);
   for (const id of removed.tasks) removeTask(id);
-  for (const id of removed.nodes) store.nodes.delete(id);
+  for (const { type, action, id, name } of message.events) {
+    if (type === 'node' && action === 'remove') rememberRemovedNode(id, name);
+  }
+  for (const id of removed.nodes) {
+    rememberRemovedNode(id, store.nodes.get(id)?.hostname);
+    store.nodes.delete(id);
+  }
   for (const id of removed.services)
     for (const map of [store.services, store.shortSince, serviceRevisions]) map.delete(id);
   store.events = store.events.concat(message.events).slice(-EVENTS_MAX);
+}
+
+/**
+ * @param {string} id
+ * @param {string | undefined} name
+ */
+function rememberRemovedNode(id, name) {
+  if (name) removedNodes.set(id, name);
+  const [oldest = ''] = removedNodes.keys();
+  if (removedNodes.size > REMOVED_NODES_MAX) removedNodes.delete(oldest);
 }
 
 /**
@@ -107,6 +128,14 @@ export function allServices() {
  * @param {{id: string}} owner
  */
 export function tasksOf(owner) {
+  return liveAndEndedTasksOf(owner).filter(isLive);
+}
+
+/**
+ * Like `tasksOf`, but includes the ended tasks of jobs.
+ * @param {{id: string}} owner
+ */
+export function liveAndEndedTasksOf(owner) {
   return [...(tasksByOwner.get(owner.id)?.values() ?? [])];
 }
 
@@ -119,8 +148,24 @@ export function revisionOf(service) {
 }
 
 /** @param {string} id */
+export function shortId(id) {
+  return id.slice(0, 12);
+}
+
+/**
+ * Returns the name of a current or removed node, or a short ID if the page has never seen its name.
+ * @param {string} id
+ */
 export function hostname(id) {
-  return store.nodes.get(id)?.hostname || id;
+  return store.nodes.get(id)?.hostname || removedNodes.get(id) || shortId(id);
+}
+
+/**
+ * Like `hostname`, but marks a node that is no longer in the swarm.
+ * @param {string} id
+ */
+export function nodeLabel(id) {
+  return store.nodes.has(id) ? hostname(id) : `${hostname(id)} (removed)`;
 }
 
 /**
@@ -129,7 +174,7 @@ export function hostname(id) {
  */
 export function taskName(task) {
   const service = store.services.get(task.service);
-  return `${service?.name ?? task.service}.${service?.mode.startsWith('global') ? hostname(task.node) : task.slot}`;
+  return `${service?.name ?? shortId(task.service)}.${service?.mode.startsWith('global') ? hostname(task.node) : task.slot}`;
 }
 
 /**
@@ -137,7 +182,7 @@ export function taskName(task) {
  * @param {string} name
  */
 export function readableTaskName(name) {
-  return name.replace(/[^.]+$/, hostname);
+  return name.replace(/(?<=\.)[^.]+$/, hostname);
 }
 
 /**

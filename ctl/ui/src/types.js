@@ -56,7 +56,8 @@
  * @property {number} desired
  * @property {number} completed
  * @property {number | null} nextRun For a scheduled job.
- * @property {Update | null} update
+ * @property {string} scheduleStatus A scheduled job's next, last and skipped runs, in the daemon's words.
+ * @property {Update | null} update Always `null` for a job.
  * @property {{published: number, target: number, protocol: string, mode: string}[]} ports
  * @property {string[]} constraints
  * @property {Record<string, string>} labels
@@ -78,11 +79,13 @@
  */
 
 /**
- * The stream has the tasks that should run or still run. `GET /api/services/{id}/tasks` also returns ended ones.
+ * The stream has the tasks that should run or still run, and the ended tasks of jobs.
+ * `GET /api/services/{id}/tasks` returns the ended ones of any service.
  * @typedef {object} Task
  * @property {string} id
  * @property {string} service The service's ID.
  * @property {number} slot Zero in a global service.
+ * @property {number | null} run In a job, a number that increases with each run.
  * @property {string} node The node's ID. Empty before the task is scheduled.
  * @property {string} state
  * @property {string} desired
@@ -90,6 +93,12 @@
  * @property {string} image Without the digest.
  * @property {number} since When it entered its state.
  * @property {number} createdAt
+ */
+
+/**
+ * `GET /api/services/{id}/settings`. A job has no update or rollback policy.
+ * @typedef {{entrypoint: string[], command: string[], healthCheck: HealthCheck | null, restart: RestartPolicy | null,
+ *   update: UpdatePolicy | null, rollback: UpdatePolicy | null}} Settings
  */
 
 /**
@@ -132,6 +141,19 @@
 /** @typedef {{token: string, plan: Plan, warnings: string[]}} Preview */
 
 // The remaining responses are the daemon's, unchanged; see docs/reference/api.md. Fields without a value may be absent.
+
+/**
+ * Durations are nanoseconds, as in the next two types.
+ * @typedef {{Test?: string[], Interval?: number, Timeout?: number, StartPeriod?: number, StartInterval?: number,
+ *   Retries?: number}} HealthCheck
+ */
+
+/** @typedef {{Condition: 'none' | 'on-failure' | 'any', MaxAttempts?: number, Window?: number}} RestartPolicy */
+
+/**
+ * @typedef {{Parallelism: number, Delay?: number, FailureAction: string, Monitor?: number, MaxFailureRatio: number,
+ *   Order: string}} UpdatePolicy
+ */
 
 /**
  * `GET /api/services/{id}/explain`

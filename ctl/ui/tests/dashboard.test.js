@@ -223,6 +223,23 @@ describe('the dashboard', () => {
     await page.getByText('flaky').first().waitFor({ state: 'detached' });
   });
 
+  it('reports a cron job whose last run failed', async () => {
+    const options = ['--mode=replicated-job', '--restart-condition=none', '--label=shoal.schedule=@yearly'];
+    await createService('report', options, 'busybox:1', 'false');
+    await sandbox.shoal('service', 'update', '--detach', '--force', 'report');
+    await open('/', 'Overview');
+    await region(page, 'Problems').getByRole('link', { name: 'The last run of report failed' }).click();
+    await sees(region(page, 'Schedule'), '@yearly');
+    assert.equal(await region(page, 'Rollout').count(), 0);
+    await sandbox.shoal('service', 'rm', 'report');
+  });
+
+  it("shows a service's command and update policy", async () => {
+    await open('/services/web/settings', 'web');
+    await sees(region(page, 'Settings'), 'exec httpd -f');
+    await sees(region(page, 'Settings'), '2s between batches');
+  });
+
   it('explains a pending task', async () => {
     await open('/', 'Overview');
     await createService('big', ['--reserve-memory=100T'], 'busybox:1', 'sleep', '1d');
@@ -272,6 +289,8 @@ describe('the dashboard', () => {
         (await page.evaluate(() => document.documentElement.scrollWidth)) <= 390,
         `${path} overflows at 390 px`,
       );
+      const isCutOff = (tables) => tables.some((table) => table.scrollWidth > table.clientWidth);
+      assert.ok(!(await page.locator('.table').evaluateAll(isCutOff)), `${path} cuts off a table at 390 px`);
     }
     await page.setViewportSize({ width: 1280, height: 800 });
   });

@@ -53,11 +53,19 @@ fn only_tasks_that_should_run_or_still_run_are_kept() {
     let model = loaded(vec![
         task("ended", "web", TaskState::Failed, TaskState::Shutdown),
         task("job", "web", TaskState::Running, TaskState::Complete),
-        task("job-done", "web", TaskState::Complete, TaskState::Complete),
+        task("done", "web", TaskState::Complete, TaskState::Complete),
         task("pending", "web", TaskState::Pending, TaskState::Running),
         task("stopping", "web", TaskState::Running, TaskState::Remove),
     ]);
     assert_eq!(listed(&parse(&model.snapshot(&Session::default())), "tasks"), ["job", "pending", "stopping"]);
+}
+
+#[test]
+fn the_ended_tasks_of_jobs_are_kept_too() {
+    let failed = Task { run: Some(7), ..task("failed", "report", TaskState::Failed, TaskState::Shutdown) };
+    let snapshot = parse(&loaded(vec![failed]).snapshot(&Session::default()));
+    assert_eq!(listed(&snapshot, "tasks"), ["failed"]);
+    assert_eq!(snapshot["tasks"][0]["run"], 7);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 /** @import {Child} from '../dom.js' */
 /** @import {Service, SwarmNode} from '../types.js' */
 
+import { isJob } from '../diagnosis.js';
 import { withoutDigest } from '../format.js';
-import { isJob } from '../health.js';
 import { actionButton } from './action-dialog.js';
 
 /**

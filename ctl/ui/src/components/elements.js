@@ -1,16 +1,16 @@
 // Small elements that many screens use: cards, badges, meters, links and filters.
 
 /** @import {Child} from '../dom.js' */
-/** @import {Status} from '../health.js' */
+/** @import {Status} from '../diagnosis.js' */
 /** @import {Service} from '../types.js' */
 
 import { h, inputValue } from '../dom.js';
-import { date, duration, number, pairs, percent } from '../format.js';
+import { number, pairs, percent, relative, shortImage, timestamp } from '../format.js';
 import { parameter, setParameter, url } from '../router.js';
-import { store } from '../store.js';
+import { hostname, nodeLabel, store } from '../store.js';
 import { icon } from './icons.js';
 
-/** The most links that a table cell lists. */
+/** The most links in a table cell or a group of problems. */
 const LINKS_MAX = 8;
 
 /**
@@ -38,7 +38,7 @@ export function statusText({ tone, label }) {
 }
 
 export function none() {
-  return h('span.muted', {}, '–');
+  return h('span.muted.none', {}, '–');
 }
 
 /**
@@ -66,8 +66,20 @@ export function bar(fraction, tone) {
 
 /** @param {number} time */
 export function relativeTime(time) {
-  const elapsed = Date.now() - time;
-  return h('time', { title: date(time) }, elapsed < -1000 ? `in ${duration(-elapsed)}` : `${duration(elapsed)} ago`);
+  return h('time', { title: timestamp(time) }, relative(time, Date.now()));
+}
+
+/** @param {number} time */
+export function dateTime(time) {
+  return h('time', {}, timestamp(time));
+}
+
+/**
+ * @param {number} time
+ * @returns {Child}
+ */
+export function dateAndAge(time) {
+  return [dateTime(time), ' ', h('span.muted.nowrap', {}, `(${relative(time, Date.now())})`)];
 }
 
 /** @param {Service} service */
@@ -77,20 +89,35 @@ export function serviceLink(service) {
 
 /** @param {Service[]} services */
 export function serviceLinks(services) {
-  if (services.length === 0) return none();
-  const more = services.length - LINKS_MAX;
+  return linkList(services, serviceLink);
+}
+
+/**
+ * @template T
+ * @param {T[]} items
+ * @param {(item: T) => Child} link
+ */
+export function linkList(items, link) {
+  if (items.length === 0) return none();
+  const more = items.length - LINKS_MAX;
   return h(
     'div.inline-list',
     {},
-    services.slice(0, LINKS_MAX).map(serviceLink),
+    items.slice(0, LINKS_MAX).map(link),
     more > 0 && h('span.muted', {}, `and ${number(more)} more`),
   );
 }
 
 /** @param {string} id */
 export function nodeLink(id) {
-  const node = store.nodes.get(id);
-  return node ? h('a.nowrap', { href: url('nodes', id) }, node.hostname || id) : id || none();
+  if (id === '') return none();
+  if (!store.nodes.has(id)) return h('span.muted.nowrap', { title: id }, nodeLabel(id));
+  return h('a.nowrap', { href: url('nodes', id) }, hostname(id));
+}
+
+/** @param {string} image */
+export function imageName(image) {
+  return h('code.plain', { title: image }, shortImage(image));
 }
 
 /** @param {string[] | Record<string, string>} items Texts, or labels. */
@@ -101,7 +128,7 @@ export function tags(items) {
     : h(
         'div.tags',
         {},
-        texts.map((text) => h('code', {}, text)),
+        texts.map((text) => h('code', { title: text }, text)),
       );
 }
 

@@ -10,7 +10,8 @@ import { keep } from '../resource.js';
 const ROWS_PER_PAGE = 50;
 
 /**
- * `style` has CSS classes: `number` aligns right, and `wide` hides the column on a narrow screen.
+ * `style` has CSS classes: `number` aligns right, and `text` is for sentences. On a narrow screen a row wraps, each
+ * `text` cell gets its own line, and `wide` cells are hidden.
  * @template T
  * @typedef {{title: string, cell: (row: T) => Child, style?: string}} Column
  */
@@ -77,7 +78,7 @@ export function table(rows, key, columns) {
           h(
             'tr',
             { key: key(row) },
-            columns.map(({ cell, style }) => h('td', { class: style }, cell(row))),
+            columns.map(({ title, cell, style }) => h('td', { class: style, 'data-title': title }, cell(row))),
           ),
         ),
       ),

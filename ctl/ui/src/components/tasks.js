@@ -9,7 +9,7 @@ import { taskStatus } from '../health.js';
 import { url } from '../router.js';
 import { store, taskName } from '../store.js';
 import { usageOf } from '../usage.js';
-import { nodeLink, none, relativeTime, statusText } from './elements.js';
+import { dateTime, imageName, nodeLink, none, relativeTime, statusText } from './elements.js';
 
 /**
  * Returns the URL of a task's logs.
@@ -28,9 +28,10 @@ export const TASK_COLUMNS = {
   },
   state: { title: 'State', cell: (task) => statusText(taskStatus(task)) },
   since: { title: 'Since', cell: (task) => relativeTime(task.since), style: 'wide muted' },
+  time: { title: 'Since', cell: (task) => dateTime(task.since), style: 'muted' },
   node: { title: 'Node', cell: (task) => nodeLink(task.node) },
-  image: { title: 'Image', cell: (task) => h('code.plain', {}, task.image), style: 'wide' },
-  error: { title: 'Error', cell: (task) => task.error || none() },
+  image: { title: 'Image', cell: (task) => imageName(task.image), style: 'wide' },
+  error: { title: 'Error', cell: (task) => task.error || none(), style: 'text' },
   cpu: {
     title: 'CPU',
     style: 'number',

@@ -3,17 +3,17 @@
 /** @import {Screen} from '../components/shell.js' */
 /** @import {SwarmEvent} from '../types.js' */
 
-import { filterInput, filterSelect, nodeLink, serviceLink, statusText } from '../components/elements.js';
+import { dateTime, filterInput, filterSelect, nodeLink, serviceLink, statusText } from '../components/elements.js';
 import { empty } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { h } from '../dom.js';
-import { clock, date, matches, withoutDigest } from '../format.js';
+import { matches, shortImage, shortName } from '../format.js';
 import { redrawNow } from '../redraw.js';
 import { keep } from '../resource.js';
 import { parameter, url } from '../router.js';
-import { hostname, readableTaskName, store } from '../store.js';
+import { nodeLabel, readableTaskName, shortId, store } from '../store.js';
 
-/** @type {Map<string, import('../health.js').Tone>} */
+/** @type {Map<string, import('../diagnosis.js').Tone>} */
 const TONES = new Map([
   ['running', 'good'],
   ['ready', 'good'],
@@ -25,14 +25,14 @@ const TONES = new Map([
 
 /** @type {import('../components/table.js').Column<SwarmEvent>[]} */
 const COLUMNS = [
-  { title: 'Time', cell: (event) => h('time', { title: date(event.time) }, clock(event.time)), style: 'muted' },
+  { title: 'Time', cell: (event) => dateTime(event.time), style: 'muted' },
   { title: 'Type', cell: (event) => event.type, style: 'wide' },
   { title: 'Object', cell: subject },
   {
     title: 'Action',
     cell: (event) => statusText({ tone: TONES.get(actionOf(event)) ?? 'neutral', label: actionOf(event) }),
   },
-  { title: 'Details', cell: (event) => details(event).join(', '), style: 'muted' },
+  { title: 'Details', cell: (event) => details(event).join(', '), style: 'muted text' },
 ];
 
 /** @returns {Screen} */
@@ -85,7 +85,7 @@ function subject({ type, id, name, attributes }) {
   if (type === 'node' && store.nodes.has(id)) return nodeLink(id);
   const service = store.services.get(type === 'task' ? (attributes['service.id'] ?? '') : id);
   if (type === 'service' && service) return serviceLink(service);
-  if (type !== 'task') return name || id.slice(0, 12);
+  if (type !== 'task') return shortName(name) || shortId(id);
   const short = readableTaskName(name.replace(`.${id}`, ''));
   return service ? h('a', { href: url('services', service.name, 'history'), title: name }, short) : short;
 }
@@ -95,15 +95,13 @@ function details({ type, attributes }) {
   const keys = Object.keys(attributes).filter((key) => key.endsWith('.new') && key !== 'state.new' && type !== 'task');
   const changes = keys.map((key) => {
     const field = key.slice(0, -'.new'.length);
-    const values = [attributes[`${field}.old`], attributes[key]].flatMap((value) =>
-      value ? [withoutDigest(value)] : [],
-    );
+    const values = [attributes[`${field}.old`], attributes[key]].flatMap((value) => (value ? [shortImage(value)] : []));
     return `${field.replace(/(.)state$/, '$1 state')} ${values.join(' → ')}`;
   });
   const { 'node.id': node, error, exitCode } = attributes;
   return [
     ...changes,
-    type === 'task' && node && `on ${hostname(node)}`,
+    type === 'task' && node && `on ${nodeLabel(node)}`,
     exitCode && `exit code ${exitCode}`,
     error,
   ].flatMap((text) => text || []);

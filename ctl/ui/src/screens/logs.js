@@ -4,15 +4,15 @@
 /** @import {LogLine, Service} from '../types.js' */
 
 import { errorText, follow } from '../api.js';
-import { filterInput, filterSelect } from '../components/elements.js';
+import { dateTime, filterInput, filterSelect } from '../components/elements.js';
 import { empty, failure, loading } from '../components/states.js';
 import { h } from '../dom.js';
-import { clock, compareText, date, matches } from '../format.js';
+import { compareText, matches } from '../format.js';
 import { taskHistory } from '../queries.js';
 import { redraw, redrawNow } from '../redraw.js';
 import { keep } from '../resource.js';
 import { parameter } from '../router.js';
-import { hostname, taskName, tasksOf } from '../store.js';
+import { nodeLabel, shortId, taskName, tasksOf } from '../store.js';
 
 /** Filters search the kept lines. Fewer are shown, because each one is several elements. */
 const LINES = { kept: 5000, shown: 500 };
@@ -48,7 +48,7 @@ export function logsTab(service) {
   const colors = new Map(choices.map((name, index) => [name, index % COLORS]));
 
   const [task, query] = [parameter('task'), parameter('q')];
-  const nameOf = (/** @type {Line} */ line) => log.names.get(line.task) ?? line.task.slice(0, 12);
+  const nameOf = (/** @type {Line} */ line) => log.names.get(line.task) ?? shortId(line.task);
   const lines = (log.paused ?? log.lines)
     .filter((line) => (task === '' || nameOf(line) === task) && matches(query, [line.text]))
     .slice(-LINES.shown);
@@ -88,8 +88,8 @@ function lineView(line, name, color) {
   return h(
     'div.log-line',
     { key: line.key, class: line.stream },
-    h('time', { title: date(line.time) }, clock(line.time)),
-    h('span.log-task', { class: `color-${color}`, title: `Task ${line.task} on ${hostname(line.node)}` }, name),
+    dateTime(line.time),
+    h('span.log-task', { class: `color-${color}`, title: `Task ${line.task} on ${nodeLabel(line.node)}` }, name),
     h('span.log-text', {}, line.text),
   );
 }

@@ -5,15 +5,16 @@
 
 import { nodeActions } from '../components/actions.js';
 import { usageCharts } from '../components/chart.js';
-import { badge, card, facts, meter, relativeTime, statusText, tags } from '../components/elements.js';
-import { problemItem } from '../components/problems.js';
+import { badge, card, dateAndAge, facts, meter, statusText, tags } from '../components/elements.js';
+import { problemList } from '../components/problems.js';
 import { empty, failure, notFound } from '../components/states.js';
 import { consequenceList, domainOf, survivalStatus } from '../components/survival.js';
 import { pagedTable } from '../components/table.js';
 import { TASK_COLUMNS } from '../components/tasks.js';
+import { nodeStatus } from '../diagnosis.js';
 import { h } from '../dom.js';
-import { bytes, count, number } from '../format.js';
-import { nodeProblems, nodeStatus } from '../health.js';
+import { bytes, count, number, sentence } from '../format.js';
+import { nodeProblems } from '../health.js';
 import { survival } from '../queries.js';
 import { allNodes, inNameOrder, store, tasksOf } from '../store.js';
 import { historyOf, loadOf, sampleNode } from '../usage.js';
@@ -26,6 +27,7 @@ export function nodeScreen(reference) {
   const node = store.nodes.get(reference) ?? allNodes().find((node) => node.hostname === reference);
   if (!node) return notFound('Node', reference);
   const tasks = inNameOrder(tasksOf(node));
+  const problems = nodeProblems(node);
   const domain = node.state === 'ready' && domainOf(survival().data, node);
   const { name, state, since, image, cpu, memory } = TASK_COLUMNS;
   return {
@@ -34,7 +36,7 @@ export function nodeScreen(reference) {
     status: badge(nodeStatus(node)),
     controls: nodeActions(node),
     content: [
-      nodeProblems(node).map((problem) => h('section.card', { 'aria-label': 'Problem' }, problemItem(problem, false))),
+      problems.length > 0 && h('section.card', { 'aria-label': 'Problem' }, problemList(problems, false)),
       failure(sampleNode(node)),
       node.state === 'ready' && usageCharts(historyOf(node), node),
       h('div.columns', {}, card('Details', details(node)), card('Conditions', conditions(node))),
@@ -63,7 +65,7 @@ function details(node) {
     ['Memory', [bytes(node.memory), h('span.muted', {}, `, ${bytes(reserved('memory'))} reserved`)]],
     ['Labels', tags(node.labels)],
     Object.keys(node.engineLabels).length > 0 && ['Engine labels', tags(node.engineLabels)],
-    ['Joined', relativeTime(node.createdAt)],
+    ['Joined', dateAndAge(node.createdAt)],
   ]);
 }
 
@@ -82,6 +84,7 @@ function conditions(node) {
       'Availability',
       statusText({ tone: node.availability === 'active' ? 'good' : 'neutral', label: node.availability }),
     ],
+    isReady && node.message !== '' && ['Message', sentence(node.message)],
     ['CPU pressure', pressure('processors')],
     ['Memory pressure', pressure('memory')],
     ['Disk pressure', pressure('disk')],

@@ -6,19 +6,20 @@
 
 import { badge, card, filterInput, meter, nodeLink, statusText } from '../components/elements.js';
 import { icon } from '../components/icons.js';
-import { problemItem } from '../components/problems.js';
+import { problemList } from '../components/problems.js';
 import { empty, whenLoaded } from '../components/states.js';
 import { consequenceList, domainOf, survivalStatus } from '../components/survival.js';
 import { paged, table } from '../components/table.js';
+import { isJob, isUpdating, nodeStatus } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { count, matches, number, pairs } from '../format.js';
-import { allProblems, isJob, isUpdating, nodeStatus, taskStatus } from '../health.js';
+import { allProblems, taskStatus } from '../health.js';
 import { survival } from '../queries.js';
 import { parameter, url } from '../router.js';
-import { allNodes, allServices, inNameOrder, store, taskName, tasksOf } from '../store.js';
+import { allNodes, allServices, inNameOrder, shortId, store, taskName, tasksOf } from '../store.js';
 import { loadOf, sampleNodes } from '../usage.js';
 
-const PER_PAGE = { problems: 5, nodes: 24, hosts: 10 };
+const PER_PAGE = { nodes: 24, hosts: 10 };
 const TASKS_PER_NODE = 14;
 
 /** @returns {Screen} */
@@ -40,13 +41,8 @@ function problems() {
   if (all.length === 0) {
     return h('section.all-clear', { 'aria-label': 'Problems' }, icon('check'), h('strong', {}, 'No problems'));
   }
-  const { shown, pager } = paged('problems', all, PER_PAGE.problems);
   const tone = all[0]?.tone ?? 'warning';
-  return card(
-    'Problems',
-    [shown.map((problem) => problemItem(problem, true)), pager],
-    badge({ tone, label: number(all.length) }),
-  );
+  return card('Problems', problemList(all, true), badge({ tone, label: number(all.length) }));
 }
 
 /** @param {Survival | undefined} analysis */
@@ -180,7 +176,7 @@ function nodeCard(node, analysis) {
 /** @param {Task} task */
 function taskChip(task) {
   const { tone, label } = taskStatus(task);
-  const service = store.services.get(task.service)?.name ?? task.service;
+  const service = store.services.get(task.service)?.name ?? shortId(task.service);
   const props = { key: task.id, class: tone, href: url('services', service), title: `${taskName(task)}: ${label}` };
   return h(
     'a.chip.status',
@@ -214,7 +210,7 @@ function failures(analysis) {
           cell: (domain) => domain.Hosts.map((host) => nodeLink(host.NodeID)),
           style: 'nowrap top',
         },
-        { title: 'Why', cell: consequenceList },
+        { title: 'Why', cell: consequenceList, style: 'text' },
       ]),
     pager,
   ];

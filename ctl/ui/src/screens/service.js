@@ -1,4 +1,4 @@
-// One service: its rollout, why tasks are not running, its usage, tasks, history and settings.
+// One service: its problems, its rollout or schedule, and its usage, tasks and history.
 
 /** @import {Screen} from '../components/shell.js' */
 /** @import {Column} from '../components/table.js' */
@@ -6,26 +6,25 @@
 /** @import {Resource} from '../resource.js' */
 /** @import {Endpoint, Service, Task} from '../types.js' */
 
+import { sentences } from '../advice.js';
 import { serviceActions } from '../components/actions.js';
 import { usageCharts } from '../components/chart.js';
 import { badge, bar, card, facts, none, relativeTime, tags } from '../components/elements.js';
-import { filterResults, problemItem, taskExplanation } from '../components/problems.js';
+import { filterResults, problemList, taskExplanation } from '../components/problems.js';
 import { empty, failure, notFound, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { TASK_COLUMNS } from '../components/tasks.js';
+import { isJob, rolloutTone, schedulingError } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, count, number, sentence } from '../format.js';
-import { isJob, isUpdating, serviceProblems, serviceStatus, volumeProblems } from '../health.js';
-import { explanation, networks, secretsOrConfigs, taskHistory } from '../queries.js';
+import { serviceProblems, serviceStatus, volumeProblems } from '../health.js';
+import { explanation, taskHistory } from '../queries.js';
 import { load } from '../resource.js';
 import { url } from '../router.js';
 import { allServices, inNameOrder, tasksOf } from '../store.js';
 import { historyOf, sampleService } from '../usage.js';
 import { logsTab } from './logs.js';
-import { ports } from './services.js';
-
-/** How long the result of an update stays on screen after it started. */
-const UPDATE_SHOWN_MS = 10 * 60_000;
+import { settingsTab } from './service-settings.js';
 
 /** @type {[path: string, label: string, view: (service: Service) => Child][]} */
 const TABS = [
@@ -73,11 +72,12 @@ export function serviceScreen(name, tab = '') {
  */
 function tasksTab(service) {
   const error = sampleService(service);
-  const problem = serviceProblems(service).find((problem) => !problem.explain) ?? volumeProblems(service)[0];
+  const problems = [...serviceProblems(service).filter((problem) => !problem.explain), ...volumeProblems(service)];
   return [
-    problem && h('section.card', { 'aria-label': 'Problem' }, problemItem(problem, false)),
-    rollout(service),
+    problems.length > 0 && h('section.card', { 'aria-label': 'Problem' }, problemList(problems, false)),
     whyNotRunning(service),
+    rollout(service),
+    schedule(service),
     usageCharts(historyOf(service)),
     failure(error),
     tasks(service),
@@ -85,13 +85,26 @@ function tasksTab(service) {
 }
 
 /** @param {Service} service */
+function schedule({ labels, nextRun, scheduleStatus }) {
+  if (scheduleStatus === '') return false;
+  const zone = labels['shoal.schedule.timezone'] ?? 'UTC';
+  return card(
+    'Schedule',
+    facts([
+      ['Runs at', tags([labels['shoal.schedule'] ?? '', zone])],
+      ['Status', sentences(scheduleStatus).map((line) => h('p', {}, line))],
+    ]),
+    nextRun !== null && h('span.muted', {}, 'Next run ', relativeTime(nextRun)),
+  );
+}
+
+/** @param {Service} service */
 function rollout(service) {
   const { update, desired } = service;
-  if (!update) return false;
+  const tone = rolloutTone(service, serviceStatus(service), Date.now());
+  if (!update || !tone) return false;
   const isOver = update.state.endsWith('completed');
-  if (isOver && Date.now() - (update.startedAt ?? 0) > UPDATE_SHOWN_MS) return false;
   const done = isOver ? desired : Math.min(update.done, desired);
-  const tone = isUpdating(service) ? 'busy' : isOver ? 'good' : 'warning';
   const progress = {
     role: 'progressbar',
     'aria-label': 'Updated tasks',
@@ -117,14 +130,16 @@ function rollout(service) {
 
 /** @param {Service} service */
 function whyNotRunning(service) {
-  const isWaiting = tasksOf(service).some((task) => task.state === 'pending' && task.error);
+  const isWaiting = Boolean(schedulingError(tasksOf(service)));
   const hasNoNode = service.mode === 'global' && service.desired === 0;
   if (!isWaiting && !hasNoNode && serviceProblems(service).length === 0) return false;
   const { data, error } = explanation(service);
-  // The rollout's card has the state of the update.
-  const notes = (data?.Notes ?? []).filter(
-    (note) => !service.update?.message || !note.startsWith(service.update.message),
-  );
+  const inOtherCards = [
+    service.update?.message,
+    service.scheduleStatus,
+    ...volumeProblems(service).map((problem) => problem.cause),
+  ];
+  const notes = (data?.Notes ?? []).filter((note) => !inOtherCards.some((text) => text && note.startsWith(text)));
   const content = [
     ...notes.map((note) => h('p.card-text', {}, sentence(note))),
     ...(data?.Tasks ?? []).map((task) => taskExplanation(task, true)),
@@ -170,7 +185,7 @@ function tasks(service) {
   const hasSeveralImages = rows.some((task) => task.image !== rows[0]?.image);
   const columns = [name, state, node, hasSeveralImages ? image : since, cpu, memory, ...traffic];
   const summary = isJob(service)
-    ? [`${number(service.running)} running`, service.nextRun !== null && [', next run ', relativeTime(service.nextRun)]]
+    ? `${number(service.running)} running`
     : `${number(service.running)} of ${number(service.desired)} running`;
   return card(
     'Tasks',
@@ -181,42 +196,17 @@ function tasks(service) {
 
 /** @param {Service} service */
 function historyTab(service) {
-  const { name, state, since, node, image, error } = TASK_COLUMNS;
+  const { name, state, time, node, image, error } = TASK_COLUMNS;
+  /** @type {Column<Task>} The image has no column of its own, to leave room for the error. */
+  const nameAndImage = { ...name, cell: (task) => [name.cell(task), h('div.detail', {}, image.cell(task))] };
   return card(
     'Task history',
     whenLoaded(taskHistory(service), (tasks) => {
       const rows = [...tasks].sort((a, b) => b.createdAt - a.createdAt || a.slot - b.slot);
       return rows.length === 0
         ? empty('No tasks')
-        : pagedTable('history', rows, (task) => task.id, [name, state, since, node, image, error]);
+        : pagedTable('history', rows, (task) => task.id, [nameAndImage, state, time, node, error]);
     }),
     h('span.muted', {}, 'Newest first'),
-  );
-}
-
-/** @param {Service} service */
-function settingsTab(service) {
-  /** @type {(ids: string[], all: () => Resource<{id: string, name: string}[]>) => Child} */
-  const names = (ids, all) => tags(ids.map((id) => all().data?.find((object) => object.id === id)?.name ?? id));
-  /** @param {{cpus: number, memory: number}} resources */
-  const amounts = ({ cpus, memory }) =>
-    [cpus > 0 && count(cpus, 'CPU'), memory > 0 && bytes(memory)].filter(Boolean).join(', ') || none();
-  return card(
-    'Settings',
-    facts([
-      ['ID', h('code.plain', {}, service.id)],
-      ['Image', h('code.plain', {}, service.image)],
-      ['Mode', service.mode],
-      ['Published ports', tags(ports(service))],
-      ['Constraints', tags(service.constraints)],
-      ['Reservations', amounts(service.reservations)],
-      ['Limits', amounts(service.limits)],
-      ['Networks', names(service.networks, networks)],
-      ['Mounts', tags(service.mounts.map(({ type, source, target }) => `${source || type} → ${target}`))],
-      ['Secrets', names(service.secrets, () => secretsOrConfigs('secret'))],
-      ['Configs', names(service.configs, () => secretsOrConfigs('config'))],
-      ['Labels', tags(service.labels)],
-      ['Changed', relativeTime(service.updatedAt)],
-    ]),
   );
 }

@@ -4,28 +4,33 @@
 /** @import {Child} from '../dom.js' */
 /** @import {Service} from '../types.js' */
 
-import { badge, bar, card, filterInput, none, relativeTime, serviceLink, tags } from '../components/elements.js';
-import { problemItem } from '../components/problems.js';
+import {
+  badge,
+  bar,
+  card,
+  filterInput,
+  imageName,
+  none,
+  relativeTime,
+  serviceLink,
+  tags,
+} from '../components/elements.js';
+import { problemList } from '../components/problems.js';
 import { empty, notFound } from '../components/states.js';
 import { paged, pagedTable, table } from '../components/table.js';
+import { groupProblems, isJob, isUpdating } from '../diagnosis.js';
 import { h } from '../dom.js';
-import { compareText, count, matches, number, pairs, withoutDigest } from '../format.js';
-import { isJob, isUpdating, serviceProblems, serviceStatus } from '../health.js';
+import { compareText, count, matches, number, pairs } from '../format.js';
+import { serviceProblems, serviceStatus, volumeProblems } from '../health.js';
 import { parameter, url } from '../router.js';
 import { allServices } from '../store.js';
-
-const PROBLEMS_PER_PAGE = 5;
 
 /** @type {import('../components/table.js').Column<Service>[]} */
 const COLUMNS = [
   { title: 'Service', cell: (service) => h('strong', {}, serviceLink(service)) },
   { title: 'Status', cell: status },
   { title: 'Tasks', cell: replicas },
-  {
-    title: 'Image',
-    cell: (service) => h('code.plain', { title: service.image }, withoutDigest(service.image)),
-    style: 'wide',
-  },
+  { title: 'Image', cell: (service) => imageName(service.image), style: 'wide' },
   { title: 'Ports', cell: (service) => (service.ports.length > 0 ? tags(ports(service)) : none()), style: 'wide' },
   { title: 'Changed', cell: (service) => relativeTime(service.updatedAt), style: 'wide muted' },
 ];
@@ -80,13 +85,15 @@ export function servicesScreen() {
 export function stackScreen(name) {
   const services = allServices().filter((service) => service.stack === name);
   if (services.length === 0) return notFound('Stack', name);
-  const { shown, pager } = paged('problems', services.flatMap(serviceProblems), PROBLEMS_PER_PAGE);
+  const problems = groupProblems(
+    services.flatMap((service) => [...volumeProblems(service), ...serviceProblems(service)]),
+  );
   return {
     title: name,
     parents: h('a', { href: '/services' }, 'Services'),
     status: badge({ tone: 'neutral', label: 'stack' }),
     content: [
-      shown.length > 0 && card('Problems', [shown.map((problem) => problemItem(problem, true)), pager]),
+      problems.length > 0 && card('Problems', problemList(problems, true)),
       card(
         'Services',
         h(
@@ -121,7 +128,7 @@ function replicas(service) {
   return h(
     'div.replicas',
     {},
-    bar(desired > 0 ? running / desired : 0, running < desired ? 'warning' : 'good'),
+    bar(desired > 0 ? running / desired : 0, serviceStatus(service).tone),
     h(
       'span',
       {},

@@ -9,7 +9,7 @@ import { card, filterInput, nodeLink, none, serviceLinks, statusText, tags } fro
 import { empty, failure, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { h } from '../dom.js';
-import { compareText, count, matches } from '../format.js';
+import { compareText, count, matches, shortName } from '../format.js';
 import { lastEvent } from '../queries.js';
 import { load } from '../resource.js';
 import { parameter, url } from '../router.js';
@@ -83,7 +83,7 @@ function nodeVolumes(nodes) {
     found.length === 0
       ? nothing
       : pagedTable('volumes', found, (volume) => `${volume.node.NodeID} ${volume.Name}`, [
-          { title: 'Volume', cell: (volume) => h('strong', {}, volume.Name) },
+          { title: 'Volume', cell: (volume) => h('strong', { title: volume.Name }, shortName(volume.Name)) },
           {
             title: 'Node',
             cell: ({ node, Records }) =>

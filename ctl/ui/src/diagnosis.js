@@ -1,0 +1,364 @@
+// Decides the status of nodes and services, and describes their problems. These functions are pure: `health.js` gives
+// them the store's contents and the time.
+
+/** @import {JobFailure} from './jobs.js' */
+/** @import {Service, SwarmEvent, SwarmNode, Task, VolumeRecord} from './types.js' */
+
+import { count, number, timestamp } from './format.js';
+import { groupBy } from './group-by.js';
+import { isLive, jobFailure } from './jobs.js';
+
+/** How long a service may lack tasks before that is a problem. Tasks need time to start, more so in an update. */
+const GRACE_MS = { steady: 10_000, updating: 60_000 };
+/** A service is failing if this many of its tasks failed within this time. */
+const FAILING = { tasks: 2, withinMs: 60_000 };
+/** How long the result of an update stays on screen after it started. */
+const UPDATE_SHOWN_MS = 10 * 60_000;
+/** How many volumes the advice to remove a node names. */
+const VOLUMES_NAMED_MAX = 10;
+
+/** @typedef {'good' | 'busy' | 'warning' | 'bad' | 'neutral'} Tone */
+/** @typedef {{tone: Tone, label: string}} Status */
+/** @typedef {Service | SwarmNode | VolumeRecord} Subject */
+
+/**
+ * @typedef {object} Problem
+ * @property {Tone} tone
+ * @property {Subject[]} subjects One, except in the result of `groupProblems`.
+ * @property {string} title
+ * @property {string} cause
+ * @property {string} fix
+ * @property {Service} [explain] The daemon's explanation of this service replaces the cause and the fix.
+ * @property {{title: string, cause: string, fix: string}} [plural] The texts for several subjects with this problem.
+ *   Their number precedes the title.
+ */
+
+/**
+ * @typedef {object} Observations
+ * @property {Task[]} tasks The live tasks, and the ended ones of a job.
+ * @property {SwarmEvent[]} failures The events of failed tasks, oldest first.
+ * @property {number | undefined} shortSince Since when the service has had too few running tasks.
+ * @property {number} now
+ */
+
+/** @typedef {{status: Status, problem?: Problem}} Diagnosis */
+
+/**
+ * @param {SwarmNode} node
+ * @returns {Status}
+ */
+export function nodeStatus(node) {
+  if (node.state !== 'ready') return { tone: node.state === 'down' ? 'bad' : 'warning', label: node.state };
+  if (node.managerStatus === 'unreachable') return { tone: 'bad', label: 'unreachable' };
+  if (node.shortOf.length > 0) return { tone: 'warning', label: 'under pressure' };
+  if (reportsFault(node)) return { tone: 'warning', label: 'degraded' };
+  if (node.availability === 'active') return { tone: 'good', label: 'ready' };
+  return { tone: 'neutral', label: node.availability === 'drain' ? 'drained' : 'paused' };
+}
+
+/**
+ * A ready node's message lists network faults and clock skew. During a drain, it also has the progress.
+ * @param {SwarmNode} node
+ */
+function reportsFault(node) {
+  return node.message !== '' && node.availability !== 'drain';
+}
+
+/**
+ * @param {SwarmNode} node
+ * @param {VolumeRecord[]} records
+ * @returns {Problem[]}
+ */
+export function diagnoseNode(node, records) {
+  if (node.state !== 'ready') return [disconnected(node, records)];
+  const problems = [];
+  if (node.managerStatus === 'unreachable') problems.push(unreachable(node));
+  if (node.shortOf.length > 0) problems.push(underPressure(node));
+  if (reportsFault(node)) problems.push(fault(node));
+  return problems;
+}
+
+/** @param {string} host */
+function checkDaemon(host) {
+  return `Check that shoald runs on ${host} and that TCP port 2377 is open between it and the managers.`;
+}
+
+/**
+ * @param {SwarmNode} node
+ * @param {VolumeRecord[]} records
+ * @returns {Problem}
+ */
+function disconnected(node, records) {
+  const state = node.state === 'down' ? 'down' : 'not connected';
+  const cause = node.message || 'The leader receives no heartbeats';
+  const remove = node.role === 'manager' ? 'demote it and remove it' : 'remove it';
+  const removal = `If it is gone for good, ${remove} with shoal node rm.${removalWarning(node, records)}`;
+  return {
+    tone: nodeStatus(node).tone,
+    subjects: [node],
+    title: `${node.hostname} is ${state}`,
+    cause,
+    fix: `${checkDaemon(node.hostname)} ${removal}`,
+    plural: {
+      title: `nodes are ${state}`,
+      cause,
+      fix: `${checkDaemon('each node')} Before you remove one, open it to see which volumes that abandons.`,
+    },
+  };
+}
+
+/**
+ * @param {SwarmNode} node
+ * @param {VolumeRecord[]} records
+ */
+function removalWarning(node, records) {
+  const names = records
+    .filter((record) => record.NodeID === node.id)
+    .map(({ Name, User }) => (User ? `${Name} of ${User}` : Name));
+  if (names.length === 0) return '';
+  const more = names.length > VOLUMES_NAMED_MAX ? ` and ${names.length - VOLUMES_NAMED_MAX} more` : '';
+  return ` Removing it abandons the data in these volumes: ${names.slice(0, VOLUMES_NAMED_MAX).join(', ')}${more}.`;
+}
+
+/**
+ * @param {SwarmNode} node
+ * @returns {Problem}
+ */
+function unreachable(node) {
+  const cause = 'A manager that the leader cannot reach does not count towards the quorum.';
+  return {
+    tone: 'bad',
+    subjects: [node],
+    title: `${node.hostname} is unreachable`,
+    cause,
+    fix: checkDaemon(node.hostname),
+    plural: { title: 'managers are unreachable', cause, fix: checkDaemon('each manager') },
+  };
+}
+
+/**
+ * @param {SwarmNode} node
+ * @returns {Problem}
+ */
+function underPressure(node) {
+  const resources = node.shortOf.map((resource) => (resource === 'processors' ? 'CPU' : resource)).join(' and ');
+  const cause = 'Resource pressure was reported, so the scheduler prefers other nodes.';
+  const fix = node.shortOf.includes('disk')
+    ? 'Free disk space, for example with shoal system prune on the node.'
+    : 'Give the busiest services reservations and limits, or add a node.';
+  return {
+    tone: 'warning',
+    subjects: [node],
+    title: `${node.hostname} is short of ${resources}`,
+    cause,
+    fix,
+    plural: { title: `nodes are short of ${resources}`, cause, fix },
+  };
+}
+
+/**
+ * @param {SwarmNode} node
+ * @returns {Problem}
+ */
+function fault(node) {
+  const cause = node.message;
+  const fix = 'Run shoal doctor on the node for a full check.';
+  const plural = { title: 'nodes report a fault', cause, fix };
+  return { tone: 'warning', subjects: [node], title: `${node.hostname} reports a fault`, cause, fix, plural };
+}
+
+/**
+ * Describes a copy of a volume that a task has left behind.
+ * @param {VolumeRecord} record
+ * @returns {Problem}
+ */
+export function leftBehind(record) {
+  return {
+    tone: 'bad',
+    subjects: [record],
+    title: `${record.User} left its volume ${record.Name} behind on ${record.Hostname}`,
+    cause: record.Problem ?? '',
+    fix: 'Decide which copy has the data that you need. The list of volumes shows the copies.',
+  };
+}
+
+/** @param {Service} service */
+export function isJob(service) {
+  return service.mode.endsWith('job');
+}
+
+/** @param {Service} service */
+export function isUpdating(service) {
+  return service.update?.state === 'updating' || service.update?.state === 'rollback_started';
+}
+
+/**
+ * Decides the status and the problem together, so that a service with a problem never looks healthy.
+ * @param {Service} service
+ * @param {Observations} observations
+ * @returns {Diagnosis}
+ */
+export function diagnoseService(service, observations) {
+  const { tasks, failures, now } = observations;
+  if (service.update?.state.endsWith('paused')) return paused(service);
+  const failure = isJob(service) && jobFailure(tasks, service.mode === 'global-job');
+  if (failure) return failedJob(service, failure);
+  const live = tasks.filter(isLive);
+  const recent = failures.filter((event) => event.time > now - FAILING.withinMs);
+  const isFinishedJob = isJob(service) && live.length === 0;
+  if (recent.length >= FAILING.tasks && !isFinishedJob) return failing(service, recent);
+  if (isShort(service, live, observations)) return short(service, live);
+  return { status: healthyStatus(service) };
+}
+
+/**
+ * @param {Service} service
+ * @returns {Status}
+ */
+function healthyStatus(service) {
+  if (isUpdating(service))
+    return { tone: 'busy', label: service.update?.state === 'updating' ? 'updating' : 'rolling back' };
+  if (isJob(service)) {
+    if (service.running > 0) return { tone: 'busy', label: 'running' };
+    return { tone: 'neutral', label: service.nextRun === null ? 'idle' : 'scheduled' };
+  }
+  if (service.running < service.desired) return { tone: 'busy', label: 'starting' };
+  return service.desired === 0 ? { tone: 'neutral', label: 'no tasks' } : { tone: 'good', label: 'running' };
+}
+
+/**
+ * @param {Service} service
+ * @param {Task[]} live
+ * @param {Observations} observations
+ */
+function isShort(service, live, { shortSince, now }) {
+  if (shortSince === undefined) return false;
+  if (schedulingError(live)) return true;
+  if (isJob(service)) return false;
+  if (!isUpdating(service)) return now - shortSince > GRACE_MS.steady;
+  // A rolling update lacks some task all the time, so only a task that stays behind counts.
+  return live.some((task) => task.state !== 'running' && now - task.since > GRACE_MS.updating);
+}
+
+/** @param {Task[]} tasks */
+export function schedulingError(tasks) {
+  return tasks.find((task) => task.state === 'pending' && task.error)?.error;
+}
+
+/**
+ * @param {Service} service
+ * @returns {Tone}
+ */
+function severity(service) {
+  return service.running === 0 && service.desired > 0 ? 'bad' : 'warning';
+}
+
+/**
+ * @param {Service} service
+ * @returns {Diagnosis}
+ */
+function paused(service) {
+  const tone = severity(service);
+  const kind = service.update?.state === 'paused' ? 'update' : 'rollback';
+  const title = `The ${kind} of ${service.name} is paused`;
+  const cause = service.update?.message ?? '';
+  const fix = 'Read the errors in its task history, then change the image or roll back.';
+  return { status: { tone, label: `${kind} paused` }, problem: { tone, subjects: [service], title, cause, fix } };
+}
+
+/**
+ * @param {Service} service
+ * @param {JobFailure} failure
+ * @returns {Diagnosis}
+ */
+function failedJob(service, { runs, isRetrying, task }) {
+  const { name } = service;
+  let title = `The last ${runs > 1 ? `${number(runs)} runs` : 'run'} of ${name} failed`;
+  let fix = `Read its logs and fix the cause. Then run it again with shoal service update --force ${name}`;
+  if (isRetrying) {
+    title = `The tasks of ${name} keep failing`;
+    fix = 'Read its logs and its task history.';
+  }
+  const cause = `A task failed at ${timestamp(task.since)}.${lastError(task.error)}`;
+  return {
+    status: { tone: 'bad', label: isRetrying ? 'failing' : 'failed' },
+    problem: { tone: 'bad', subjects: [service], title, cause, fix },
+  };
+}
+
+/**
+ * @param {Service} service
+ * @param {SwarmEvent[]} recent
+ * @returns {Diagnosis}
+ */
+function failing(service, recent) {
+  const title = `The tasks of ${service.name} keep failing`;
+  const cause = `${count(recent.length, 'task')} failed in the last minute.${lastError(recent.at(-1)?.attributes.error)}`;
+  const fix = 'Read its logs and its task history. If a change caused this, roll back.';
+  return {
+    status: { tone: 'bad', label: 'failing' },
+    problem: { tone: 'bad', subjects: [service], title, cause, fix },
+  };
+}
+
+/** @param {string | undefined} error */
+function lastError(error) {
+  return error ? ` The last error was "${error}".` : '';
+}
+
+/**
+ * @param {Service} service
+ * @param {Task[]} live
+ * @returns {Diagnosis}
+ */
+function short(service, live) {
+  const tone = severity(service);
+  const error = schedulingError(live);
+  /** @type {Problem} */
+  const problem = {
+    tone,
+    subjects: [service],
+    title: `${service.name} has ${service.running} of ${count(service.desired, 'task')} running`,
+    cause: error ?? 'Some of its tasks have not started.',
+    fix: 'Open the service to see its tasks and logs.',
+    explain: service,
+  };
+  if (error) {
+    const title = tone === 'bad' ? 'services are not running' : 'services lack tasks';
+    problem.plural = { title, cause: error, fix: 'Open a service to see which check each node failed, and the fix.' };
+  }
+  if (isUpdating(service)) return { status: { tone, label: 'update waiting' }, problem };
+  return { status: { tone, label: tone === 'bad' ? 'not running' : 'degraded' }, problem };
+}
+
+/**
+ * Returns the colour of a service's rollout, or `null` if it is not worth showing. A finished update says nothing about
+ * the service's health, so it is shown only while the service is healthy.
+ * @param {Service} service
+ * @param {Status} status
+ * @param {number} now
+ * @returns {Tone | null}
+ */
+export function rolloutTone({ update }, status, now) {
+  if (!update) return null;
+  if (!update.state.endsWith('completed')) return status.tone;
+  if (status.tone !== 'good' || now - (update.startedAt ?? 0) > UPDATE_SHOWN_MS) return null;
+  return update.state === 'completed' ? 'good' : 'neutral';
+}
+
+/**
+ * Merges the problems that differ only in their subject, and puts the worst first.
+ * @param {Problem[]} problems
+ * @returns {Problem[]}
+ */
+export function groupProblems(problems) {
+  const groups = groupBy(problems, (problem) => (problem.plural ? JSON.stringify(problem.plural) : problem));
+  const merged = [...groups.values()].flatMap((group) => {
+    const [first] = group;
+    if (group.length === 1 || !first?.plural) return group;
+    const { title, cause, fix } = first.plural;
+    const subjects = group.flatMap((problem) => problem.subjects);
+    return [{ tone: first.tone, subjects, title: `${number(subjects.length)} ${title}`, cause, fix }];
+  });
+  return merged.sort((a, b) => Number(b.tone === 'bad') - Number(a.tone === 'bad'));
+}

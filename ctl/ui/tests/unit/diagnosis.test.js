@@ -1,0 +1,97 @@
+// Tests the status and the problems of nodes and services, and how problems are grouped.
+
+import assert from 'node:assert/strict';
+import { it } from 'node:test';
+
+import { advice } from '../../src/advice.js';
+import { diagnoseNode, diagnoseService, groupProblems, nodeStatus, rolloutTone } from '../../src/diagnosis.js';
+import { NOW, node, service, task } from './objects.js';
+
+const diagnose = (service, fields) => diagnoseService(service, { tasks: [], failures: [], now: NOW, ...fields });
+const titles = (problems) => groupProblems(problems).map((problem) => problem.title);
+const failures = (...ages) => ages.map((age) => ({ time: NOW - age, attributes: { error: 'exit; code 1' } }));
+const cron = service('report', { mode: 'replicated-job', running: 0, desired: 0, nextRun: NOW + 1000 });
+
+it('a cron job is a problem if its last run failed, however long ago', () => {
+  const tasks = [1, 2, 3].map((run) => task('failed', { run, since: NOW - 86_400_000, error: 'exit (1)' }));
+  const { status, problem } = diagnose(cron, { tasks });
+  assert.deepEqual(status, { tone: 'bad', label: 'failed' });
+  assert.equal(problem.title, 'The last 3 runs of report failed');
+  assert.match(problem.cause, /^A task failed at 2030-01-\d\d .*"exit \(1\)"/);
+});
+
+it('a job that succeeded after retries is healthy at once', () => {
+  const tasks = ['failed', 'failed', 'complete'].map((state) => task(state, { run: 1 }));
+  assert.deepEqual(diagnose(cron, { tasks, failures: failures(2000, 1000) }), {
+    status: { tone: 'neutral', label: 'scheduled' },
+  });
+});
+
+it('a service is failing between its crashes, also during an update', () => {
+  const web = service('web', { update: { state: 'updating' } });
+  const { status, problem } = diagnose(web, { failures: failures(50_000, 1000) });
+  assert.deepEqual(status, { tone: 'bad', label: 'failing' });
+  assert.deepEqual(advice(problem.cause, '').causes, [
+    '2 tasks failed in the last minute.',
+    'The last error was "exit; code 1".',
+  ]);
+  assert.equal(diagnose(web, { failures: failures(70_000, 1000) }).status.label, 'updating');
+});
+
+it('missing tasks are a problem after a grace period, or at once if no node fits', () => {
+  const db = service('db', { running: 0 });
+  assert.equal(diagnose(db, { shortSince: NOW - 1000 }).problem, undefined);
+  assert.equal(diagnose(db, { shortSince: NOW - 11_000 }).status.label, 'not running');
+  const tasks = [task('pending', { error: 'no suitable node' })];
+  assert.equal(diagnose(db, { shortSince: NOW, tasks }).problem.cause, 'no suitable node');
+});
+
+it('a paused update is worse if no task runs', () => {
+  const update = { state: 'paused', message: 'update paused' };
+  assert.equal(diagnose(service('web', { update })).status.tone, 'warning');
+  assert.equal(diagnose(service('web', { update, running: 0 })).status.tone, 'bad');
+});
+
+it('a finished update is shown only while it is recent and the service is healthy', () => {
+  const tone = (state, running, age = 0) => {
+    const db = service('db', { running, update: { state, startedAt: NOW - age } });
+    return rolloutTone(db, diagnose(db, { shortSince: running ? undefined : 0 }).status, NOW);
+  };
+  assert.equal(tone('completed', 1), 'good');
+  assert.equal(tone('completed', 0), null);
+  assert.equal(tone('completed', 1, 3_600_000), null);
+  assert.equal(tone('rollback_completed', 1), 'neutral');
+  assert.equal(tone('updating', 1), 'busy');
+});
+
+it("a ready node's message is a fault, unless the node is draining", () => {
+  const skewed = node('host1', { message: "this host's clock is 9 seconds ahead" });
+  assert.equal(nodeStatus(skewed).tone, 'warning');
+  assert.deepEqual(titles(diagnoseNode(skewed, [])), ['host1 reports a fault']);
+  assert.deepEqual(diagnoseNode(node('host1', { availability: 'drain', message: 'drained' }), []), []);
+});
+
+it('the advice to remove a node is destructive, and names the volumes that it abandons', () => {
+  const records = [{ NodeID: 'id-host4', Name: 'data', User: 'db.1' }];
+  const [{ cause, fix }] = diagnoseNode(node('host4', { state: 'down' }), records);
+  const { fixes, destructive } = advice(cause, fix);
+  assert.match(fixes.join(), /^Check that shoald runs on host4 .* managers\.$/);
+  assert.match(destructive.join(), /shoal node rm.*data of db\.1/);
+});
+
+it('groups nodes with the same problem, and puts the worst problem first', () => {
+  const busy = ['host1', 'host2', 'host3'].map((name) => node(name, { shortOf: ['processors'] }));
+  const nodes = [...busy, node('host4', { shortOf: ['disk'] }), node('host5', { state: 'down' })];
+  const problems = nodes.flatMap((node) => diagnoseNode(node, []));
+  assert.deepEqual(titles(problems), ['host5 is down', '3 nodes are short of CPU', 'host4 is short of disk']);
+  assert.deepEqual(groupProblems(problems)[1].subjects, busy);
+});
+
+it('groups services only if the scheduler gives the same reason', () => {
+  const problems = Object.entries({ a: 'no memory', b: 'no memory', c: 'no label', d: '', e: '' }).map(
+    ([name, error]) =>
+      diagnose(service(name, { running: 0 }), { shortSince: 0, tasks: [task('pending', { error })] }).problem,
+  );
+  const alone = ['c', 'd', 'e'].map((name) => `${name} has 0 of 1 task running`);
+  assert.deepEqual(titles(problems), ['2 services are not running', ...alone]);
+});
