@@ -13,7 +13,6 @@ pub mod defaults;
 pub mod failure;
 pub mod host;
 mod init_process;
-pub mod json_keys;
 pub mod keeper;
 pub mod limits;
 pub mod oci;

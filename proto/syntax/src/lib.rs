@@ -7,5 +7,6 @@
 pub mod dockerignore;
 pub mod duration;
 pub mod host_access;
+pub mod json_keys;
 pub mod reference;
 pub mod wildcard;

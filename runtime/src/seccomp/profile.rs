@@ -22,7 +22,7 @@ impl SeccompProfile {
         let fields = "defaultAction defaultErrnoRet syscalls names name action errnoRet args index value valueTwo op \
                       includes excludes caps arches minKernel";
         let mut profile = serde_json::from_str(json)?;
-        crate::json_keys::normalize(&mut profile, &Vec::from_iter(fields.split(' ')), &[]);
+        shoal_syntax::json_keys::normalize(&mut profile, &Vec::from_iter(fields.split(' ')), &[]);
         Ok(Self::Custom(Box::new(serde_json::from_value(profile)?)))
     }
 }
@@ -176,4 +176,18 @@ impl Arch {
 
 fn null_is_empty<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<ArgumentRule>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seccomp_profile_keeps_its_rules_in_any_case() {
+        let exact = r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["KILL"], "action": "SCMP_ACT_ERRNO",
+            "errnoRet": 2, "args": [{"index": 1, "value": 3, "valueTwo": 2, "op": "SCMP_CMP_MASKED_EQ"}],
+            "includes": {"minKernel": "4.8"}, "excludes": {"caps": ["CAP_KILL"]}}]}"#;
+        let upper = exact.to_ascii_uppercase();
+        assert_eq!(SeccompProfile::parse(&upper).unwrap(), SeccompProfile::parse(exact).unwrap());
+    }
 }

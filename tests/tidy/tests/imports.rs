@@ -20,7 +20,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "worker/engine",
         &["shoal-proto", "shoal-runtime", "shoal-image", "shoal-network", "shoal-volume", "shoal-plugin"],
     ),
-    ("worker/image", &["shoal-runtime", "shoal-syntax"]),
+    ("worker/image", &["shoal-syntax"]),
     ("worker/network", &["shoal-proto"]),
     ("worker/peer", &["shoal-proto"]),
     ("worker/plugin", &[]),

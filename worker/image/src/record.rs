@@ -211,7 +211,7 @@ pub(super) fn normalized_json(bytes: &[u8]) -> Result<serde_json::Value, ImageEr
                   Interval Timeout StartPeriod StartInterval Retries";
     let mut json = serde_json::from_slice(bytes).map_err(malformed)?;
     let maps = ["ExposedPorts", "Volumes", "Labels"];
-    shoal_runtime::json_keys::normalize(&mut json, &Vec::from_iter(fields.split(' ')), &maps);
+    shoal_syntax::json_keys::normalize(&mut json, &Vec::from_iter(fields.split(' ')), &maps);
     Ok(json)
 }
 

@@ -28,21 +28,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::seccomp::SeccompProfile;
 
     #[test]
     fn fields_are_renamed_and_map_keys_are_not() {
         let mut value = json!({"CONFIG": [{"user": "a", "labels": {"user": "b"}}], "other": 1});
         normalize(&mut value, &["config", "User"], &["Labels"]);
         assert_eq!(value, json!({"config": [{"User": "a", "Labels": {"user": "b"}}], "other": 1}));
-    }
-
-    #[test]
-    fn a_seccomp_profile_keeps_its_rules_in_any_case() {
-        let exact = r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["KILL"], "action": "SCMP_ACT_ERRNO",
-            "errnoRet": 2, "args": [{"index": 1, "value": 3, "valueTwo": 2, "op": "SCMP_CMP_MASKED_EQ"}],
-            "includes": {"minKernel": "4.8"}, "excludes": {"caps": ["CAP_KILL"]}}]}"#;
-        let upper = exact.to_ascii_uppercase();
-        assert_eq!(SeccompProfile::parse(&upper).unwrap(), SeccompProfile::parse(exact).unwrap());
     }
 }
