@@ -16,7 +16,7 @@ mod discovery;
 mod enter;
 mod error;
 mod handle;
-mod join;
+mod init;
 mod member;
 mod peer_port;
 mod recover;
@@ -26,7 +26,7 @@ pub mod state;
 mod view;
 mod watch;
 
-pub use join::now;
+pub use shoal_manager::tls::wall_clock as now;
 
 pub use actor::{SwarmNode, SwarmNodeConfig};
 pub use error::{LOCKED, SwarmError};

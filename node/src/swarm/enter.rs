@@ -4,7 +4,7 @@ use shoal_proto::model::{NodeId, Role};
 
 use super::actor::SwarmNode;
 use super::address::{AddressError, AddressFlags, source_address_for};
-use super::join::bootstrap;
+use super::init::bootstrap;
 use super::member::{Member, StartMode};
 use super::state::SwarmState;
 use super::{InitParameters, JoinParameters, SwarmError};

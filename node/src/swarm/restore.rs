@@ -9,8 +9,9 @@ use shoal_proto::model::{Availability, Id, NodeId, Role};
 use super::SwarmError;
 use super::actor::SwarmNode;
 use super::address::AddressFlags;
-use super::join::{now, random};
+use super::init::random;
 use super::member::StartMode;
+use super::now;
 use crate::identity::{Credentials, Enrolled};
 
 /// The parameters of `swarm restore`.

@@ -8,11 +8,9 @@ use shoal_proto::model::{
     Cidr, ClusterId, Id, JoinTokens, NodeDescription, NodeId, Role, RootCa, Sensitive, Timestamp,
 };
 
-pub use shoal_manager::tls::wall_clock as now;
-
 use super::address::DEFAULT_PORT;
 use super::state::SwarmState;
-use super::{InitParameters, SwarmError};
+use super::{InitParameters, SwarmError, now};
 use crate::identity::{Credentials, Enrolled};
 
 /// Creates a new swarm's first credentials and its manager's initial parameters.
