@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use shoal_syntax::size::{self, SizeError};
+
 /// An amount of memory in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bytes(pub(crate) i64);
@@ -34,23 +36,11 @@ impl FromStr for Bytes {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-        let number: f64 = text[..end].parse().map_err(|_| QuantityError::Bytes(text.to_owned()))?;
-        let unit = text[end..].strip_prefix(' ').unwrap_or(&text[end..]).to_ascii_lowercase();
-        let power = match unit.as_str() {
-            "" | "b" => 0,
-            "k" | "kb" | "kib" => 1,
-            "m" | "mb" | "mib" => 2,
-            "g" | "gb" | "gib" => 3,
-            "t" | "tb" | "tib" => 4,
-            "p" | "pb" | "pib" => 5,
-            _ => return Err(QuantityError::Suffix(unit)),
-        };
-        let bytes = number * 1024f64.powi(power);
-        if bytes >= i64::MAX as f64 {
-            return Err(QuantityError::TooLarge);
+        match size::parse(text) {
+            Ok(bytes) => i64::try_from(bytes).map(Self).map_err(|_| QuantityError::TooLarge),
+            Err(SizeError::Number) => Err(QuantityError::Bytes(text.to_owned())),
+            Err(SizeError::Unit(unit)) => Err(QuantityError::Suffix(unit)),
         }
-        Ok(Self(bytes as i64))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Parses a log driver's options. Managers use this to validate them, and workers to apply them.
 
+use shoal_syntax::size;
+
 use super::{Labels, LogDriver};
 
 /// The log drivers that every node supports.
@@ -198,12 +200,7 @@ fn expand(tag: &str, values: [&str; 7]) -> Option<String> {
 
 /// Parses `10m`, `512k`, `1g`, a number of bytes, or -1 for no limit.
 fn size(text: &str) -> Option<Option<u64>> {
-    let lower = text.to_ascii_lowercase();
-    let lower = lower.strip_suffix('b').unwrap_or(&lower);
-    let unit =
-        [('k', 10), ('m', 20), ('g', 30)].into_iter().find_map(|(unit, by)| Some((lower.strip_suffix(unit)?, by)));
-    let (digits, shift) = unit.unwrap_or((lower, 0));
-    let bytes = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift)).filter(|bytes| *bytes > 0);
+    let bytes = size::parse_whole(text, size::GIB).ok().filter(|bytes| *bytes > 0);
     (bytes.is_some() || text == "-1").then_some(bytes)
 }
 

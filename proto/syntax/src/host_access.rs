@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use crate::size;
+
 /// `true` or `false`.
 pub const PRIVILEGED: &str = "shoal.privileged";
 /// A comma-separated list of [`Device`]s.
@@ -173,19 +175,12 @@ pub fn devices(text: &str) -> Result<Vec<Device>, HostAccessError> {
 /// # Errors
 /// Fails if the text is not a whole number with an optional unit, or the size does not fit.
 pub fn size(text: &str) -> Result<Option<u64>, HostAccessError> {
-    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let shift = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => Some(0),
-        "k" | "kb" | "kib" => Some(10),
-        "m" | "mb" | "mib" => Some(20),
-        "g" | "gb" | "gib" => Some(30),
-        "t" | "tb" | "tib" => Some(40),
-        _ => None,
-    };
-    // Docker's API reports the size as a signed number.
-    let bytes = digits.parse::<i64>().ok().zip(shift).and_then(|(number, shift)| number.checked_mul(1 << shift));
-    let bytes = bytes.ok_or_else(|| HostAccessError::Size(text.to_owned()))?;
-    Ok((bytes > 0).then_some(bytes.unsigned_abs()))
+    match size::parse_whole(text, size::TIB) {
+        Ok(0) => Ok(None),
+        // Docker's API reports the size as a signed number.
+        Ok(bytes) if i64::try_from(bytes).is_ok() => Ok(Some(bytes)),
+        _ => Err(HostAccessError::Size(text.to_owned())),
+    }
 }
 
 #[cfg(test)]

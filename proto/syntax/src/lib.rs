@@ -9,4 +9,5 @@ pub mod duration;
 pub mod host_access;
 pub mod json_keys;
 pub mod reference;
+pub mod size;
 pub mod wildcard;

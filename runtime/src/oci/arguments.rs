@@ -314,13 +314,8 @@ fn size(text: &str) -> Result<i64, &'static str> {
     if text == "-1" {
         return Ok(-1);
     }
-    let lower = text.to_ascii_lowercase();
-    let bare = lower.strip_suffix("ib").or(lower.strip_suffix('b')).unwrap_or(&lower);
-    let unit = "kmgtp".chars().zip(1..).find_map(|(unit, power)| Some((bare.strip_suffix(unit)?, power)));
-    let (number, power) = unit.unwrap_or((bare, 0));
-    let bytes = number.parse::<f64>().map(|number| number * (1u64 << (10 * power)) as f64).ok();
-    let bytes = bytes.filter(|bytes| (0.0..i64::MAX as f64).contains(bytes));
-    bytes.map(|bytes| bytes as i64).ok_or("use a size such as 512m, or -1 for no limit")
+    let bytes = shoal_syntax::size::parse(text).ok();
+    bytes.and_then(|bytes| i64::try_from(bytes).ok()).ok_or("use a size such as 512m, or -1 for no limit")
 }
 
 #[cfg(test)]

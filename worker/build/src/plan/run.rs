@@ -290,9 +290,6 @@ impl Fields {
 
 /// Parses a size with an optional binary unit, such as `64m` or `1GiB`.
 fn parse_size(text: &str) -> Result<u64, BuildError> {
-    let (digits, unit) = text.split_at(text.find(|char: char| !char.is_ascii_digit()).unwrap_or(text.len()));
-    let unit = unit.to_ascii_lowercase();
-    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit.trim_end_matches(['i', 'b']));
-    let size = power.and_then(|power| digits.parse::<u64>().ok()?.checked_mul(1 << (10 * power)));
-    size.ok_or_else(|| BuildError::invalid(format!("invalid value for size: {text}: write for example 64m")))
+    let size = shoal_syntax::size::parse_whole(text, shoal_syntax::size::TIB);
+    size.map_err(|_| BuildError::invalid(format!("invalid value for size: {text}: write for example 64m")))
 }
