@@ -1,32 +1,60 @@
 //! Reads the mounts of the process's mount namespace. It touches no mounted file system, so a server that does not
 //! respond cannot block it.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 pub const PATH: &str = "/proc/self/mountinfo";
 
+/// One line of the table. See proc_pid_mountinfo(5).
 #[derive(Debug)]
 pub struct MountEntry {
+    /// `major:minor`, which all mounts of one file system share.
+    pub device: String,
+    /// The directory of the file system that is mounted. It is `/` unless this is a bind mount of a part.
+    pub root: PathBuf,
     pub point: PathBuf,
+    /// The type, with any subtype: `ext4`, `fuse.rclone`.
     pub file_system: String,
+    /// The comma-separated options of the file system, not those of this mount.
+    pub super_options: String,
 }
 
 /// Returns all mounts, the last mounted first.
 pub fn read() -> io::Result<Vec<MountEntry>> {
-    Ok(parse(&String::from_utf8_lossy(&fs::read(PATH)?)))
+    Ok(parse(fs::read(PATH)?))
 }
 
-#[must_use]
-pub fn parse(mountinfo: &str) -> Vec<MountEntry> {
-    let entry = |line: &str| {
-        let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-        let point = line.split(' ').nth(4)?.to_owned();
-        let point = escapes.iter().fold(point, |point, (escape, character)| point.replace(escape, character));
-        let file_system = line.split_once(" - ")?.1.split(' ').next()?.to_owned();
-        Some(MountEntry { point: point.into(), file_system })
-    };
-    mountinfo.lines().rev().filter_map(entry).collect()
+/// Parses the content of [`PATH`], the last line first. Paths need not be UTF-8.
+pub fn parse(mountinfo: impl AsRef<[u8]>) -> Vec<MountEntry> {
+    mountinfo.as_ref().rsplit(|byte| *byte == b'\n').filter_map(parse_line).collect()
+}
+
+fn parse_line(line: &[u8]) -> Option<MountEntry> {
+    let text = |field: &[u8]| String::from_utf8_lossy(field).into_owned();
+    let mut fields = line.split(|byte| *byte == b' ');
+    let device = text(fields.nth(2)?);
+    let root = unescape(fields.next()?)?;
+    let point = unescape(fields.next()?)?;
+    // A hyphen ends the optional fields.
+    fields.find(|field| *field == b"-")?;
+    let file_system = text(fields.next()?);
+    let super_options = text(fields.nth(1).unwrap_or_default());
+    Some(MountEntry { device, root, point, file_system, super_options })
+}
+
+/// The kernel writes a space, tab, newline or backslash as a backslash and three octal digits.
+fn unescape(field: &[u8]) -> Option<PathBuf> {
+    let mut parts = field.split(|byte| *byte == b'\\');
+    let mut path = parts.next()?.to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(3)?;
+        path.push(u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok()?);
+        path.extend(rest);
+    }
+    Some(OsString::from_vec(path).into())
 }
 
 /// Returns the canonical paths of the mount points at or below a directory, which need not exist.
@@ -50,4 +78,18 @@ pub fn check_unmounted(directory: &Path) -> io::Result<()> {
 #[must_use]
 pub fn mount_point_error(point: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::ResourceBusy, format!("{} is a mount point: unmount it first", point.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_keep_their_bytes() {
+        let mounts = parse(b"1 0 0:1 / / rw - ext4 a rw\n2 1 0:2 /b /c\\040\\134040\xff rw shared:1 - tmpfs  ro,x\n");
+        let [last, _first] = &mounts[..] else { panic!("{mounts:?}") };
+        assert_eq!(last.point.as_os_str().as_encoded_bytes(), b"/c \\040\xff");
+        assert_eq!(last.root, Path::new("/b"));
+        assert_eq!([&last.device, &last.file_system, &last.super_options], ["0:2", "tmpfs", "ro,x"]);
+    }
 }

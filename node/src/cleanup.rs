@@ -154,7 +154,7 @@ mod tests {
         ];
         let mountinfo = points.map(|point| format!("1 1 0:1 / {point} rw - tmpfs none rw")).join("\n");
         assert_eq!(
-            own_mounts(mount_table::parse(&mountinfo), Path::new("/my data"), Path::new("/run")),
+            own_mounts(mount_table::parse(mountinfo), Path::new("/my data"), Path::new("/run")),
             ["/my data/volumes/share/_data", "/my data/container/1/root", "/run/payloads"].map(PathBuf::from)
         );
     }

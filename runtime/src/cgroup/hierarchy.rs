@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use shoal_fs::mount_table::{self, MountEntry};
 
 /// The host's hierarchies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,32 +37,28 @@ impl Hierarchy {
             let controllers = names.split_whitespace().map(str::to_owned).collect();
             return Ok(Self::V2 { mount: PathBuf::from("/sys/fs/cgroup"), controllers });
         }
-        // Mount points need not be UTF-8.
-        let mountinfo = fs::read("/proc/self/mountinfo")?;
         let controllers = |mount: &Path| fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default();
-        Self::detect(&String::from_utf8_lossy(&mountinfo), controllers).map_err(io::Error::other)
+        Self::detect(mount_table::read()?, controllers).map_err(io::Error::other)
     }
 
-    /// Detects the hierarchies from the content of `/proc/self/mountinfo`. `read_controllers` returns the content of a
-    /// v2 mount's `cgroup.controllers`.
-    pub(crate) fn detect(mountinfo: &str, read_controllers: impl Fn(&Path) -> String) -> Result<Self, NoHierarchy> {
+    /// Detects the hierarchies in the mount table. `read_controllers` returns a v2 mount's `cgroup.controllers`.
+    fn detect(mounts: Vec<MountEntry>, read_controllers: impl Fn(&Path) -> String) -> Result<Self, NoHierarchy> {
         let mut v1: Vec<Controllers> = Vec::new();
         let mut v2 = None;
-        for line in mountinfo.lines() {
-            let Some((left, right)) = line.split_once(" - ") else { continue };
-            let mut left = left.split(' ');
-            let (Some(root), Some(mount)) = (left.nth(3), left.next()) else { continue };
-            let mut right = right.split(' ');
-            let (kind, options) = (right.next(), right.nth(1).unwrap_or_default());
-            match kind {
-                Some("cgroup") if root == "/" => {
-                    let names: Vec<String> =
-                        options.split(',').filter(|option| is_controller(option)).map(str::to_owned).collect();
+        for mount in mounts.into_iter().rev() {
+            match mount.file_system.as_str() {
+                "cgroup" if mount.root == Path::new("/") => {
+                    let names: Vec<String> = mount
+                        .super_options
+                        .split(',')
+                        .filter(|option| is_controller(option))
+                        .map(str::to_owned)
+                        .collect();
                     if !names.is_empty() && !v1.iter().any(|known| known.names == names) {
-                        v1.push(Controllers { mount: PathBuf::from(mount), names });
+                        v1.push(Controllers { mount: mount.point, names });
                     }
                 }
-                Some("cgroup2") if v2.is_none() => v2 = Some(PathBuf::from(mount)),
+                "cgroup2" if v2.is_none() => v2 = Some(mount.point),
                 _ => {}
             }
         }
@@ -130,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_hybrid_host_is_v1() {
-        let found = Hierarchy::detect(HYBRID, |_| "hugetlb".to_owned()).unwrap();
+        let found = Hierarchy::detect(mount_table::parse(HYBRID), |_| "hugetlb".to_owned()).unwrap();
         let Hierarchy::V1(trees) = &found else { panic!("{found:?}") };
         let seen: Vec<_> = trees.iter().map(|tree| (tree.mount.to_str().unwrap(), tree.names.join(","))).collect();
         assert_eq!(
@@ -158,8 +155,8 @@ mod tests {
     #[test]
     fn unified_hierarchy_is_v2() {
         let text = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
-        let found = Hierarchy::detect(text, |_| "cpuset cpu io memory pids\n".to_owned()).unwrap();
+        let found = Hierarchy::detect(mount_table::parse(text), |_| "cpuset cpu io memory pids\n".to_owned()).unwrap();
         assert!(found.has("memory") && !found.has("devices"));
-        assert_eq!(Hierarchy::detect("", |_| String::new()), Err(NoHierarchy));
+        assert_eq!(Hierarchy::detect(Vec::new(), |_| String::new()), Err(NoHierarchy));
     }
 }

@@ -3,33 +3,30 @@
 //! The path comes from the plugin, and may be a directory of the administrator's. A forced unmount fails the requests of
 //! every mount of the file system, so it is used only on a FUSE file system that was first mounted at that very path.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use nix::mount::{MntFlags, umount2};
-
-use super::mounts::escape_mount_point;
+use shoal_fs::mount_table::{self, MountEntry};
 
 /// Aborts the mount's requests. That happens even if the unmount then fails because the mount is busy. May block.
 pub(super) fn force_unmount(mountpoint: &Path) -> io::Result<()> {
     // The mount point itself cannot be resolved, because it does not respond.
     let (parent, name) = mountpoint.parent().zip(mountpoint.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
     let point = parent.canonicalize()?.join(name);
-    if !is_original_fuse_mount(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?), &point) {
+    if !is_original_fuse_mount(&mount_table::read()?, &point) {
         return Err(io::Error::other(format!("{} is not a FUSE mount of the plugin's own", point.display())));
     }
     Ok(umount2(&point, MntFlags::MNT_FORCE | MntFlags::UMOUNT_NOFOLLOW)?)
 }
 
-fn is_original_fuse_mount(mountinfo: &str, point: &Path) -> bool {
-    fn field(line: &str, index: usize) -> Option<&str> {
-        line.split(' ').nth(index)
-    }
-    let point = escape_mount_point(point);
-    let Some(top) = mountinfo.lines().rfind(|line| field(line, 4) == Some(&point)) else { return false };
-    let file_system = top.split_once(" - ").and_then(|(_, rest)| rest.split([' ', '.']).next());
-    let first = mountinfo.lines().find(|line| field(line, 2) == field(top, 2));
-    matches!(file_system, Some("fuse" | "fuseblk")) && field(top, 3) == Some("/") && first == Some(top)
+/// `mounts` has the last mounted first.
+fn is_original_fuse_mount(mounts: &[MountEntry], point: &Path) -> bool {
+    let Some(index) = mounts.iter().position(|mount| mount.point == point) else { return false };
+    let top = &mounts[index];
+    let is_fuse = matches!(top.file_system.split('.').next(), Some("fuse" | "fuseblk"));
+    let is_first = mounts[index + 1..].iter().all(|earlier| earlier.device != top.device);
+    is_fuse && is_first && top.root == Path::new("/")
 }
 
 #[cfg(test)]
@@ -45,9 +42,10 @@ mod tests {
             4 0 0:2 / /plugin/whole rw - fuse.glusterfs server:/ rw\n\
             5 0 0:3 / /plugin/my\\040own rw shared:1 - fuse.rclone remote: rw\n\
             6 0 0:3 / /peer/my\\040own rw shared:1 - fuse.rclone remote: rw\n";
-        assert!(is_original_fuse_mount(mountinfo, Path::new("/plugin/my own")));
+        let mounts = mount_table::parse(mountinfo);
+        assert!(is_original_fuse_mount(&mounts, Path::new("/plugin/my own")));
         for other in ["/nfs", "/gluster/a", "/plugin/part", "/plugin/whole", "/plugin"] {
-            assert!(!is_original_fuse_mount(mountinfo, Path::new(other)), "{other}");
+            assert!(!is_original_fuse_mount(&mounts, Path::new(other)), "{other}");
         }
     }
 }

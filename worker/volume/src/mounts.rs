@@ -7,7 +7,6 @@
 //! containers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +15,7 @@ use std::time::Duration;
 
 use nix::mount::MsFlags;
 use shoal_fs::descriptor_path;
+use shoal_fs::mount_table::{self, MountEntry};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::timeout;
 
@@ -181,7 +181,7 @@ impl Volumes {
     /// Returns the volumes whose data directory is a mount point.
     fn mounted(&self) -> Result<BTreeSet<String>, VolumeError> {
         let root = self.root();
-        let read_mounts = || Ok(volumes_in(&fs::read_to_string("/proc/self/mountinfo")?, &root.canonicalize()?));
+        let read_mounts = || Ok(volumes_in(&mount_table::read()?, &root.canonicalize()?));
         read_mounts().map_err(|error| VolumeError::file("list mounts under", root, error))
     }
 
@@ -211,24 +211,18 @@ pub(super) fn populate_mounted(data: &Path, spec: &MountSpec, read_only: bool) -
     }
 }
 
-/// Escapes a path as the kernel does in mountinfo.
-pub(super) fn escape_mount_point(path: &Path) -> String {
-    let escapes = [("\\", "\\134"), (" ", "\\040"), ("\t", "\\011"), ("\n", "\\012")];
-    escapes.iter().fold(path.display().to_string(), |path, (from, to)| path.replace(from, to))
-}
-
-/// Returns the volumes that appear in mountinfo.
-fn volumes_in(mountinfo: &str, root: &Path) -> BTreeSet<String> {
-    let root = escape_mount_point(root);
-    let volume = |line: &str| {
-        let directory = line.split(' ').nth(4)?.strip_prefix(&root)?.strip_prefix('/')?;
-        directory.strip_suffix(DATA)?.strip_suffix('/').filter(|name| !name.contains('/')).map(str::to_owned)
+/// Returns the volumes under `root` that appear in the mount table.
+fn volumes_in(mounts: &[MountEntry], root: &Path) -> BTreeSet<String> {
+    let volume = |mount: &MountEntry| {
+        let (name, rest) = mount.point.strip_prefix(root).ok()?.to_str()?.split_once('/')?;
+        (rest == DATA).then(|| name.to_owned())
     };
-    mountinfo.lines().filter_map(volume).collect()
+    mounts.iter().filter_map(volume).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::fd::AsRawFd;
 
     use shoal_proto::model::Labels;
@@ -381,6 +375,6 @@ mod tests {
         let list = "36 35 98:0 / /a\\040b/volumes/db/_data rw,noatime shared:1 - ext3 /dev/root rw\n\
                     37 35 98:0 / /a\\040b/volumes/db/_data/deep/_data rw - ext3 /dev/root rw\n\
                     38 35 98:0 / /a\\040b/volumes rw - ext3 /dev/root rw\n";
-        assert_eq!(volumes_in(list, Path::new("/a b/volumes")), BTreeSet::from(["db".to_owned()]));
+        assert_eq!(volumes_in(&mount_table::parse(list), Path::new("/a b/volumes")), BTreeSet::from(["db".to_owned()]));
     }
 }

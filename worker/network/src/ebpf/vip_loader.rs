@@ -5,7 +5,7 @@
 //! and `pins` handles pinning.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::File;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -225,12 +225,7 @@ fn pin_link(link: impl TryInto<FdLink>, name: &str, directory: &Path) -> Result<
 
 /// Returns the mount point of the root of the cgroup2 hierarchy.
 fn cgroup_root() -> Result<PathBuf, EbpfError> {
-    let mounts = fs::read_to_string("/proc/self/mountinfo").map_err(file("list mounts"))?;
-    let of_line = |line: &str| {
-        let (left, right) = line.split_once(" - ")?;
-        let mut left = left.split(' ').skip(3);
-        let (root, mount) = (left.next()?, left.next()?);
-        (right.starts_with("cgroup2 ") && root == "/").then(|| PathBuf::from(mount))
-    };
-    mounts.lines().find_map(of_line).ok_or(EbpfError::Missing("no cgroup2 file system is mounted"))
+    let mounts = shoal_fs::mount_table::read().map_err(file("list mounts"))?;
+    let first = mounts.into_iter().rfind(|mount| mount.file_system == "cgroup2" && mount.root == Path::new("/"));
+    first.map(|mount| mount.point).ok_or(EbpfError::Missing("no cgroup2 file system is mounted"))
 }
