@@ -15,8 +15,6 @@ mod session;
 mod skew;
 mod status;
 
-pub(crate) use status::error_chain;
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -16,7 +16,6 @@ use shoal_proto::model::SensitiveBytes;
 use tokio::sync::mpsc;
 
 use crate::driver::{Mailbox, Message};
-use crate::grpc::error_chain;
 use crate::limits::{PLUGIN_CALLS, PLUGIN_RESPONSE_BYTES, PLUGIN_TIMEOUT};
 use protocol::{SecretRequest, SecretResponse};
 
@@ -80,7 +79,7 @@ impl PluginCalls {
 }
 
 async fn execute(registry: &Registry, request: DriverRequest) -> Input {
-    let answer = fetch_secret(registry, &request, PLUGIN_TIMEOUT).await.map_err(|error| error_chain(&error));
+    let answer = fetch_secret(registry, &request, PLUGIN_TIMEOUT).await.map_err(|error| shoal_fs::chain(&error));
     Input::DriverAnswered { id: request.id, answer }
 }
 

@@ -40,12 +40,6 @@ fn exit_code(outcome: Result<(), impl std::error::Error>) -> ExitCode {
 }
 
 fn report_error(error: &dyn std::error::Error) -> ExitCode {
-    eprint!("shoald: {error}");
-    let mut source = error.source();
-    while let Some(cause) = source {
-        eprint!(": {cause}");
-        source = cause.source();
-    }
-    eprintln!();
+    eprintln!("shoald: {}", shoal_fs::chain(error));
     ExitCode::FAILURE
 }

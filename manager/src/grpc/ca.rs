@@ -10,7 +10,7 @@ use shoal_proto::grpc::{IssueReply, IssueRequest, RootReply, RootRequest};
 use shoal_proto::model::{Availability, Cluster, Id, NodeId, Role};
 use tonic::{Request, Response, Status, async_trait};
 
-use super::status::{error_chain, parse_node, to_status};
+use super::status::{parse_node, to_status};
 use super::{Services, deadline, with_timeout};
 use crate::ca::{CaError, IssueParams, JoinToken, role_name};
 use crate::driver::{Message, PlaneRequest};
@@ -112,7 +112,7 @@ impl Services {
                 Status::invalid_argument(format!("{error}"))
             }
             SigningError::Ca(error) => Status::internal(format!("{error}")),
-            error => Status::unavailable(error_chain(&error)),
+            error => Status::unavailable(shoal_fs::chain(&error)),
         })?;
         let unlock_key = cluster.unlock_key.as_ref().filter(|_| role == Role::Manager);
         Ok(IssueReply {

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status, Streaming, async_trait};
 
-use super::status::{error_chain, parse_node, to_status};
+use super::status::{parse_node, to_status};
 use super::{Services, deadline, mark_removed, require_manager, with_timeout};
 use crate::driver::{Message, PlaneRequest};
 use crate::leader_client::FORWARDED;
@@ -163,7 +163,7 @@ impl Services {
         };
         let answered = timeout(DIAL_BACK_TIMEOUT, self.manager.connector().identify(address)).await;
         let identity = answered.map_err(|_| unreachable("timed out".to_owned()))?;
-        let identity = identity.map_err(|error| unreachable(error_chain(&error)))?;
+        let identity = identity.map_err(|error| unreachable(shoal_fs::chain(&error)))?;
         if identity.node != node || identity.role != Role::Manager || identity.cluster != self.manager.cluster() {
             return Err(unreachable(format!("that address belongs to node {}", identity.node)));
         }

@@ -3,17 +3,6 @@
 use shoal_proto::model::{ControlError, ControlErrorKind, NodeId};
 use tonic::Status;
 
-/// Formats an error with its sources, for a message that is sent to another node.
-pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        text = format!("{text}: {error}");
-        source = error.source();
-    }
-    text
-}
-
 pub(super) fn parse_node(text: &str) -> Result<NodeId, Status> {
     text.parse().map_err(|error| Status::invalid_argument(format!("node id: {error}")))
 }

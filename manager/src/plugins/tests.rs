@@ -112,7 +112,8 @@ async fn errors_name_the_fix_and_never_contain_the_secret() {
     ];
     for (name, implements, reply, expected) in plugins {
         let _received = serve(&root.path().join(format!("{name}.sock")), implements, reply);
-        let error = error_chain(&fetch_secret(&directories, &driver_request(name), PLUGIN_TIMEOUT).await.unwrap_err());
+        let error =
+            shoal_fs::chain(&fetch_secret(&directories, &driver_request(name), PLUGIN_TIMEOUT).await.unwrap_err());
         assert!(
             error.contains(expected) && !error.contains("hidden") && !error.contains("718281828"),
             "{name}: {error}"

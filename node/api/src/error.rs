@@ -105,14 +105,7 @@ impl ApiError {
     /// Creates a system error whose message includes the whole chain of causes.
     #[must_use]
     pub fn from_source(error: &(dyn std::error::Error + 'static)) -> Self {
-        let mut message = error.to_string();
-        let mut source = error.source();
-        while let Some(cause) = source {
-            message.push_str(": ");
-            message.push_str(&cause.to_string());
-            source = cause.source();
-        }
-        Self::system(message)
+        Self::system(shoal_fs::chain(error))
     }
 }
 

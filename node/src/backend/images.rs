@@ -12,6 +12,7 @@ use shoal_api::types::{
     ProgressMessage,
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
+use shoal_fs::chain;
 use shoal_image::{
     self as image, ImageError, ImageFilters, ImageId, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
 };
@@ -219,10 +220,6 @@ pub(super) fn image_error(error: &ImageError) -> ApiError {
         image::ErrorKind::Registry | image::ErrorKind::Storage | image::ErrorKind::Cancelled => ErrorKind::System,
     };
     ApiError::new(kind, chain(error))
-}
-
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    ApiError::from_source(error).message
 }
 
 pub(super) fn progress_message(progress: &image::Progress) -> ProgressMessage {

@@ -32,11 +32,7 @@ pub struct CleanupReport {
 impl CleanupReport {
     /// Records the error, if there is one, of an attempt to do `what`.
     fn check<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
-        let describe = |error: &dyn Error| {
-            let causes = std::iter::successors(Some(error), |error| (*error).source());
-            causes.fold(format!("failed to {what}"), |line, cause| format!("{line}: {cause}"))
-        };
-        result.map_err(|error| self.failed.push(describe(&error))).ok()
+        result.map_err(|error| self.failed.push(format!("failed to {what}: {}", shoal_fs::chain(&error)))).ok()
     }
 
     fn record(&mut self, object: String, result: Result<(), impl Error>) {

@@ -134,17 +134,12 @@ fn add(batch: &mut LogBatch, (task, outcome): Item) -> usize {
             bytes
         }
         Err(error) => {
-            let reason = with_causes(&error);
+            let reason = shoal_fs::chain(&error);
             let bytes = LINE_BYTES + reason.len();
             batch.gaps.push(LogGap { task_id, reason });
             bytes
         }
     }
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| cause.source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
 /// Per-line overhead in bytes: task ID, timestamp and protobuf tags.
