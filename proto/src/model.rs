@@ -17,7 +17,6 @@ mod endpoint_options;
 mod explanation;
 mod generic_resource;
 mod given_parts;
-mod hex;
 mod id;
 mod image_distribution;
 mod lease;

@@ -72,7 +72,7 @@ impl ConfigDir {
             #[serde(rename = "Endpoints")]
             endpoints: BTreeMap<String, Value>,
         }
-        let id: String = Sha256::digest(name).iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = shoal_syntax::hex::encode(Sha256::digest(name));
         let path = self.0.join("contexts/meta").join(&id).join("meta.json");
         let endpoint = read_json::<Metadata>(&path)?.and_then(|mut metadata| metadata.endpoints.remove("docker"));
         let Some(endpoint) = endpoint else { return Ok(None) };

@@ -142,7 +142,7 @@ impl Issuer {
 /// it.
 pub fn fingerprint(pem: &str) -> Result<String, CaError> {
     let digest = Sha256::digest(Issuer::from_pem(pem)?.public_key);
-    Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(shoal_syntax::hex::encode(digest))
 }
 
 /// Returns the fingerprint of the root CA that issued a node certificate: the second certificate in the chain if there

@@ -282,7 +282,7 @@ fn content_name() -> String {
 }
 
 fn random_hex(bytes: usize) -> String {
-    (0..bytes).map(|_| format!("{:02x}", rand::random::<u8>())).collect()
+    shoal_syntax::hex::encode(rand::random_iter().take(bytes).collect::<Vec<u8>>())
 }
 
 #[cfg(test)]

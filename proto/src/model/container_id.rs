@@ -11,7 +11,7 @@ pub const SHORT_ID: usize = 12;
 
 /// Returns the ID of the container with this `ContainerKey` or `TaskId`: 64 hexadecimal digits.
 pub fn container_id(key: impl Display) -> String {
-    Sha256::digest(format!("shoal container {key}")).iter().map(|byte| format!("{byte:02x}")).collect()
+    shoal_syntax::hex::encode(Sha256::digest(format!("shoal container {key}")))
 }
 
 /// Returns the short ID of a task's container, which is also one of its DNS names.

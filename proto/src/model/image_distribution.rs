@@ -8,8 +8,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use shoal_syntax::hex;
 
-use super::{NodeId, Platform, hex};
+use super::{NodeId, Platform};
 
 /// The most images that a node reports as held, and the most that it requests at once. It bounds the leader's memory to
 /// about 100 KB per node.
@@ -45,7 +46,7 @@ impl FromStr for ImageDigest {
 impl fmt::Display for ImageDigest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("sha256:")?;
-        hex::write(&self.0, out)
+        out.write_str(&hex::encode(self.0))
     }
 }
 

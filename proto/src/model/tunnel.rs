@@ -4,8 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-use super::hex;
+use shoal_syntax::hex;
 
 /// A node's Curve25519 public key, as used by WireGuard. Displayed as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,7 +20,7 @@ pub struct TunnelKeyError(
 
 impl fmt::Display for TunnelKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        hex::write(&self.0, out)
+        out.write_str(&hex::encode(self.0))
     }
 }
 

@@ -208,7 +208,7 @@ impl Function {
                 ('s' | 'v', _) | ('d', Value::Number(_) | Value::Text(_)) | ('t', Value::Bool(_)) => text.to_string(),
                 ('q', _) => format!("{text:?}"),
                 ('x', Value::Number(number)) => format!("{number:x}"),
-                ('x', Value::Text(text)) => text.bytes().fold(String::new(), |out, byte| out + &format!("{byte:02x}")),
+                ('x', Value::Text(text)) => shoal_syntax::hex::encode(text.as_bytes()),
                 _ => return Err(self.usage_error()),
             };
             let text = padded(text, &flags).ok_or_else(|| self.usage_error())?;

@@ -1,4 +1,4 @@
-//! Parsers for the small text formats that the CLI, the daemon and the cores all accept.
+//! The small text formats that the CLI, the daemon, the runtime and the cores share.
 //!
 //! This crate does no I/O and depends on no other Shoal crate. Callers apply their own range limits.
 
@@ -6,6 +6,7 @@
 
 pub mod dockerignore;
 pub mod duration;
+pub mod hex;
 pub mod host_access;
 pub mod json_keys;
 pub mod reference;

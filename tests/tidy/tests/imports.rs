@@ -13,7 +13,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("proto/syntax", &[]),
     ("proto", &["shoal-template", "shoal-syntax"]),
     ("manager/core", &["shoal-proto", "shoal-syntax"]),
-    ("manager", &["shoal-proto", "shoal-manager-core", "shoal-plugin"]),
+    ("manager", &["shoal-proto", "shoal-manager-core", "shoal-plugin", "shoal-syntax"]),
     ("worker/core", &["shoal-proto"]),
     ("worker/build", &["shoal-engine", "shoal-image", "shoal-network", "shoal-proto", "shoal-runtime", "shoal-syntax"]),
     (
@@ -33,7 +33,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("worker/peer", &["shoal-proto"]),
     ("worker/plugin", &[]),
     ("worker/transfer", &[]),
-    ("worker/volume", &["shoal-proto", "shoal-plugin"]),
+    ("worker/volume", &["shoal-proto", "shoal-plugin", "shoal-syntax"]),
     (
         "worker",
         &[

@@ -155,14 +155,7 @@ impl Hasher {
 }
 
 fn encode_digest(prefix: &str, bytes: &[u8]) -> Digest {
-    const HEX: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(prefix.len() + bytes.len() * 2);
-    text.push_str(prefix);
-    for byte in bytes {
-        text.push(char::from(HEX[usize::from(byte >> 4)]));
-        text.push(char::from(HEX[usize::from(byte & 15)]));
-    }
-    Digest(text.into())
+    Digest([prefix, &shoal_syntax::hex::encode(bytes)].concat().into())
 }
 
 pub(super) fn is_lower_hex(byte: u8) -> bool {

@@ -107,8 +107,7 @@ impl PluginRecords {
     }
 
     pub(super) fn directory(&self, name: &str) -> PathBuf {
-        let digits: Vec<String> = Sha256::digest(name).iter().map(|byte| format!("{byte:02x}")).collect();
-        self.root.join(digits.concat())
+        self.root.join(shoal_syntax::hex::encode(Sha256::digest(name)))
     }
 
     /// The directory of a volume's links.

@@ -226,7 +226,7 @@ fn archive(directory: &Path) -> Vec<u8> {
     add(&mut layer, "data/seed", b"seed", 0o644);
     add(&mut layer, "probe", &fs::read(program).unwrap(), 0o755);
     let layer = layer.into_inner().unwrap();
-    let digest = |bytes: &[u8]| Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let digest = |bytes: &[u8]| shoal_syntax::hex::encode(Sha256::digest(bytes));
     let config = serde_json::json!({
         "architecture": shoal_image::Platform::host().architecture, "os": "linux",
         "config": { "Entrypoint": ["/probe"], "Env": ["GREETING=image"] },
