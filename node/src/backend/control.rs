@@ -16,6 +16,16 @@ use shoal_proto::model::{
 
 use crate::convert::{RootCas, ValidationError};
 
+/// Evaluates to `Ok(value)` if the reply matches the pattern, and to an error that names the reply if not.
+macro_rules! unpack {
+    ($reply:expr, $pattern:pat => $value:expr) => {
+        match $reply {
+            $pattern => Ok($value),
+            other => Err(unexpected(&other)),
+        }
+    };
+}
+
 /// Sends requests to the leader, on whichever node it is, and unpacks the replies.
 #[derive(Debug, Clone)]
 pub(super) struct ControlClient {
@@ -34,10 +44,9 @@ impl ControlClient {
 
     async fn call(&self, request: ControlRequest) -> Result<ControlReply, ApiError> {
         if needs_version_check(&request) {
-            match self.send(ControlRequest::ListNodes).await? {
-                ControlReply::Nodes(nodes) => check_request_version(&nodes, &request).map_err(to_api_error)?,
-                other => return Err(unexpected(&other)),
-            }
+            let reply = self.send(ControlRequest::ListNodes).await?;
+            let nodes = unpack!(reply, ControlReply::Nodes(nodes) => nodes)?;
+            check_request_version(&nodes, &request).map_err(to_api_error)?;
         }
         self.send(request).await
     }
@@ -47,59 +56,43 @@ impl ControlClient {
     }
 
     pub(super) async fn execute(&self, request: ControlRequest) -> Result<(), ApiError> {
-        match self.call(request).await? {
-            ControlReply::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(request).await?;
+        unpack!(reply, ControlReply::Done => ())
     }
 
     pub(super) async fn cluster(&self) -> Result<Cluster, ApiError> {
-        match self.call(ControlRequest::GetCluster).await? {
-            ControlReply::Cluster(cluster) => Ok(*cluster),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::GetCluster).await?;
+        unpack!(reply, ControlReply::Cluster(cluster) => *cluster)
     }
 
     pub(super) async fn nodes(&self) -> Result<Vec<NodeView>, ApiError> {
-        match self.call(ControlRequest::ListNodes).await? {
-            ControlReply::Nodes(nodes) => Ok(nodes),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListNodes).await?;
+        unpack!(reply, ControlReply::Nodes(nodes) => nodes)
     }
 
     pub(super) async fn node(&self, reference: &str) -> Result<NodeView, ApiError> {
-        match self.call(ControlRequest::GetNode { reference: reference.to_owned() }).await? {
-            ControlReply::Node(node) => Ok(*node),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::GetNode { reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::Node(node) => *node)
     }
 
     pub(super) async fn services(&self) -> Result<Vec<ServiceView>, ApiError> {
-        match self.call(ControlRequest::ListServices).await? {
-            ControlReply::Services(services) => Ok(services),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListServices).await?;
+        unpack!(reply, ControlReply::Services(services) => services)
     }
 
     pub(super) async fn service(&self, reference: &str) -> Result<ServiceView, ApiError> {
-        match self.call(ControlRequest::GetService { reference: reference.to_owned() }).await? {
-            ControlReply::Service(service) => Ok(*service),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::GetService { reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::Service(service) => *service)
     }
 
     pub(super) async fn create_service(&self, request: ControlRequest) -> Result<(String, Vec<String>), ApiError> {
-        match self.call(request).await? {
-            ControlReply::ServiceCreated { service, warnings } => Ok((service.to_string(), warnings)),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(request).await?;
+        unpack!(reply, ControlReply::ServiceCreated { service, warnings } => (service.to_string(), warnings))
     }
 
     pub(super) async fn remove_service(&self, reference: &str) -> Result<Vec<String>, ApiError> {
-        match self.call(ControlRequest::RemoveService { reference: reference.to_owned() }).await? {
-            ControlReply::ServiceRemoved { warnings } => Ok(warnings),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::RemoveService { reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::ServiceRemoved { warnings } => warnings)
     }
 
     /// Updates a service and returns any warnings.
@@ -112,87 +105,63 @@ impl ControlClient {
     }
 
     pub(super) async fn tasks(&self, filter: TaskFilter) -> Result<Vec<Task>, ApiError> {
-        match self.call(ControlRequest::ListTasks { filter }).await? {
-            ControlReply::Tasks(tasks) => Ok(tasks.into_iter().map(Arc::unwrap_or_clone).collect()),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListTasks { filter }).await?;
+        unpack!(reply, ControlReply::Tasks(tasks) => tasks.into_iter().map(Arc::unwrap_or_clone).collect())
     }
 
     pub(super) async fn task(&self, reference: &str) -> Result<Task, ApiError> {
-        match self.call(ControlRequest::GetTask { reference: reference.to_owned() }).await? {
-            ControlReply::Task(task) => Ok(*task),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::GetTask { reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::Task(task) => *task)
     }
 
     pub(super) async fn explain_task(&self, reference: &str) -> Result<TaskExplanation, ApiError> {
-        match self.call(ControlRequest::ExplainTask { reference: reference.to_owned() }).await? {
-            ControlReply::TaskExplained(reply) => Ok(*reply),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ExplainTask { reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::TaskExplained(reply) => *reply)
     }
 
     pub(super) async fn explain_service(&self, reference: &str) -> Result<ServiceExplanation, ApiError> {
-        match self.call(ControlRequest::ExplainService { reference: reference.to_owned() }).await? {
-            ControlReply::ServiceExplained(reply) => Ok(*reply),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ExplainService { reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::ServiceExplained(reply) => *reply)
     }
 
     pub(super) async fn plan(&self, what_if: WhatIf) -> Result<Forecast, ApiError> {
-        match self.call(ControlRequest::Plan { what_if: Box::new(what_if) }).await? {
-            ControlReply::Planned(reply) => Ok(*reply),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::Plan { what_if: Box::new(what_if) }).await?;
+        unpack!(reply, ControlReply::Planned(reply) => *reply)
     }
 
     pub(super) async fn survive(&self, by: &str) -> Result<Survival, ApiError> {
-        match self.call(ControlRequest::Survive { by: by.to_owned() }).await? {
-            ControlReply::FailuresAnalyzed(reply) => Ok(*reply),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::Survive { by: by.to_owned() }).await?;
+        unpack!(reply, ControlReply::FailuresAnalyzed(reply) => *reply)
     }
 
     pub(super) async fn networks(&self) -> Result<BTreeMap<NetworkId, Network>, ApiError> {
-        match self.call(ControlRequest::ListNetworks).await? {
-            ControlReply::Networks(networks) => Ok(networks.into_iter().map(|network| (network.id, network)).collect()),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListNetworks).await?;
+        unpack!(reply, ControlReply::Networks(networks) => networks.into_iter().map(|network| (network.id, network)).collect())
     }
 
     pub(super) async fn network(&self, reference: &str) -> Result<Network, ApiError> {
-        match self.call(ControlRequest::GetNetwork { reference: reference.to_owned() }).await? {
-            ControlReply::Network(network) => Ok(*network),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::GetNetwork { reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::Network(network) => *network)
     }
 
     pub(super) async fn create_network(&self, request: ControlRequest) -> Result<NetworkId, ApiError> {
-        match self.call(request).await? {
-            ControlReply::NetworkCreated { network } => Ok(network),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(request).await?;
+        unpack!(reply, ControlReply::NetworkCreated { network } => network)
     }
 
     pub(super) async fn verify_networks(&self) -> Result<Vec<HostVerification>, ApiError> {
-        match self.call(ControlRequest::VerifyNetworks).await? {
-            ControlReply::NetworksVerified(hosts) => Ok(hosts),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::VerifyNetworks).await?;
+        unpack!(reply, ControlReply::NetworksVerified(hosts) => hosts)
     }
 
     pub(super) async fn endpoints(&self, reference: &str) -> Result<Vec<TaskEndpoint>, ApiError> {
-        match self.call(ControlRequest::ListEndpoints { reference: reference.to_owned() }).await? {
-            ControlReply::Endpoints(endpoints) => Ok(endpoints),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListEndpoints { reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::Endpoints(endpoints) => endpoints)
     }
 
     pub(super) async fn secrets_or_configs(&self, kind: SecretOrConfigKind) -> Result<Vec<SecretOrConfig>, ApiError> {
-        match self.call(ControlRequest::ListSecretsOrConfigs { kind }).await? {
-            ControlReply::SecretsOrConfigs(objects) => Ok(objects),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListSecretsOrConfigs { kind }).await?;
+        unpack!(reply, ControlReply::SecretsOrConfigs(objects) => objects)
     }
 
     pub(super) async fn secret_or_config(
@@ -200,67 +169,49 @@ impl ControlClient {
         kind: SecretOrConfigKind,
         reference: &str,
     ) -> Result<SecretOrConfig, ApiError> {
-        match self.call(ControlRequest::GetSecretOrConfig { kind, reference: reference.to_owned() }).await? {
-            ControlReply::SecretOrConfig(object) => Ok(*object),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::GetSecretOrConfig { kind, reference: reference.to_owned() }).await?;
+        unpack!(reply, ControlReply::SecretOrConfig(object) => *object)
     }
 
     pub(super) async fn create_secret_or_config(&self, request: ControlRequest) -> Result<SecretOrConfigId, ApiError> {
-        match self.call(request).await? {
-            ControlReply::SecretOrConfigCreated { id } => Ok(id),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(request).await?;
+        unpack!(reply, ControlReply::SecretOrConfigCreated { id } => id)
     }
 
     pub(super) async fn volumes(&self) -> Result<Vec<Volume>, ApiError> {
-        match self.call(ControlRequest::ListVolumes).await? {
-            ControlReply::Volumes(volumes) => Ok(volumes),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListVolumes).await?;
+        unpack!(reply, ControlReply::Volumes(volumes) => volumes)
     }
 
     pub(super) async fn create_volume(&self, spec: VolumeSpec) -> Result<Volume, ApiError> {
-        match self.call(ControlRequest::CreateVolume { spec: Box::new(spec) }).await? {
-            ControlReply::Volume(volume) => Ok(*volume),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::CreateVolume { spec: Box::new(spec) }).await?;
+        unpack!(reply, ControlReply::Volume(volume) => *volume)
     }
 
     pub(super) async fn volume_operations(&self) -> Result<Vec<(CsiVolume, VolumeOperation)>, ApiError> {
-        match self.call(ControlRequest::ListVolumeOperations).await? {
-            ControlReply::VolumeOperations(operations) => Ok(operations),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListVolumeOperations).await?;
+        unpack!(reply, ControlReply::VolumeOperations(operations) => operations)
     }
 
     pub(super) async fn volume_records(&self) -> Result<Vec<VolumeRecordView>, ApiError> {
-        match self.call(ControlRequest::ListVolumeRecords).await? {
-            ControlReply::VolumeRecords(views) => Ok(views),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ListVolumeRecords).await?;
+        unpack!(reply, ControlReply::VolumeRecords(views) => views)
     }
 
     /// Returns the notes for the user.
     pub(super) async fn forget_volume(&self, name: &str, node: &str) -> Result<Vec<String>, ApiError> {
-        match self.call(ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() }).await? {
-            ControlReply::VolumeForgotten { notes } => Ok(notes),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() }).await?;
+        unpack!(reply, ControlReply::VolumeForgotten { notes } => notes)
     }
 
     pub(super) async fn moves(&self, request: ControlRequest) -> Result<Vec<MoveView>, ApiError> {
-        match self.call(request).await? {
-            ControlReply::Moves(views) => Ok(views),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(request).await?;
+        unpack!(reply, ControlReply::Moves(views) => views)
     }
 
     pub(super) async fn one_move(&self, request: ControlRequest) -> Result<MoveView, ApiError> {
-        match self.call(request).await? {
-            ControlReply::Move(view) => Ok(*view),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.call(request).await?;
+        unpack!(reply, ControlReply::Move(view) => *view)
     }
 
     /// Reads the logs of a service or task from all nodes.
