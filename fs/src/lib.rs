@@ -1,9 +1,10 @@
-//! File system helpers shared by the crates that do I/O: atomic file replacement, removal of trees, disk usage, the
-//! mount table, detached overlay mounts and error formatting.
+//! File system helpers shared by the crates that do I/O: atomic file replacement, lookups that cannot leave a directory,
+//! removal of trees, disk usage, the mount table, detached overlay mounts and error formatting.
 //!
 //! This crate depends on no other Shoal crate. The cores and `shoal-proto` do no I/O and must not use it.
 
 mod atomic;
+mod confined;
 mod directory;
 pub mod disk;
 mod error;
@@ -14,6 +15,7 @@ mod remove;
 pub mod state_file;
 
 pub use atomic::{AtomicFile, Durability, write_atomic};
+pub use confined::Confinement;
 pub use directory::{descriptor_path, finish_removal, remove_directory, sync_directory, sync_parent};
 pub use error::chain;
 pub use remove::remove_tree;

@@ -1,5 +1,4 @@
-//! Resolves paths inside a container's root. The kernel (openat2) keeps every component beneath the root and follows no
-//! magic links. The result is a descriptor, so its target cannot be swapped afterwards.
+//! Opens and creates paths inside a container's root. [`Confinement`] keeps every lookup beneath it.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,8 +6,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat, openat, openat2, readlinkat};
+use rustix::fs::{Mode, OFlags, mkdirat, openat, readlinkat};
 use rustix::io::Errno;
+use shoal_fs::Confinement;
 
 use crate::limits::SYMLINKS_MAX;
 
@@ -38,24 +38,12 @@ impl Root {
 
     /// Opens a path, resolving symlinks inside the root.
     pub(super) fn open(&self, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
-        self.open_with(path, flags, ResolveFlags::empty())
+        Ok(Confinement::InRoot.open(self, path, flags)?)
     }
 
     /// Opens a path that must not contain symlinks.
     pub(super) fn open_no_symlinks(&self, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
-        self.open_with(path, flags, ResolveFlags::NO_SYMLINKS)
-    }
-
-    fn open_with(&self, path: &Path, flags: OFlags, more: ResolveFlags) -> io::Result<OwnedFd> {
-        let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS | more;
-        let mut attempts = 0;
-        loop {
-            match openat2(&self.directory, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
-                // A concurrent rename interfered with resolution, so retry a bounded number of times.
-                Err(Errno::AGAIN) if attempts < ATTEMPTS_MAX => attempts += 1,
-                outcome => return Ok(outcome?),
-            }
-        }
+        Ok(Confinement::InRootNoSymlinks.open(self, path, flags)?)
     }
 
     /// Opens a directory, creating any missing components.
@@ -114,9 +102,6 @@ impl Root {
         self.open(&path, flags)
     }
 }
-
-/// Maximum retries of a lookup that races with a rename.
-const ATTEMPTS_MAX: u32 = 128;
 
 /// Mode of implicitly created directories.
 const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);

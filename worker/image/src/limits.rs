@@ -39,8 +39,6 @@ pub(super) const TAR_EXTENSION_BYTES_MAX: u64 = 1 << 20;
 pub(super) const PATH_DEPTH_MAX: usize = 512;
 /// Maximum memory of an xz decoder, in KiB. `xz -9` needs 65 MiB, and zstd's limit is also 128 MiB.
 pub(super) const XZ_MEMORY_KIB_MAX: u32 = 128 << 10;
-/// Maximum attempts of a path lookup that the kernel abandons because a rename or mount raced with it.
-pub(super) const LOOKUP_ATTEMPTS_MAX: usize = 128;
 /// Maximum symbolic links in the path of a layer entry, as in Linux.
 pub(super) const SYMLINKS_MAX: usize = 40;
 /// Maximum entries in an archive passed to `load`.

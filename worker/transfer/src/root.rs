@@ -6,10 +6,10 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2};
+use rustix::fs::{FileType, Mode, OFlags, fstat};
 use rustix::io::Errno;
-use shoal_fs::descriptor_path;
 use shoal_fs::mount_table::mount_point_error;
+use shoal_fs::{Confinement, descriptor_path};
 
 /// The root directory of a tree. Paths are relative to it, and the empty path is the root itself.
 #[derive(Debug)]
@@ -22,8 +22,7 @@ impl Root {
 
     pub(crate) fn resolve(&self, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
-        match openat2(&self.0, path, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty(), resolve) {
+        match Confinement::BeneathNoSymlinksOrMounts.open_once(&self.0, path, flags | OFlags::NOFOLLOW) {
             Err(Errno::XDEV) => Err(mount_point_error(&descriptor_path(&self.0).read_link()?.join(path))),
             opened => Ok(opened?),
         }

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
@@ -13,15 +13,12 @@ use std::thread;
 
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{chroot, fchdir};
-use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, mknodat, openat2};
+use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::io::Errno;
-use shoal_fs::{descriptor_path, overlay};
+use shoal_fs::{Confinement, descriptor_path, overlay};
 
 use super::VolumeError;
 use crate::limits::COPY_DEPTH_MAX;
-
-/// Attempts to open the source directory while the kernel returns EAGAIN.
-const OPEN_ATTEMPTS: usize = 100;
 
 /// Copies the image's `target` directory into `data`. Does nothing if the image has no such directory.
 pub(super) fn populate(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
@@ -51,11 +48,7 @@ pub(super) fn populate_shared(data: &Path, layers: &[PathBuf], target: &str) -> 
 fn open_source(data: &Path, layers: &[PathBuf], target: &str) -> Result<Option<(OwnedFd, OwnedFd)>, VolumeError> {
     let root = overlay::mount(layers, None).map_err(|error| VolumeError::file("read the image for", data, error))?;
     let inside = Path::new(target).strip_prefix("/").unwrap_or(Path::new(target));
-    let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
-    // The kernel returns EAGAIN if a mount or rename anywhere on the host races with the lookup of a `..`.
-    let mut attempts = (0..OPEN_ATTEMPTS)
-        .map(|_| openat2(root.as_fd(), inside_or_root(inside), flags, Mode::empty(), ResolveFlags::IN_ROOT));
-    match attempts.find(|result| !matches!(result, Err(Errno::AGAIN))).unwrap_or(Err(Errno::AGAIN)) {
+    match Confinement::InRoot.open(&root, inside_or_root(inside), OFlags::DIRECTORY | OFlags::RDONLY) {
         Ok(directory) => Ok(Some((root, directory))),
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
         Err(error) => Err(VolumeError::file("read the image for", data, error.into())),

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::{fmt, io};
 
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use shoal_fs::disk::directory_size;
 use shoal_fs::state_file::{self, Durability};
@@ -389,7 +389,7 @@ fn populate_subpath(directory: &Path, subpath: &str, content: ImageContent<'_>) 
 pub(super) fn open_subdirectory(data: &Path, subpath: &str) -> Option<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let data = rustix::fs::open(data, flags, Mode::empty()).ok()?;
-    rustix::fs::openat2(data, subpath, flags, Mode::empty(), ResolveFlags::BENEATH).ok()
+    shoal_fs::Confinement::Beneath.open_once(data, subpath, flags).ok()
 }
 
 /// Copies the image content into a staging directory next to the data, which no container can see.

@@ -11,10 +11,10 @@ use std::{
 };
 
 use rustix::{
-    fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, Stat, Timestamps, XattrFlags},
+    fs::{AtFlags, CWD, FileType, Mode, OFlags, Stat, Timestamps, XattrFlags},
     io::Errno,
 };
-use shoal_fs::descriptor_path;
+use shoal_fs::{Confinement, descriptor_path};
 
 use crate::limits;
 
@@ -35,7 +35,7 @@ impl DirFd {
     pub(crate) fn open(&self, parts: &[Vec<u8>]) -> Result<Self, Errno> {
         let path = if parts.is_empty() { b".".to_vec() } else { parts.join(&b'/') };
         loop {
-            match rustix::fs::openat2(&self.0, path.as_slice(), DIRECTORY_FLAGS, Mode::empty(), RESOLVE) {
+            match Confinement::BeneathNoSymlinksOrMounts.open_once(self, path.as_slice(), DIRECTORY_FLAGS) {
                 // A concurrent rename interfered with resolution, and the kernel requests a retry.
                 Err(Errno::AGAIN) => {}
                 outcome => return outcome.map(Self),
@@ -186,7 +186,3 @@ pub(super) const OPAQUE: &[u8] = b"trusted.overlay.opaque";
 
 // Not O_PATH: attributes are set through the descriptor.
 const DIRECTORY_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
-const RESOLVE: ResolveFlags = ResolveFlags::BENEATH
-    .union(ResolveFlags::NO_SYMLINKS)
-    .union(ResolveFlags::NO_MAGICLINKS)
-    .union(ResolveFlags::NO_XDEV);

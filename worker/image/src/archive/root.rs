@@ -1,7 +1,6 @@
 //! A directory in which paths resolve as they would after chroot.
 //!
-//! The kernel resolves each path with openat2 and `RESOLVE_IN_ROOT`, so neither `..` nor a symlink leaves the directory,
-//! even if it changes during the lookup. Magic links are not followed, and /proc and /sys appear empty.
+//! Every lookup uses [`Confinement::InRoot`]. /proc and /sys appear empty.
 
 use std::{
     ffi::OsString,
@@ -15,9 +14,10 @@ use std::{
 };
 
 use rustix::{
-    fs::{Mode, OFlags, ResolveFlags, StatVfsMountFlags},
+    fs::{Mode, OFlags, StatVfsMountFlags},
     io::Errno,
 };
+use shoal_fs::Confinement;
 use shoal_fs::overlay::{self, Upper};
 
 use super::{
@@ -26,7 +26,7 @@ use super::{
     entry::{Entry, EntryKind, as_path},
     walk::{self, Walk},
 };
-use crate::limits::{LOOKUP_ATTEMPTS_MAX, SYMLINKS_MAX};
+use crate::limits::SYMLINKS_MAX;
 
 /// The root of a tree. Absolute and relative paths both start at it.
 #[derive(Debug)]
@@ -168,10 +168,7 @@ impl Root {
     /// `flags` must contain `O_PATH` or `O_DIRECTORY`, so that no device or FIFO is opened.
     fn lookup(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-        let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-        let open = |_| rustix::fs::openat2(&self.0, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve);
-        let mut attempts = (0..LOOKUP_ATTEMPTS_MAX).map(open);
-        let handle = attempts.find(|outcome| !matches!(outcome, Err(Errno::AGAIN))).unwrap_or(Err(Errno::AGAIN))?;
+        let handle = Confinement::InRoot.open(self, path, flags)?;
         if walk::is_kernel_file_system(&handle)? && !is_directory(&rustix::fs::fstat(&handle)?) {
             return Err(Errno::NOENT);
         }
