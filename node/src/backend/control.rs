@@ -16,10 +16,10 @@ use shoal_proto::model::{
 
 use crate::convert::{RootCas, ValidationError};
 
-/// Evaluates to `Ok(value)` if the reply matches the pattern, and to an error that names the reply if not.
-macro_rules! unpack {
-    ($reply:expr, $pattern:pat => $value:expr) => {
-        match $reply {
+/// Sends a request and awaits the reply. Evaluates to `Ok(value)` if it matches the pattern, and to an error if not.
+macro_rules! call {
+    ($client:expr, $request:expr, $pattern:pat => $value:expr) => {
+        match $client.call($request).await? {
             $pattern => Ok($value),
             other => Err(unexpected(&other)),
         }
@@ -44,9 +44,10 @@ impl ControlClient {
 
     async fn call(&self, request: ControlRequest) -> Result<ControlReply, ApiError> {
         if needs_version_check(&request) {
-            let reply = self.send(ControlRequest::ListNodes).await?;
-            let nodes = unpack!(reply, ControlReply::Nodes(nodes) => nodes)?;
-            check_request_version(&nodes, &request).map_err(to_api_error)?;
+            match self.send(ControlRequest::ListNodes).await? {
+                ControlReply::Nodes(nodes) => check_request_version(&nodes, &request).map_err(to_api_error)?,
+                other => return Err(unexpected(&other)),
+            }
         }
         self.send(request).await
     }
@@ -56,43 +57,37 @@ impl ControlClient {
     }
 
     pub(super) async fn execute(&self, request: ControlRequest) -> Result<(), ApiError> {
-        let reply = self.call(request).await?;
-        unpack!(reply, ControlReply::Done => ())
+        call!(self, request, ControlReply::Done => ())
     }
 
     pub(super) async fn cluster(&self) -> Result<Cluster, ApiError> {
-        let reply = self.call(ControlRequest::GetCluster).await?;
-        unpack!(reply, ControlReply::Cluster(cluster) => *cluster)
+        call!(self, ControlRequest::GetCluster, ControlReply::Cluster(cluster) => *cluster)
     }
 
     pub(super) async fn nodes(&self) -> Result<Vec<NodeView>, ApiError> {
-        let reply = self.call(ControlRequest::ListNodes).await?;
-        unpack!(reply, ControlReply::Nodes(nodes) => nodes)
+        call!(self, ControlRequest::ListNodes, ControlReply::Nodes(nodes) => nodes)
     }
 
     pub(super) async fn node(&self, reference: &str) -> Result<NodeView, ApiError> {
-        let reply = self.call(ControlRequest::GetNode { reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::Node(node) => *node)
+        call!(self, ControlRequest::GetNode { reference: reference.to_owned() }, ControlReply::Node(node) => *node)
     }
 
     pub(super) async fn services(&self) -> Result<Vec<ServiceView>, ApiError> {
-        let reply = self.call(ControlRequest::ListServices).await?;
-        unpack!(reply, ControlReply::Services(services) => services)
+        call!(self, ControlRequest::ListServices, ControlReply::Services(services) => services)
     }
 
     pub(super) async fn service(&self, reference: &str) -> Result<ServiceView, ApiError> {
-        let reply = self.call(ControlRequest::GetService { reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::Service(service) => *service)
+        let request = ControlRequest::GetService { reference: reference.to_owned() };
+        call!(self, request, ControlReply::Service(service) => *service)
     }
 
     pub(super) async fn create_service(&self, request: ControlRequest) -> Result<(String, Vec<String>), ApiError> {
-        let reply = self.call(request).await?;
-        unpack!(reply, ControlReply::ServiceCreated { service, warnings } => (service.to_string(), warnings))
+        call!(self, request, ControlReply::ServiceCreated { service, warnings } => (service.to_string(), warnings))
     }
 
     pub(super) async fn remove_service(&self, reference: &str) -> Result<Vec<String>, ApiError> {
-        let reply = self.call(ControlRequest::RemoveService { reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::ServiceRemoved { warnings } => warnings)
+        let request = ControlRequest::RemoveService { reference: reference.to_owned() };
+        call!(self, request, ControlReply::ServiceRemoved { warnings } => warnings)
     }
 
     /// Updates a service and returns any warnings.
@@ -105,63 +100,57 @@ impl ControlClient {
     }
 
     pub(super) async fn tasks(&self, filter: TaskFilter) -> Result<Vec<Task>, ApiError> {
-        let reply = self.call(ControlRequest::ListTasks { filter }).await?;
-        unpack!(reply, ControlReply::Tasks(tasks) => tasks.into_iter().map(Arc::unwrap_or_clone).collect())
+        let request = ControlRequest::ListTasks { filter };
+        call!(self, request, ControlReply::Tasks(tasks) => tasks.into_iter().map(Arc::unwrap_or_clone).collect())
     }
 
     pub(super) async fn task(&self, reference: &str) -> Result<Task, ApiError> {
-        let reply = self.call(ControlRequest::GetTask { reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::Task(task) => *task)
+        call!(self, ControlRequest::GetTask { reference: reference.to_owned() }, ControlReply::Task(task) => *task)
     }
 
     pub(super) async fn explain_task(&self, reference: &str) -> Result<TaskExplanation, ApiError> {
-        let reply = self.call(ControlRequest::ExplainTask { reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::TaskExplained(reply) => *reply)
+        let request = ControlRequest::ExplainTask { reference: reference.to_owned() };
+        call!(self, request, ControlReply::TaskExplained(reply) => *reply)
     }
 
     pub(super) async fn explain_service(&self, reference: &str) -> Result<ServiceExplanation, ApiError> {
-        let reply = self.call(ControlRequest::ExplainService { reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::ServiceExplained(reply) => *reply)
+        let request = ControlRequest::ExplainService { reference: reference.to_owned() };
+        call!(self, request, ControlReply::ServiceExplained(reply) => *reply)
     }
 
     pub(super) async fn plan(&self, what_if: WhatIf) -> Result<Forecast, ApiError> {
-        let reply = self.call(ControlRequest::Plan { what_if: Box::new(what_if) }).await?;
-        unpack!(reply, ControlReply::Planned(reply) => *reply)
+        call!(self, ControlRequest::Plan { what_if: Box::new(what_if) }, ControlReply::Planned(reply) => *reply)
     }
 
     pub(super) async fn survive(&self, by: &str) -> Result<Survival, ApiError> {
-        let reply = self.call(ControlRequest::Survive { by: by.to_owned() }).await?;
-        unpack!(reply, ControlReply::FailuresAnalyzed(reply) => *reply)
+        call!(self, ControlRequest::Survive { by: by.to_owned() }, ControlReply::FailuresAnalyzed(reply) => *reply)
     }
 
     pub(super) async fn networks(&self) -> Result<BTreeMap<NetworkId, Network>, ApiError> {
-        let reply = self.call(ControlRequest::ListNetworks).await?;
-        unpack!(reply, ControlReply::Networks(networks) => networks.into_iter().map(|network| (network.id, network)).collect())
+        let request = ControlRequest::ListNetworks;
+        call!(self, request, ControlReply::Networks(networks) => networks.into_iter().map(|network| (network.id, network)).collect())
     }
 
     pub(super) async fn network(&self, reference: &str) -> Result<Network, ApiError> {
-        let reply = self.call(ControlRequest::GetNetwork { reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::Network(network) => *network)
+        let request = ControlRequest::GetNetwork { reference: reference.to_owned() };
+        call!(self, request, ControlReply::Network(network) => *network)
     }
 
     pub(super) async fn create_network(&self, request: ControlRequest) -> Result<NetworkId, ApiError> {
-        let reply = self.call(request).await?;
-        unpack!(reply, ControlReply::NetworkCreated { network } => network)
+        call!(self, request, ControlReply::NetworkCreated { network } => network)
     }
 
     pub(super) async fn verify_networks(&self) -> Result<Vec<HostVerification>, ApiError> {
-        let reply = self.call(ControlRequest::VerifyNetworks).await?;
-        unpack!(reply, ControlReply::NetworksVerified(hosts) => hosts)
+        call!(self, ControlRequest::VerifyNetworks, ControlReply::NetworksVerified(hosts) => hosts)
     }
 
     pub(super) async fn endpoints(&self, reference: &str) -> Result<Vec<TaskEndpoint>, ApiError> {
-        let reply = self.call(ControlRequest::ListEndpoints { reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::Endpoints(endpoints) => endpoints)
+        let request = ControlRequest::ListEndpoints { reference: reference.to_owned() };
+        call!(self, request, ControlReply::Endpoints(endpoints) => endpoints)
     }
 
     pub(super) async fn secrets_or_configs(&self, kind: SecretOrConfigKind) -> Result<Vec<SecretOrConfig>, ApiError> {
-        let reply = self.call(ControlRequest::ListSecretsOrConfigs { kind }).await?;
-        unpack!(reply, ControlReply::SecretsOrConfigs(objects) => objects)
+        call!(self, ControlRequest::ListSecretsOrConfigs { kind }, ControlReply::SecretsOrConfigs(objects) => objects)
     }
 
     pub(super) async fn secret_or_config(
@@ -169,49 +158,42 @@ impl ControlClient {
         kind: SecretOrConfigKind,
         reference: &str,
     ) -> Result<SecretOrConfig, ApiError> {
-        let reply = self.call(ControlRequest::GetSecretOrConfig { kind, reference: reference.to_owned() }).await?;
-        unpack!(reply, ControlReply::SecretOrConfig(object) => *object)
+        let request = ControlRequest::GetSecretOrConfig { kind, reference: reference.to_owned() };
+        call!(self, request, ControlReply::SecretOrConfig(object) => *object)
     }
 
     pub(super) async fn create_secret_or_config(&self, request: ControlRequest) -> Result<SecretOrConfigId, ApiError> {
-        let reply = self.call(request).await?;
-        unpack!(reply, ControlReply::SecretOrConfigCreated { id } => id)
+        call!(self, request, ControlReply::SecretOrConfigCreated { id } => id)
     }
 
     pub(super) async fn volumes(&self) -> Result<Vec<Volume>, ApiError> {
-        let reply = self.call(ControlRequest::ListVolumes).await?;
-        unpack!(reply, ControlReply::Volumes(volumes) => volumes)
+        call!(self, ControlRequest::ListVolumes, ControlReply::Volumes(volumes) => volumes)
     }
 
     pub(super) async fn create_volume(&self, spec: VolumeSpec) -> Result<Volume, ApiError> {
-        let reply = self.call(ControlRequest::CreateVolume { spec: Box::new(spec) }).await?;
-        unpack!(reply, ControlReply::Volume(volume) => *volume)
+        call!(self, ControlRequest::CreateVolume { spec: Box::new(spec) }, ControlReply::Volume(volume) => *volume)
     }
 
     pub(super) async fn volume_operations(&self) -> Result<Vec<(CsiVolume, VolumeOperation)>, ApiError> {
-        let reply = self.call(ControlRequest::ListVolumeOperations).await?;
-        unpack!(reply, ControlReply::VolumeOperations(operations) => operations)
+        call!(self, ControlRequest::ListVolumeOperations, ControlReply::VolumeOperations(operations) => operations)
     }
 
     pub(super) async fn volume_records(&self) -> Result<Vec<VolumeRecordView>, ApiError> {
-        let reply = self.call(ControlRequest::ListVolumeRecords).await?;
-        unpack!(reply, ControlReply::VolumeRecords(views) => views)
+        call!(self, ControlRequest::ListVolumeRecords, ControlReply::VolumeRecords(views) => views)
     }
 
     /// Returns the notes for the user.
     pub(super) async fn forget_volume(&self, name: &str, node: &str) -> Result<Vec<String>, ApiError> {
-        let reply = self.call(ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() }).await?;
-        unpack!(reply, ControlReply::VolumeForgotten { notes } => notes)
+        let request = ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() };
+        call!(self, request, ControlReply::VolumeForgotten { notes } => notes)
     }
 
     pub(super) async fn moves(&self, request: ControlRequest) -> Result<Vec<MoveView>, ApiError> {
-        let reply = self.call(request).await?;
-        unpack!(reply, ControlReply::Moves(views) => views)
+        call!(self, request, ControlReply::Moves(views) => views)
     }
 
     pub(super) async fn one_move(&self, request: ControlRequest) -> Result<MoveView, ApiError> {
-        let reply = self.call(request).await?;
-        unpack!(reply, ControlReply::Move(view) => *view)
+        call!(self, request, ControlReply::Move(view) => *view)
     }
 
     /// Reads the logs of a service or task from all nodes.
