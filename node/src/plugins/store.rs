@@ -24,6 +24,7 @@ use shoal_fs::{Durability, remove_tree, state_file, sync_directory};
 use shoal_image::{PLUGIN_CONFIG, PLUGIN_ROOTFS, StagedPlugin};
 use shoal_plugin::{Capability, Registration};
 use shoal_runtime::spec::ContainerId;
+use shoal_syntax::hex;
 
 use super::error::ManagedPluginError as Error;
 use super::settings::{self, Overrides};
@@ -68,7 +69,8 @@ pub(super) struct Store {
 
 impl Record {
     pub(super) fn new(name: &str, reference: &str) -> Self {
-        let (id, name, reference) = (random_hex(32), name.to_owned(), reference.to_owned());
+        let id = hex::encode(rand::random::<[u8; 32]>());
+        let (name, reference) = (name.to_owned(), reference.to_owned());
         Self { id, name, reference, enabled: false, content: content_name(), settings: Overrides::new() }
     }
 }
@@ -225,7 +227,7 @@ impl Store {
 
     /// Returns an unused path on the store's file system.
     pub(super) fn staging_path(&self) -> PathBuf {
-        self.temporary().join(random_hex(8))
+        self.temporary().join(hex::encode(rand::random::<[u8; 8]>()))
     }
 
     pub(super) fn add(&self, plugin: &Installed, content: StagedPlugin) -> Result<(), Error> {
@@ -278,11 +280,7 @@ fn write_record(directory: &Path, record: &Record) -> Result<(), Error> {
 }
 
 fn content_name() -> String {
-    format!("{CONTENT_PREFIX}{}", random_hex(8))
-}
-
-fn random_hex(bytes: usize) -> String {
-    shoal_syntax::hex::encode(rand::random_iter().take(bytes).collect::<Vec<u8>>())
+    format!("{CONTENT_PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()))
 }
 
 #[cfg(test)]

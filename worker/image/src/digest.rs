@@ -148,14 +148,10 @@ impl Hasher {
 
     pub(super) fn finish(self) -> Digest {
         match self {
-            Self::Sha256(hasher) => encode_digest("sha256:", &hasher.finalize()),
-            Self::Sha512(hasher) => encode_digest("sha512:", &hasher.finalize()),
+            Self::Sha256(hasher) => Digest(format!("sha256:{}", shoal_syntax::hex::encode(hasher.finalize())).into()),
+            Self::Sha512(hasher) => Digest(format!("sha512:{}", shoal_syntax::hex::encode(hasher.finalize())).into()),
         }
     }
-}
-
-fn encode_digest(prefix: &str, bytes: &[u8]) -> Digest {
-    Digest([prefix, &shoal_syntax::hex::encode(bytes)].concat().into())
 }
 
 pub(super) fn is_lower_hex(byte: u8) -> bool {
