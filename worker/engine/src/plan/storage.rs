@@ -46,6 +46,7 @@ mod tests {
         for (text, bytes) in [("120G", Some(120 << 30)), ("1.5 MiB", Some(3 << 19)), ("7b", Some(7)), ("0", None)] {
             assert_eq!(limit("Size", text).unwrap(), bytes, "{text}");
         }
+        assert_eq!(limit("size", "1e3").unwrap(), Some(1000));
         for text in ["", "G", "-1", "1x", "1e"] {
             assert!(limit("size", text).unwrap_err().to_string().starts_with("invalid size"), "{text}");
         }
