@@ -1,5 +1,5 @@
-//! File system helpers shared by the crates that do I/O: atomic file replacement, lookups that cannot leave a directory,
-//! removal of trees, disk usage, the mount table, detached overlay mounts and error formatting.
+//! File system helpers shared by the crates that do I/O: atomic file replacement, lookups that cannot leave a
+//! directory, removal of trees, disk usage, the mount table, detached overlay mounts and error formatting.
 //!
 //! This crate depends on no other Shoal crate. The cores and `shoal-proto` do no I/O and must not use it.
 

@@ -1,5 +1,5 @@
-//! Sizes in bytes, such as `512`, `64m` and `1.5 GiB`. Every unit is a power of 1024, in either case, and any `i` or `b`
-//! after its first letter is ignored.
+//! Sizes in bytes, such as `512`, `64m` and `1.5 GiB`. Every unit is a power of 1024, in either case, and any trailing
+//! `i` or `b` is ignored.
 
 use std::str::FromStr;
 
