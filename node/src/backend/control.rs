@@ -127,8 +127,8 @@ impl ControlClient {
     }
 
     pub(super) async fn networks(&self) -> Result<BTreeMap<NetworkId, Network>, ApiError> {
-        let request = ControlRequest::ListNetworks;
-        call!(self, request, ControlReply::Networks(networks) => networks.into_iter().map(|network| (network.id, network)).collect())
+        let networks = call!(self, ControlRequest::ListNetworks, ControlReply::Networks(networks) => networks)?;
+        Ok(networks.into_iter().map(|network| (network.id, network)).collect())
     }
 
     pub(super) async fn network(&self, reference: &str) -> Result<Network, ApiError> {
