@@ -113,13 +113,13 @@ impl Mover {
             MoveStep::Offer(assignment) => self.offer(assignment, transfer).await,
             MoveStep::Fence => self.fence(transfer).await,
             MoveStep::SendFinal => transfer.send_final().await,
-            MoveStep::Release { restart } => Ok(engine.release_move(id, restart).await?),
-            MoveStep::DropOld => Ok(engine.drop_move(id).await?),
+            MoveStep::Release { restart } => Ok(engine.moves().release_move(id, restart).await?),
+            MoveStep::DropOld => Ok(engine.moves().drop_move(id).await?),
             MoveStep::Receive(assignment) => self.receive(assignment, transfer, inputs).await,
             MoveStep::ReceiveFinal => self.receive_final(transfer).await,
-            MoveStep::Publish => Ok(engine.publish_move(id).await?),
-            MoveStep::Start => Ok(engine.start_moved(id).await?),
-            MoveStep::Discard => Ok(engine.discard_move(id).await?),
+            MoveStep::Publish => Ok(engine.moves().publish_move(id).await?),
+            MoveStep::Start => Ok(engine.moves().start_moved(id).await?),
+            MoveStep::Discard => Ok(engine.moves().discard_move(id).await?),
             MoveStep::Cancel => Ok(()),
         }
     }
@@ -145,7 +145,7 @@ impl Mover {
 impl Moves for Mover {
     fn records(&self) -> Vec<MoveRecord> {
         let record = |(id, subject, stage)| MoveRecord { id, subject, stage: stage_of(&stage) };
-        self.parts.engine.moves().into_iter().map(record).collect()
+        self.parts.engine.moves().list().into_iter().map(record).collect()
     }
 
     fn begin(&self, id: MoveId, step: MoveStep, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>> {
@@ -177,14 +177,14 @@ impl Transfer {
 
 /// Ends the moves of a node that has left its swarm. It keeps every complete copy, and starts none.
 pub(crate) async fn abandon_moves(engine: &Engine) -> Result<(), ContainerError> {
-    for (id, _, stage) in engine.moves() {
+    for (id, _, stage) in engine.moves().list() {
         match stage_of(&stage) {
-            MoveStage::Fenced => engine.release_move(id, false).await?,
+            MoveStage::Fenced => engine.moves().release_move(id, false).await?,
             MoveStage::Verified => {
-                engine.publish_move(id).await?;
-                engine.discard_move(id).await?;
+                engine.moves().publish_move(id).await?;
+                engine.moves().discard_move(id).await?;
             }
-            MoveStage::Staging | MoveStage::Published => engine.discard_move(id).await?,
+            MoveStage::Staging | MoveStage::Published => engine.moves().discard_move(id).await?,
         }
     }
     Ok(())

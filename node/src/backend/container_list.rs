@@ -31,7 +31,7 @@ impl Daemon {
         let view = engine.inspect(id).map_err(container_error)?;
         let spec = engine.spec(&view.record.id);
         let mut inspect = self.with_facts(&view, spec.as_ref(), convert::container_inspect);
-        inspect.exec_ids = Some(engine.execs_of(&inspect.id)).filter(|execs| !execs.is_empty());
+        inspect.exec_ids = Some(engine.execs().running_in(&inspect.id)).filter(|execs| !execs.is_empty());
         let link = |(id, name)| Some(format!("/{}:{name}", engine.inspect(id).ok()?.record.name));
         let links: Vec<_> = spec.iter().flat_map(bridge_links).filter_map(link).collect();
         inspect.host_config.links = (!links.is_empty()).then_some(links);

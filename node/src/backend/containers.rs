@@ -59,15 +59,15 @@ impl ContainerBackend for Daemon {
             stdout: request.attach_stdout,
             stderr: request.attach_stderr,
         };
-        self.worker.containers().create_exec(container, request).map_err(container_error)
+        self.worker.containers().execs().create(container, request).map_err(container_error)
     }
 
     async fn start_exec(&self, id: &str, request: ExecStartRequest) -> Result<ExecStarted, ApiError> {
         let containers = self.worker.containers();
         if let Some((rows, columns)) = request.console_size.and_then(size) {
-            containers.resize_exec(id, rows, columns).await.map_err(container_error)?;
+            containers.execs().resize(id, rows, columns).await.map_err(container_error)?;
         }
-        match containers.start_exec(id, request.detach).await {
+        match containers.execs().start(id, request.detach).await {
             Ok(None) => Ok(ExecStarted::Detached),
             Ok(Some(streams)) => Ok(ExecStarted::Attached(exec_streams(streams))),
             Err(error @ ContainerError::Keeper(_)) => Ok(ExecStarted::Failed(container_error(error).message)),
@@ -76,11 +76,11 @@ impl ContainerBackend for Daemon {
     }
 
     async fn resize_exec(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
-        self.worker.containers().resize_exec(id, size.rows, size.columns).await.map_err(container_error)
+        self.worker.containers().execs().resize(id, size.rows, size.columns).await.map_err(container_error)
     }
 
     async fn inspect_exec(&self, id: &str) -> Result<ExecInspect, ApiError> {
-        let view = self.worker.containers().inspect_exec(id).map_err(container_error)?;
+        let view = self.worker.containers().execs().inspect(id).map_err(container_error)?;
         let mut args = view.request.args.into_iter();
         Ok(ExecInspect {
             id: view.id,

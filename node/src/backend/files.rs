@@ -19,7 +19,7 @@ use crate::convert;
 #[async_trait]
 impl FilesBackend for Daemon {
     async fn stat_path(&self, id: &str, path: &str) -> Result<PathStat, ApiError> {
-        self.worker.containers().stat_path(id, path).await.map(path_stat).map_err(container_error)
+        self.worker.containers().files().stat_path(id, path).await.map(path_stat).map_err(container_error)
     }
 
     async fn read_archive(
@@ -27,7 +27,7 @@ impl FilesBackend for Daemon {
         id: &str,
         path: &str,
     ) -> Result<(PathStat, BoxStream<'static, Result<Bytes, ApiError>>), ApiError> {
-        let (stat, archive) = self.worker.containers().read_archive(id, path).await.map_err(container_error)?;
+        let (stat, archive) = self.worker.containers().files().read_archive(id, path).await.map_err(container_error)?;
         Ok((path_stat(stat), archive.map_err(container_error).boxed()))
     }
 
@@ -39,11 +39,11 @@ impl FilesBackend for Daemon {
     ) -> Result<(), ApiError> {
         let ExtractQuery { path, no_overwrite_dir_non_dir, copy_uid_gid } = query;
         let options = CopyOptions { chown_to_user: copy_uid_gid, no_overwrite_dir_non_dir };
-        self.worker.containers().extract_archive(id, &path, options, archive).await.map_err(container_error)
+        self.worker.containers().files().extract_archive(id, &path, options, archive).await.map_err(container_error)
     }
 
     async fn container_changes(&self, id: &str) -> Result<Vec<FilesystemChange>, ApiError> {
-        let changes = self.worker.containers().changes(id).await.map_err(container_error)?.into_iter();
+        let changes = self.worker.containers().files().changes(id).await.map_err(container_error)?.into_iter();
         let kind = |change| match change {
             Change::Modified => 0,
             Change::Added => 1,
@@ -55,7 +55,7 @@ impl FilesBackend for Daemon {
     }
 
     async fn export_container(&self, id: &str) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
-        Ok(self.worker.containers().export(id).await.map_err(container_error)?.map_err(container_error).boxed())
+        Ok(self.worker.containers().files().export(id).await.map_err(container_error)?.map_err(container_error).boxed())
     }
 
     async fn commit_container(&self, request: CommitRequest) -> Result<String, ApiError> {
@@ -71,7 +71,7 @@ impl FilesBackend for Daemon {
         shoal_build::apply_changes(&mut config, &request.changes).map_err(invalid)?;
         (config.author, config.comment) = (request.author, request.comment);
         let options = CommitOptions { base, config, name, pause: request.pause };
-        Ok(engine.commit(&record.id, options).await.map_err(container_error)?.to_string())
+        Ok(engine.files().commit(&record.id, options).await.map_err(container_error)?.to_string())
     }
 }
 

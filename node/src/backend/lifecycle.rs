@@ -130,7 +130,7 @@ impl LifecycleBackend for Daemon {
     fn report_detach(&self, target: &AttachTarget) {
         match target {
             AttachTarget::Container(id) => self.worker.containers().report_detach(id),
-            AttachTarget::Exec(id) => self.worker.containers().report_exec_detach(id),
+            AttachTarget::Exec(id) => self.worker.containers().execs().report_detach(id),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Runs the `RUN` steps of image builds as short-lived containers.
+//! Runs the `RUN` steps of image builds as short-lived containers. It owns their processes, directories and network
+//! namespaces.
 //!
 //! A step goes straight to the keeper. It has no record and no log, is not listed and causes no container events, so
 //! nothing is synced for it. Its network namespace is created separately, to be reused by later steps.
@@ -9,12 +10,13 @@ use std::collections::HashMap;
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use shoal_image::{ContainerConfig, Digest, ImageId, ImageRecord, Platform, Rootfs};
-use shoal_network::ContainerRef;
+use shoal_network::{ContainerRef, HostNetworks};
 use shoal_proto::model::{ContainerKey, Id, LogDriver, container_id};
-use shoal_runtime::client::{Attachment, KeeperError};
+use shoal_runtime::client::{Attachment, Keeper, KeeperError};
 use shoal_runtime::failure::Failure;
 use shoal_runtime::spec as runtime;
 use shoal_runtime::state::{ContainerState, ContainerStatus, ExitStatus};
@@ -22,14 +24,18 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 
-use crate::create::write_etc_files;
-use crate::engine::{Inner, host_name, runtime_id};
+use crate::base::Base;
+use crate::containers::Containers;
 use crate::events::now;
+use crate::gate::StartGate;
+use crate::keeper::{delete_process, runtime_id};
 use crate::memory_files::{mount_files, unmount_files};
-use crate::plan::{HostResources, PlanInput, plan};
-use crate::record::ContainerDir;
+use crate::networking::{Networking, write_etc_files};
+use crate::plan::{HostResources, PlanInput, host_name, plan};
+use crate::record::{ContainerDir, Roots};
 use crate::stored::StoredSpec;
-use crate::{ContainerError, ContainerSpec, Engine, OutputStream, Sandbox};
+use crate::threads::Threads;
+use crate::{ContainerDefaults, ContainerError, ContainerSpec, OutputStream, Sandbox};
 
 #[derive(Debug)]
 pub struct BuildStep {
@@ -40,7 +46,7 @@ pub struct BuildStep {
     pub mounts: Vec<runtime::Mount>,
 }
 
-/// A network namespace for one step at a time. It must be passed to [`Engine::close_step_network`].
+/// A network namespace for one step at a time. It must be passed to [`BuildSteps::close_step_network`].
 #[derive(Debug)]
 pub struct StepNetwork {
     id: String,
@@ -48,24 +54,50 @@ pub struct StepNetwork {
     sandbox: Option<Sandbox>,
 }
 
-impl Engine {
+/// Runs the steps of all builds.
+#[derive(Debug)]
+pub struct BuildSteps {
+    containers: Arc<Containers>,
+    roots: Roots,
+    keeper: Keeper,
+    networks: HostNetworks,
+    defaults: Arc<ContainerDefaults>,
+    gate: Arc<StartGate>,
+    threads: Threads,
+    networking: Arc<Networking>,
+}
+
+impl BuildSteps {
+    pub(crate) fn new(base: &Base, networking: Arc<Networking>) -> Self {
+        Self {
+            containers: base.containers.clone(),
+            roots: base.roots.clone(),
+            keeper: base.keeper.clone(),
+            networks: base.networks.clone(),
+            defaults: base.defaults.clone(),
+            gate: base.gate.clone(),
+            threads: base.threads.clone(),
+            networking,
+        }
+    }
+
     /// Creates a namespace for the spec's network mode and networks.
     pub async fn open_step_network(&self, spec: &ContainerSpec) -> Result<StepNetwork, ContainerError> {
         // Restoring removes all unknown endpoints.
-        drop(self.inner.restored.subscribe().wait_for(|restored| *restored).await);
+        self.containers.await_restored().await;
         let id = container_id(ContainerKey::from_random(rand::random()));
         let spec = ContainerSpec { name: format!("{PREFIX}{}", &id[..12]), ..spec.clone() };
         let opened = async {
-            self.inner.networks.allocate_addresses(ContainerRef { id: &id, name: &spec.name }, &spec.networks).await?;
-            self.open_sandbox(&id, &spec).await
+            self.networks.allocate_addresses(ContainerRef { id: &id, name: &spec.name }, &spec.networks).await?;
+            self.networking.open_sandbox(&id, &spec).await
         };
-        let sandbox = opened.await.inspect_err(|_| self.inner.networks.release_addresses(&id, None))?;
+        let sandbox = opened.await.inspect_err(|_| self.networks.release_addresses(&id, None))?;
         Ok(StepNetwork { id, sandbox })
     }
 
     pub async fn close_step_network(&self, network: StepNetwork) -> Result<(), ContainerError> {
-        let closed = self.leave_networks(&network.id).await;
-        self.inner.networks.dns_sockets().remove(&network.id);
+        let closed = self.networking.leave_networks(&network.id).await;
+        self.networks.dns_sockets().remove(&network.id);
         closed
     }
 
@@ -73,20 +105,22 @@ impl Engine {
     ///
     /// The future must not be dropped. When it completes, the processes are gone and the root file system is unmounted.
     pub async fn run_build_step(
-        &self,
+        self: &Arc<Self>,
         step: BuildStep,
         network: &StepNetwork,
         output: mpsc::Sender<(OutputStream, Bytes)>,
         cancelled: impl Future<Output = ()>,
     ) -> Result<Option<ExitStatus>, ContainerError> {
-        self.check_not_shutting_down()?;
+        self.gate.check_not_shutting_down()?;
         let key = ContainerKey::from_random(rand::random());
-        let (id, sandbox) = (format!("{PREFIX}{}", container_id(key)), network.sandbox.clone());
+        let id = format!("{PREFIX}{}", container_id(key));
+        let sandbox = network.sandbox.clone();
         let run = async {
-            let (step_id, stored) = (id.clone(), StoredSpec::new(key, String::new(), step.spec));
+            let step_id = id.clone();
+            let stored = StoredSpec::new(key, String::new(), step.spec);
             let start =
-                move |inner: &Inner| inner.start_step(&step_id, stored, (step.rootfs, step.mounts), sandbox.as_ref());
-            let Attachment { stdout, stderr, .. } = self.blocking(start).await?;
+                move |this: &Arc<Self>| this.start_step(&step_id, stored, step.rootfs, step.mounts, sandbox.as_ref());
+            let Attachment { stdout, stderr, .. } = self.threads.run(self, start).await?;
             let stdout = self.forward(&id, OutputStream::Stdout, Some(stdout), &output);
             let stderr = self.forward(&id, OutputStream::Stderr, stderr, &output);
             tokio::select! {
@@ -95,14 +129,14 @@ impl Engine {
             }
         };
         let exit = run.await;
-        self.blocking(move |inner| inner.remove_step(&id)).await.and(exit)
+        self.threads.run(self, move |this| this.remove_step(&id)).await.and(exit)
     }
 
     /// Forwards one stream until the step exits.
     ///
     /// The step waits for a slow receiver. If the keeper is replaced, the stream is attached again and the gap is marked.
     async fn forward(
-        &self,
+        self: &Arc<Self>,
         id: &str,
         stream: OutputStream,
         mut source: Option<OwnedFd>,
@@ -111,15 +145,15 @@ impl Engine {
         let failed = |error| ContainerError::file("read the output of", id, error);
         loop {
             if let Some(source) = source {
-                let (mut pipe, mut buffer) =
-                    (pipe::Receiver::from_owned_fd(source).map_err(failed)?, vec![0; READ_BYTES]);
+                let mut pipe = pipe::Receiver::from_owned_fd(source).map_err(failed)?;
+                let mut buffer = vec![0; READ_BYTES];
                 while let count @ 1.. = pipe.read(&mut buffer).await.map_err(failed)? {
                     // The step continues even if the receiver is gone.
                     let _unheard = output.send((stream, Bytes::copy_from_slice(&buffer[..count]))).await;
                 }
             }
             let step_id = id.to_owned();
-            source = match self.blocking(move |inner| inner.follow_step(&step_id)).await? {
+            source = match self.threads.run(self, move |this| this.follow_step(&step_id)).await? {
                 Err(exit) => return Ok(exit),
                 Ok(attachment) if stream == OutputStream::Stdout => Some(attachment.stdout),
                 Ok(attachment) => attachment.stderr,
@@ -127,9 +161,7 @@ impl Engine {
             let _unheard = output.send((stream, Bytes::from_static(OUTPUT_DROPPED))).await;
         }
     }
-}
 
-impl Inner {
     /// Removes the steps that an earlier daemon left behind, and takes them out of the keeper's list.
     pub(crate) fn remove_build_steps(&self, live: &mut HashMap<String, ContainerState>) -> Result<(), ContainerError> {
         let directories = fs::read_dir(self.steps_directory()).into_iter().flatten().flatten();
@@ -142,7 +174,8 @@ impl Inner {
         &self,
         id: &str,
         mut stored: StoredSpec,
-        (rootfs, mounts): (Rootfs, Vec<runtime::Mount>),
+        rootfs: Rootfs,
+        mounts: Vec<runtime::Mount>,
         sandbox: Option<&Sandbox>,
     ) -> Result<Attachment, ContainerError> {
         // The output may show a secret, so it must not reach a log.
@@ -187,7 +220,7 @@ impl Inner {
 
     fn remove_step(&self, id: &str) -> Result<(), ContainerError> {
         let dir = self.step_dir(id);
-        self.delete_process(id)?;
+        delete_process(&self.keeper, id)?;
         unmount_files(&dir.memory_files())?;
         shoal_fs::remove_tree(&dir.exec).map_err(|error| ContainerError::file("remove", dir.exec, error))
     }

@@ -1,17 +1,19 @@
-//! Execs: commands that run inside a running container. Each is created, started once, and remembered after it exits.
+//! Execs: commands that run inside a running container. It owns the table of execs and their exit codes.
+//!
+//! Each is created, started at most once, and remembered after it exits. An exit that arrives before the keeper's reply
+//! to the start is not lost.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::{fmt, io};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rand::Rng;
-use shoal_runtime::client::{ExecHandle, KeeperError, Stdio};
+use shoal_runtime::client::{ExecHandle, Keeper, KeeperError, Stdio};
 use shoal_runtime::failure::Failure;
 use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::ExecSpec;
@@ -21,12 +23,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
 
-use crate::engine::{Inner, runtime_id};
+use crate::base::Base;
+use crate::containers::Containers;
 use crate::history::History;
+use crate::keeper::runtime_id;
 use crate::limits::EXEC_HISTORY;
-use crate::process::all_capabilities;
-use crate::threads::Work;
-use crate::{ContainerError, ContainerView, Engine};
+use crate::plan::all_capabilities;
+use crate::threads::{Threads, Work};
+use crate::{ContainerError, ContainerView};
 
 /// A command to run in a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -96,11 +100,6 @@ impl ExecStreams {
 }
 
 #[derive(Debug)]
-pub(crate) struct Execs {
-    table: Mutex<ExecTable>,
-}
-
-#[derive(Debug)]
 struct ExecTable {
     execs: History<Exec>,
     /// Exit codes that arrived before the keeper's reply to the start.
@@ -114,39 +113,30 @@ struct Exec {
     exited: watch::Sender<bool>,
 }
 
-impl Default for Execs {
-    fn default() -> Self {
-        let execs = History::new(EXEC_HISTORY, |exec: &Exec| exec.view.running);
-        let table = ExecTable { execs, early: History::new(EXEC_HISTORY, |_| false) };
-        Self { table: Mutex::new(table) }
-    }
+/// The execs of all containers.
+#[derive(Debug)]
+pub struct Execs {
+    table: Mutex<ExecTable>,
+    containers: Arc<Containers>,
+    keeper: Keeper,
+    threads: Threads,
 }
 
 impl Execs {
-    fn running_in(&self, container: &str) -> Vec<String> {
-        let table = self.lock();
-        let running = table.execs.iter().filter(|(_, exec)| exec.view.running && exec.view.container == container);
-        running.map(|(id, _)| id.clone()).collect()
+    pub(crate) fn new(base: &Base) -> Self {
+        let execs = History::new(EXEC_HISTORY, |exec: &Exec| exec.view.running);
+        let table = ExecTable { execs, early: History::new(EXEC_HISTORY, |_| false) };
+        Self {
+            table: Mutex::new(table),
+            containers: base.containers.clone(),
+            keeper: base.keeper.clone(),
+            threads: base.threads.clone(),
+        }
     }
 
-    fn with<T>(
-        &self,
-        id: &str,
-        work: impl FnOnce(&mut Exec) -> Result<T, ContainerError>,
-    ) -> Result<T, ContainerError> {
-        let mut table = self.lock();
-        work(table.execs.get_mut(id).ok_or_else(|| ContainerError::ExecNotFound(id.to_owned()))?)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, ExecTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Engine {
     /// Creates an exec without starting it, and returns its ID. The container must be running.
-    pub fn create_exec(&self, container: &str, request: ExecRequest) -> Result<String, ContainerError> {
-        let view = self.inner.index.find(container)?;
+    pub fn create(&self, container: &str, request: ExecRequest) -> Result<String, ContainerError> {
+        let view = self.containers.find(container)?;
         check_can_exec(&view, container)?;
         if request.args.is_empty() {
             return Err(ContainerError::invalid("exec command", "", "specify a command"));
@@ -162,17 +152,17 @@ impl Engine {
             exit_code: None,
         };
         let exec = Exec { view: exec, keeper_id: None, exited: watch::channel(false).0 };
-        self.inner.execs.lock().execs.insert(id.clone(), exec);
-        self.inner.publish_for(&view.record, &action, exec_attributes(&id));
+        self.lock().execs.insert(id.clone(), exec);
+        self.containers.publish_for(&view.record, &action, exec_attributes(&id));
         Ok(id)
     }
 
     /// Starts an exec and returns its streams, or `None` if `detach` is set. If the command cannot be run, this fails
     /// and the exit code becomes 126 or 127.
-    pub async fn start_exec(&self, id: &str, detach: bool) -> Result<Option<ExecStreams>, ContainerError> {
-        let container = self.inspect_exec(id)?.container;
-        check_can_exec(&self.inspect(&container)?, &container)?;
-        let (request, mut exited) = self.inner.execs.with(id, |exec| {
+    pub async fn start(self: &Arc<Self>, id: &str, detach: bool) -> Result<Option<ExecStreams>, ContainerError> {
+        let container = self.inspect(id)?.container;
+        check_can_exec(&self.containers.inspect(&container)?, &container)?;
+        let (request, mut exited) = self.with(id, |exec| {
             if exec.view.running || exec.view.exit_code.is_some() {
                 let state = if exec.view.running { "is already running" } else { "has already run" };
                 return Err(ContainerError::Conflict(format!("exec command {id} {state}: create a new one")));
@@ -181,8 +171,10 @@ impl Engine {
             Ok((exec.view.request.clone(), exec.exited.subscribe()))
         })?;
         let exec = id.to_owned();
-        let handle =
-            self.blocking_as(Work::Exec, move |inner| inner.start_exec(&exec, &container, &request, detach)).await?;
+        let handle = self
+            .threads
+            .run_as(Work::Exec, self, move |this| this.start_process(&exec, &container, &request, detach))
+            .await?;
         if detach {
             return Ok(None);
         }
@@ -197,51 +189,52 @@ impl Engine {
     }
 
     /// Also works after the exec has exited.
-    pub fn inspect_exec(&self, id: &str) -> Result<ExecView, ContainerError> {
-        self.inner.execs.with(id, |exec| Ok(exec.view.clone()))
+    pub fn inspect(&self, id: &str) -> Result<ExecView, ContainerError> {
+        self.with(id, |exec| Ok(exec.view.clone()))
     }
 
     /// Publishes the event for a client that has typed its detach keys.
-    pub fn report_exec_detach(&self, id: &str) {
-        if let Ok(exec) = self.inspect_exec(id) {
-            self.inner.publish(&exec.container, "exec_detach", exec_attributes(id));
+    pub fn report_detach(&self, id: &str) {
+        if let Ok(exec) = self.inspect(id) {
+            self.containers.publish(&exec.container, "exec_detach", exec_attributes(id));
         }
     }
 
     /// Kills an exec. Succeeds if it has already exited.
-    pub(crate) async fn kill_exec(&self, id: &str) -> Result<(), ContainerError> {
-        let keeper_id = self.inner.execs.with(id, |exec| Ok(exec.keeper_id.clone().filter(|_| exec.view.running)))?;
+    pub(crate) async fn kill(&self, id: &str) -> Result<(), ContainerError> {
+        let keeper_id = self.with(id, |exec| Ok(exec.keeper_id.clone().filter(|_| exec.view.running)))?;
         let Some(keeper_id) = keeper_id else { return Ok(()) };
-        self.blocking_as(Work::Signal, move |inner| match inner.keeper.exec_signal(&keeper_id, Signal::KILL) {
-            Err(KeeperError::Rejected(Failure::ExecNotFound { .. })) => Ok(()),
-            outcome => Ok(outcome?),
-        })
-        .await
+        self.threads
+            .run_as(Work::Signal, &self.keeper, move |keeper| match keeper.exec_signal(&keeper_id, Signal::KILL) {
+                Err(KeeperError::Rejected(Failure::ExecNotFound { .. })) => Ok(()),
+                outcome => Ok(outcome?),
+            })
+            .await
     }
 
     /// The IDs of a container's running execs.
     #[must_use]
-    pub fn execs_of(&self, container: &str) -> Vec<String> {
-        self.inner.execs.running_in(container)
+    pub fn running_in(&self, container: &str) -> Vec<String> {
+        let table = self.lock();
+        let running = table.execs.iter().filter(|(_, exec)| exec.view.running && exec.view.container == container);
+        running.map(|(id, _)| id.clone()).collect()
     }
 
     /// Sets the size of an exec's terminal, or its initial size if it has not started.
-    pub async fn resize_exec(&self, id: &str, rows: u16, columns: u16) -> Result<(), ContainerError> {
-        let keeper_id = self.inner.execs.with(id, |exec| {
+    pub async fn resize(&self, id: &str, rows: u16, columns: u16) -> Result<(), ContainerError> {
+        let keeper_id = self.with(id, |exec| {
             exec.view.request.size = Some((rows, columns));
             Ok(exec.keeper_id.clone())
         })?;
         match keeper_id {
             Some(keeper_id) => {
-                self.blocking(move |inner| Ok(inner.keeper.exec_resize(&keeper_id, rows, columns)?)).await
+                self.threads.run(&self.keeper, move |keeper| Ok(keeper.exec_resize(&keeper_id, rows, columns)?)).await
             }
             None => Ok(()),
         }
     }
-}
 
-impl Inner {
-    fn start_exec(
+    fn start_process(
         &self,
         id: &str,
         container: &str,
@@ -268,9 +261,9 @@ impl Inner {
                 return Err(error.into());
             }
         };
-        self.publish(container, &event_action("exec_start", request), exec_attributes(id));
+        self.containers.publish(container, &event_action("exec_start", request), exec_attributes(id));
         let early = {
-            let mut table = self.execs.lock();
+            let mut table = self.lock();
             if let Some(exec) = table.execs.get_mut(id) {
                 exec.keeper_id = Some(handle.exec.clone());
                 exec.view.pid = i32::try_from(handle.pid).ok();
@@ -286,7 +279,7 @@ impl Inner {
     /// Handles the keeper's event for the exit of an exec.
     pub(crate) fn on_exec_exited(&self, container: &str, keeper_id: &ExecId, code: i32) {
         let id = {
-            let mut table = self.execs.lock();
+            let mut table = self.lock();
             let id = table
                 .execs
                 .iter()
@@ -306,23 +299,36 @@ impl Inner {
         self.finish_exec(id, code);
         let mut attributes = exec_attributes(id);
         attributes.insert("exitCode".to_owned(), code.to_string());
-        self.publish(container, "exec_die", attributes);
+        self.containers.publish(container, "exec_die", attributes);
     }
 
     /// Marks the execs of a container that has exited as killed.
     pub(crate) fn finish_execs(&self, container: &str) {
-        for id in self.execs.running_in(container) {
+        for id in self.running_in(container) {
             self.finish_exec(&id, 137);
         }
     }
 
     fn finish_exec(&self, id: &str, code: i32) {
         // The client reads the exit code next, however long ago the exec started.
-        if let Some(exec) = self.execs.lock().execs.renew(id) {
+        if let Some(exec) = self.lock().execs.renew(id) {
             exec.view.running = false;
             exec.view.exit_code.get_or_insert(code);
             exec.exited.send_replace(true);
         }
+    }
+
+    fn with<T>(
+        &self,
+        id: &str,
+        work: impl FnOnce(&mut Exec) -> Result<T, ContainerError>,
+    ) -> Result<T, ContainerError> {
+        let mut table = self.lock();
+        work(table.execs.get_mut(id).ok_or_else(|| ContainerError::ExecNotFound(id.to_owned()))?)
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, ExecTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use shoal_format_tests::{Host, Json};
 
-use crate::moves::MoveRecord;
+use crate::move_manifest::MoveRecord;
 use crate::stored::StoredSpec;
 use crate::{ContainerRecord, ExitInfo, Owner, RestartPolicy};
 

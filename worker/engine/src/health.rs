@@ -1,11 +1,12 @@
-//! Runs health checks, keeps their latest results, and reports when a container becomes healthy or unhealthy.
+//! Runs health checks, and reports when a container becomes healthy or unhealthy. It owns each container's health
+//! status and latest results.
 //!
 //! Each running container with a check has one monitor, which stops when the container exits and skips checks while it
 //! is paused. A marker file records that the container is healthy, so that it still is after a restart of the daemon.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use shoal_image::ContainerConfig;
@@ -14,13 +15,14 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::engine::Inner;
+use crate::base::Base;
+use crate::containers::Containers;
 use crate::events::now;
+use crate::exec::Execs;
 use crate::limits::{HEALTH_OUTPUT_BYTES_MAX, HEALTH_REASON_LENGTH, HEALTH_RESULTS_KEPT};
+use crate::notifier::Notifier;
 use crate::record::ContainerDir;
-use crate::{
-    ContainerError, ContainerRecord, ContainerSpec, Engine, ExecOutput, ExecRequest, Notification, Owner, RunState,
-};
+use crate::{ContainerError, ContainerRecord, ExecOutput, ExecRequest, Notification, Owner, RunState};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum HealthStatus {
@@ -55,30 +57,6 @@ pub struct HealthResult {
     pub output: String,
 }
 
-/// The health of all containers, by ID.
-#[derive(Debug, Default)]
-pub(crate) struct HealthStore {
-    by_id: Mutex<BTreeMap<String, Health>>,
-}
-
-impl HealthStore {
-    pub(crate) fn get(&self, id: &str) -> Health {
-        self.lock().get(id).cloned().unwrap_or_default()
-    }
-
-    pub(crate) fn set(&self, id: &str, health: Health) {
-        self.lock().insert(id.to_owned(), health);
-    }
-
-    pub(crate) fn remove(&self, id: &str) {
-        self.lock().remove(id);
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Health>> {
-        self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// A check with its defaults filled in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Check {
@@ -88,18 +66,6 @@ pub(crate) struct Check {
     start_period: Duration,
     start_interval: Duration,
     retries: u32,
-}
-
-/// Rejects a health check in the spec that would never run.
-pub(crate) fn check_command(spec: &ContainerSpec) -> Result<(), ContainerError> {
-    let Some(check) = &spec.health_check else { return Ok(()) };
-    match check.test.split_first().map(|(kind, args)| (kind.as_str(), args)) {
-        None | Some(("NONE", _) | ("", []) | ("CMD" | "CMD-SHELL", [_, ..])) => Ok(()),
-        Some(_) => {
-            let remedy = "it must begin with CMD, CMD-SHELL or NONE, and the first two need a command";
-            Err(ContainerError::invalid("health check", check.test.join(" "), remedy))
-        }
-    }
 }
 
 impl Check {
@@ -133,33 +99,56 @@ impl Check {
 
 /// Runs the health check of one container.
 #[derive(Debug)]
-pub(crate) struct Monitor {
-    engine: Weak<Inner>,
-    record: std::sync::Arc<ContainerRecord>,
+struct Monitor {
+    checks: Weak<HealthChecks>,
+    record: Arc<ContainerRecord>,
     check: Check,
     state: watch::Receiver<RunState>,
     health: Health,
     since: Instant,
 }
 
-impl Engine {
-    /// Returns a container's health status and latest results.
-    pub fn health(&self, name: &str) -> Result<Health, ContainerError> {
-        let view = self.inner.index.find(name)?;
-        Ok(self.inner.health.get(&view.record.id))
+#[derive(Debug)]
+pub(crate) struct HealthChecks {
+    by_id: Mutex<BTreeMap<String, Health>>,
+    containers: Arc<Containers>,
+    notifier: Arc<Notifier>,
+    execs: Arc<Execs>,
+}
+
+impl HealthChecks {
+    pub(crate) fn new(base: &Base, execs: Arc<Execs>) -> Self {
+        Self { by_id: Mutex::default(), containers: base.containers.clone(), notifier: base.notifier.clone(), execs }
+    }
+
+    pub(crate) fn health(&self, name: &str) -> Result<Health, ContainerError> {
+        let view = self.containers.find(name)?;
+        Ok(self.by_id().get(&view.record.id).cloned().unwrap_or_default())
     }
 
     /// Starts to monitor a running container, if it has a health check.
-    pub(crate) fn spawn_monitor(&self, id: &str, known_healthy: bool) {
-        let Some(view) = self.inner.index.get(id) else { return };
+    pub(crate) fn spawn_monitor(self: &Arc<Self>, id: &str, known_healthy: bool) {
+        let Some(view) = self.containers.get(id) else { return };
         let Some(check) = Check::of(&view.record.config) else { return };
-        let Some(state) = self.inner.index.watch(id) else { return };
+        let Ok(state) = self.containers.watch(id) else { return };
         let status = if known_healthy { HealthStatus::Healthy } else { HealthStatus::Starting };
         let health = Health { status, ..Health::default() };
-        self.inner.health.set(id, health.clone());
-        let engine = std::sync::Arc::downgrade(&self.inner);
-        let monitor = Monitor { engine, record: view.record, check, state, health, since: Instant::now() };
+        self.set(id, health.clone());
+        let checks = Arc::downgrade(self);
+        let monitor = Monitor { checks, record: view.record, check, state, health, since: Instant::now() };
         tokio::spawn(monitor.run());
+    }
+
+    fn set(&self, id: &str, health: Health) {
+        self.by_id().insert(id.to_owned(), health);
+    }
+
+    pub(crate) fn remove(&self, id: &str) {
+        self.by_id().remove(id);
+    }
+
+    fn by_id(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Health>> {
+        self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -175,12 +164,12 @@ impl Monitor {
                 _finished = state.wait_for(RunState::is_finished) => return,
                 () = tokio::time::sleep(pause) => {}
             }
-            let Some(inner) = self.engine.upgrade() else { return };
-            let is_paused = || inner.index.get(&self.record.id).is_some_and(|view| view.paused);
+            let Some(checks) = self.checks.upgrade() else { return };
+            let is_paused = || checks.containers.get(&self.record.id).is_some_and(|view| view.paused);
             if is_paused() {
                 continue;
             }
-            let result = self.probe(&Engine { inner: inner.clone() }).await;
+            let result = self.probe(&checks.execs).await;
             if self.state.borrow().is_finished() {
                 return;
             }
@@ -190,20 +179,20 @@ impl Monitor {
             let before = self.health.status;
             let in_start_period = self.since.elapsed() < self.check.start_period;
             self.health.record(result, self.check.retries, in_start_period);
-            inner.health.set(&self.record.id, self.health.clone());
+            checks.set(&self.record.id, self.health.clone());
             if before != self.health.status {
-                self.report(&inner).await;
+                self.report(&checks).await;
             }
         }
     }
 
     /// Runs the check once.
-    async fn probe(&self, engine: &Engine) -> HealthResult {
+    async fn probe(&self, execs: &Arc<Execs>) -> HealthResult {
         let start = now();
         let request =
             ExecRequest { args: self.check.args.clone(), stdout: true, stderr: true, ..ExecRequest::default() };
-        let outcome = match engine.create_exec(&self.record.id, request) {
-            Ok(id) => run_probe(engine, &id, self.check.timeout).await,
+        let outcome = match execs.create(&self.record.id, request) {
+            Ok(id) => run_probe(execs, &id, self.check.timeout).await,
             Err(error) => Err(error),
         };
         let (exit_code, output) = outcome.unwrap_or_else(|error| (-1, shoal_fs::chain(&error)));
@@ -211,13 +200,13 @@ impl Monitor {
     }
 
     /// Persists the new status, publishes an event and notifies the owner.
-    async fn report(&self, inner: &std::sync::Arc<Inner>) {
+    async fn report(&self, checks: &HealthChecks) {
         let (status, notification) = match self.health.status {
             HealthStatus::Healthy => ("healthy", Notification::Healthy),
             HealthStatus::Unhealthy => ("unhealthy", Notification::Unhealthy(self.health.failure_reason())),
             HealthStatus::None | HealthStatus::Starting => return,
         };
-        let marker = inner.roots.dir(&self.record.id).file(HEALTHY_MARKER);
+        let marker = checks.containers.dir(&self.record.id).file(HEALTHY_MARKER);
         let marked = match self.health.status {
             HealthStatus::Healthy => File::create(&marker).map(|_file| ()),
             _ => fs::remove_file(&marker).or_else(|error| match error.kind() {
@@ -228,10 +217,11 @@ impl Monitor {
         if let Err(error) = marked {
             tracing::warn!(container = %self.record.id, %error, "failed to save the health status");
         }
-        inner.publish_for(&self.record, &format!("health_status: {status}"), BTreeMap::new());
+        checks.containers.publish_for(&self.record, &format!("health_status: {status}"), BTreeMap::new());
         if self.record.owner == Owner::Client {
-            let (inner, key) = (inner.clone(), self.record.key);
-            let _notified = tokio::task::spawn_blocking(move || inner.notify(key, notification)).await;
+            let notifier = checks.notifier.clone();
+            let key = self.record.key;
+            let _notified = tokio::task::spawn_blocking(move || notifier.notify(key, notification)).await;
         }
     }
 }
@@ -279,10 +269,11 @@ async fn read_prefix(stream: Option<impl AsyncRead + Unpin>, prefix: &mut Vec<u8
     }
 }
 
-async fn run_probe(engine: &Engine, id: &str, timeout: Duration) -> Result<(i32, String), ContainerError> {
-    let Some(streams) = engine.start_exec(id, false).await? else { return Ok((-1, String::new())) };
+async fn run_probe(execs: &Arc<Execs>, id: &str, timeout: Duration) -> Result<(i32, String), ContainerError> {
+    let Some(streams) = execs.start(id, false).await? else { return Ok((-1, String::new())) };
     let ExecOutput::Pipes { stdout, stderr } = streams.output else { return Ok((-1, String::new())) };
-    let (mut output, mut errors) = (Vec::new(), Vec::new());
+    let mut output = Vec::new();
+    let mut errors = Vec::new();
     let completion = async {
         tokio::join!(read_prefix(stdout, &mut output), read_prefix(stderr, &mut errors));
         streams.finished.await
@@ -290,9 +281,9 @@ async fn run_probe(engine: &Engine, id: &str, timeout: Duration) -> Result<(i32,
     let completed = tokio::time::timeout(timeout, completion).await.ok().transpose()?.is_some();
     let output = String::from_utf8_lossy(&[output, errors].concat()).into_owned();
     if completed {
-        return Ok((engine.inspect_exec(id)?.exit_code.unwrap_or(-1), output));
+        return Ok((execs.inspect(id)?.exit_code.unwrap_or(-1), output));
     }
-    engine.kill_exec(id).await?;
+    execs.kill(id).await?;
     let separator = if output.is_empty() { "" } else { ": " };
     Ok((-1, format!("Health check exceeded timeout ({timeout:?}){separator}{output}")))
 }
@@ -308,6 +299,8 @@ mod tests {
     use shoal_proto::model::HealthCheck;
 
     use super::*;
+    use crate::ContainerSpec;
+    use crate::plan::check_command;
 
     fn result(exit_code: i32) -> HealthResult {
         HealthResult { start: Timestamp(0), end: Timestamp(1), exit_code, output: String::new() }

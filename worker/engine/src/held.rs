@@ -1,19 +1,26 @@
-//! The sockets that must survive a restart of the daemon, and that the keeper therefore holds for containers.
+//! Hands the keeper the sockets that must survive a restart of the daemon. It owns the daemon's listening sockets,
+//! which are set once. A failure is logged and never fails a request.
 //!
 //! A container's DNS queries wait in its resolver's sockets while no daemon runs. A container that bind-mounts the API
 //! socket is tied to that one socket file, so the next daemon must accept on the same socket instead of binding a new
 //! one. The keeper closes a container's descriptors when it exits.
 
+use std::collections::HashMap;
 use std::fs;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
+use shoal_network::HostNetworks;
 use shoal_runtime::client::{Keeper, KeeperOptions};
 
-use crate::engine::{Inner, runtime_id};
+use crate::base::Base;
+use crate::containers::Containers;
 use crate::etc_files::unsearched_domains;
-use crate::{ContainerError, ContainerRecord, Engine};
+use crate::keeper::runtime_id;
+use crate::threads::Threads;
+use crate::{ContainerDefaults, ContainerError, ContainerRecord};
 
 /// The keeper's socket and records, below the exec root.
 pub const KEEPER_DIRECTORY: &str = "keeper";
@@ -39,39 +46,57 @@ fn api_socket_name(path: &Path) -> Option<String> {
     fs::metadata(path).ok().map(|file| format!("api-{}-{}", file.dev(), file.ino()))
 }
 
-impl Engine {
-    /// Makes the keeper hold each of these listening sockets, given with its file, for as long as a container
-    /// bind-mounts that file. Only the first call has an effect.
-    pub async fn set_api_sockets(&self, sockets: Vec<(PathBuf, OwnedFd)>) {
+#[derive(Debug)]
+pub(crate) struct HeldSockets {
+    /// The daemon's listening sockets, by the names under which the keeper holds them.
+    api_sockets: OnceLock<HashMap<String, OwnedFd>>,
+    containers: Arc<Containers>,
+    keeper: Keeper,
+    networks: HostNetworks,
+    defaults: Arc<ContainerDefaults>,
+    threads: Threads,
+}
+
+impl HeldSockets {
+    pub(crate) fn new(base: &Base) -> Self {
+        Self {
+            api_sockets: OnceLock::new(),
+            containers: base.containers.clone(),
+            keeper: base.keeper.clone(),
+            networks: base.networks.clone(),
+            defaults: base.defaults.clone(),
+            threads: base.threads.clone(),
+        }
+    }
+
+    pub(crate) async fn set_api_sockets(self: &Arc<Self>, sockets: Vec<(PathBuf, OwnedFd)>) {
         let named = sockets.into_iter().filter_map(|(path, socket)| Some((api_socket_name(&path)?, socket)));
-        if self.inner.api_sockets.set(named.collect()).is_err() {
+        if self.api_sockets.set(named.collect()).is_err() {
             return;
         }
         // The daemon's start does not wait, because a bind source may be on an unreachable file server.
-        let engine = self.clone();
+        let this = self.clone();
         tokio::spawn(async move {
-            let hold = |inner: &Inner| {
-                inner.for_each_live(Inner::hold_api_sockets);
+            let hold = |this: &Arc<Self>| {
+                this.for_each_live(Self::hold_api_sockets);
                 Ok(())
             };
-            engine.blocking(hold).await
+            this.threads.run(&this, hold).await
         });
     }
-}
 
-impl Inner {
     /// Gives the resolver the sockets that an earlier daemon served. Containers for which the keeper holds none, as
     /// after an upgrade, get new ones.
     pub(crate) fn adopt_dns_sockets(&self) {
-        self.for_each_live(|inner, record| {
+        self.for_each_live(|this, record| {
             let Some(namespace) = &record.network.namespace else { return Ok(()) };
-            let mut held = inner.keeper.held(&runtime_id(&record.id)?)?;
+            let mut held = this.keeper.held(&runtime_id(&record.id)?)?;
             let mut take = |wanted| Some(held.swap_remove(held.iter().position(|(name, _)| name == wanted)?).1);
             if let (Some(udp), Some(tcp)) = (take(DNS_UDP), take(DNS_TCP)) {
-                let inherited = inner.networks.dns_sockets().inherit(&record.id, namespace, udp, tcp);
+                let inherited = this.networks.dns_sockets().inherit(&record.id, namespace, udp, tcp);
                 inherited.map_err(|error| ContainerError::file("reuse the DNS sockets in", namespace, error))?;
             }
-            inner.hold_dns_sockets(record)
+            this.hold_dns_sockets(record)
         });
     }
 
@@ -119,7 +144,7 @@ impl Inner {
     }
 
     fn for_each_live(&self, work: impl Fn(&Self, &ContainerRecord) -> Result<(), ContainerError>) {
-        for view in self.index.all().into_iter().filter(|view| view.state.has_process()) {
+        for view in self.containers.all().into_iter().filter(|view| view.state.has_process()) {
             warn_on_failure(&view.record, work(self, &view.record));
         }
     }

@@ -9,6 +9,10 @@
 //! `<data-root>/container/<id>/` holds the record, the stored spec, the log and the root file system's writable layer.
 //! `<exec-root>/container/<id>/` holds `hosts`, `hostname`, `resolv.conf` and the tmpfs for in-memory files.
 //!
+//! The engine is made of parts. Each is a struct with private fields, and holds handles only to parts that were built
+//! before it. `base` builds the lowest, `subsystems` those that handle one aspect of a container, and `engine` those
+//! that coordinate them.
+//!
 //! Invariants:
 //! - A container's ID is derived from its key, and its record is on disk before the keeper learns of it. A crash
 //!   therefore neither duplicates nor loses a container.
@@ -16,65 +20,74 @@
 //! - A container's ports and DNS names are free again before a stop, kill, wait or remove request returns.
 //! - A container whose files cannot be parsed is left untouched.
 
+mod adopt;
 mod attach;
+mod base;
 mod build_steps;
+mod containers;
 mod create;
+mod defaults;
 mod engine;
 mod environment;
 mod error;
 mod etc_files;
 pub mod events;
 mod exec;
+mod fences;
 mod files;
+mod gate;
 mod health;
 mod held;
 mod history;
 mod host_usage;
-mod hosts_file;
-mod index;
+mod keeper;
 mod lifecycle;
 mod limits;
-mod links;
 mod logs;
 mod memory_files;
 mod meter;
 mod mounts;
+mod move_manifest;
 mod moves;
-mod networks;
+mod networking;
+mod notifier;
 mod pause;
 mod plan;
-mod process;
+mod planner;
 mod ps;
 mod record;
 mod restart;
 mod restart_policy;
+mod rootfs;
 mod runtime_events;
 mod sampler;
-mod shutdown;
 mod spec;
 mod stats;
 mod stop;
 mod stored;
+mod subsystems;
 mod threads;
 mod unreadable;
-mod update;
 mod user_namespace;
 mod volumes;
 
-pub use build_steps::{BuildStep, StepNetwork};
-pub use engine::{Engine, EngineParts, Notification};
+pub use base::EngineParts;
+pub use build_steps::{BuildStep, BuildSteps, StepNetwork};
+pub use defaults::ContainerDefaults;
+pub use engine::Engine;
 pub use error::ContainerError;
-pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};
-pub use files::{ArchiveStream, CommitOptions, CopyOptions, PathStat};
+pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView, Execs};
+pub use files::{ArchiveStream, CommitOptions, CopyOptions, Files, PathStat};
 pub use health::{Health, HealthResult, HealthStatus};
 pub use held::{KEEPER_DIRECTORY, held_api_socket};
 pub use host_usage::{HostCpu, HostMemory, InterfaceCounters, TrafficCounters, host_interfaces};
 pub use lifecycle::WaitFor;
 pub use logs::{LogQuery, LogRecord, OutputStream};
 pub use meter::NetworkUsage;
-pub use moves::{FinalState, MoveContent, MoveManifest, MoveStage};
-pub use plan::{CDI_SPEC_DIRS, ContainerDefaults, mapped_nodes, resource_warnings};
-pub use process::process_problems;
+pub use move_manifest::{FinalState, MoveContent, MoveManifest, MoveStage};
+pub use moves::Moves;
+pub use notifier::Notification;
+pub use plan::{CDI_SPEC_DIRS, mapped_nodes, process_problems, resource_warnings};
 pub use ps::Process;
 pub use record::{
     ContainerOptions, ContainerRecord, ContainerView, ExitInfo, LogSettings, MountPoint, NetworkSettings, Owner,

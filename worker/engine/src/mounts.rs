@@ -1,5 +1,5 @@
-//! Resolves a container's mounts: those of the spec, those that it inherits with `volumes_from`, its image mounts, and
-//! an anonymous volume for each `VOLUME` of the image.
+//! Validates and resolves the mounts of a spec: its own, those that it has inherited with `volumes_from`, and an
+//! anonymous volume for each `VOLUME` of the image.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,8 +12,7 @@ use shoal_proto::model::{
 use shoal_runtime::spec as runtime;
 use shoal_volume::{DriverOptions, ImageContent, VolumeError, VolumeRequest, Volumes, subpath};
 
-use crate::engine::Inner;
-use crate::{ContainerError, ContainerRecord, ContainerSpec, Engine, ImageMount, MountPoint};
+use crate::{ContainerError, ContainerSpec, MountPoint};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MountContext<'a> {
@@ -42,83 +41,8 @@ impl MountPoint {
     }
 }
 
-impl Engine {
-    /// Copies the volumes, binds and image mounts of the containers in `volumes_from` into the spec, so that those containers
-    /// may be removed. Of several mounts at one target, the last is used.
-    pub(crate) fn inherit_mounts(&self, spec: &mut ContainerSpec) -> Result<(), ContainerError> {
-        let mut images: Vec<ImageMount> = Vec::new();
-        for entry in &spec.volumes_from {
-            let (reference, read_only) = parse_volumes_from(entry)?;
-            let donor = self.inspect(reference).map_err(|error| ContainerError::InvalidRequest(error.to_string()))?;
-            images.retain(|known| !donor.record.mounts.iter().any(|point| is_same_path(&known.target, &point.target)));
-            images.extend(self.spec(&donor.record.id).into_iter().flat_map(|donor| donor.image_mounts));
-            for point in &donor.record.mounts {
-                let Some(kind) = self.inner.inherited_kind(&donor.record, point)? else { continue };
-                let read_only = read_only || !point.writable;
-                spec.inherited_mounts.retain(|known| !is_same_path(&known.target, &point.target));
-                spec.inherited_mounts.push(Mount { read_only, ..Mount::new(kind, &point.target) });
-            }
-        }
-        images.retain(|image| !targets(&spec.mounts, spec).any(|target| is_same_path(target, &image.target)));
-        spec.image_mounts.extend(images);
-        Ok(())
-    }
-}
-
-impl Inner {
-    /// Resolves the image mounts. Their images are in use until the container's root file system is removed.
-    pub(crate) fn image_mounts(&self, id: &str, spec: &ContainerSpec) -> Result<Vec<Mounted>, ContainerError> {
-        let mounted = |image: &ImageMount| {
-            let lower = self.hold_image(id, image)?;
-            let point = MountPoint {
-                kind: "image".to_owned(),
-                name: Some(image.source.clone()),
-                source: lower.first().cloned().unwrap_or_default(),
-                target: image.target.clone(),
-                writable: false,
-                propagation: "rprivate".to_owned(),
-                driver: String::new(),
-            };
-            let subpath = image.subpath.as_ref().map(PathBuf::from);
-            let kind = runtime::MountKind::Overlay(runtime::OverlayMount { lower, subpath, writable: false });
-            Ok(Mounted { mount: runtime::Mount { target: PathBuf::from(&image.target), kind }, point })
-        };
-        spec.image_mounts.iter().map(mounted).collect()
-    }
-
-    /// Returns the layers of a mounted image, top first.
-    pub(crate) fn hold_image(&self, id: &str, image: &ImageMount) -> Result<Vec<PathBuf>, ContainerError> {
-        Ok(self.images.hold_image(id, &self.images.inspect(&image.image_id)?.id)?)
-    }
-
-    /// The options of a bind mount. The record of a container that has an owner keeps only the propagation.
-    pub(crate) fn bind_options(&self, record: &ContainerRecord, point: &MountPoint) -> BindOptions {
-        let requested = self.index.stored(&record.id).map(|stored| requested_mounts(&stored.spec)).unwrap_or_default();
-        match requested.into_iter().find(|mount| mount.target == point.target).map(|mount| mount.kind) {
-            Some(MountKind::Bind { options, .. }) => options,
-            _ => {
-                let known = PROPAGATIONS.into_iter().find(|known| propagation(*known).1 == point.propagation);
-                BindOptions { propagation: known.unwrap_or_default(), ..BindOptions::default() }
-            }
-        }
-    }
-
-    fn inherited_kind(&self, donor: &ContainerRecord, point: &MountPoint) -> Result<Option<MountKind>, ContainerError> {
-        let text = |path: &Path| path.to_string_lossy().into_owned();
-        let Some(name) = point.volume() else {
-            let mut options = self.bind_options(donor, point);
-            // The option has no effect on a writable mount, and must not gain one through `CONTAINER:ro`.
-            options.read_only_non_recursive &= !point.writable;
-            return Ok(point.is_bind().then(|| MountKind::Bind { source: text(&point.source), options }));
-        };
-        let subpath = Some(text(&self.volume_source(name, &point.source)?.1)).filter(|subpath| !subpath.is_empty());
-        let options = VolumeOptions { no_copy: true, subpath, ..VolumeOptions::default() };
-        Ok(Some(MountKind::Volume { source: name.to_owned(), options }))
-    }
-}
-
 /// Parses `CONTAINER[:MODE]` into the container and whether its mounts become read-only.
-fn parse_volumes_from(entry: &str) -> Result<(&str, bool), ContainerError> {
+pub(crate) fn parse_volumes_from(entry: &str) -> Result<(&str, bool), ContainerError> {
     let (container, mode) = entry.split_once(':').unwrap_or((entry, ""));
     let has = |wanted: &str| mode.split(',').any(|word| word == wanted);
     // SELinux labels and consistency modes have no effect, as in a bind mount.
@@ -163,11 +87,11 @@ pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
     mounts
 }
 
-fn targets<'a>(mounts: &'a [Mount], spec: &'a ContainerSpec) -> impl Iterator<Item = &'a str> {
+pub(crate) fn targets<'a>(mounts: &'a [Mount], spec: &'a ContainerSpec) -> impl Iterator<Item = &'a str> {
     mounts.iter().map(|mount| mount.target.as_str()).chain(spec.image_mounts.iter().map(|image| image.target.as_str()))
 }
 
-fn is_same_path(one: &str, other: &str) -> bool {
+pub(crate) fn is_same_path(one: &str, other: &str) -> bool {
     Path::new(one) == Path::new(other)
 }
 
@@ -312,9 +236,11 @@ fn volume(
     let content = ImageContent { layers: context.layers, target: &mount.target, subpath: options.subpath.as_deref() };
     let labels: &Labels = &options.labels;
     let driver_options = &DriverOptions::new(options.driver_options.clone())?;
-    let (anonymous, content) = (source.is_empty(), (!options.no_copy).then_some(content));
+    let anonymous = source.is_empty();
+    let content = (!options.no_copy).then_some(content);
     let request = VolumeRequest { name: &name, labels, options: driver_options, anonymous, content };
-    let (mut data, mut beneath) = (context.volumes.ensure(request)?, None);
+    let mut data = context.volumes.ensure(request)?;
+    let mut beneath = None;
     if let Some(inner) = &options.subpath {
         // Another container can replace a part of the subpath with a symlink before the keeper mounts it.
         beneath = Some(data.canonicalize().map_err(|error| ContainerError::file("resolve", &data, error))?);
@@ -384,7 +310,7 @@ fn at_target(mount: &Mount, kind: runtime::MountKind) -> runtime::Mount {
     runtime::Mount { target: Path::new(&mount.target).to_owned(), kind }
 }
 
-const PROPAGATIONS: [MountPropagation; 6] = [
+pub(crate) const PROPAGATIONS: [MountPropagation; 6] = [
     MountPropagation::RPrivate,
     MountPropagation::Private,
     MountPropagation::RShared,
@@ -393,7 +319,7 @@ const PROPAGATIONS: [MountPropagation; 6] = [
     MountPropagation::Slave,
 ];
 
-fn propagation(requested: MountPropagation) -> (runtime::Propagation, &'static str) {
+pub(crate) fn propagation(requested: MountPropagation) -> (runtime::Propagation, &'static str) {
     match requested {
         MountPropagation::RPrivate => (runtime::Propagation::Rprivate, "rprivate"),
         MountPropagation::Private => (runtime::Propagation::Private, "private"),
@@ -413,6 +339,7 @@ mod tests {
     use shoal_proto::model::Id;
 
     use super::*;
+    use crate::ImageMount;
 
     fn spec(mounts: Vec<Mount>) -> ContainerSpec {
         ContainerSpec { mounts, ..ContainerSpec::default() }

@@ -1,80 +1,55 @@
 //! Turns a spec and an image into the runtime's container description and the record. Planning does no I/O:
-//! `create` and `mounts` prepare the directories and volumes that the plan refers to, and [`host`] looks up the devices
-//! and the other containers.
+//! `planner` prepares the directories and volumes that the plan refers to and looks up the other containers, and
+//! [`host`] looks up the devices.
 
 mod cdi;
 mod devices;
 mod gpus;
 mod host;
+mod log;
+mod process;
 mod resources;
 mod storage;
 
 use std::fmt::Write as _;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use shoal_image::{ImageRecord, Rootfs};
-use shoal_proto::model::{DnsConfig, LogDriver, SHORT_ID, Timestamp, Ulimit};
+use shoal_proto::model::{LogDriver, SHORT_ID, Timestamp};
 use shoal_runtime::defaults::SHM_SIZE;
 use shoal_runtime::host::HostSupport;
-use shoal_runtime::seccomp::SeccompProfile;
 use shoal_runtime::spec as runtime;
 
 pub use self::cdi::CDI_SPEC_DIRS;
 use self::cdi::DeviceEdits;
-pub(crate) use self::devices::check_devices;
+pub(crate) use self::cdi::cdi_device_names;
+use self::devices::check_devices;
 pub use self::devices::mapped_nodes;
-pub(crate) use self::host::{HostResources, online};
-pub(crate) use self::resources::check_cpusets;
+pub(crate) use self::host::{
+    HostResources, JoinedNetwork, block_device_numbers, device_edits, host_name, update_resources,
+};
+use self::log::plan_log;
+pub(crate) use self::log::{TAG, short, unknown_driver};
+pub use self::process::process_problems;
+pub(crate) use self::process::{all_capabilities, check_command, parse_signal};
+use self::process::{merge, process, seccomp, stop_signal};
 pub use self::resources::resource_warnings;
 use self::resources::{cgroup_parent, plan_resources};
 pub(crate) use self::storage::limit_rootfs;
-use crate::engine::runtime_id;
-use crate::health::check_command;
+use crate::keeper::runtime_id;
 use crate::limits::STOP_TIMEOUT_SECONDS;
-use crate::logs::plan_log;
 use crate::memory_files::file_mounts;
 use crate::mounts::Mounted;
-use crate::process::{merge, process, seccomp, stop_signal};
 use crate::record::ContainerDir;
 use crate::stored::StoredSpec;
 use crate::user_namespace::check_remapped;
 use crate::{
-    ContainerError, ContainerOptions, ContainerRecord, ContainerSpec, IpcMode, LogSettings, NetworkSettings, Owner,
-    Sandbox,
+    ContainerDefaults, ContainerError, ContainerOptions, ContainerRecord, ContainerSpec, IpcMode, LogSettings,
+    NetworkSettings, Owner, Sandbox,
 };
 
 /// The files in `/etc` that are generated for each container.
 pub(crate) const ETC_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
-
-/// The daemon's defaults, which apply unless a spec overrides them.
-#[derive(Debug, Clone, Default)]
-pub struct ContainerDefaults {
-    pub ulimits: Vec<Ulimit>,
-    pub no_new_privileges: bool,
-    pub seccomp_profile: SeccompProfile,
-    pub log_driver: Option<LogDriver>,
-    /// An absolute cgroup path.
-    pub cgroup_parent: Option<String>,
-    /// Each list that is not empty replaces the one in the host's resolv.conf.
-    pub dns: DnsConfig,
-    /// The addresses that `host-gateway` stands for, instead of the gateway's.
-    pub host_gateway_ips: Vec<IpAddr>,
-    /// The size of `/dev/shm` in bytes.
-    pub shm_size: Option<u64>,
-    /// Applies only to containers with an owner. Other specs state their IPC mode.
-    pub shareable_ipc: bool,
-    /// Applies only to containers with an owner. Other specs state their cgroup namespace.
-    pub host_cgroup_namespace: bool,
-    /// The real-time period of the parent cgroups, in microseconds.
-    pub cpu_realtime_period: Option<u64>,
-    /// The real-time budget of the parent cgroups, in microseconds per period. Their containers share it.
-    pub cpu_realtime_runtime: Option<u64>,
-    /// The directories of CDI specifications. A later one takes precedence.
-    pub cdi_spec_dirs: Vec<PathBuf>,
-    /// From [`open_user_namespace`](crate::open_user_namespace). It must own the containers' network namespaces.
-    pub user_namespace: Option<runtime::UserNamespace>,
-}
 
 #[derive(Debug)]
 pub(crate) struct PlanInput<'a> {
@@ -320,6 +295,8 @@ fn network_settings(spec: &ContainerSpec, sandbox: Option<&Sandbox>) -> NetworkS
 
 #[cfg(test)]
 mod tests {
+    use shoal_runtime::seccomp::SeccompProfile;
+
     use super::*;
 
     fn container() -> runtime::ContainerSpec {

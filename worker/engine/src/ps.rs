@@ -1,6 +1,5 @@
 //! Lists a container's processes from `/proc`; see proc_pid_stat(5).
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -9,8 +8,8 @@ use std::time::Duration;
 
 use shoal_proto::model::Timestamp;
 
+use crate::ContainerError;
 use crate::host_usage::NANOS_PER_TICK;
-use crate::{ContainerError, Engine, RunState};
 
 /// A process in a container. IDs are those of the host's namespaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,29 +37,17 @@ pub struct Process {
     pub command: String,
 }
 
-impl Engine {
-    /// Lists the processes of a running container, ordered by PID.
-    pub async fn processes(&self, name: &str) -> Result<Vec<Process>, ContainerError> {
-        let view = self.inner.index.find(name)?;
-        let id = view.record.id.clone();
-        if view.restarting.is_some() {
-            return Err(ContainerError::Restarting(id));
-        }
-        let RunState::Running { pid, .. } = view.state else { return Err(ContainerError::NotRunning(id)) };
-        self.inner.publish_for(&view.record, "top", BTreeMap::new());
-        self.blocking(move |_| {
-            let failed = |error| ContainerError::file("read", PROC, error);
-            let cgroup = cgroup_of(&Path::new(PROC).join(pid.to_string()), &id);
-            let cgroup = cgroup.ok_or_else(|| ContainerError::NotRunning(id.clone()))?;
-            let booted = booted_at(&fs::read_to_string(Path::new(PROC).join("stat")).map_err(failed)?);
-            let entries = fs::read_dir(PROC).map_err(failed)?;
-            let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-            let mut processes: Vec<Process> = pids.filter_map(|pid| of_cgroup(pid, &cgroup, &id, booted)).collect();
-            processes.sort_unstable_by_key(|process| process.pid);
-            Ok(processes)
-        })
-        .await
-    }
+/// Lists the processes in the cgroup of the container whose main process is `pid`, ordered by PID. Blocks.
+pub(crate) fn list_processes(id: &str, pid: i32) -> Result<Vec<Process>, ContainerError> {
+    let failed = |error| ContainerError::file("read", PROC, error);
+    let cgroup = cgroup_of(&Path::new(PROC).join(pid.to_string()), id);
+    let cgroup = cgroup.ok_or_else(|| ContainerError::NotRunning(id.to_owned()))?;
+    let booted = booted_at(&fs::read_to_string(Path::new(PROC).join("stat")).map_err(failed)?);
+    let entries = fs::read_dir(PROC).map_err(failed)?;
+    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    let mut processes: Vec<Process> = pids.filter_map(|pid| of_cgroup(pid, &cgroup, id, booted)).collect();
+    processes.sort_unstable_by_key(|process| process.pid);
+    Ok(processes)
 }
 
 /// The path of the container's cgroup, if the process is in it or below it.

@@ -1,6 +1,6 @@
 //! Samples all running containers at once, without the keeper.
 //!
-//! Each container's meter is kept in its index entry, which drops it when the run ends. All meters are dropped when
+//! Each container's meter is kept in the container table, which drops it when the run ends. All meters are dropped when
 //! sampling stops, so a host that nobody monitors pays nothing.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -10,7 +10,7 @@ use shoal_proto::model::Timestamp;
 use shoal_runtime::meter::{CgroupUsage, Cgroups};
 use tokio::task::AbortHandle;
 
-use crate::index::Index;
+use crate::containers::Containers;
 use crate::limits::{METER_FILES_PERCENT, METER_IDLE_TIMEOUT};
 use crate::meter::{ContainerMeter, NetworkUsage};
 use crate::{ContainerError, ContainerRecord, RunState};
@@ -48,7 +48,7 @@ impl Sampler {
 
     pub(crate) fn sample(
         &self,
-        index: &Index,
+        containers: &Containers,
         is_selected: impl Fn(&ContainerRecord) -> bool,
     ) -> Result<Vec<ContainerUsage>, ContainerError> {
         let cgroups = match self.cgroups.get() {
@@ -61,8 +61,9 @@ impl Sampler {
         };
         let file_limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
         let mut files_left = file_limit.unwrap_or(usize::MAX) / 100 * METER_FILES_PERCENT;
-        let (mut samples, mut buffer) = (Vec::new(), Vec::new());
-        for (view, meter) in index.meters() {
+        let mut samples = Vec::new();
+        let mut buffer = Vec::new();
+        for (view, meter) in containers.meters() {
             let RunState::Running { pid, started_at } = view.state else { continue };
             let mut meter = meter.lock().unwrap_or_else(PoisonError::into_inner);
             if is_selected(&view.record) {
@@ -71,8 +72,13 @@ impl Sampler {
                 }
                 match meter.as_mut().map(|meter| meter.read(&mut buffer)) {
                     Some(Ok((cgroup, network))) => {
-                        let (record, paused) = (view.record, view.paused);
-                        samples.push(ContainerUsage { record, started_at, paused, cgroup, network });
+                        samples.push(ContainerUsage {
+                            record: view.record,
+                            started_at,
+                            paused: view.paused,
+                            cgroup,
+                            network,
+                        });
                     }
                     Some(Err(error)) => {
                         tracing::debug!(container = %view.record.id, %error, "failed to sample a container");

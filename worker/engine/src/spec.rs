@@ -1,9 +1,10 @@
 //! [`ContainerSpec`]: all of the settings that a client can specify for a container.
 //!
 //! To support another field of Docker's `Config` or `HostConfig`, add it here, fill it in the API conversion, and apply
-//! it in `plan` or `process`. It is stored without further changes. Serialized field names are part of the disk format.
+//! it in `plan`. It is stored without further changes. Serialized field names are part of the disk format.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +18,6 @@ use shoal_proto::model::{
 
 use crate::ContainerError;
 use crate::limits::PORTS_MAX;
-use crate::plan::{check_cpusets, online};
 
 /// Describes a container. A field that is empty or `None` falls back to the image, and then to the daemon's default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -369,4 +369,62 @@ pub(crate) fn check_name(name: &str) -> Result<(), ContainerError> {
     let name = name.escape_debug();
     let message = format!("Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed");
     Err(ContainerError::InvalidRequest(message))
+}
+
+/// Checks the syntax of the CPU sets, and that they are within what `online` returns for `cpu` or `node`.
+pub(crate) fn check_cpusets(
+    spec: &ContainerSpec,
+    online: impl Fn(&str) -> Option<String>,
+) -> Result<(), ContainerError> {
+    let sets =
+        [(&spec.cpu.cpuset_cpus, "cpus", "cpu", "CPUs"), (&spec.cpu.cpuset_mems, "mems", "node", "memory nodes")];
+    for (list, field, kind, plural) in sets {
+        let Some(list) = list else { continue };
+        let Some(requested) = parse_list(list) else {
+            let list = list.escape_debug();
+            return Err(ContainerError::InvalidRequest(format!(
+                "Invalid value {list} for cpuset {field}: use a list such as 0-3,7"
+            )));
+        };
+        let Some(available) = online(kind) else { continue };
+        // The kernel lists maximal ranges.
+        let ranges = parse_list(&available).unwrap_or_default();
+        if !requested.iter().all(|(first, last)| ranges.iter().any(|(low, high)| low <= first && last <= high)) {
+            return Err(ContainerError::InvalidRequest(format!(
+                "Requested {plural} are not available - requested {list}, available: {available}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Parses a list such as `0-3,7` into inclusive ranges.
+fn parse_list(list: &str) -> Option<Vec<(u16, u16)>> {
+    let range = |part: &str| {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
+    };
+    list.split(',').map(range).collect()
+}
+
+/// Returns the kernel's list of the CPUs (`cpu`) or memory nodes (`node`) that are online, if it has one.
+pub(crate) fn online(kind: &str) -> Option<String> {
+    Some(fs::read_to_string(format!("/sys/devices/system/{kind}/online")).ok()?.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cpusets_must_be_online() {
+        let check = |list: &str| {
+            let mut spec = ContainerSpec::default();
+            spec.cpu.cpuset_cpus = Some(list.to_owned());
+            check_cpusets(&spec, |_| Some("0-3,8".to_owned())).map_err(|error| error.to_string())
+        };
+        check("0,2-3,8").unwrap();
+        assert_eq!(check("3-8").unwrap_err(), "Requested CPUs are not available - requested 3-8, available: 0-3,8");
+        assert!(check("3-1").unwrap_err().starts_with("Invalid value 3-1 for cpuset cpus"));
+    }
 }

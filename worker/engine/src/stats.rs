@@ -1,16 +1,22 @@
-//! Samples resource usage: that of one container in full detail, or the main counters of all containers.
+//! Samples resource usage: that of one container in full detail, or the main counters of all containers. It owns the
+//! sampler, changes no container and takes no container's lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_proto::model::Timestamp;
+use shoal_runtime::client::Keeper;
 use shoal_runtime::state::Stats;
 
-use crate::engine::runtime_id;
+use crate::base::Base;
+use crate::containers::Containers;
 use crate::events::now;
 use crate::host_usage::{HostCpu, InterfaceCounters, interfaces};
-use crate::threads::Work;
-use crate::{ContainerError, ContainerRecord, ContainerUsage, Engine, RunState};
+use crate::keeper::runtime_id;
+use crate::ps::list_processes;
+use crate::sampler::Sampler;
+use crate::threads::{Threads, Work};
+use crate::{ContainerError, ContainerRecord, ContainerUsage, Process, RunState};
 
 /// A container's resource usage at one point in time, with the host totals that a client needs to compute percentages.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,35 +31,61 @@ pub struct StatsSample {
     pub interfaces: BTreeMap<String, InterfaceCounters>,
 }
 
-impl Engine {
-    /// Samples a container, which must be running.
-    pub async fn stats(&self, name: &str) -> Result<StatsSample, ContainerError> {
-        let view = self.inner.index.find(name)?;
-        let id = view.record.id.clone();
-        let RunState::Running { pid, .. } = view.state else { return Err(ContainerError::NotRunning(id)) };
-        self.blocking(move |inner| {
-            let stats = inner.keeper.stats(&runtime_id(&id)?)?;
-            let HostCpu { total: system_cpu, online_cpus, .. } = HostCpu::read()?;
-            // The file is missing if the container has just exited.
-            let links = std::fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
-            let links = interfaces(&links, |name| name != "lo").map(|(name, counters)| (name.to_owned(), counters));
-            Ok(StatsSample { read: now(), stats, system_cpu, online_cpus, interfaces: links.collect() })
-        })
-        .await
+#[derive(Debug)]
+pub(crate) struct Statistics {
+    sampler: Sampler,
+    containers: Arc<Containers>,
+    keeper: Keeper,
+    threads: Threads,
+}
+
+impl Statistics {
+    pub(crate) fn new(base: &Base) -> Self {
+        Self {
+            sampler: Sampler::default(),
+            containers: base.containers.clone(),
+            keeper: base.keeper.clone(),
+            threads: base.threads.clone(),
+        }
     }
 
-    /// Samples the selected running and paused containers, in the order of their IDs. One that exits meanwhile is
-    /// omitted.
-    pub async fn usage(
-        &self,
+    pub(crate) async fn stats(&self, name: &str) -> Result<StatsSample, ContainerError> {
+        let view = self.containers.find(name)?;
+        let id = view.record.id.clone();
+        let RunState::Running { pid, .. } = view.state else { return Err(ContainerError::NotRunning(id)) };
+        self.threads
+            .run(&self.keeper, move |keeper| {
+                let stats = keeper.stats(&runtime_id(&id)?)?;
+                let HostCpu { total: system_cpu, online_cpus, .. } = HostCpu::read()?;
+                // The file is missing if the container has just exited.
+                let links = std::fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
+                let links = interfaces(&links, |name| name != "lo").map(|(name, counters)| (name.to_owned(), counters));
+                Ok(StatsSample { read: now(), stats, system_cpu, online_cpus, interfaces: links.collect() })
+            })
+            .await
+    }
+
+    pub(crate) async fn usage(
+        self: &Arc<Self>,
         is_selected: impl Fn(&ContainerRecord) -> bool + Send + 'static,
     ) -> Result<Vec<ContainerUsage>, ContainerError> {
-        let engine = Arc::downgrade(&self.inner);
-        self.inner.sampler.when_idle(move || {
-            if let Some(engine) = engine.upgrade() {
-                engine.index.drop_meters();
+        let containers = Arc::downgrade(&self.containers);
+        self.sampler.when_idle(move || {
+            if let Some(containers) = containers.upgrade() {
+                containers.drop_meters();
             }
         });
-        self.blocking_as(Work::Sample, move |inner| inner.sampler.sample(&inner.index, is_selected)).await
+        self.threads.run_as(Work::Sample, self, move |this| this.sampler.sample(&this.containers, is_selected)).await
+    }
+
+    pub(crate) async fn processes(&self, name: &str) -> Result<Vec<Process>, ContainerError> {
+        let view = self.containers.find(name)?;
+        let id = view.record.id.clone();
+        if view.restarting.is_some() {
+            return Err(ContainerError::Restarting(id));
+        }
+        let RunState::Running { pid, .. } = view.state else { return Err(ContainerError::NotRunning(id)) };
+        self.containers.publish_for(&view.record, "top", BTreeMap::new());
+        self.threads.run(&id, move |id| list_processes(id, pid)).await
     }
 }

@@ -21,7 +21,8 @@ pub(crate) enum Work {
     Sample,
 }
 
-#[derive(Debug)]
+/// Clones share the bounds.
+#[derive(Debug, Clone)]
 pub(crate) struct Threads([Arc<Semaphore>; 4]);
 
 impl Threads {
@@ -30,16 +31,27 @@ impl Threads {
         Self(bounds.map(|threads| Arc::new(Semaphore::new(threads))))
     }
 
-    pub(crate) async fn run<T: Send + 'static>(
+    /// Runs `work` with a clone of `handle`, on one of a bounded number of threads that may block.
+    pub(crate) async fn run<H: Clone + Send + 'static, T: Send + 'static>(
+        &self,
+        handle: &H,
+        work: impl FnOnce(&H) -> Result<T, ContainerError> + Send + 'static,
+    ) -> Result<T, ContainerError> {
+        self.run_as(Work::General, handle, work).await
+    }
+
+    pub(crate) async fn run_as<H: Clone + Send + 'static, T: Send + 'static>(
         &self,
         kind: Work,
-        work: impl FnOnce() -> Result<T, ContainerError> + Send + 'static,
+        handle: &H,
+        work: impl FnOnce(&H) -> Result<T, ContainerError> + Send + 'static,
     ) -> Result<T, ContainerError> {
+        let handle = handle.clone();
         let permit = Arc::clone(&self.0[kind as usize]).acquire_owned().await;
         // The thread keeps the permit, because it continues if this future is dropped.
         unbounded(move || {
             let _permit = permit;
-            work()
+            work(&handle)
         })
         .await
     }
@@ -69,18 +81,18 @@ mod tests {
         let threads = Threads::new();
         let stick = |kind| {
             let (release, released) = mpsc::channel::<()>();
-            let work = tokio::task::unconstrained(threads.run(kind, move || Ok(released.recv())));
+            let work = tokio::task::unconstrained(threads.run_as(kind, &(), move |()| Ok(released.recv())));
             assert!(work.now_or_never().is_none());
             release
         };
         let execs: Vec<_> = (0..EXEC_THREADS).map(|_| stick(Work::Exec)).collect();
-        threads.run(Work::General, || Ok(())).await.unwrap();
+        threads.run_as(Work::General, &(), |()| Ok(())).await.unwrap();
         let _general: Vec<_> = (0..GENERAL_THREADS).map(|_| stick(Work::General)).collect();
-        threads.run(Work::Signal, || Ok(())).await.unwrap();
-        threads.run(Work::Sample, || Ok(())).await.unwrap();
+        threads.run_as(Work::Signal, &(), |()| Ok(())).await.unwrap();
+        threads.run_as(Work::Sample, &(), |()| Ok(())).await.unwrap();
 
         assert_eq!(threads.0[Work::Exec as usize].available_permits(), 0);
         drop(execs);
-        threads.run(Work::Exec, || Ok(())).await.unwrap();
+        threads.run_as(Work::Exec, &(), |()| Ok(())).await.unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Containers whose record or stored spec cannot be read.
+//! The table of containers whose record or stored spec cannot be read. It owns their error messages, names and states.
 //!
 //! Such a container keeps its processes, files, image, volumes and network endpoint, and every request for it fails
 //! with an error that names the file. It returns when the file is repaired and the daemon restarts. Only `docker rm
@@ -8,23 +8,17 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
-use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::Deserialize;
 use serde_json::Value;
 use shoal_fs::state_file::unreadable;
-use shoal_network::EndpointConfig;
 use shoal_proto::model::{ContainerKey, container_id};
-use shoal_runtime::state::Event;
 use tokio::sync::watch;
 
-use crate::engine::Inner;
-use crate::networks::endpoints;
 use crate::record::{ContainerDir, RECORD_FILE};
-use crate::runtime_events::state_of;
-use crate::stored::{SPEC_FILE, StoredSpec};
-use crate::{ContainerError, Engine, ExitInfo, Notification, RunState};
+use crate::stored::SPEC_FILE;
+use crate::{ContainerError, ExitInfo, RunState};
 
 /// The unreadable containers, by ID.
 #[derive(Debug, Default)]
@@ -43,7 +37,7 @@ struct Entry {
 
 impl UnreadableContainers {
     /// Finds an unreadable container by ID, name or unique ID prefix, and returns its ID and the error for requests.
-    fn find(&self, reference: &str) -> Option<(String, ContainerError)> {
+    pub(crate) fn find(&self, reference: &str) -> Option<(String, ContainerError)> {
         let reference = reference.strip_prefix('/').unwrap_or(reference);
         let entries = self.lock();
         let mut matches = entries.iter().filter(|(id, entry)| {
@@ -93,6 +87,45 @@ impl UnreadableContainers {
         self.lock().iter().filter(|(_, entry)| !entry.state.borrow().is_finished()).map(|(id, _)| id.clone()).collect()
     }
 
+    pub(crate) fn messages(&self) -> Vec<String> {
+        self.lock().values().map(|entry| entry.message.clone()).collect()
+    }
+
+    pub(crate) fn claim(&self, keys: impl IntoIterator<Item = ContainerKey>) {
+        let mut entries = self.lock();
+        for key in keys {
+            if let Some(entry) = entries.get_mut(&container_id(key)) {
+                entry.owner = Some(key);
+            }
+        }
+    }
+
+    pub(crate) fn add(&self, id: &str, dir: &ContainerDir, file: &str, reason: impl Display, state: RunState) {
+        let name = salvage_name(dir);
+        let cause = unreadable(reason, &format!("delete the container with 'docker rm --force {id}'"));
+        let message = format!(
+            "container {} is unavailable until shoald restarts with a readable {}: {cause}",
+            name.as_deref().unwrap_or(id),
+            dir.file(file).display()
+        );
+        tracing::error!("{message}");
+        let entry = Entry { message, name, owner: None, state: watch::Sender::new(state) };
+        self.lock().insert(id.to_owned(), entry);
+    }
+
+    /// Calls `before` with the container's owner, then sets the state. `before` may block.
+    pub(crate) fn record_exit(&self, id: &str, exit: ExitInfo, before: impl FnOnce(Option<ContainerKey>)) {
+        let entry = self.lock().get(id).map(|entry| (entry.owner, entry.state.clone()));
+        let Some((owner, state)) = entry else { return };
+        before(owner);
+        state.send_replace(RunState::Exited(exit));
+    }
+
+    /// Forgets a container. Returns whether it existed and had no owner.
+    pub(crate) fn remove(&self, id: &str) -> bool {
+        self.lock().remove(id).is_some_and(|entry| entry.owner.is_none())
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -101,114 +134,6 @@ impl UnreadableContainers {
 impl Entry {
     fn error(&self) -> ContainerError {
         ContainerError::Unreadable(self.message.clone())
-    }
-}
-
-impl Engine {
-    /// One message for each unreadable container, with the file, the cause and the remedy.
-    #[must_use]
-    pub fn unreadable(&self) -> Vec<String> {
-        self.inner.unreadable.lock().values().map(|entry| entry.message.clone()).collect()
-    }
-
-    /// The IDs of the unreadable containers that have not exited.
-    #[must_use]
-    pub fn live_unreadable(&self) -> Vec<String> {
-        self.inner.unreadable.live()
-    }
-
-    /// Tells the engine which keys have an owner, because an unreadable record cannot say so.
-    pub fn claim_unreadable(&self, keys: impl IntoIterator<Item = ContainerKey>) {
-        let mut entries = self.inner.unreadable.lock();
-        for key in keys {
-            if let Some(entry) = entries.get_mut(&container_id(key)) {
-                entry.owner = Some(key);
-            }
-        }
-    }
-
-    /// Kills and deletes an unreadable container. Its anonymous volumes stay, because only the record lists them.
-    /// Returns false if the reference is not to an unreadable container.
-    pub async fn remove_unreadable(&self, reference: &str) -> Result<bool, ContainerError> {
-        let Err(ContainerError::NotFound(_)) = self.inner.index.find(reference) else { return Ok(false) };
-        let Some((id, _)) = self.inner.unreadable.find(reference) else { return Ok(false) };
-        let _lock = self.lock(&id).await;
-        let deleted = self.blocking(move |inner| {
-            inner.delete_process(&id)?;
-            inner.refresh_unreadable()?;
-            inner.delete_files(&id)?;
-            Ok(inner.unreadable.lock().remove(&id).filter(|entry| entry.owner.is_none()).map(|_| id))
-        });
-        // An owner removes the endpoint itself.
-        if let Some(id) = deleted.await? {
-            self.leave_networks(&id).await?;
-        }
-        Ok(true)
-    }
-
-    /// The ID, name and networks of each live unreadable container whose endpoint the engine created. If its spec cannot
-    /// be read either, it keeps its interfaces and ports but has no DNS names.
-    pub(crate) fn unreadable_endpoints(&self) -> Vec<(String, String, Vec<EndpointConfig>)> {
-        let endpoint = |id: String| match StoredSpec::load(&self.inner.roots.dir(&id).file(SPEC_FILE)) {
-            Ok(stored) => {
-                let spec = stored?.spec;
-                spec.has_endpoint().then(|| (id, spec.name.clone(), endpoints(&spec)))
-            }
-            Err(_) => Some((id.clone(), id, Vec::new())),
-        };
-        self.live_unreadable().into_iter().filter_map(endpoint).collect()
-    }
-}
-
-impl Inner {
-    pub(crate) fn add_unreadable(&self, id: &str, path: &Path, reason: impl Display, state: RunState) {
-        let name = salvage_name(&self.roots.dir(id));
-        let cause = unreadable(reason, &format!("delete the container with 'docker rm --force {id}'"));
-        let message = format!(
-            "container {} is unavailable until shoald restarts with a readable {}: {cause}",
-            name.as_deref().unwrap_or(id),
-            path.display()
-        );
-        tracing::error!("{message}");
-        let entry = Entry { message, name, owner: None, state: watch::Sender::new(state) };
-        self.unreadable.lock().insert(id.to_owned(), entry);
-    }
-
-    /// Notices when an unreadable container exits.
-    pub(crate) fn observe_unreadable(&self, event: &Event) {
-        let is_relevant = match event {
-            Event::Exited { id, .. } => self.unreadable.contains(id.as_str()),
-            event => matches!(event, Event::Lagged),
-        };
-        if is_relevant && let Err(error) = self.refresh_unreadable() {
-            tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                "failed to get the state of unreadable containers"
-            );
-        }
-    }
-
-    fn refresh_unreadable(&self) -> Result<(), ContainerError> {
-        let live = self.unreadable.live();
-        if live.is_empty() {
-            return Ok(());
-        }
-        let states = self.keeper.list()?;
-        for id in live {
-            let exit = match state_of(states.iter().find(|state| state.id.as_str() == id).cloned(), None) {
-                RunState::Exited(exit) => exit,
-                RunState::Lost => ExitInfo::unobserved(""),
-                _ => continue,
-            };
-            let entry = self.unreadable.lock().get(&id).map(|entry| (entry.owner, entry.state.clone()));
-            let Some((owner, state)) = entry else { continue };
-            self.release_mounts(&id);
-            if let Some(key) = owner {
-                self.notify(key, Notification::Exited(exit.clone()));
-            }
-            state.send_replace(RunState::Exited(exit));
-        }
-        Ok(())
     }
 }
 

@@ -9,11 +9,9 @@ use std::path::Path;
 
 use sha2::{Digest, Sha256};
 use shoal_runtime::client::Keeper;
-use shoal_runtime::spec::{IdMappings, MountKind, Namespaces, NetworkNamespace, UserNamespace};
+use shoal_runtime::spec::{IdMappings, Namespaces, NetworkNamespace, UserNamespace};
 
-use crate::engine::Inner;
-use crate::mounts::Mounted;
-use crate::{ContainerDefaults, ContainerError, ContainerSpec, ContainerView};
+use crate::{ContainerError, ContainerSpec};
 
 /// The directory in the exec root on whose files user namespaces are mounted.
 pub const USERNS_DIRECTORY: &str = "userns";
@@ -37,49 +35,6 @@ pub fn open_user_namespace(
     let user = UserNamespace { path: directory.join(name), mappings };
     keeper.create_network_namespace(&user)?;
     Ok(user)
-}
-
-impl ContainerDefaults {
-    /// The user namespace that a container starts in; `None` for the host's.
-    pub(crate) fn user_namespace_of(&self, spec: &ContainerSpec) -> Option<&UserNamespace> {
-        self.user_namespace.as_ref().filter(|_| !spec.host_namespaces.user)
-    }
-
-    pub(crate) fn id_mappings_of(&self, spec: &ContainerSpec) -> Option<&IdMappings> {
-        self.user_namespace_of(spec).map(|user| &user.mappings)
-    }
-}
-
-impl Inner {
-    /// Maps the IDs of the plain volumes of a remapped container. Most file systems of other volumes cannot be mapped.
-    pub(crate) fn map_volume_ids(&self, spec: &ContainerSpec, mounts: &mut [Mounted]) -> Result<(), ContainerError> {
-        if self.defaults.user_namespace_of(spec).is_none() {
-            return Ok(());
-        }
-        for Mounted { mount, point } in mounts.iter_mut().filter(|mounted| mounted.point.driver.is_empty()) {
-            if let (Some(name), MountKind::Bind(bind)) = (point.volume(), &mut mount.kind) {
-                bind.id_mapped = self.volumes.inspect(name)?.options.is_empty();
-            }
-        }
-        Ok(())
-    }
-
-    /// Fails unless both containers are in the same user namespace.
-    pub(crate) fn check_same_user_namespace(
-        &self,
-        namespace: &str,
-        spec: &ContainerSpec,
-        other: &ContainerView,
-    ) -> Result<(), ContainerError> {
-        if self.defaults.id_mappings_of(spec) == other.record.options.id_mappings.as_ref() {
-            return Ok(());
-        }
-        Err(ContainerError::InvalidRequest(format!(
-            "failed to join {namespace} namespace: container {} is in another user namespace; give both containers the \
-             same --userns, and restart it if --userns-remap has changed since it started",
-            other.record.name
-        )))
-    }
 }
 
 /// Refuses the settings that need privileges on the host if the container is remapped.

@@ -1,4 +1,5 @@
-//! Mounts and releases the file systems of a container's volumes, and publishes the events of volumes.
+//! Mounts and releases the file systems of a container's volumes, and publishes the events of volumes. It decides which
+//! volumes a container holds and for how long; `shoal-volume` stores that.
 //!
 //! A volume with driver options or a plugin has a file system of its own, such as an NFS share. It is mounted before the
 //! container's process is created and without its lock, because an unreachable server or plugin can block the mount. It
@@ -10,17 +11,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{major, minor};
-use shoal_proto::model::{Mount, MountKind};
+use shoal_image::ImageStore;
+use shoal_proto::model::{BindOptions, Mount, MountKind, VolumeOptions};
 use shoal_runtime::spec::BlockDevice;
 use shoal_volume::{ANONYMOUS_LABEL, DriverOptions, MountSpec, VolumeError, VolumeRequest, Volumes};
 
-use crate::engine::Inner;
-use crate::events::{LocalEvent, LocalEventKind, now};
+use crate::base::Base;
+use crate::containers::Containers;
+use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
 use crate::limits::HUNG_VOLUME_WAIT;
 use crate::memory_files::unmount_files;
-use crate::mounts::{anonymous_name, checked_mounts, names_plugin, volume_name};
+use crate::mounts::{
+    PROPAGATIONS, anonymous_name, checked_mounts, image_volumes, is_same_path, names_plugin, parse_volumes_from,
+    propagation, requested_mounts, targets, volume_name,
+};
 use crate::stored::StoredSpec;
-use crate::{ContainerError, ContainerRecord, ContainerSpec, ContainerView, Engine, MountPoint};
+use crate::threads::Threads;
+use crate::{ContainerError, ContainerRecord, ContainerSpec, ContainerView, ImageMount, MountPoint};
 
 /// Keeps the file systems of a container's volumes mounted for the daemon's own use.
 #[derive(Debug)]
@@ -36,24 +43,39 @@ impl Drop for VolumeHold {
     }
 }
 
-impl Engine {
-    /// Whether a container that has not exited mounts anything below `directory`.
-    #[must_use]
-    pub fn uses_directory(&self, directory: &Path) -> bool {
-        let mut unfinished = self.inner.index.all().into_iter().filter(|view| !view.state.is_finished());
-        unfinished.any(|view| view.record.mounts.iter().any(|mount| mount.source.starts_with(directory)))
+#[derive(Debug)]
+pub(crate) struct Mounts {
+    containers: Arc<Containers>,
+    images: ImageStore,
+    volumes: Volumes,
+    events: LocalEvents,
+    threads: Threads,
+}
+
+impl Mounts {
+    pub(crate) fn new(base: &Base) -> Self {
+        Self {
+            containers: base.containers.clone(),
+            images: base.images.clone(),
+            volumes: base.volumes.clone(),
+            events: base.events.clone(),
+            threads: base.threads.clone(),
+        }
     }
 
     /// Creates the volumes that name a plugin, and records those that a plugin already has. Returns the anonymous ones
     /// that it created.
-    pub(crate) async fn create_plugin_volumes(&self, stored: &StoredSpec) -> Result<Vec<String>, ContainerError> {
+    pub(crate) async fn create_plugin_volumes(
+        self: &Arc<Self>,
+        stored: &StoredSpec,
+    ) -> Result<Vec<String>, ContainerError> {
         let mut created = Vec::new();
         if !has_volumes(&stored.spec) {
             return Ok(created);
         }
         // Checking a bind source can block.
         let copy = stored.clone();
-        for mount in self.blocking(move |inner| inner.mounts_of(&copy)).await? {
+        for mount in self.threads.run(self, move |this| this.mounts_of(&copy)).await? {
             match self.create_plugin_volume(stored, &mount).await {
                 Ok(anonymous) => created.extend(anonymous),
                 Err(error) => {
@@ -67,7 +89,8 @@ impl Engine {
 
     async fn create_plugin_volume(&self, stored: &StoredSpec, mount: &Mount) -> Result<Option<String>, VolumeError> {
         let MountKind::Volume { source, options } = &mount.kind else { return Ok(None) };
-        let (volumes, name) = (&self.inner.volumes, volume_name(stored.key, &mount.target, source));
+        let volumes = &self.volumes;
+        let name = volume_name(stored.key, &mount.target, source);
         let is_known = volumes.plugin_volume(&name)?.is_some();
         let driver = match options.driver.as_str() {
             "" if !is_known && !source.is_empty() => volumes.find_plugin(&name).await?,
@@ -85,19 +108,20 @@ impl Engine {
     /// Removes the new anonymous volumes of a container that could not be created.
     pub(crate) async fn discard_plugin_volumes(&self, names: Vec<String>) {
         for name in names {
-            let discard = move |inner: &Inner| {
-                inner.volumes.discard_plugin_volume(&name);
+            let discard = move |volumes: &Volumes| {
+                volumes.discard_plugin_volume(&name);
                 Ok(())
             };
-            let _shutting_down = self.blocking(discard).await;
+            let _shutting_down = self.threads.run(&self.volumes, discard).await;
         }
     }
 
     /// Call this after SIGKILL. If the container does not exit, a plugin's volume that hangs is cut off to let it.
     pub(crate) fn abort_hung_volumes(&self, id: &str) {
-        let (Some(view), Ok(mut state)) = (self.inner.index.get(id), self.watch(id)) else { return };
+        let Some(view) = self.containers.get(id) else { return };
+        let Ok(mut state) = self.containers.watch(id) else { return };
         if view.state.is_running() && view.record.mounts.iter().any(|mount| !mount.driver.is_empty()) {
-            let volumes = self.inner.volumes.clone();
+            let volumes = self.volumes.clone();
             tokio::spawn(async move {
                 let exit = state.wait_for(|state| *state != view.state);
                 let is_stuck = tokio::time::timeout(HUNG_VOLUME_WAIT, exit).await.is_err();
@@ -110,20 +134,26 @@ impl Engine {
 
     /// Mounts the file systems of the container's volumes. They stay mounted until the container exits, is removed or
     /// fails to start.
-    pub(crate) async fn mount_volumes(&self, id: &str, stored: &Arc<StoredSpec>) -> Result<(), ContainerError> {
+    pub(crate) async fn mount_volumes(
+        self: &Arc<Self>,
+        id: &str,
+        stored: &Arc<StoredSpec>,
+    ) -> Result<(), ContainerError> {
         if !has_volumes(&stored.spec) {
             return Ok(());
         }
         let mounts = stored.spec.mounts.iter().chain(&stored.spec.inherited_mounts);
         let own: Vec<String> = mounts.map(|mount| anonymous_name(stored.key, &mount.target)).collect();
-        let (id, stored) = (id.to_owned(), Arc::clone(stored));
-        let requests = self.blocking(move |inner| inner.volumes_to_mount(&id, &stored)).await?;
+        let id = id.to_owned();
+        let stored = Arc::clone(stored);
+        let requests = self.threads.run(self, move |this| this.volumes_to_mount(&id, &stored)).await?;
         let volumes = requests.iter().map(|request| request.volume.clone());
         let anonymous: Vec<String> = volumes.filter(|name| own.contains(name)).collect();
         for request in requests {
-            if let Err(error) = self.inner.volumes.mount(request).await {
+            if let Err(error) = self.volumes.mount(request).await {
                 // The local ones hold no data, and nothing else would remove them.
-                self.blocking(move |inner| anonymous.iter().try_for_each(|name| Ok(inner.volumes.remove(name)?)))
+                self.threads
+                    .run(self, move |this| anonymous.iter().try_for_each(|name| Ok(this.volumes.remove(name)?)))
                     .await?;
                 return Err(error.into());
             }
@@ -132,15 +162,18 @@ impl Engine {
     }
 
     /// Mounts the file systems of the container's volumes until the result is dropped, whether or not it is running.
-    pub(crate) async fn hold_volumes(&self, record: &Arc<ContainerRecord>) -> Result<VolumeHold, ContainerError> {
+    pub(crate) async fn hold_volumes(
+        self: &Arc<Self>,
+        record: &Arc<ContainerRecord>,
+    ) -> Result<VolumeHold, ContainerError> {
         let user = format!("{}/{:016x}", record.id, rand::random::<u64>());
-        let has_process = self.has_process(&record.id);
-        let (hold, record) =
-            (VolumeHold { volumes: self.inner.volumes.clone(), user: user.clone() }, Arc::clone(record));
-        let requests = self.blocking(move |inner| {
+        let has_process = self.containers.has_process(&record.id);
+        let hold = VolumeHold { volumes: self.volumes.clone(), user: user.clone() };
+        let record = Arc::clone(record);
+        let requests = self.threads.run(self, move |this| {
             let mut requests = Vec::new();
             for name in record.mounts.iter().filter_map(MountPoint::volume) {
-                if inner.has_file_system(name)? {
+                if this.has_file_system(name)? {
                     requests.push(MountSpec {
                         volume: name.to_owned(),
                         container: user.clone(),
@@ -149,17 +182,15 @@ impl Engine {
                 }
             }
             // The spec also says which volumes to populate. That must happen before a file is copied into them.
-            let stored = inner.index.stored(&record.id).filter(|_| !requests.is_empty() && !has_process);
-            stored.map_or(Ok(requests), |stored| inner.volumes_to_mount(&user, &stored))
+            let stored = this.containers.stored(&record.id).filter(|_| !requests.is_empty() && !has_process);
+            stored.map_or(Ok(requests), |stored| this.volumes_to_mount(&user, &stored))
         });
         for request in requests.await? {
-            self.inner.volumes.mount(request).await?;
+            self.volumes.mount(request).await?;
         }
         Ok(hold)
     }
-}
 
-impl Inner {
     fn mounts_of(&self, stored: &StoredSpec) -> Result<Vec<Mount>, ContainerError> {
         checked_mounts(&stored.spec, &self.images.inspect(&stored.image_id)?.config.volumes)
     }
@@ -181,8 +212,13 @@ impl Inner {
                 if wanted.is_empty() && !self.has_file_system(&volume)? {
                     continue;
                 }
-                let (name, labels, anonymous) = (&volume, &options.labels, source.is_empty());
-                self.volumes.ensure(VolumeRequest { name, labels, options: wanted, anonymous, content: None })?;
+                self.volumes.ensure(VolumeRequest {
+                    name: &volume,
+                    labels: &options.labels,
+                    options: wanted,
+                    anonymous: source.is_empty(),
+                    content: None,
+                })?;
             }
             let content = (!options.no_copy).then(|| (layers.clone(), mount.target.clone()));
             requests.push(MountSpec { volume, container: id.to_owned(), content, subpath: options.subpath.clone() });
@@ -213,7 +249,7 @@ impl Inner {
     pub(crate) fn remove_anonymous_volumes(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
         let is_shared = |name: &str| {
             let mounts_it = |other: &ContainerView| other.record.mounts.iter().any(|it| it.volume() == Some(name));
-            self.index.all().iter().any(|other| other.record.id != record.id && mounts_it(other))
+            self.containers.all().iter().any(|other| other.record.id != record.id && mounts_it(other))
         };
         for mount in &record.mounts {
             let name = mount.volume().filter(|name| *name == anonymous_name(record.key, &mount.target));
@@ -232,13 +268,13 @@ impl Inner {
     /// Releases the volumes and in-memory files of a container that has exited.
     pub(crate) fn release_mounts(&self, id: &str) {
         self.volumes.release(id);
-        if let Some(view) = self.index.get(id).filter(|view| view.state.has_process()) {
+        if let Some(view) = self.containers.get(id).filter(|view| view.state.has_process()) {
             for mount in &view.record.mounts {
                 let Some(name) = mount.volume() else { continue };
                 self.events.publish(volume_event(name, &mount.driver, "unmount", [("container", id)]));
             }
         }
-        if let Err(error) = unmount_files(&self.roots.dir(id).memory_files()) {
+        if let Err(error) = unmount_files(&self.containers.dir(id).memory_files()) {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(container = %id, error, "failed to unmount secrets; they stay until the container is removed");
         }
@@ -246,7 +282,7 @@ impl Inner {
 
     /// Tells the volume store which volumes the adopted containers use.
     pub(crate) fn adopt_volumes(&self) -> Result<(), ContainerError> {
-        let live = self.index.all().into_iter().filter(|view| view.state.has_process());
+        let live = self.containers.all().into_iter().filter(|view| view.state.has_process());
         let used = live.flat_map(|view| {
             let volumes = view.record.mounts.iter().filter_map(MountPoint::volume);
             let volumes: Vec<String> = volumes.map(str::to_owned).collect();
@@ -272,6 +308,71 @@ impl Inner {
                 ("propagation", &mount.propagation),
             ];
             self.events.publish(volume_event(name, &mount.driver, "mount", attributes));
+        }
+    }
+
+    /// The anonymous volumes that hold no data from an earlier run: those that do not exist yet, and those with driver
+    /// options, whose data is stored elsewhere.
+    pub(crate) fn new_anonymous_volumes(&self, stored: &StoredSpec) -> Vec<String> {
+        let of_image = self.images.inspect(&stored.image_id).map(|image| image.config.volumes).unwrap_or_default();
+        let is_anonymous =
+            |mount: &&Mount| matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
+        let of_spec = stored.spec.mounts.iter().filter(is_anonymous).map(|mount| mount.target.clone());
+        let names = of_spec.chain(image_volumes(&of_image)).map(|target| anonymous_name(stored.key, &target));
+        let holds_no_data = |name: &String| match self.volumes.inspect(name) {
+            Ok(volume) => !volume.options.is_empty(),
+            Err(error) => matches!(error, VolumeError::NotFound(_)),
+        };
+        names.filter(holds_no_data).collect()
+    }
+
+    /// Copies the volumes, binds and image mounts of the containers in `volumes_from` into the spec, so that those containers
+    /// may be removed. Of several mounts at one target, the last is used.
+    pub(crate) fn inherit_mounts(&self, spec: &mut ContainerSpec) -> Result<(), ContainerError> {
+        let mut images: Vec<ImageMount> = Vec::new();
+        for entry in &spec.volumes_from {
+            let (reference, read_only) = parse_volumes_from(entry)?;
+            let donor = self
+                .containers
+                .inspect(reference)
+                .map_err(|error| ContainerError::InvalidRequest(error.to_string()))?;
+            images.retain(|known| !donor.record.mounts.iter().any(|point| is_same_path(&known.target, &point.target)));
+            images.extend(self.containers.spec(&donor.record.id).into_iter().flat_map(|donor| donor.image_mounts));
+            for point in &donor.record.mounts {
+                let Some(kind) = self.inherited_kind(&donor.record, point)? else { continue };
+                let read_only = read_only || !point.writable;
+                spec.inherited_mounts.retain(|known| !is_same_path(&known.target, &point.target));
+                spec.inherited_mounts.push(Mount { read_only, ..Mount::new(kind, &point.target) });
+            }
+        }
+        images.retain(|image| !targets(&spec.mounts, spec).any(|target| is_same_path(target, &image.target)));
+        spec.image_mounts.extend(images);
+        Ok(())
+    }
+
+    fn inherited_kind(&self, donor: &ContainerRecord, point: &MountPoint) -> Result<Option<MountKind>, ContainerError> {
+        let text = |path: &Path| path.to_string_lossy().into_owned();
+        let Some(name) = point.volume() else {
+            let mut options = self.bind_options(donor, point);
+            // The option has no effect on a writable mount, and must not gain one through `CONTAINER:ro`.
+            options.read_only_non_recursive &= !point.writable;
+            return Ok(point.is_bind().then(|| MountKind::Bind { source: text(&point.source), options }));
+        };
+        let subpath = Some(text(&self.volume_source(name, &point.source)?.1)).filter(|subpath| !subpath.is_empty());
+        let options = VolumeOptions { no_copy: true, subpath, ..VolumeOptions::default() };
+        Ok(Some(MountKind::Volume { source: name.to_owned(), options }))
+    }
+
+    /// The options of a bind mount. The record of a container that has an owner keeps only the propagation.
+    pub(crate) fn bind_options(&self, record: &ContainerRecord, point: &MountPoint) -> BindOptions {
+        let requested =
+            self.containers.stored(&record.id).map(|stored| requested_mounts(&stored.spec)).unwrap_or_default();
+        match requested.into_iter().find(|mount| mount.target == point.target).map(|mount| mount.kind) {
+            Some(MountKind::Bind { options, .. }) => options,
+            _ => {
+                let known = PROPAGATIONS.into_iter().find(|known| propagation(*known).1 == point.propagation);
+                BindOptions { propagation: known.unwrap_or_default(), ..BindOptions::default() }
+            }
         }
     }
 }

@@ -48,7 +48,7 @@ impl Handler for Mover {
 
 impl Mover {
     pub(super) async fn offer(&self, assignment: Arc<MoveAssignment>, transfer: &Transfer) -> Result<(), StepError> {
-        self.parts.engine.describe_move(self.content(&assignment.subject)).await?;
+        self.parts.engine.moves().describe_move(self.content(&assignment.subject)).await?;
         transfer.offer.get_or_init(|| assignment);
         Ok(())
     }
@@ -60,7 +60,7 @@ impl Mover {
         }
         let assignment = transfer.offer.get().ok_or_else(|| StepError("the move has not been offered".to_owned()))?;
         let (subject, content) = (assignment.subject.clone(), self.content(&assignment.subject));
-        Ok(self.parts.engine.fence_move(assignment.id, subject, content).await?)
+        Ok(self.parts.engine.moves().fence_move(assignment.id, subject, content).await?)
     }
 
     async fn accept_target(
@@ -92,8 +92,8 @@ impl Mover {
         mut connection: Connection,
     ) -> Result<(), StepError> {
         let (engine, id) = (&self.parts.engine, assignment.id);
-        let manifest = engine.describe_move(self.content(&assignment.subject)).await?;
-        let trees = engine.move_sources(id, &manifest).await?;
+        let manifest = engine.moves().describe_move(self.content(&assignment.subject)).await?;
+        let trees = engine.moves().move_sources(id, &manifest).await?;
         let mut senders: Vec<Sender> = trees.iter().cloned().map(Sender::new).collect();
         let sizes = blocking(move || {
             let size = |size: shoal_transfer::Size| TreeSize { bytes: size.bytes, files: size.entries };
@@ -111,12 +111,12 @@ impl Mover {
                 Command::FinalPass => {
                     let mut is_stopped = transfer.is_stopped.subscribe();
                     unless_cancelled(&transfer.cancel, is_stopped.wait_for(|stopped| *stopped)).await??;
-                    engine.wait_for_move_exits(&self.content(&assignment.subject)).await;
+                    engine.moves().wait_for_move_exits(&self.content(&assignment.subject)).await;
                     self.final_state(assignment, &manifest)?;
                     Pass::Final
                 }
             };
-            engine.move_sources(id, &manifest).await?;
+            engine.moves().move_sources(id, &manifest).await?;
             connection.send(&Reply::Ok(())).await?;
             let copy = connection.copy(move |stream| {
                 let progress = Progress::default();
@@ -133,7 +133,7 @@ impl Mover {
     }
 
     fn final_state(&self, assignment: &MoveAssignment, sent: &MoveManifest) -> Result<FinalState, StepError> {
-        Ok(self.parts.engine.final_state(assignment.id, &self.content(&assignment.subject), sent)?)
+        Ok(self.parts.engine.moves().final_state(assignment.id, &self.content(&assignment.subject), sent)?)
     }
 
     /// Sends an image if the subject uses it. A refusal leaves the connection usable.

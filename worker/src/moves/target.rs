@@ -68,7 +68,7 @@ impl Mover {
         let download = slot.take().ok_or_else(|| StepError("the copy has not begun".to_owned()))?;
         let (Download { mut connection, reporter, .. }, _) = self.download_pass(download, Command::FinalPass).await?;
         let state: FinalState = self.reply(&reporter.assignment, &mut connection).await?;
-        Ok(self.parts.engine.verify_move(reporter.assignment.id, state).await?)
+        Ok(self.parts.engine.moves().verify_move(reporter.assignment.id, state).await?)
     }
 
     /// Does everything that comes before the first pass, the cheap checks first.
@@ -84,7 +84,7 @@ impl Mover {
             return Err(StepError(format!("the source offered something other than {}", assignment.subject)));
         }
         let images = manifest.images();
-        let trees = engine.stage_move(assignment.id, assignment.subject.clone(), manifest).await?;
+        let trees = engine.moves().stage_move(assignment.id, assignment.subject.clone(), manifest).await?;
         reporter.expected = sizes.iter().fold(0, |sum, size| size.bytes.saturating_add(sum));
         let sized: Arc<[_]> = trees.iter().cloned().zip(sizes).collect();
         let check = || {
@@ -105,7 +105,7 @@ impl Mover {
         check().await?;
         let create = move || trees.into_iter().map(|tree| Receiver::create(tree).map_err(StepError::from)).collect();
         let receivers = blocking(create).await?;
-        engine.prepare_move(assignment.id).await?;
+        engine.moves().prepare_move(assignment.id).await?;
         Ok(Download { connection, receivers, reporter })
     }
 
@@ -115,7 +115,7 @@ impl Mover {
         for name in configurations.filter(|name| !name.is_empty()) {
             self.parts.networks.find(name)?;
         }
-        Ok(self.parts.engine.check_requirements(host_requirements(&task.task.spec)?).await?)
+        Ok(self.parts.engine.moves().check_requirements(host_requirements(&task.task.spec)?).await?)
     }
 
     /// Fetches the image from the source if it is pinned, and otherwise as the task itself would.

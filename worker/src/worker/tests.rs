@@ -173,8 +173,8 @@ fn health_checks_execs_and_stats_work_on_the_bridge() {
         for tty in [false, true] {
             let args = vec!["/probe".into(), "copy".into()];
             let request = ExecRequest { args, stdin: true, stdout: true, stderr: true, tty, ..Default::default() };
-            let exec = containers.create_exec(&id, request).unwrap();
-            let streams = containers.start_exec(&exec, false).await.unwrap().unwrap();
+            let exec = containers.execs().create(&id, request).unwrap();
+            let streams = containers.execs().start(&exec, false).await.unwrap().unwrap();
             let mut stdin = streams.stdin.unwrap();
             // A terminal signals the end of input with a control character, and a pipe by being closed.
             stdin.write_all(if tty { b"to and fro\n\x04" } else { b"to and fro\n" }).await.unwrap();
@@ -194,7 +194,7 @@ fn health_checks_execs_and_stats_work_on_the_bridge() {
             let text = String::from_utf8(output).unwrap();
             assert!(text.contains("to and fro") && text.contains("copied"), "{text}");
             with_timeout(streams.finished).await.unwrap();
-            assert_eq!(containers.inspect_exec(&exec).unwrap().exit_code, Some(7));
+            assert_eq!(containers.execs().inspect(&exec).unwrap().exit_code, Some(7));
         }
         let sample = containers.stats(&id).await.unwrap();
         assert!(sample.stats.memory_usage.is_some());

@@ -169,7 +169,7 @@ impl Job {
         };
         match idle {
             Some(namespace) => Ok(namespace),
-            None => Ok(self.host.engine.open_step_network(&self.container_spec(network)).await?),
+            None => Ok(self.host.engine.build_steps().open_step_network(&self.container_spec(network)).await?),
         }
     }
 
@@ -180,7 +180,7 @@ impl Job {
     pub(super) async fn close_networks(&self) {
         let idle = std::mem::take(&mut *self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner));
         for (_, namespace) in idle {
-            if let Err(error) = self.host.engine.close_step_network(namespace).await {
+            if let Err(error) = self.host.engine.build_steps().close_step_network(namespace).await {
                 tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a build's network endpoint");
             }
         }

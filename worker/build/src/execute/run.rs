@@ -90,8 +90,9 @@ async fn run_container(
             job.client.send(Event::Output { step: Arc::clone(step), stream, data }).await;
         }
     };
-    let (exit, ()) =
-        join(job.host.engine.run_build_step(container, &network, sender, job.client.cancel.cancelled()), relay).await;
+    let steps = job.host.engine.build_steps();
+    let running = steps.run_build_step(container, &network, sender, job.client.cancel.cancelled());
+    let (exit, ()) = join(running, relay).await;
     job.return_network(run.network, network);
     exit?.ok_or_else(BuildError::cancelled)
 }

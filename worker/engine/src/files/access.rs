@@ -6,29 +6,23 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 
 use shoal_image::archive::{ArchiveError, Root};
 use shoal_runtime::spec::IdMappings;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 
+use super::Files;
 use super::view::{Scope, View};
-use crate::limits::{COPY_THREADS, COPY_WAIT};
+use crate::limits::COPY_WAIT;
 use crate::threads::unbounded;
 use crate::volumes::VolumeHold;
-use crate::{ContainerError, ContainerRecord, Engine};
-
-/// The views of all containers.
-#[derive(Debug)]
-pub(crate) struct OpenFiles {
-    by_container: Mutex<HashMap<String, Registration>>,
-    threads: Arc<Semaphore>,
-}
+use crate::{ContainerError, ContainerRecord};
 
 #[derive(Debug, Clone)]
-struct Registration {
+pub(super) struct Registration {
     shared: Weak<SharedView>,
     /// True cancels the requests. The channel closes when the view has been unmounted.
     cancel: watch::Sender<bool>,
@@ -52,15 +46,70 @@ pub(super) struct Access {
     _thread: OwnedSemaphorePermit,
 }
 
-impl Default for OpenFiles {
-    fn default() -> Self {
-        Self { by_container: Mutex::default(), threads: Arc::new(Semaphore::new(COPY_THREADS)) }
+impl Files {
+    pub(super) async fn open_files(self: &Arc<Self>, reference: &str, scope: Scope) -> Result<Access, ContainerError> {
+        let record = self.containers.inspect(reference)?.record;
+        let thread = Arc::clone(&self.permits).acquire_owned().await;
+        let thread = thread.map_err(|_| ContainerError::Stopped)?;
+        let volumes = match scope {
+            Scope::WithMounts => Some(self.mounts.hold_volumes(&record).await?),
+            Scope::RootOnly => None,
+        };
+        loop {
+            if let Some(shared) = self.try_open_view(&record.id, scope).await? {
+                return Ok(Access { record, shared, _volumes: volumes, runtime: Handle::current(), _thread: thread });
+            }
+        }
     }
-}
 
-impl OpenFiles {
+    /// Returns `None` after it had to wait for another view to close, or for the container's exit to be recorded.
+    async fn try_open_view(
+        self: &Arc<Self>,
+        id: &str,
+        scope: Scope,
+    ) -> Result<Option<Arc<SharedView>>, ContainerError> {
+        let lock = self.fences.lock_unfenced(id).await?;
+        let container = self.containers.inspect(id)?;
+        let mut state = self.containers.watch(id)?;
+        if let Some(open) = self.find(id).filter(|open| !open.cancel.is_closed()) {
+            let shared = open.shared.upgrade().filter(|shared| shared.view.covers(scope));
+            drop(lock);
+            if shared.is_none() {
+                open.cancel.closed().await;
+            }
+            return Ok(shared);
+        }
+        let this = Arc::clone(self);
+        let before = container.state.clone();
+        let opened = unbounded(move || {
+            // The thread keeps the lock, because it continues if this future is dropped.
+            let _lock = lock;
+            let view = this.opener.open(&container, scope)?;
+            Ok(view.map(|view| this.register(&container.record.id, view)))
+        });
+        let opened = opened.await?;
+        if opened.is_none() && timeout(COPY_WAIT, state.wait_for(|state| *state != before)).await.is_err() {
+            return Err(ContainerError::Conflict(format!("container {id} is exiting: try again when it has stopped")));
+        }
+        Ok(opened)
+    }
+
+    /// Waits for the requests that use the container's files, and cancels those that take too long. Requires the lock.
+    pub(crate) async fn close_files(&self, id: &str) -> Result<(), ContainerError> {
+        let Some(open) = self.find(id) else { return Ok(()) };
+        if timeout(COPY_WAIT, open.cancel.closed()).await.is_err() {
+            open.cancel.send_replace(true);
+            timeout(COPY_WAIT, open.cancel.closed()).await.map_err(|_| {
+                let remedy = "check that the file servers of its volumes are responding";
+                ContainerError::Conflict(format!("the files of container {id} are in use by another request: {remedy}"))
+            })?;
+        }
+        self.registrations().remove(id);
+        Ok(())
+    }
+
     fn registrations(&self) -> MutexGuard<'_, HashMap<String, Registration>> {
-        self.by_container.lock().unwrap_or_else(PoisonError::into_inner)
+        self.views.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn find(&self, id: &str) -> Option<Registration> {
@@ -72,63 +121,6 @@ impl OpenFiles {
         let shared = Arc::new(SharedView { view, cancelled });
         self.registrations().insert(id.to_owned(), Registration { shared: Arc::downgrade(&shared), cancel });
         shared
-    }
-}
-
-impl Engine {
-    pub(super) async fn open_files(&self, reference: &str, scope: Scope) -> Result<Access, ContainerError> {
-        let record = self.inspect(reference)?.record;
-        let thread = Arc::clone(&self.inner.open_files.threads).acquire_owned().await;
-        let thread = thread.map_err(|_| ContainerError::Stopped)?;
-        let volumes = match scope {
-            Scope::WithMounts => Some(self.hold_volumes(&record).await?),
-            Scope::RootOnly => None,
-        };
-        loop {
-            if let Some(shared) = self.try_open_view(&record.id, scope).await? {
-                return Ok(Access { record, shared, _volumes: volumes, runtime: Handle::current(), _thread: thread });
-            }
-        }
-    }
-
-    /// Returns `None` after it had to wait for another view to close, or for the container's exit to be recorded.
-    async fn try_open_view(&self, id: &str, scope: Scope) -> Result<Option<Arc<SharedView>>, ContainerError> {
-        let lock = self.lock_unfenced(id).await?;
-        let (container, mut state) = (self.inspect(id)?, self.watch(id)?);
-        if let Some(open) = self.inner.open_files.find(id).filter(|open| !open.cancel.is_closed()) {
-            let shared = open.shared.upgrade().filter(|shared| shared.view.covers(scope));
-            drop(lock);
-            if shared.is_none() {
-                open.cancel.closed().await;
-            }
-            return Ok(shared);
-        }
-        let (inner, before) = (Arc::clone(&self.inner), container.state.clone());
-        let opened = unbounded(move || {
-            // The thread keeps the lock, because it continues if this future is dropped.
-            let _lock = lock;
-            let view = View::open(&inner, &container, scope)?;
-            Ok(view.map(|view| inner.open_files.register(&container.record.id, view)))
-        });
-        let opened = opened.await?;
-        if opened.is_none() && timeout(COPY_WAIT, state.wait_for(|state| *state != before)).await.is_err() {
-            return Err(ContainerError::Conflict(format!("container {id} is exiting: try again when it has stopped")));
-        }
-        Ok(opened)
-    }
-
-    /// Waits for the requests that use the container's files, and cancels those that take too long. Requires the lock.
-    pub(crate) async fn close_files(&self, id: &str) -> Result<(), ContainerError> {
-        let Some(open) = self.inner.open_files.find(id) else { return Ok(()) };
-        if timeout(COPY_WAIT, open.cancel.closed()).await.is_err() {
-            open.cancel.send_replace(true);
-            timeout(COPY_WAIT, open.cancel.closed()).await.map_err(|_| {
-                let remedy = "check that the file servers of its volumes are responding";
-                ContainerError::Conflict(format!("the files of container {id} are in use by another request: {remedy}"))
-            })?;
-        }
-        self.inner.open_files.registrations().remove(id);
-        Ok(())
     }
 }
 

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use shoal_image::archive::{Change, Root, changes, write_layer};
 use shoal_image::{HistoryEntry, ImageConfig, ImageId, LayerChain, NewImage, Reference, timestamp_now};
 
+use super::Files;
 use super::access::Access;
 use super::view::Scope;
+use crate::ContainerError;
 use crate::threads::unbounded;
-use crate::{ContainerError, Engine};
 
-/// Describes the image that [`Engine::commit`] creates.
+/// Describes the image that [`Files::commit`] creates.
 #[derive(Debug)]
 pub struct CommitOptions {
     /// The layers of the container's image.
@@ -24,29 +26,33 @@ pub struct CommitOptions {
     pub pause: bool,
 }
 
-impl Engine {
+impl Files {
     /// Lists how a container's root file system differs from its image.
-    pub async fn changes(&self, reference: &str) -> Result<BTreeMap<PathBuf, Change>, ContainerError> {
-        let (access, engine) = (self.open_files(reference, Scope::RootOnly).await?, self.clone());
+    pub async fn changes(self: &Arc<Self>, reference: &str) -> Result<BTreeMap<PathBuf, Change>, ContainerError> {
+        let access = self.open_files(reference, Scope::RootOnly).await?;
+        let this = self.clone();
         unbounded(move || {
-            let (record, images) = (&access.record, &engine.inner.images);
+            let record = &access.record;
+            let images = &this.images;
             let mut layers = images.layers(&images.inspect(&record.image_id)?.id)?;
-            layers.push(engine.inner.mountpoints.clone());
+            layers.push(this.rootfs.lowest_layer());
             let image = Root::overlay(&layers, None);
             let image = image.map_err(|error| ContainerError::file("mount the image of", &record.name, error))?;
-            changes(&engine.upper(&record.id), access.root(), &image).map_err(|error| access.archive_error(error))
+            changes(&this.upper(&record.id), access.root(), &image).map_err(|error| access.archive_error(error))
         })
         .await
     }
 
     /// Creates an image from a container's image and its writable layer. The future must not be dropped, or the
     /// container may stay paused.
-    pub async fn commit(&self, reference: &str, options: CommitOptions) -> Result<ImageId, ContainerError> {
+    pub async fn commit(self: &Arc<Self>, reference: &str, options: CommitOptions) -> Result<ImageId, ContainerError> {
         let CommitOptions { base, mut config, name, pause } = options;
-        let (record, images) = (self.inspect(reference)?.record, &self.inner.images);
-        let (id, parent) = (record.id.as_str(), images.inspect(&record.image_id)?.id.clone());
+        let record = self.containers.inspect(reference)?.record;
+        let images = &self.images;
+        let id = record.id.as_str();
+        let parent = images.inspect(&record.image_id)?.id.clone();
         let layer = self.commit_layer(id, &base);
-        let chain = if pause { self.while_paused(id, layer).await? } else { layer.await }?;
+        let chain = if pause { self.freezer.while_paused(id, layer).await? } else { layer.await }?;
         config.created = Some(timestamp_now());
         config.history.push(HistoryEntry {
             created: config.created.clone(),
@@ -55,24 +61,26 @@ impl Engine {
             comment: config.comment.clone(),
             empty_layer: false,
         });
-        let (comment, familiar) = (config.comment.clone(), name.as_ref().map(Reference::familiar).unwrap_or_default());
+        let comment = config.comment.clone();
+        let familiar = name.as_ref().map(Reference::familiar).unwrap_or_default();
         let image = NewImage { chain, config, parent: Some(parent), names: name.into_iter().collect() };
         let image = images.create_image(image).await?;
         let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", familiar)];
-        self.inner.publish_for(&record, "commit", attributes.map(|(key, value)| (key.to_owned(), value)).into());
+        self.containers.publish_for(&record, "commit", attributes.map(|(key, value)| (key.to_owned(), value)).into());
         Ok(image)
     }
 
-    async fn commit_layer(&self, id: &str, base: &LayerChain) -> Result<LayerChain, ContainerError> {
-        let (access, upper) = (self.open_files(id, Scope::RootOnly).await?, self.upper(id));
+    async fn commit_layer(self: &Arc<Self>, id: &str, base: &LayerChain) -> Result<LayerChain, ContainerError> {
+        let access = self.open_files(id, Scope::RootOnly).await?;
+        let upper = self.upper(id);
         let write = move |out: &mut dyn Write| {
             write_layer(&upper, Some(access.root()), Cancellable { access: &access, out }).map(drop)
         };
-        Ok(self.inner.images.commit_tar(base, write).await?)
+        Ok(self.images.commit_tar(base, write).await?)
     }
 
     fn upper(&self, id: &str) -> PathBuf {
-        self.inner.roots.dir(id).file("upper")
+        self.containers.dir(id).file("upper")
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -13,11 +14,11 @@ use shoal_runtime::limits::ACCOUNT_FILE_BYTES_MAX;
 
 use super::access::Access;
 use super::path::CopyPath;
-use super::remapped;
 use super::stream::{ArchiveStream, FromClient, send_archive};
 use super::view::Scope;
+use super::{Files, remapped};
+use crate::ContainerError;
 use crate::threads::unbounded;
-use crate::{ContainerError, Engine};
 
 /// A file in a container. A symlink is described, not followed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub struct PathStat {
     pub link_target: String,
 }
 
-/// Options of [`Engine::extract_archive`].
+/// Options of [`Files::extract_archive`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CopyOptions {
     /// Gives the files to the container's user, if it has one. Otherwise they keep the archive's owners.
@@ -50,58 +51,67 @@ struct Request {
     path: CopyPath,
 }
 
-impl Engine {
+impl Files {
     /// Describes a file in a container or in one of its mounts.
-    pub async fn stat_path(&self, reference: &str, path: &str) -> Result<PathStat, ContainerError> {
-        let (access, request) = (self.open_files(reference, Scope::WithMounts).await?, Request::new(reference, path));
+    pub async fn stat_path(self: &Arc<Self>, reference: &str, path: &str) -> Result<PathStat, ContainerError> {
+        let access = self.open_files(reference, Scope::WithMounts).await?;
+        let request = Request::new(reference, path);
         unbounded(move || request.stat(access.tree())).await
     }
 
     /// Archives a file or directory in a container or in one of its mounts.
-    pub async fn read_archive(&self, reference: &str, path: &str) -> Result<(PathStat, ArchiveStream), ContainerError> {
-        let (access, request) = (self.open_files(reference, Scope::WithMounts).await?, Request::new(reference, path));
-        let engine = self.clone();
+    pub async fn read_archive(
+        self: &Arc<Self>,
+        reference: &str,
+        path: &str,
+    ) -> Result<(PathStat, ArchiveStream), ContainerError> {
+        let access = self.open_files(reference, Scope::WithMounts).await?;
+        let request = Request::new(reference, path);
+        let this = self.clone();
         unbounded(move || {
             let stat = request.stat(access.tree())?;
             let walk = access.tree().walk(request.path.as_path()).map_err(|error| request.failed(error))?;
-            engine.inner.publish(&access.record.id, "archive-path", BTreeMap::new());
+            this.containers.publish(&access.record.id, "archive-path", BTreeMap::new());
             Ok((stat, send_archive(access, walk, move |relative| Some(request.path.entry_name(relative)))))
         })
         .await
     }
 
     /// Archives a container's root file system, without its mounts.
-    pub async fn export(&self, reference: &str) -> Result<ArchiveStream, ContainerError> {
-        let (access, request) = (self.open_files(reference, Scope::RootOnly).await?, Request::new(reference, "/"));
+    pub async fn export(self: &Arc<Self>, reference: &str) -> Result<ArchiveStream, ContainerError> {
+        let access = self.open_files(reference, Scope::RootOnly).await?;
+        let request = Request::new(reference, "/");
         let walk = access.root().walk(Path::new("/")).map_err(|error| request.failed(error))?;
-        self.inner.publish(&access.record.id, "export", BTreeMap::new());
+        self.containers.publish(&access.record.id, "export", BTreeMap::new());
         Ok(send_archive(access, walk, |relative| (!relative.is_empty()).then(|| relative.to_vec())))
     }
 
     /// Extracts an archive, which may be compressed, into an existing directory. A failure leaves the files before it.
     pub async fn extract_archive(
-        &self,
+        self: &Arc<Self>,
         reference: &str,
         path: &str,
         options: CopyOptions,
         archive: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), ContainerError> {
-        let (access, request) = (self.open_files(reference, Scope::WithMounts).await?, Request::new(reference, path));
-        let engine = self.clone();
+        let access = self.open_files(reference, Scope::WithMounts).await?;
+        let request = Request::new(reference, path);
+        let this = self.clone();
         unbounded(move || {
             let tree = access.tree();
             request.check_destination(tree)?;
             let owner = if options.chown_to_user { container_user(&access)? } else { None };
             let options =
                 ExtractOptions { owner, no_overwrite_dir_non_dir: options.no_overwrite_dir_non_dir, root: (0, 0) };
-            let (upload, path) = (FromClient::new(&access, archive), request.path.as_path());
+            let upload = FromClient::new(&access, archive);
+            let path = request.path.as_path();
             if let Some(mappings) = access.mappings() {
                 remapped::extract(upload, &access, path, options, mappings)?;
             } else {
                 let tar = decoder(upload).map_err(|error| TarError::Read(error).into());
                 tar.and_then(|tar| extract(tar, tree, path, options)).map_err(|error| access.archive_error(error))?;
             }
-            engine.inner.publish(&access.record.id, "extract-to-dir", BTreeMap::new());
+            this.containers.publish(&access.record.id, "extract-to-dir", BTreeMap::new());
             Ok(())
         })
         .await

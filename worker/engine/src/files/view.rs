@@ -10,17 +10,22 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{CWD, FileType};
 use rustix::mount::{MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_remount, move_mount, unmount};
 use shoal_fs::namespace::{in_namespace, in_private_namespace};
 use shoal_fs::overlay;
-use shoal_image::Rootfs;
 use shoal_image::archive::{Entry, EntryKind, ExtractOptions, Extractor, Root, Upper};
+use shoal_image::{ImageStore, Rootfs};
+use shoal_runtime::client::Keeper;
 use shoal_runtime::spec::IdMappings;
 
-use crate::engine::Inner;
+use crate::base::Base;
+use crate::containers::Containers;
 use crate::plan::ETC_FILES;
+use crate::rootfs::RootFilesystems;
+use crate::volumes::Mounts;
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,32 +58,104 @@ enum Source {
     Image { layers: Vec<PathBuf>, subpath: PathBuf },
 }
 
-impl View {
+#[derive(Debug)]
+pub(super) struct ViewOpener {
+    containers: Arc<Containers>,
+    keeper: Keeper,
+    images: ImageStore,
+    rootfs: Arc<RootFilesystems>,
+    mounts: Arc<Mounts>,
+}
+
+impl ViewOpener {
+    pub(super) fn new(base: &Base, mounts: Arc<Mounts>) -> Self {
+        Self {
+            containers: base.containers.clone(),
+            keeper: base.keeper.clone(),
+            images: base.images.clone(),
+            rootfs: base.rootfs.clone(),
+            mounts,
+        }
+    }
+
     /// Returns `None` if the container's process has exited but its state does not say so yet. Requires the lock.
-    pub(super) fn open(inner: &Inner, container: &ContainerView, scope: Scope) -> Result<Option<Self>, ContainerError> {
+    pub(super) fn open(&self, container: &ContainerView, scope: Scope) -> Result<Option<View>, ContainerError> {
         let record = &container.record;
         let pid = match container.state {
             RunState::Created { pid: pid @ 1.. } | RunState::Running { pid, .. } => Some(pid),
             _ => None,
         };
         if let Some(pid) = pid.filter(|_| scope == Scope::WithMounts || record.options.id_mappings.is_none()) {
-            return Self::of_process(inner, record, pid);
+            return self.of_process(record, pid);
         }
-        let mut rootfs = inner.images.prepare_rootfs(&record.id, &inner.images.inspect(&record.image_id)?.id)?;
-        rootfs.lower.push(inner.mountpoints.clone());
+        let mut rootfs = self.images.prepare_rootfs(&record.id, &self.images.inspect(&record.image_id)?.id)?;
+        rootfs.lower.push(self.rootfs.lowest_layer());
         let opened = match scope {
             Scope::RootOnly if pid.is_some() => {
-                overlay::mount(&[vec![rootfs.upper], rootfs.lower].concat(), None).map(Self::of_root)
+                overlay::mount(&[vec![rootfs.upper], rootfs.lower].concat(), None).map(View::of_root)
             }
-            Scope::RootOnly => mount_root(&rootfs).map(Self::of_root),
+            Scope::RootOnly => mount_root(&rootfs).map(View::of_root),
             Scope::WithMounts => {
-                let mounts = view_mounts(inner, record)?;
-                in_private_namespace(|| Self::assemble(&rootfs, &mounts, record.read_only))
+                let mounts = self.view_mounts(record)?;
+                in_private_namespace(|| View::assemble(&rootfs, &mounts, record.read_only))
             }
         };
         opened.map(Some).map_err(|error| open_error(record, error))
     }
 
+    fn of_process(&self, record: &ContainerRecord, pid: i32) -> Result<Option<View>, ContainerError> {
+        let namespace = File::open(format!("/proc/{pid}/ns/mnt"));
+        // Checked after opening: until the keeper has reaped the process, its PID cannot belong to another one.
+        let live = self.keeper.list()?.into_iter().find(|live| live.id.as_str() == record.id);
+        let is_live = live.is_some_and(|live| live.pid == Some(pid.cast_unsigned()));
+        let Some(namespace) = namespace.ok().filter(|_| is_live) else { return Ok(None) };
+        let copy = || {
+            let tree = copy_mount(CWD, "/", true)?;
+            Ok(match record.options.id_mappings.clone() {
+                None => View { with_mounts: Some(tree.into()), ..View::of_root(copy_mount(CWD, "/", false)?) },
+                mappings => View { mappings, ..View::of_root(tree) },
+            })
+        };
+        in_namespace(&namespace, copy).map(Some).map_err(|error| open_error(record, error))
+    }
+
+    /// The mounts whose content outlives the container's process, parents first.
+    fn view_mounts(&self, record: &ContainerRecord) -> Result<Vec<ViewMount>, ContainerError> {
+        let mut mounts = Vec::new();
+        for point in &record.mounts {
+            let source = match point.volume() {
+                Some(name) => {
+                    let (data, subpath) = self.mounts.volume_source(name, &point.source)?;
+                    Source::Volume { data, subpath }
+                }
+                None if point.is_bind() => {
+                    let recursive = !self.mounts.bind_options(record, point).non_recursive;
+                    Source::Host { path: point.source.clone(), recursive }
+                }
+                None => continue,
+            };
+            mounts.push(ViewMount { source, target: PathBuf::from(&point.target), writable: point.writable });
+        }
+        for image in self.containers.stored(&record.id).iter().flat_map(|stored| &stored.spec.image_mounts) {
+            let layers = self.rootfs.hold_image(&record.id, image)?;
+            let subpath = image.subpath.clone().unwrap_or_default();
+            let source = Source::Image { layers, subpath: subpath.into() };
+            mounts.push(ViewMount { source, target: PathBuf::from(&image.target), writable: false });
+        }
+        for name in ETC_FILES {
+            let path = self.containers.dir(&record.id).exec.join(name);
+            let target = Path::new("/etc").join(name);
+            if path.exists() && mounts.iter().all(|mount| mount.target != target) {
+                let source = Source::Host { path, recursive: false };
+                mounts.push(ViewMount { source, target, writable: !record.read_only });
+            }
+        }
+        mounts.sort_by_key(|mount| mount.target.components().count());
+        Ok(mounts)
+    }
+}
+
+impl View {
     pub(super) fn covers(&self, scope: Scope) -> bool {
         match scope {
             Scope::RootOnly => self.mappings.is_none(),
@@ -88,22 +165,6 @@ impl View {
 
     fn of_root(root: OwnedFd) -> Self {
         Self { root: root.into(), with_mounts: None, mappings: None }
-    }
-
-    fn of_process(inner: &Inner, record: &ContainerRecord, pid: i32) -> Result<Option<Self>, ContainerError> {
-        let namespace = File::open(format!("/proc/{pid}/ns/mnt"));
-        // Checked after opening: until the keeper has reaped the process, its PID cannot belong to another one.
-        let live = inner.keeper.list()?.into_iter().find(|live| live.id.as_str() == record.id);
-        let is_live = live.is_some_and(|live| live.pid == Some(pid.cast_unsigned()));
-        let Some(namespace) = namespace.ok().filter(|_| is_live) else { return Ok(None) };
-        let copy = || {
-            let tree = copy_mount(CWD, "/", true)?;
-            Ok(match record.options.id_mappings.clone() {
-                None => Self { with_mounts: Some(tree.into()), ..Self::of_root(copy_mount(CWD, "/", false)?) },
-                mappings => Self { mappings, ..Self::of_root(tree) },
-            })
-        };
-        in_namespace(&namespace, copy).map(Some).map_err(|error| open_error(record, error))
     }
 
     /// Must run in a private namespace. Copies of the host's own mounts would propagate what is mounted on them.
@@ -145,39 +206,6 @@ impl ViewMount {
     fn explain(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("failed to mount {}: {error}", self.target.display()))
     }
-}
-
-/// The mounts whose content outlives the container's process, parents first.
-fn view_mounts(inner: &Inner, record: &ContainerRecord) -> Result<Vec<ViewMount>, ContainerError> {
-    let mut mounts = Vec::new();
-    for point in &record.mounts {
-        let source = match point.volume() {
-            Some(name) => {
-                let (data, subpath) = inner.volume_source(name, &point.source)?;
-                Source::Volume { data, subpath }
-            }
-            None if point.is_bind() => {
-                let recursive = !inner.bind_options(record, point).non_recursive;
-                Source::Host { path: point.source.clone(), recursive }
-            }
-            None => continue,
-        };
-        mounts.push(ViewMount { source, target: PathBuf::from(&point.target), writable: point.writable });
-    }
-    for image in inner.index.stored(&record.id).iter().flat_map(|stored| &stored.spec.image_mounts) {
-        let (layers, subpath) = (inner.hold_image(&record.id, image)?, image.subpath.clone().unwrap_or_default());
-        let source = Source::Image { layers, subpath: subpath.into() };
-        mounts.push(ViewMount { source, target: PathBuf::from(&image.target), writable: false });
-    }
-    for name in ETC_FILES {
-        let (path, target) = (inner.roots.dir(&record.id).exec.join(name), Path::new("/etc").join(name));
-        if path.exists() && mounts.iter().all(|mount| mount.target != target) {
-            let source = Source::Host { path, recursive: false };
-            mounts.push(ViewMount { source, target, writable: !record.read_only });
-        }
-    }
-    mounts.sort_by_key(|mount| mount.target.components().count());
-    Ok(mounts)
 }
 
 fn mount_root(rootfs: &Rootfs) -> io::Result<OwnedFd> {

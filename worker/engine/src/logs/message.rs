@@ -9,9 +9,9 @@ use shoal_proto::model::{LogAddress, LogFormat, SyslogHeader};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-use super::plan::{TAG, short};
 use super::{LogRecord, OutputStream};
 use crate::limits::{LOG_DATAGRAM_BYTES, LOG_PART_BYTES};
+use crate::plan::{TAG, short};
 
 /// The payload of a GELF chunk, which fits a typical MTU.
 const GELF_CHUNK_BYTES: usize = 1400;

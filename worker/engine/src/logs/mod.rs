@@ -8,14 +8,13 @@ mod files;
 mod join;
 mod line;
 mod message;
-mod plan;
 mod plugin;
 mod reader;
 mod shipper;
 
 pub use line::{LogRecord, OutputStream};
-pub(crate) use plan::plan_log;
 pub use reader::LogQuery;
+pub(crate) use reader::read_log;
 pub(crate) use shipper::Shippers;
 
 #[cfg(test)]

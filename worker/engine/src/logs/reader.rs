@@ -13,8 +13,9 @@ use super::files::{Changes, LogFile, open_all, opened_after, seek_to_tail};
 use super::join::Joiner;
 use super::line::Entry;
 use super::{LogRecord, OutputStream};
+use crate::containers::Containers;
 use crate::limits::{LOG_CHUNK_BYTES, LOG_LINE_BYTES_MAX};
-use crate::{ContainerError, Engine, RunState};
+use crate::{ContainerError, RunState};
 
 /// Selects log lines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,21 +32,18 @@ pub struct LogQuery {
     pub tail: Option<u64>,
 }
 
-impl Engine {
-    /// Returns whether the container has a terminal, and its log lines. Fails if its log driver is `none`.
-    pub async fn logs(
-        &self,
-        name: &str,
-        query: LogQuery,
-    ) -> Result<(bool, BoxStream<'static, Result<LogRecord, ContainerError>>), ContainerError> {
-        let view = self.inner.index.find(name)?;
-        let path = view.record.log.path.clone().ok_or(ContainerError::NoLog)?;
-        let state = self.inner.index.watch(&view.record.id);
-        let state = state.ok_or_else(|| ContainerError::NotFound(name.to_owned()))?;
-        let reader = LogReader::open(path.clone(), query, state).await;
-        let reader = reader.map_err(|error| ContainerError::file("read", &path, error))?;
-        Ok((view.record.tty, reader.stream()))
-    }
+pub(crate) async fn read_log(
+    containers: &Containers,
+    name: &str,
+    query: LogQuery,
+) -> Result<(bool, BoxStream<'static, Result<LogRecord, ContainerError>>), ContainerError> {
+    let view = containers.find(name)?;
+    let path = view.record.log.path.clone().ok_or(ContainerError::NoLog)?;
+    let state = containers.watch(&view.record.id);
+    let state = state.map_err(|_| ContainerError::NotFound(name.to_owned()))?;
+    let reader = LogReader::open(path.clone(), query, state).await;
+    let reader = reader.map_err(|error| ContainerError::file("read", &path, error))?;
+    Ok((view.record.tty, reader.stream()))
 }
 
 /// Reads a log, line by line.

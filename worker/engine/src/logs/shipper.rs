@@ -1,4 +1,5 @@
-//! Sends a container's log lines to its collector or plugin, and saves a cursor that records the progress.
+//! Sends a container's log lines to its collector or plugin. It owns the running shippers, at most one for each
+//! container, and the cursor files that record their progress.
 //!
 //! A line is retried until the collector's socket accepts it. Lines written while the collector or the daemon was down
 //! are therefore sent later, unless rotation has deleted them. Lines in flight when a connection breaks are lost,
@@ -8,14 +9,13 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use shoal_fs::chain;
 use shoal_fs::state_file::{self, Durability, unreadable};
-use shoal_plugin::{Capability, PluginError, short_name};
+use shoal_plugin::{Capability, PluginError, Plugins, short_name};
 use shoal_proto::model::{LogAddress, LogConfig, LogDriver, LogFormat, Timestamp};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
@@ -24,17 +24,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::message::{Message, Origin};
-use super::plan::unknown_driver;
 use super::plugin::PluginSink;
 use super::reader::LogReader;
 use super::{LogQuery, LogRecord};
-use crate::engine::host_name;
-use crate::limits::{LOG_CURSOR_INTERVAL, LOG_SINK_RETRY, LOG_SINK_TIMEOUT, PLUGIN_SHUTDOWN_WAIT};
-use crate::{ContainerError, ContainerSpec, Engine, ExitInfo, RunState};
-
-/// The running shippers, by container ID.
-#[derive(Debug, Default)]
-pub(crate) struct Shippers(Mutex<HashMap<String, Running>>);
+use crate::base::Base;
+use crate::containers::Containers;
+use crate::limits::{LOG_CURSOR_INTERVAL, LOG_SINK_RETRY, LOG_SINK_TIMEOUT};
+use crate::plan::{host_name, unknown_driver};
+use crate::{ContainerDefaults, ContainerError, ContainerSpec, RunState};
 
 #[derive(Debug)]
 struct Running {
@@ -43,14 +40,32 @@ struct Running {
     plugin: Option<String>,
 }
 
-impl Engine {
+#[derive(Debug)]
+pub(crate) struct Shippers {
+    /// By container ID.
+    running: Mutex<HashMap<String, Running>>,
+    containers: Arc<Containers>,
+    plugins: Plugins,
+    defaults: Arc<ContainerDefaults>,
+}
+
+impl Shippers {
+    pub(crate) fn new(base: &Base) -> Self {
+        Self {
+            running: Mutex::default(),
+            containers: base.containers.clone(),
+            plugins: base.plugins.clone(),
+            defaults: base.defaults.clone(),
+        }
+    }
+
     /// Fails if the spec names a log plugin that this host does not have.
     pub(crate) async fn check_log_driver(&self, spec: &ContainerSpec) -> Result<(), ContainerError> {
         let Some(LogDriver { name, .. }) = spec.log_driver.as_ref().filter(|it| it.is_plugin()) else { return Ok(()) };
         // After a boot, an owner creates its containers again while the plugins start.
         let found = match spec.owner {
-            Some(_) => self.inner.plugins.wait_for(name, Capability::Log).await,
-            None => self.inner.plugins.get(name, Capability::Log).await,
+            Some(_) => self.plugins.wait_for(name, Capability::Log).await,
+            None => self.plugins.get(name, Capability::Log).await,
         };
         found.map(drop).map_err(|error| match error {
             PluginError::NotFound { .. } => unknown_driver(name),
@@ -65,37 +80,28 @@ impl Engine {
         }
     }
 
-    /// Replaces the shipper of a container that is about to start. If its plugin does not accept the stream, the run
-    /// ends before it begins. Requires the lock.
+    /// Replaces the shipper of a container that is about to start. Fails with [`ContainerError::Failed`] if its plugin
+    /// does not accept the stream. Requires the lock.
     pub(crate) async fn restart_shipper(&self, id: &str) -> Result<(), ContainerError> {
         let Some(mut shipper) = self.shipper(id) else { return Ok(()) };
-        let earlier = self.shippers().remove(id);
+        let earlier = self.running().remove(id);
         if let Some(Running { task, .. }) = earlier {
             task.abort();
             let _aborted = task.await;
         }
         if let Sink::Plugin(sink) = &mut shipper.sink
-            && let Err(reason) = self.start_stream(sink, &self.inspect(id)?.record.log.driver).await
+            && let Err(reason) = self.start_stream(sink, &self.containers.inspect(id)?.record.log.driver).await
         {
-            let error = ContainerError::Failed(format!("failed to initialize logging driver: {reason}"));
-            let (id, exit) = (id.to_owned(), ExitInfo { code: 128, ..ExitInfo::unobserved(&error.to_string()) });
-            self.blocking(move |inner| {
-                inner.release_mounts(&id);
-                inner.save_exit(&id, &exit);
-                inner.index.transition(&id, |state| matches!(state, RunState::Created { .. }), RunState::Exited(exit));
-                inner.delete_process(&id)
-            })
-            .await?;
-            return Err(error);
+            return Err(ContainerError::Failed(format!("failed to initialize logging driver: {reason}")));
         }
         self.run_shipper(id, shipper);
         Ok(())
     }
 
     async fn start_stream(&self, sink: &mut PluginSink, driver: &str) -> Result<(), String> {
-        let plugins = &self.inner.plugins;
+        let plugins = &self.plugins;
         // A configuration file from dockerd may name a plugin that was never installed. The log is kept until it is.
-        let is_default = self.inner.defaults.log_driver.as_ref().is_some_and(|default| default.name == driver);
+        let is_default = self.defaults.log_driver.as_ref().is_some_and(|default| default.name == driver);
         if is_default && matches!(plugins.get(driver, Capability::Log).await, Err(PluginError::NotFound { .. })) {
             return Ok(());
         }
@@ -103,27 +109,24 @@ impl Engine {
         sink.start(&plugin).await.map_err(|error| chain(&error))
     }
 
-    /// Waits, with a timeout, until the plugins have received the logs and unmounted the volumes of the containers that
-    /// have exited. A host shutdown calls this before it stops the plugins.
-    pub async fn finish_plugin_calls(&self) {
+    /// Gives up the shippers that send to a plugin, so that the caller can wait for them.
+    pub(crate) fn take_plugin_shippers(&self) -> Vec<JoinHandle<()>> {
         // A plugin that is missing, disabled or dead will not catch up.
-        let available = self.inner.plugins.drivers().borrow().clone();
+        let available = self.plugins.drivers().borrow().clone();
         let is_available = |name: &str| available.iter().any(|(_, other)| short_name(other) == short_name(name));
         let is_awaited = |_: &String, running: &mut Running| running.plugin.as_deref().is_some_and(is_available);
-        let shippers: Vec<_> = self.shippers().extract_if(is_awaited).map(|(_, it)| it.task).collect();
-        let calls = async { tokio::join!(join_all(shippers), self.inner.volumes.finish_plugin_unmounts()) };
-        if timeout(PLUGIN_SHUTDOWN_WAIT, calls).await.is_err() {
-            tracing::warn!("timed out waiting for the log and volume plugins");
-        }
+        self.running().extract_if(is_awaited).map(|(_, it)| it.task).collect()
     }
 
     fn shipper(&self, id: &str) -> Option<Shipper> {
-        let (record, state) = (self.inner.index.get(id)?.record, self.inner.index.watch(id)?);
+        let record = self.containers.get(id)?.record;
+        let state = self.containers.watch(id).ok()?;
         let driver = LogDriver { name: record.log.driver.clone(), options: record.log.options.clone() };
         let sink = if driver.is_plugin() {
-            Sink::Plugin(PluginSink::new(self.inner.plugins.clone(), &record))
+            Sink::Plugin(PluginSink::new(self.plugins.clone(), &record))
         } else {
-            let (sink, host) = (LogConfig::parse(&driver).ok()??.sink?, host_name());
+            let sink = LogConfig::parse(&driver).ok()??.sink?;
+            let host = host_name();
             let origin = Origin { host, id: id.to_owned(), name: record.name.clone(), image: record.image.clone() };
             Sink::Collector(Collector { origin, sink, connection: None })
         };
@@ -132,13 +135,13 @@ impl Engine {
 
     fn run_shipper(&self, id: &str, shipper: Shipper) {
         let plugin = if let Sink::Plugin(sink) = &shipper.sink { Some(sink.driver.clone()) } else { None };
-        let mut all = self.shippers();
+        let mut all = self.running();
         all.retain(|_, running| !running.task.is_finished());
         all.insert(id.to_owned(), Running { task: tokio::spawn(shipper.run()), plugin });
     }
 
-    fn shippers(&self) -> MutexGuard<'_, HashMap<String, Running>> {
-        self.inner.shippers.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn running(&self) -> MutexGuard<'_, HashMap<String, Running>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -198,7 +201,9 @@ impl Shipper {
         let query = LogQuery { follow: true, stdout: true, stderr: true, ..LogQuery::default() };
         let mut lines = LogReader::open(self.log.clone(), query, self.state.clone()).await?.stream();
         let before = Cursor::load(&self.log.with_file_name(CURSOR)).await?;
-        let (mut read, mut sent, mut saved) = (Cursor::default(), before, before);
+        let mut read = Cursor::default();
+        let mut sent = before;
+        let mut saved = before;
         let mut saving = interval(LOG_CURSOR_INTERVAL);
         saving.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

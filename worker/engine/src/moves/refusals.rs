@@ -2,49 +2,78 @@
 
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use shoal_fs::mount_table::check_unmounted;
-use shoal_network::{AttachmentNetwork, EndpointConfig, LocalMember};
-use shoal_plugin::Capability;
+use shoal_network::{AttachmentNetwork, EndpointConfig, HostNetworks, LocalMember};
+use shoal_plugin::{Capability, Plugins};
 use shoal_proto::model::MountKind;
+use shoal_volume::Volumes;
 
-use super::manifest::ContainerDescription;
-use super::{MoveManifest, WRITABLE_LAYER, refusal};
-use crate::engine::Inner;
+use super::{WRITABLE_LAYER, refusal};
+use crate::base::Base;
+use crate::containers::Containers;
+use crate::logs::Shippers;
 use crate::mounts::{check, requested_mounts};
-use crate::{ContainerError, ContainerSpec, ContainerView, Engine};
+use crate::move_manifest::ContainerDescription;
+use crate::planner::Planner;
+use crate::subsystems::Subsystems;
+use crate::threads::Threads;
+use crate::{ContainerError, ContainerSpec, ContainerView, MoveManifest};
 
-impl Engine {
-    /// Fails if this host lacks a bind source, a device or a driver that the spec names.
-    pub async fn check_requirements(&self, spec: ContainerSpec) -> Result<(), ContainerError> {
-        self.check_log_driver(&spec).await?;
+#[derive(Debug)]
+pub(super) struct MoveChecks {
+    containers: Arc<Containers>,
+    volumes: Volumes,
+    networks: HostNetworks,
+    plugins: Plugins,
+    threads: Threads,
+    shippers: Arc<Shippers>,
+    planner: Arc<Planner>,
+}
+
+impl MoveChecks {
+    pub(super) fn new(base: &Base, subsystems: &Subsystems) -> Self {
+        Self {
+            containers: base.containers.clone(),
+            volumes: base.volumes.clone(),
+            networks: base.networks.clone(),
+            plugins: base.plugins.clone(),
+            threads: base.threads.clone(),
+            shippers: subsystems.shippers.clone(),
+            planner: subsystems.planner.clone(),
+        }
+    }
+
+    pub(super) async fn check_requirements(self: &Arc<Self>, spec: ContainerSpec) -> Result<(), ContainerError> {
+        self.shippers.check_log_driver(&spec).await?;
         for mount in requested_mounts(&spec) {
             if let MountKind::Volume { options, .. } = mount.kind {
                 self.check_volume_driver(&options.driver).await?;
             }
         }
-        self.blocking(move |inner| inner.check_paths(&spec)).await
+        self.threads.run(self, move |this| this.check_paths(&spec)).await
     }
 
     pub(super) async fn check_volume_driver(&self, name: &str) -> Result<(), ContainerError> {
         if matches!(name, "" | "local") {
             return Ok(());
         }
-        let found = self.inner.plugins.get(name, Capability::Volume).await;
+        let found = self.plugins.get(name, Capability::Volume).await;
         found.map(drop).map_err(|error| refusal(format!("volume driver {name}: {}", shoal_fs::chain(&error))))
     }
-}
 
-impl Inner {
     /// Returns the container's spec, unless the container is tied to others on this host.
     pub(super) fn movable_spec(&self, view: &ContainerView) -> Result<ContainerSpec, ContainerError> {
-        let (id, name) = (view.record.id.as_str(), &view.record.name);
-        let stored = self.index.stored(id).ok_or_else(|| refusal(format!("{name} is not a standalone container")))?;
+        let id = view.record.id.as_str();
+        let name = &view.record.name;
+        let stored =
+            self.containers.stored(id).ok_or_else(|| refusal(format!("{name} is not a standalone container")))?;
         if view.paused {
             return Err(refusal(format!("container {name} is paused: unpause it first")));
         }
         check_independent(&stored.spec)?;
-        let others = self.index.all().into_iter().filter_map(|other| self.index.stored(&other.record.id));
+        let others = self.containers.all().into_iter().filter_map(|other| self.containers.stored(&other.record.id));
         for other in others {
             if dependencies(&other.spec).any(|reference| reference == id || reference == name) {
                 let other = &other.spec.name;
@@ -59,7 +88,7 @@ impl Inner {
     /// Fails if something is mounted in a tree that the move would copy and then delete.
     pub(super) fn check_no_mounts(&self, manifest: &MoveManifest) -> Result<(), ContainerError> {
         if let Some(container) = manifest.container_id() {
-            let layer = self.roots.dir(&container).file(WRITABLE_LAYER);
+            let layer = self.containers.dir(&container).file(WRITABLE_LAYER);
             check_unmounted(&layer).map_err(|error| refusal(format!("cannot copy the writable layer: {error}")))?;
         }
         Ok(manifest.copied_volumes().try_for_each(|name| self.volumes.check_no_mounts(name))?)
@@ -67,7 +96,8 @@ impl Inner {
 
     /// Replaces the source's local networks by those of this host that have the same names.
     pub(super) fn localize_networks(&self, container: &mut ContainerDescription) -> Result<(), ContainerError> {
-        let (spec, local) = (&mut container.spec, self.networks.list());
+        let spec = &mut container.spec;
+        let local = self.networks.list();
         for config in &mut spec.networks {
             let AttachmentNetwork::Local(id) = config.network else { continue };
             let name = container.networks.get(&id).cloned().unwrap_or_else(|| id.to_string());
@@ -112,7 +142,7 @@ impl Inner {
             }
         }
         check(&mounts, spec)?;
-        self.host_resources(spec).map(drop)
+        self.planner.host_resources(spec).map(drop)
     }
 
     fn check_addresses(&self, config: &EndpointConfig) -> Result<(), ContainerError> {

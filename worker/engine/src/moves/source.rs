@@ -13,53 +13,57 @@ use shoal_proto::model::{MoveId, MoveSubject, container_id};
 use shoal_volume::VolumeLock;
 use tokio::time::timeout;
 
-use super::manifest::ContainerDescription;
-use super::{
-    FinalState, LOG_DIRECTORY, MoveContent, MoveManifest, MoveRecord, MoveStage, WRITABLE_LAYER, is_log_file, refusal,
-};
-use crate::engine::Inner;
-use crate::index::Entry;
+use super::{LOG_DIRECTORY, Moves, WRITABLE_LAYER, is_log_file, refusal};
 use crate::limits::MOVE_EXIT_TIMEOUT;
-use crate::{ContainerError, ContainerRecord, Engine, MountPoint, Owner, RunState};
+use crate::move_manifest::{ContainerDescription, MoveRecord};
+use crate::{
+    ContainerError, ContainerRecord, FinalState, MountPoint, MoveContent, MoveManifest, MoveStage, Owner, RunState,
+};
 
-impl Engine {
+impl Moves {
     /// Describes the content, or fails with the reason why it cannot leave this host.
-    pub async fn describe_move(&self, content: MoveContent) -> Result<MoveManifest, ContainerError> {
-        self.blocking(move |inner| inner.describe(&content)).await
+    pub async fn describe_move(self: &Arc<Self>, content: MoveContent) -> Result<MoveManifest, ContainerError> {
+        self.threads.run(self, move |this| this.describe(&content)).await
     }
 
     /// Returns the directories to copy, in the order of [`Self::stage_move`]. Call it before each pass, because the
     /// log's directory is a snapshot of hard links.
-    pub async fn move_sources(&self, id: MoveId, manifest: &MoveManifest) -> Result<Vec<PathBuf>, ContainerError> {
+    pub async fn move_sources(
+        self: &Arc<Self>,
+        id: MoveId,
+        manifest: &MoveManifest,
+    ) -> Result<Vec<PathBuf>, ContainerError> {
         let manifest = manifest.clone();
-        self.blocking(move |inner| {
-            let mut trees = Vec::new();
-            if let Some(container) = manifest.container_id() {
-                let (dir, links) = (inner.roots.dir(&container), inner.move_path(id, LOG_DIRECTORY));
-                link_log(&container, &dir.data, &links)
-                    .map_err(|error| ContainerError::file("write", &links, error))?;
-                trees.extend([dir.file(WRITABLE_LAYER), links]);
-            }
-            for name in manifest.copied_volumes() {
-                trees.push(inner.volumes.inspect(name)?.mountpoint);
-            }
-            Ok(trees)
-        })
-        .await
+        self.threads
+            .run(self, move |this| {
+                let mut trees = Vec::new();
+                if let Some(container) = manifest.container_id() {
+                    let dir = this.roots.dir(&container);
+                    let links = this.move_path(id, LOG_DIRECTORY);
+                    link_log(&container, &dir.data, &links)
+                        .map_err(|error| ContainerError::file("write", &links, error))?;
+                    trees.extend([dir.file(WRITABLE_LAYER), links]);
+                }
+                for name in manifest.copied_volumes() {
+                    trees.push(this.volumes.inspect(name)?.mountpoint);
+                }
+                Ok(trees)
+            })
+            .await
     }
 
     /// Writes the fence to disk, and then stops a container that moves.
     pub async fn fence_move(
-        &self,
+        self: &Arc<Self>,
         id: MoveId,
         subject: MoveSubject,
         content: MoveContent,
     ) -> Result<(), ContainerError> {
         let MoveContent::Container(container) = content.clone() else {
-            return self.blocking(move |inner| inner.fence(id, subject, &content)).await;
+            return self.threads.run(self, move |this| this.fence(id, subject, &content)).await;
         };
-        let lock = self.lock(&container).await;
-        self.blocking(move |inner| inner.fence(id, subject, &content)).await?;
+        let lock = self.containers.lock(&container).await;
+        self.threads.run(self, move |this| this.fence(id, subject, &content)).await?;
         drop(lock);
         self.stop_fenced(&container).await
     }
@@ -68,7 +72,7 @@ impl Engine {
     /// just before the container's state changes.
     pub async fn wait_for_move_exits(&self, content: &MoveContent) {
         for user in content.users().iter() {
-            if let Some(mut state) = self.inner.index.watch(user) {
+            if let Ok(mut state) = self.containers.watch(user) {
                 // If the time runs out, `final_state` names the container.
                 let _ = timeout(MOVE_EXIT_TIMEOUT, state.wait_for(|state| !state.is_running())).await;
             }
@@ -82,48 +86,52 @@ impl Engine {
         content: &MoveContent,
         sent: &MoveManifest,
     ) -> Result<FinalState, ContainerError> {
-        let record = self.inner.moves.get(id);
+        let record = self.fences.get(id);
         let Some(MoveRecord { manifest, stage: MoveStage::Fenced { was_running }, .. }) = record.as_deref() else {
             return Err(refusal("the container has not been stopped"));
         };
         if manifest != sent {
             return Err(refusal("the container or its volumes were changed during the move: move it again"));
         }
-        self.inner.check_users(content, manifest)?;
-        let mut users = content.users().iter().filter_map(|user| self.inner.index.get(user));
+        self.check_users(content, manifest)?;
+        let mut users = content.users().iter().filter_map(|user| self.containers.get(user));
         if let Some(user) = users.find(|view| view.state.is_running()) {
             return Err(refusal(format!("container {} is still running", user.record.name)));
         }
-        let Some(stored) = manifest.container_id().and_then(|container| self.inner.index.stored(&container)) else {
+        let Some(stored) = manifest.container_id().and_then(|container| self.containers.stored(&container)) else {
             return Ok(FinalState::default());
         };
-        let exit = match self.inspect(&container_id(stored.key))?.state {
+        let exit = match self.containers.inspect(&container_id(stored.key))?.state {
             RunState::Exited(exit) => Some(exit),
             _ => None,
         };
-        let (should_run, restart_count) = (stored.should_run, stored.restart_count);
-        Ok(FinalState { was_running: *was_running, should_run, restart_count, exit })
+        Ok(FinalState {
+            was_running: *was_running,
+            should_run: stored.should_run,
+            restart_count: stored.restart_count,
+            exit,
+        })
     }
 
     /// Ends a move after which this host keeps its copy. With `restart`, a container that the move has stopped is
     /// started again. Otherwise it stays stopped until a user starts it.
     ///
     /// If the start fails, the fence is lifted but the move does not end, so that the caller tries again.
-    pub async fn release_move(&self, id: MoveId, restart: bool) -> Result<(), ContainerError> {
-        if let Some(container) = self.inner.moves.fenced_by(id) {
+    pub async fn release_move(self: &Arc<Self>, id: MoveId, restart: bool) -> Result<(), ContainerError> {
+        if let Some(container) = self.fences.fenced_by(id) {
             // An earlier daemon may have sent the stop signal.
-            if self.has_process(&container) {
+            if self.containers.has_process(&container) {
                 self.stop_fenced(&container).await?;
             }
-            let _lock = self.lock(&container).await;
+            let _lock = self.containers.lock(&container).await;
             if !restart {
-                self.park(&container).await?;
+                self.lifecycle.park(&container).await?;
             }
         }
-        if restart && let Some(container) = self.inner.moves.stopped_by(id) {
+        if restart && let Some(container) = self.fences.stopped_by(id) {
             let resumed = self.resume(id).await;
             // A user may have removed the container after an earlier attempt.
-            if let (Err(error), Some(view)) = (resumed, self.inner.index.get(&container)) {
+            if let (Err(error), Some(view)) = (resumed, self.containers.get(&container)) {
                 let name = &view.record.name;
                 return Err(ContainerError::Failed(format!(
                     "failed to restart container {name} on the source, which keeps trying until you run `shoal stop \
@@ -132,52 +140,48 @@ impl Engine {
                 )));
             }
         }
-        self.blocking(move |inner| inner.end_move(id)).await
+        self.threads.run(self, move |this| this.end_move(id)).await
     }
 
     /// Ends a committed move: removes the container and the volumes that were copied.
-    pub async fn drop_move(&self, id: MoveId) -> Result<(), ContainerError> {
-        let record = self.inner.moves.get(id).filter(|record| matches!(record.stage, MoveStage::Fenced { .. }));
+    pub async fn drop_move(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
+        let record = self.fences.get(id).filter(|record| matches!(record.stage, MoveStage::Fenced { .. }));
         if let Some(container) = record.as_ref().and_then(|record| record.manifest.container_id()) {
-            let _lock = self.lock(&container).await;
-            self.remove_locked(&container, false).await?;
+            let _lock = self.containers.lock(&container).await;
+            self.lifecycle.remove_locked(&container, false).await?;
         }
-        self.blocking(move |inner| {
-            for name in record.iter().flat_map(|record| record.manifest.copied_volumes()) {
-                inner.volumes.lock(id, name, VolumeLock::Moved)?;
-                inner.volumes.remove(name)?;
-            }
-            inner.end_move(id)
-        })
-        .await
+        self.threads
+            .run(self, move |this| {
+                for name in record.iter().flat_map(|record| record.manifest.copied_volumes()) {
+                    this.volumes.lock(id, name, VolumeLock::Moved)?;
+                    this.volumes.remove(name)?;
+                }
+                this.end_move(id)
+            })
+            .await
     }
 
     /// Unlike a stop request, this leaves the stored spec as it is.
     async fn stop_fenced(&self, id: &str) -> Result<(), ContainerError> {
-        let lock = self.lock(id).await;
-        self.inner.index.cancel_restart(id);
-        match self.stop_locked(id, lock, None, None).await {
+        let lock = self.containers.lock(id).await;
+        self.containers.cancel_restart(id);
+        match self.stopper.stop_locked(id, lock, None, None).await {
             Ok(()) | Err(ContainerError::Unchanged(_)) => {}
             Err(error) => return Err(error),
         }
-        let _lock = self.lock(id).await;
-        self.close_files(id).await?;
+        let _lock = self.containers.lock(id).await;
+        self.files.close_files(id).await?;
         // The target may need the container's static addresses.
-        if self.has_process(id) { Ok(()) } else { self.leave_networks(id).await }
+        if self.containers.has_process(id) { Ok(()) } else { self.networking.leave_networks(id).await }
     }
-}
 
-impl Inner {
     /// Requires the lock of a container that moves.
     fn fence(&self, id: MoveId, subject: MoveSubject, content: &MoveContent) -> Result<(), ContainerError> {
-        if self.moves.get(id).is_some() {
+        if self.fences.get(id).is_some() {
             return Ok(());
         }
         let manifest = self.describe(content)?;
-        let is_active = |entry: &mut Entry| {
-            entry.state.borrow().is_running() || entry.restart.pending.is_some() || entry.restart.requests > 0
-        };
-        let was_running = manifest.container_id().and_then(|id| self.index.with_entry(&id, is_active)) == Some(true);
+        let was_running = manifest.container_id().is_some_and(|id| self.containers.is_running_or_restarting(&id));
         let record = MoveRecord { subject, manifest, stage: MoveStage::Fenced { was_running } };
         let fenced = self.enforce(id, &record).and_then(|()| self.save_move(id, &record));
         fenced.or_else(|error| self.end_move(id).and(Err(error)))
@@ -187,10 +191,10 @@ impl Inner {
         let (container, names) = match content {
             MoveContent::Volumes { names, .. } => (None, names.clone()),
             MoveContent::Container(id) => {
-                self.unreadable.check_id(id)?;
-                self.moves.check_unfenced(id)?;
-                let view = self.index.get(id).ok_or_else(|| ContainerError::NotFound(id.clone()))?;
-                let spec = self.movable_spec(&view)?;
+                self.containers.unreadable().check_id(id)?;
+                self.fences.check_unfenced(id)?;
+                let view = self.containers.get(id).ok_or_else(|| ContainerError::NotFound(id.clone()))?;
+                let spec = self.checks.movable_spec(&view)?;
                 let networks = spec.networks.iter().map(|config| config.network);
                 let networks =
                     networks.filter_map(|network| network.id().zip(self.networks.name_of(network))).collect();
@@ -203,13 +207,13 @@ impl Inner {
         let volumes = names.iter().map(|name| self.volumes.definition(name)).collect::<Result<_, _>>()?;
         let manifest = MoveManifest { platform: Platform::host(), container, volumes };
         self.check_users(content, &manifest)?;
-        self.check_no_mounts(&manifest)?;
+        self.checks.check_no_mounts(&manifest)?;
         Ok(manifest)
     }
 
     /// Fails if another container uses a volume that is copied. Finished containers that have an owner never run again.
     fn check_users(&self, content: &MoveContent, manifest: &MoveManifest) -> Result<(), ContainerError> {
-        let others = self.index.all().into_iter().filter(|view| !content.users().contains(&view.record.id));
+        let others = self.containers.all().into_iter().filter(|view| !content.users().contains(&view.record.id));
         for other in others.filter(|view| view.record.owner != Owner::Client || !view.state.is_finished()) {
             let mut used = other.record.mounts.iter().filter_map(MountPoint::volume);
             if let Some(volume) = used.find(|name| manifest.copied_volumes().any(|copied| copied == *name)) {
@@ -217,7 +221,7 @@ impl Inner {
                 return Err(refusal(format!("volume {volume} is also used by container {name}: remove it first")));
             }
         }
-        match self.unreadable.live().first().filter(|_| manifest.copied_volumes().next().is_some()) {
+        match self.containers.unreadable().live().first().filter(|_| manifest.copied_volumes().next().is_some()) {
             Some(other) => Err(refusal(format!("unreadable container {other} may use the volumes: remove it first"))),
             None => Ok(()),
         }
@@ -233,7 +237,8 @@ fn link_log(container: &str, directory: &Path, links: &Path) -> io::Result<()> {
     };
     reserve::create_directory(links.parent().unwrap_or(links))?;
     reserve::create_directory(links)?;
-    let (wanted, linked) = (inodes(directory)?, inodes(links)?);
+    let wanted = inodes(directory)?;
+    let linked = inodes(links)?;
     for (name, _) in linked.iter().filter(|(name, inode)| wanted.get(*name) != Some(inode)) {
         fs::remove_file(links.join(name))?;
     }

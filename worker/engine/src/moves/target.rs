@@ -1,61 +1,60 @@
 //! The target's steps of a move: stage a copy that no request can see, and then publish or discard it.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use shoal_fs::sync_directory;
 use shoal_image::Platform;
 use shoal_proto::model::{MoveId, MoveSubject, container_id};
 
-use super::manifest::ContainerDescription;
-use super::{
-    FinalState, LOG_DIRECTORY, MoveManifest, MoveRecord, MoveStage, RECORD_FILE, WRITABLE_LAYER, directory_name,
-    is_log_file, refusal,
-};
-use crate::engine::{Inner, host_name};
-use crate::plan::{HostResources, PlanInput, limit_rootfs, plan};
+use super::{LOG_DIRECTORY, Moves, RECORD_FILE, WRITABLE_LAYER, directory_name, is_log_file, refusal};
+use crate::move_manifest::{ContainerDescription, MoveRecord};
 use crate::stored::StoredSpec;
-use crate::{ContainerError, Engine, Owner, RunState, Sandbox};
+use crate::{ContainerError, FinalState, MoveManifest, MoveStage, Owner, RunState};
 
-impl Engine {
+impl Moves {
     /// Checks that this host can take the subject, and reserves its names until the move ends. Returns the directories
     /// to copy into, in the order of [`Self::move_sources`]. They may not exist yet.
     pub async fn stage_move(
-        &self,
+        self: &Arc<Self>,
         id: MoveId,
         subject: MoveSubject,
         manifest: MoveManifest,
     ) -> Result<Vec<PathBuf>, ContainerError> {
         for plugin in manifest.volumes.iter().filter_map(|volume| volume.plugin.as_ref()) {
-            self.check_volume_driver(plugin).await?;
+            self.checks.check_volume_driver(plugin).await?;
         }
         if let Some(container) = &manifest.container {
-            self.check_requirements(container.spec.clone()).await?;
+            self.checks.check_requirements(container.spec.clone()).await?;
         }
-        self.blocking(move |inner| inner.stage(id, subject, manifest)).await
+        self.threads.run(self, move |this| this.stage(id, subject, manifest)).await
     }
 
     /// Completes the checks once the images are here, and keeps the images from being removed.
-    pub async fn prepare_move(&self, id: MoveId) -> Result<(), ContainerError> {
-        let Some(container) = self.inner.staged(id)?.manifest.container.clone() else { return Ok(()) };
-        self.blocking(move |inner| inner.plan_staged(id, &container)).await
+    pub async fn prepare_move(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
+        let Some(container) = self.staged(id)?.manifest.container.clone() else { return Ok(()) };
+        self.threads
+            .run(self, move |this| {
+                this.planner.plan_staged(&directory_name(id), &container.stored(), container.created_at)
+            })
+            .await
     }
 
     /// Records that the copy is complete and on disk. Fails if this host can no longer run the container.
-    pub async fn verify_move(&self, id: MoveId, state: FinalState) -> Result<(), ContainerError> {
-        let record = self.inner.staged(id)?;
-        self.blocking(move |inner| {
-            inner.check_host(&record.manifest)?;
-            inner.advance(id, &record, MoveStage::Verified(state))
-        })
-        .await
+    pub async fn verify_move(self: &Arc<Self>, id: MoveId, state: FinalState) -> Result<(), ContainerError> {
+        let record = self.staged(id)?;
+        self.threads
+            .run(self, move |this| {
+                this.checks.check_host(&record.manifest)?;
+                this.advance(id, &record, MoveStage::Verified(state))
+            })
+            .await
     }
 
     /// Turns the verified copy into the container and its volumes.
-    pub async fn publish_move(&self, id: MoveId) -> Result<(), ContainerError> {
-        let record = self.inner.moves.get(id).ok_or_else(|| refusal("the copy has been discarded"))?;
+    pub async fn publish_move(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
+        let record = self.fences.get(id).ok_or_else(|| refusal("the copy has been discarded"))?;
         let state = match &record.stage {
             MoveStage::Verified(state) => state.clone(),
             MoveStage::Published { .. } => return Ok(()),
@@ -64,49 +63,52 @@ impl Engine {
         for volume in &record.manifest.volumes {
             let Some(plugin) = &volume.plugin else { continue };
             let options = volume.options.clone().into_labels();
-            self.inner.volumes.create_in_plugin(&volume.name, plugin, &volume.labels, &options).await?;
+            self.volumes.create_in_plugin(&volume.name, plugin, &volume.labels, &options).await?;
         }
-        self.blocking(move |inner| {
-            let stage = MoveStage::Published { awaits_start: state.was_running };
-            inner.volumes.publish_staged(id, &record.manifest.volumes)?;
-            record.manifest.container.as_ref().map_or(Ok(()), |container| inner.install(id, container, state))?;
-            inner.advance(id, &record, stage)
-        })
-        .await
+        self.threads
+            .run(self, move |this| {
+                let stage = MoveStage::Published { awaits_start: state.was_running };
+                this.volumes.publish_staged(id, &record.manifest.volumes)?;
+                record.manifest.container.as_ref().map_or(Ok(()), |container| this.install(id, container, state))?;
+                this.advance(id, &record, stage)
+            })
+            .await
     }
 
     /// Starts the published container if the move has stopped it.
-    pub async fn start_moved(&self, id: MoveId) -> Result<(), ContainerError> {
-        let record = self.inner.moves.get(id);
+    pub async fn start_moved(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
+        let record = self.fences.get(id);
         let Some(record) = record.filter(|record| record.stage == MoveStage::Published { awaits_start: true }) else {
             return Ok(());
         };
         self.resume(id).await?;
-        self.blocking(move |inner| inner.advance(id, &record, MoveStage::Published { awaits_start: false })).await
+        self.threads
+            .run(self, move |this| this.advance(id, &record, MoveStage::Published { awaits_start: false }))
+            .await
     }
 
     /// Ends a move on the target: deletes what has not been published. A container that still awaits its start stays
     /// stopped until a user starts it.
-    pub async fn discard_move(&self, id: MoveId) -> Result<(), ContainerError> {
-        if let Some(container) = self.inner.moves.stopped_by(id) {
-            let _lock = self.lock(&container).await;
-            self.park(&container).await?;
+    pub async fn discard_move(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
+        if let Some(container) = self.fences.stopped_by(id) {
+            let _lock = self.containers.lock(&container).await;
+            self.lifecycle.park(&container).await?;
         }
-        self.blocking(move |inner| {
-            // The record goes first, so that a crash cannot leave a partly deleted copy that counts as verified.
-            let (directory, path) = (inner.roots.dir(&directory_name(id)).data, inner.move_path(id, RECORD_FILE));
-            match fs::remove_file(&path).and_then(|()| sync_directory(&directory)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    Err(ContainerError::file("remove", path, error))
+        self.threads
+            .run(self, move |this| {
+                // The record goes first, so that a crash cannot leave a partly deleted copy that counts as verified.
+                let directory = this.roots.dir(&directory_name(id)).data;
+                let path = this.move_path(id, RECORD_FILE);
+                match fs::remove_file(&path).and_then(|()| sync_directory(&directory)) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                        Err(ContainerError::file("remove", path, error))
+                    }
+                    _ => this.end_move(id),
                 }
-                _ => inner.end_move(id),
-            }
-        })
-        .await
+            })
+            .await
     }
-}
 
-impl Inner {
     fn stage(
         &self,
         id: MoveId,
@@ -120,10 +122,10 @@ impl Inner {
         let mut trees = Vec::new();
         if let Some(moved) = &mut manifest.container {
             let container = container_id(moved.key);
-            self.localize_networks(moved)?;
-            self.unreadable.check_id(&container)?;
-            self.unreadable.check_name(&moved.spec.name)?;
-            if self.index.get(&container).is_some() {
+            self.checks.localize_networks(moved)?;
+            self.containers.unreadable().check_id(&container)?;
+            self.containers.unreadable().check_name(&moved.spec.name)?;
+            if self.containers.get(&container).is_some() {
                 return Err(refusal(format!("container {container} already exists")));
             }
             trees.extend([WRITABLE_LAYER, LOG_DIRECTORY].map(|name| self.move_path(id, name)));
@@ -131,7 +133,7 @@ impl Inner {
         let record = MoveRecord { subject, manifest, stage: MoveStage::Staged };
         // The names are reserved first, so that nothing can take them after the check.
         self.enforce(id, &record)?;
-        self.check_host(&record.manifest)?;
+        self.checks.check_host(&record.manifest)?;
         self.save_move(id, &record)?;
         trees.extend(self.volumes.stage(id, &record.manifest.volumes)?);
         Ok(trees)
@@ -140,51 +142,41 @@ impl Inner {
     fn advance(&self, id: MoveId, record: &MoveRecord, stage: MoveStage) -> Result<(), ContainerError> {
         let record = MoveRecord { stage, ..record.clone() };
         self.save_move(id, &record)?;
-        self.moves.insert(id, &record)?;
-        if record.manifest.container.is_some() && self.moves.fenced_by(id).is_none() {
+        self.fences.insert(id, &record)?;
+        if record.manifest.container.is_some() && self.fences.fenced_by(id).is_none() {
             self.volumes.unlock(id);
-            self.lift_fence(id);
+            self.fences.lift_fence(id);
         }
         Ok(())
     }
 
     fn staged(&self, id: MoveId) -> Result<Arc<MoveRecord>, ContainerError> {
-        let record = self.moves.get(id).filter(|record| record.stage == MoveStage::Staged);
+        let record = self.fences.get(id).filter(|record| record.stage == MoveStage::Staged);
         record.ok_or_else(|| refusal("the copy has been discarded"))
-    }
-
-    /// Validates the spec by planning the container on the staged layer, without its mounts.
-    fn plan_staged(&self, id: MoveId, container: &ContainerDescription) -> Result<(), ContainerError> {
-        let (holder, stored) = (directory_name(id), &container.stored());
-        let image = &self.images.inspect(&container.image_id)?;
-        let rootfs = self.images.prepare_rootfs(&holder, &image.id)?;
-        limit_rootfs(&rootfs, &stored.spec.storage_opt)?;
-        self.image_mounts(&holder, &stored.spec)?;
-        let (id, placeholder) = (&container_id(container.key), stored.spec.has_endpoint().then(Sandbox::default));
-        let (dir, defaults, host_name) = (&self.roots.dir(id), &self.defaults, &host_name());
-        let (mounts, sandbox, host) = (Vec::new(), placeholder.as_ref(), HostResources::default());
-        let created_at = container.created_at;
-        plan(PlanInput { id, stored, image, rootfs, mounts, sandbox, host, dir, defaults, host_name, created_at })?;
-        Ok(())
     }
 
     /// Creates the container and gives it the staged files. The writable layer comes last, and marks the end.
     fn install(&self, id: MoveId, moved: &ContainerDescription, state: FinalState) -> Result<(), ContainerError> {
-        let (container, staging) = (container_id(moved.key), self.roots.dir(&directory_name(id)).data);
+        let container = container_id(moved.key);
+        let staging = self.roots.dir(&directory_name(id)).data;
         let directory = self.roots.dir(&container).data;
         if staging.join(WRITABLE_LAYER).exists() {
-            if self.index.stored(&container).is_none() {
+            if self.containers.stored(&container).is_none() {
                 let mut stored = moved.stored();
-                (stored.should_run, stored.restart_count) = (state.should_run, state.restart_count);
-                self.register(&container, stored.clone())?;
-                // After a crash between its two files, the container is already in the index.
-                self.index.set_stored(&container, stored);
+                stored.should_run = state.should_run;
+                stored.restart_count = state.restart_count;
+                self.creator.register(&container, stored.clone())?;
+                // After a crash between its two files, the container is already in the table.
+                self.containers.set_stored(&container, stored);
             }
             let owner = Owner::User { prepared: state.exit.is_some() };
             if let Some(exit) = state.exit {
-                self.index.transition(&container, |_| true, RunState::Exited(exit));
+                self.containers.transition(&container, |_| true, RunState::Exited(exit));
             }
-            self.update_record(&container, |record| (record.created_at, record.owner) = (moved.created_at, owner))?;
+            self.containers.update_record(&container, |record| {
+                record.created_at = moved.created_at;
+                record.owner = owner;
+            })?;
             let renamed = rename_staged(&container, &staging, &directory);
             renamed.map_err(|error| ContainerError::file("rename the files in", &staging, error))?;
         }

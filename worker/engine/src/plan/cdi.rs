@@ -16,22 +16,19 @@ use shoal_runtime::spec as runtime;
 use super::devices::{describe, node_like, parse_access};
 use super::gpus::device_names;
 use crate::limits::CDI_SPEC_BYTES_MAX;
-use crate::{ContainerError, DeviceRequest, Engine};
+use crate::{ContainerError, DeviceRequest};
 
 /// The default directories of CDI specifications. A later one takes precedence.
 pub const CDI_SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 
-impl Engine {
-    /// Returns the qualified names of the host's CDI devices. Blocks while it reads the specifications.
-    #[must_use]
-    pub fn cdi_devices(&self) -> Vec<String> {
-        Registry::load(&self.inner.defaults.cdi_spec_dirs).devices.into_keys().collect()
-    }
+/// Returns the qualified names of the devices that the specifications in `directories` describe.
+pub(crate) fn cdi_device_names(directories: &[PathBuf]) -> Vec<String> {
+    Registry::load(directories).devices.into_keys().collect()
 }
 
 /// What devices add to a container.
 #[derive(Debug, Default)]
-pub(super) struct DeviceEdits {
+pub(crate) struct DeviceEdits {
     pub(super) nodes: Vec<runtime::DeviceNode>,
     pub(super) rules: Vec<runtime::DeviceRule>,
     /// `NAME=value` pairs, which override the container's.

@@ -150,38 +150,6 @@ fn check_blkio(blkio: &runtime::Blkio) -> Result<(), ContainerError> {
     }
 }
 
-/// Checks the syntax of the CPU sets, and that they are within what `online` returns for `cpu` or `node`.
-pub(crate) fn check_cpusets(
-    spec: &ContainerSpec,
-    online: impl Fn(&str) -> Option<String>,
-) -> Result<(), ContainerError> {
-    let sets =
-        [(&spec.cpu.cpuset_cpus, "cpus", "cpu", "CPUs"), (&spec.cpu.cpuset_mems, "mems", "node", "memory nodes")];
-    for (list, field, kind, plural) in sets {
-        let Some(list) = list else { continue };
-        let Some(requested) = parse_list(list) else {
-            let list = list.escape_debug();
-            return refuse(format!("Invalid value {list} for cpuset {field}: use a list such as 0-3,7"));
-        };
-        let Some(available) = online(kind) else { continue };
-        // The kernel lists maximal ranges.
-        let ranges = parse_list(&available).unwrap_or_default();
-        if !requested.iter().all(|(first, last)| ranges.iter().any(|(low, high)| low <= first && last <= high)) {
-            return refuse(format!("Requested {plural} are not available - requested {list}, available: {available}"));
-        }
-    }
-    Ok(())
-}
-
-/// Parses a list such as `0-3,7` into inclusive ranges.
-fn parse_list(list: &str) -> Option<Vec<(u16, u16)>> {
-    let range = |part: &str| {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
-    };
-    list.split(',').map(range).collect()
-}
-
 /// Returns the absolute path of the container's parent cgroup, or `None` for the keeper's default.
 pub(super) fn cgroup_parent(requested: Option<&str>, default: Option<&str>) -> Result<Option<String>, ContainerError> {
     let Some(parent) = requested else { return Ok(default.map(str::to_owned)) };
@@ -289,18 +257,6 @@ mod tests {
         );
         refused(|spec| spec.blkio.weight = Some(9), "Range of blkio weight is from 10 to 1000");
         refused(|spec| spec.blkio.weight_devices = vec![("/dev/sdb".into(), 1001)], "Range of blkio weight");
-    }
-
-    #[test]
-    fn cpusets_must_be_online() {
-        let check = |list: &str| {
-            let mut spec = ContainerSpec::default();
-            spec.cpu.cpuset_cpus = Some(list.to_owned());
-            check_cpusets(&spec, |_| Some("0-3,8".to_owned())).map_err(|error| error.to_string())
-        };
-        check("0,2-3,8").unwrap();
-        assert_eq!(check("3-8").unwrap_err(), "Requested CPUs are not available - requested 3-8, available: 0-3,8");
-        assert!(check("3-1").unwrap_err().starts_with("Invalid value 3-1 for cpuset cpus"));
     }
 
     #[test]

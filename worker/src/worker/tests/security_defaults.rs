@@ -87,8 +87,8 @@ async fn assert_all_processes_report(worker: &RunningWorker, id: &str, expected:
     assert_eq!(containers.health(id).unwrap().log[0].output.trim(), expected, "health check");
 
     let args = ["/busybox", "sh", "-c", REPORT].map(str::to_owned).into();
-    let exec = containers.create_exec(id, ExecRequest { args, stdout: true, ..ExecRequest::default() }).unwrap();
-    let streams = containers.start_exec(&exec, false).await.unwrap().unwrap();
+    let exec = containers.execs().create(id, ExecRequest { args, stdout: true, ..ExecRequest::default() }).unwrap();
+    let streams = containers.execs().start(&exec, false).await.unwrap().unwrap();
     let ExecOutput::Pipes { stdout: Some(mut stdout), .. } = streams.output else { panic!("the exec has no stdout") };
     let mut output = String::new();
     stdout.read_to_string(&mut output).await.unwrap();

@@ -10,9 +10,8 @@ use shoal_runtime::seccomp::SeccompProfile;
 use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::{ProcessSpec, Rlimit, RlimitKind};
 
+use super::devices::check_devices;
 use crate::environment::{configured, environment};
-use crate::health::check_command;
-use crate::plan::check_devices;
 use crate::{ContainerError, ContainerSpec};
 
 /// Overrides the image's configuration with the spec. Inspect shows the result.
@@ -122,6 +121,18 @@ pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
     others.into_iter().chain([check_devices(spec).err()]).chain(limits).flatten().collect()
 }
 
+/// Rejects a health check in the spec that would never run.
+pub(crate) fn check_command(spec: &ContainerSpec) -> Result<(), ContainerError> {
+    let Some(check) = &spec.health_check else { return Ok(()) };
+    match check.test.split_first().map(|(kind, args)| (kind.as_str(), args)) {
+        None | Some(("NONE", _) | ("", []) | ("CMD" | "CMD-SHELL", [_, ..])) => Ok(()),
+        Some(_) => {
+            let remedy = "it must begin with CMD, CMD-SHELL or NONE, and the first two need a command";
+            Err(ContainerError::invalid("health check", check.test.join(" "), remedy))
+        }
+    }
+}
+
 fn check_directory(directory: &str) -> Result<(), ContainerError> {
     if directory.starts_with('/') {
         Ok(())
@@ -195,7 +206,8 @@ fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, ContainerError> {
     let kind = rlimit_kind(ulimit)?;
     // A negative value means no limit.
     let bound = |value: i64| if value < 0 { u64::MAX } else { value.unsigned_abs() };
-    let (soft, hard) = (bound(ulimit.soft), bound(ulimit.hard));
+    let soft = bound(ulimit.soft);
+    let hard = bound(ulimit.hard);
     if soft > hard {
         let value = format!("{}={}:{}", ulimit.name, ulimit.soft, ulimit.hard);
         return Err(ContainerError::invalid("ulimit", value, "the soft limit must not exceed the hard limit"));

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use shoal_network::{BridgeLink, ContainerInterface, PortRange};
 use shoal_proto::model::PortProtocol;
 
-use crate::engine::Inner;
-use crate::{ContainerError, ContainerRecord, ContainerSpec, ContainerView, Engine, Owner, Sandbox};
+use super::Networking;
+use crate::{ContainerError, ContainerRecord, ContainerSpec, ContainerView, Owner, Sandbox};
 
 /// A link to a running container.
 #[derive(Debug)]
@@ -21,22 +21,21 @@ pub(crate) struct Link {
     target: Arc<ContainerRecord>,
 }
 
-impl Engine {
-    /// Removes the link that a container knows as `alias`. A running process keeps its environment variables.
-    pub async fn remove_link(&self, reference: &str, alias: &str) -> Result<(), ContainerError> {
-        let id = self.resolve(reference)?;
-        let _lock = self.lock(&id).await;
+impl Networking {
+    pub(crate) async fn remove_link(self: &Arc<Self>, reference: &str, alias: &str) -> Result<(), ContainerError> {
+        let id = self.containers.resolve(reference)?;
+        let _lock = self.containers.lock(&id).await;
         let has_alias = |link: &String| link.split_once(':').is_some_and(|(_, own)| own == alias);
-        let spec = self.spec(&id).filter(|spec| spec.links.iter().any(has_alias));
+        let spec = self.containers.spec(&id).filter(|spec| spec.links.iter().any(has_alias));
         let mut spec = spec.ok_or_else(|| ContainerError::NotFound(format!("{reference}/{alias}")))?;
         spec.links.retain(|link| !has_alias(link));
-        self.update_stored(&id, |stored| stored.spec.links.clone_from(&spec.links)).await?;
-        if !self.has_process(&id) {
+        self.containers.update_stored(&id, |stored| stored.spec.links.clone_from(&spec.links)).await?;
+        if !self.containers.has_process(&id) {
             return Ok(());
         }
         self.allow_links(&id, &spec).await?;
         let alias = alias.to_owned();
-        self.blocking(move |inner| inner.edit_hosts(&id, |_, names| is_entry_of(&alias, names), "")).await
+        self.threads.run(self, move |this| this.edit_hosts(&id, |_, names| is_entry_of(&alias, names), "")).await
     }
 
     /// Resolves the links of a container that is about to start, and lets it reach their ports.
@@ -78,20 +77,18 @@ impl Engine {
             ports: port_ranges(&view.record.config.exposed_ports),
         };
         let links = self.link_targets(spec).into_iter().map(access).collect();
-        Ok(self.inner.networks.set_bridge_links(id, links).await?)
+        Ok(self.networks.set_bridge_links(id, links).await?)
     }
 
     fn link_targets<'a>(&self, spec: &'a ContainerSpec) -> Vec<(&'a str, ContainerView)> {
-        bridge_links(spec).filter_map(|(id, alias)| Some((alias, self.inner.index.get(id)?))).collect()
+        bridge_links(spec).filter_map(|(id, alias)| Some((alias, self.containers.get(id)?))).collect()
     }
-}
 
-impl Inner {
     /// Writes a container's current address into `/etc/hosts` of the containers that link to it. Their files are theirs
     /// to change, so a failure is only logged.
     pub(crate) fn update_links_to(&self, target: &ContainerRecord) {
         let Some(address) = bridge_address(&target.network.interfaces) else { return };
-        for (id, stored) in self.index.live_with_links() {
+        for (id, stored) in self.containers.live_with_links() {
             for (_, alias) in bridge_links(&stored.spec).filter(|(linked, _)| *linked == target.id) {
                 let entry = hosts_entry(alias, address, target);
                 if let Err(error) = self.edit_hosts(&id, |_, names| is_entry_of(alias, names), &entry) {
@@ -111,7 +108,7 @@ impl Link {
     /// The variables that describe the link to the container named `own_name`.
     pub(crate) fn variables(&self, own_name: &str) -> Vec<String> {
         let config = &self.target.config;
-        variables((own_name, &self.alias), self.address, &port_ranges(&config.exposed_ports), &config.env)
+        variables(own_name, &self.alias, self.address, &port_ranges(&config.exposed_ports), &config.env)
     }
 }
 
@@ -162,7 +159,7 @@ fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
     ranges
 }
 
-fn variables((own_name, alias): (&str, &str), address: IpAddr, ports: &[PortRange], env: &[String]) -> Vec<String> {
+fn variables(own_name: &str, alias: &str, address: IpAddr, ports: &[PortRange], env: &[String]) -> Vec<String> {
     let mut variables = Vec::new();
     for &PortRange { protocol, first, last } in ports {
         let scheme = PROTOCOLS.iter().find(|(_, known)| *known == protocol).map_or("tcp", |(name, _)| *name);
@@ -227,6 +224,6 @@ mod tests {
             "MY_DB_NAME=/web/my-db",
             "MY_DB_ENV_USER=a=b",
         ];
-        assert_eq!(variables(("web", "my-db"), IpAddr::from([10, 0, 0, 2]), &ports, &env), expected);
+        assert_eq!(variables("web", "my-db", IpAddr::from([10, 0, 0, 2]), &ports, &env), expected);
     }
 }

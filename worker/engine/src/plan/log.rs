@@ -31,7 +31,7 @@ pub(crate) fn plan_log(
 }
 
 /// Clients compare the whole message, so it has no hint. `docker info` lists the drivers.
-pub(super) fn unknown_driver(name: &str) -> ContainerError {
+pub(crate) fn unknown_driver(name: &str) -> ContainerError {
     ContainerError::InvalidRequest(format!("logger: no log driver named '{}' is registered", name.escape_debug()))
 }
 
@@ -39,16 +39,17 @@ fn attributes(config: &LogConfig, record: &ContainerRecord) -> Labels {
     let labels = config.labels.iter().filter_map(|key| Some((key.as_str(), record.config.labels.get(key)?.as_str())));
     let variables = record.config.env.iter().filter_map(|variable| variable.split_once('='));
     let variables = variables.filter(|(key, _)| config.variables.iter().any(|requested| requested == key));
-    let (id, image) = (&record.id, &record.image_id);
+    let id = &record.id;
+    let image = &record.image_id;
     let tag = config.tag([short(id), id, &record.name, short(image), image, &record.image, "docker"]);
     let all = labels.chain(variables).chain(tag.as_deref().map(|tag| (TAG, tag)));
     all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
 /// The short form of a container or image ID.
-pub(super) fn short(id: &str) -> &str {
+pub(crate) fn short(id: &str) -> &str {
     id.trim_start_matches("sha256:").get(..12).unwrap_or(id)
 }
 
 /// The attribute that holds the log tag.
-pub(super) const TAG: &str = "tag";
+pub(crate) const TAG: &str = "tag";

@@ -22,7 +22,7 @@ pub enum MoveContent {
 }
 
 impl MoveContent {
-    pub(super) fn users(&self) -> &[String] {
+    pub(crate) fn users(&self) -> &[String] {
         match self {
             Self::Container(id) => std::slice::from_ref(id),
             Self::Volumes { users, .. } => users,
@@ -34,30 +34,30 @@ impl MoveContent {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MoveManifest {
     /// The source host's platform.
-    pub(super) platform: Platform,
+    pub(crate) platform: Platform,
     /// `None` if only volumes move.
-    pub(super) container: Option<ContainerDescription>,
-    pub(super) volumes: Vec<VolumeDefinition>,
+    pub(crate) container: Option<ContainerDescription>,
+    pub(crate) volumes: Vec<VolumeDefinition>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct ContainerDescription {
-    pub(super) key: ContainerKey,
-    pub(super) image_id: String,
-    pub(super) created_at: Timestamp,
-    pub(super) spec: ContainerSpec,
+pub(crate) struct ContainerDescription {
+    pub(crate) key: ContainerKey,
+    pub(crate) image_id: String,
+    pub(crate) created_at: Timestamp,
+    pub(crate) spec: ContainerSpec,
     /// The names of the spec's networks. A local network has another ID on each host.
-    pub(super) networks: BTreeMap<NetworkId, String>,
+    pub(crate) networks: BTreeMap<NetworkId, String>,
 }
 
 /// The state in which a moved container arrives.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinalState {
     /// The move stopped the container, so the target starts it.
-    pub(super) was_running: bool,
-    pub(super) should_run: bool,
-    pub(super) restart_count: u32,
-    pub(super) exit: Option<ExitInfo>,
+    pub(crate) was_running: bool,
+    pub(crate) should_run: bool,
+    pub(crate) restart_count: u32,
+    pub(crate) exit: Option<ExitInfo>,
 }
 
 /// How far a move has come on this host.
@@ -76,9 +76,9 @@ pub enum MoveStage {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct MoveRecord {
     /// Stored for the caller.
-    pub(super) subject: MoveSubject,
-    pub(super) manifest: MoveManifest,
-    pub(super) stage: MoveStage,
+    pub(crate) subject: MoveSubject,
+    pub(crate) manifest: MoveManifest,
+    pub(crate) stage: MoveStage,
 }
 
 impl MoveManifest {
@@ -101,12 +101,12 @@ impl MoveManifest {
         }
     }
 
-    pub(super) fn container_id(&self) -> Option<String> {
+    pub(crate) fn container_id(&self) -> Option<String> {
         self.container.as_ref().map(|container| container_id(container.key))
     }
 
     /// The names of the volumes whose data is copied.
-    pub(super) fn copied_volumes(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn copied_volumes(&self) -> impl Iterator<Item = &str> {
         self.volumes.iter().filter(|volume| volume.has_local_data()).map(|volume| volume.name.as_str())
     }
 }

@@ -1,0 +1,141 @@
+//! Adopts the containers and moves that an earlier daemon left, and removes leftovers. It runs once, before any request
+//! and before the keeper's events are handled. A container whose files cannot be parsed is left untouched.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use shoal_runtime::client::Keeper;
+use shoal_runtime::state::ContainerState;
+use shoal_volume::Volumes;
+
+use crate::base::Base;
+use crate::build_steps::BuildSteps;
+use crate::containers::Containers;
+use crate::keeper::state_of;
+use crate::memory_files::unmount_files;
+use crate::moves::{Moves, move_of};
+use crate::pause::Freezer;
+use crate::record::{RECORD_FILE, Roots};
+use crate::rootfs::RootFilesystems;
+use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::subsystems::Subsystems;
+use crate::volumes::Mounts;
+use crate::{ContainerError, ContainerRecord, ExitInfo, Owner, RunState};
+
+#[derive(Debug)]
+pub(crate) struct Adoption {
+    containers: Arc<Containers>,
+    roots: Roots,
+    keeper: Keeper,
+    volumes: Volumes,
+    rootfs: Arc<RootFilesystems>,
+    mounts: Arc<Mounts>,
+    freezer: Arc<Freezer>,
+    build_steps: Arc<BuildSteps>,
+    moves: Arc<Moves>,
+}
+
+impl Adoption {
+    pub(crate) fn new(base: &Base, subsystems: &Subsystems, moves: Arc<Moves>) -> Self {
+        Self {
+            containers: base.containers.clone(),
+            roots: base.roots.clone(),
+            keeper: base.keeper.clone(),
+            volumes: base.volumes.clone(),
+            rootfs: base.rootfs.clone(),
+            mounts: subsystems.mounts.clone(),
+            freezer: subsystems.freezer.clone(),
+            build_steps: subsystems.build_steps.clone(),
+            moves,
+        }
+    }
+
+    /// Fills the container table from the container directories and the keeper's list.
+    pub(crate) fn load(&self) -> Result<(), ContainerError> {
+        let mut live: HashMap<String, ContainerState> =
+            self.keeper.list()?.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect();
+        live.retain(|_, state| state.id.plugin().is_none());
+        self.build_steps.remove_build_steps(&mut live)?;
+        let mut ids = names_in(&self.roots.parents())?;
+        let moves: Vec<_> = ids.iter().filter_map(|name| move_of(name)).collect();
+        ids.retain(|name| move_of(name).is_none());
+        ids.extend(live.keys().cloned());
+        for id in ids {
+            let dir = self.roots.dir(&id);
+            let live = live.remove(&id);
+            let (file, reason) = match dir.load() {
+                Ok(Some((record, exit))) if record.id == id => match StoredSpec::load(&dir.file(SPEC_FILE)) {
+                    Ok(stored) => {
+                        self.adopt(record, stored, exit.as_ref(), live)?;
+                        continue;
+                    }
+                    Err(error) => (SPEC_FILE, error.to_string()),
+                },
+                Ok(None) if live.is_none() && dir.is_leftover() => {
+                    if let Err(error) = self.rootfs.delete_files(&id) {
+                        tracing::warn!(error = shoal_fs::chain(&error), "failed to finish removing a container");
+                    }
+                    continue;
+                }
+                Ok(None) => (RECORD_FILE, "the file is missing".to_owned()),
+                Ok(Some((record, _))) => (RECORD_FILE, format!("it describes container {}", record.id)),
+                Err(error) => (RECORD_FILE, error.to_string()),
+            };
+            let state = state_of(live, None);
+            if state.is_finished() {
+                self.mounts.release_mounts(&id);
+            } else {
+                // It may use any volume.
+                self.volumes.hold_all_mounted(&id)?;
+            }
+            self.containers.unreadable().add(&id, &dir, file, reason, state);
+        }
+        self.moves.load_moves(moves)?;
+        self.mounts.adopt_volumes()
+    }
+
+    fn adopt(
+        &self,
+        mut record: ContainerRecord,
+        mut stored: Option<StoredSpec>,
+        saved_exit: Option<&ExitInfo>,
+        live: Option<ContainerState>,
+    ) -> Result<(), ContainerError> {
+        let id = record.id.clone();
+        let paused = live.as_ref().is_some_and(|live| live.paused);
+        let dir = self.roots.dir(&id);
+        let state = match (state_of(live, saved_exit), record.owner) {
+            (RunState::Lost, Owner::User { prepared: false }) => RunState::Created { pid: 0 },
+            (RunState::Lost, Owner::User { prepared: true }) => {
+                RunState::Exited(ExitInfo::unobserved("the host restarted while the container was running"))
+            }
+            (state, _) => state,
+        };
+        if let (RunState::Exited(exit), None) = (&state, saved_exit) {
+            self.containers.save_exit(&id, exit);
+        }
+        if state.is_finished() {
+            unmount_files(&dir.memory_files())?;
+        }
+        if let Some(stored) = &mut stored {
+            // A rename writes the record first, so the spec has the old name if a crash interrupted it.
+            stored.spec.name.clone_from(&record.name);
+            // An update writes the spec first.
+            record.resources.clone_from(&stored.spec.resources);
+        }
+        self.containers.insert(record, state, stored);
+        self.containers.adopt_pause(&id, paused);
+        self.freezer.end_temporary_pause(&id)
+    }
+}
+
+fn names_in(directories: &[PathBuf]) -> Result<BTreeSet<String>, ContainerError> {
+    let mut names = BTreeSet::new();
+    for directory in directories {
+        let entries = fs::read_dir(directory).map_err(|error| ContainerError::file("list", directory, error))?;
+        names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
+    }
+    Ok(names)
+}

@@ -1,0 +1,402 @@
+//! Coordinates the other parts to start, restart, rename, wait for and remove a container. It has no state of its own.
+//! `create` prepares a run, `stop` ends it, and `restart` handles exits.
+//!
+//! Each change takes the container's lock. Anything that can take long happens outside it: waiting for an exit, and
+//! acquiring resources from other hosts. A container that is slow to start can therefore still be removed.
+
+mod update;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use shoal_network::HostNetworks;
+use shoal_runtime::client::{Keeper, KeeperError};
+use shoal_runtime::failure::Failure;
+use shoal_volume::Volumes;
+
+use crate::base::Base;
+use crate::containers::Containers;
+use crate::create::Creator;
+use crate::fences::Fences;
+use crate::files::Files;
+use crate::gate::StartGate;
+use crate::health::HealthChecks;
+use crate::keeper::{delete_process, runtime_id};
+use crate::limits::START_WAIT;
+use crate::logs::Shippers;
+use crate::networking::Networking;
+use crate::notifier::Notifier;
+use crate::plan::parse_signal;
+use crate::rootfs::RootFilesystems;
+use crate::runtime_events::KeeperEvents;
+use crate::spec::check_name;
+use crate::stop::Stopper;
+use crate::subsystems::Subsystems;
+use crate::threads::Threads;
+use crate::volumes::Mounts;
+use crate::{ContainerDefaults, ContainerError, ContainerRecord, ExitInfo, Notification, Owner, RunState};
+
+/// The condition of [`Engine::wait`](crate::Engine::wait).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WaitFor {
+    /// Met immediately unless the container is running, paused or restarting.
+    NotRunning,
+    NextExit,
+    Removed,
+}
+
+#[derive(Debug)]
+pub(crate) struct Lifecycle {
+    containers: Arc<Containers>,
+    fences: Arc<Fences>,
+    keeper: Keeper,
+    volumes: Volumes,
+    networks: HostNetworks,
+    rootfs: Arc<RootFilesystems>,
+    defaults: Arc<ContainerDefaults>,
+    gate: Arc<StartGate>,
+    notifier: Arc<Notifier>,
+    threads: Threads,
+    mounts: Arc<Mounts>,
+    networking: Arc<Networking>,
+    files: Arc<Files>,
+    health: Arc<HealthChecks>,
+    shippers: Arc<Shippers>,
+    keeper_events: Arc<KeeperEvents>,
+    creator: Arc<Creator>,
+    stopper: Arc<Stopper>,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(base: &Base, subsystems: &Subsystems, creator: Arc<Creator>, stopper: Arc<Stopper>) -> Self {
+        Self {
+            containers: base.containers.clone(),
+            fences: base.fences.clone(),
+            keeper: base.keeper.clone(),
+            volumes: base.volumes.clone(),
+            networks: base.networks.clone(),
+            rootfs: base.rootfs.clone(),
+            defaults: base.defaults.clone(),
+            gate: base.gate.clone(),
+            notifier: base.notifier.clone(),
+            threads: base.threads.clone(),
+            mounts: subsystems.mounts.clone(),
+            networking: subsystems.networking.clone(),
+            files: subsystems.files.clone(),
+            health: subsystems.health.clone(),
+            shippers: subsystems.shippers.clone(),
+            keeper_events: subsystems.keeper_events.clone(),
+            creator,
+            stopper,
+        }
+    }
+
+    pub(crate) async fn start(self: &Arc<Self>, reference: &str) -> Result<(), ContainerError> {
+        let id = self.containers.resolve(reference)?;
+        self.gate.check_not_shutting_down()?;
+        self.fences.check_unfenced(&id)?;
+        let acquired = self.creator.acquire_remote_resources(&id).await;
+        let _lock = self.containers.lock(&id).await;
+        self.start_on_request(&id, acquired).await
+    }
+
+    pub(crate) async fn restart(
+        self: &Arc<Self>,
+        reference: &str,
+        signal: Option<String>,
+        timeout: Option<Duration>,
+    ) -> Result<(), ContainerError> {
+        let signal = signal.as_deref().map(parse_signal).transpose()?;
+        let record = self.containers.inspect(reference)?.record;
+        let id = &record.id;
+        self.gate.check_not_shutting_down()?;
+        let lock = self.fences.lock_unfenced(id).await?;
+        self.containers.with_restart(id, |restart| restart.requests += 1);
+        self.containers.cancel_restart(id);
+        let stopped = match self.stopper.stop_locked(id, lock, signal, timeout).await {
+            Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(self.creator.acquire_remote_resources(id).await),
+            Err(error) => Err(error),
+        };
+        let _lock = self.containers.lock(id).await;
+        self.containers.with_restart(id, |restart| restart.requests -= 1);
+        match self.start_on_request(id, stopped?).await {
+            // Another request may have started it.
+            Ok(()) | Err(ContainerError::Unchanged(_)) => {
+                self.containers.publish_for(&record, "restart", BTreeMap::new())
+            }
+            failed => return failed,
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn remove(
+        self: &Arc<Self>,
+        reference: &str,
+        force: bool,
+        volumes: bool,
+    ) -> Result<(), ContainerError> {
+        let id = self.containers.resolve(reference)?;
+        if force {
+            match self.stopper.kill(&id, "KILL").await {
+                // Deleting the process kills whatever is left.
+                Ok(()) | Err(ContainerError::NotRunning(_) | ContainerError::StopNotSaved(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let _lock = self.fences.lock_unfenced(&id).await?;
+        if let Some(view) = self.containers.get(&id).filter(|view| view.is_active() && !force) {
+            let reason = match (view.paused, view.restarting) {
+                (true, _) => "paused and must be unpaused first",
+                (_, Some(_)) => "restarting: stop the container before removing or force remove",
+                (_, None) => "running: stop the container before removing or force remove",
+            };
+            let message = format!("cannot remove container {reference:?}: container is {reason}");
+            return Err(ContainerError::Conflict(message));
+        }
+        self.remove_locked(&id, volumes).await
+    }
+
+    pub(crate) async fn remove_unreadable(self: &Arc<Self>, reference: &str) -> Result<bool, ContainerError> {
+        let Err(ContainerError::NotFound(_)) = self.containers.find(reference) else { return Ok(false) };
+        let Some((id, _)) = self.containers.unreadable().find(reference) else { return Ok(false) };
+        let _lock = self.containers.lock(&id).await;
+        let deleted = self.threads.run(self, move |this| {
+            delete_process(&this.keeper, &id)?;
+            this.keeper_events.refresh_unreadable()?;
+            this.rootfs.delete_files(&id)?;
+            Ok(this.containers.unreadable().remove(&id).then_some(id))
+        });
+        // An owner removes the endpoint itself.
+        if let Some(id) = deleted.await? {
+            self.networking.leave_networks(&id).await?;
+        }
+        Ok(true)
+    }
+
+    pub(crate) async fn rename(self: &Arc<Self>, reference: &str, name: &str) -> Result<(), ContainerError> {
+        let id = self.containers.resolve(reference)?;
+        check_name(name)?;
+        let _lock = self.fences.lock_unfenced(&id).await?;
+        let record = self.containers.inspect(&id)?.record;
+        let new_name = name.to_owned();
+        self.threads.run(self, move |this| this.rename_record(&record, &new_name)).await?;
+        self.networks.rename(&id, name);
+        self.containers.update_stored(&id, |stored| name.clone_into(&mut stored.spec.name)).await
+    }
+
+    pub(crate) fn wait(
+        self: &Arc<Self>,
+        reference: &str,
+        condition: WaitFor,
+    ) -> Result<BoxFuture<'static, i32>, ContainerError> {
+        let this = self.clone();
+        let view = self.containers.inspect(reference)?;
+        let id = view.record.id.clone();
+        let mut state = self.containers.watch(&id)?;
+        // A short run can begin and end between two polls, so exits are compared instead of watching for the start.
+        let initial = state.borrow().clone();
+        let is_met = move |state: &RunState| match (condition, state) {
+            (_, RunState::Removed { .. }) => true,
+            (WaitFor::NotRunning, state) => !state.is_running(),
+            (WaitFor::NextExit, state) => state.is_finished() && *state != initial,
+            (WaitFor::Removed, _) => false,
+        };
+        let wait = async move {
+            if condition == WaitFor::NotRunning && view.restarting.is_some() {
+                this.containers.await_restart(&id).await;
+            }
+            let code = state.wait_for(is_met).await.map_or(0, |state| state.exit_code());
+            // The caller may reuse the ports at once. The supervisor does the same, and logs any failure.
+            let _lock = this.containers.lock(&id).await;
+            let _released = this.networking.release_endpoint(&id).await;
+            code
+        };
+        Ok(wait.boxed())
+    }
+
+    /// Like [`Self::start_locked`], but also resets the restart count and delay.
+    pub(crate) async fn start_on_request(
+        self: &Arc<Self>,
+        id: &str,
+        acquired: Result<(), ContainerError>,
+    ) -> Result<(), ContainerError> {
+        let view = self.containers.inspect(id)?;
+        if view.paused {
+            return Err(ContainerError::Conflict("cannot start a paused container, try unpause instead".to_owned()));
+        }
+        if !view.state.is_running() {
+            self.containers.with_restart(id, |restart| restart.reset());
+        }
+        self.start_locked(id, acquired).await
+    }
+
+    /// `acquired` is the result of [`Creator::acquire_remote_resources`]. Its failure is handled like a failed start.
+    pub(crate) async fn start_locked(
+        self: &Arc<Self>,
+        id: &str,
+        acquired: Result<(), ContainerError>,
+    ) -> Result<(), ContainerError> {
+        if self.containers.inspect(id).is_ok_and(|view| view.state.is_running()) {
+            return Err(ContainerError::Unchanged(id.to_owned()));
+        }
+        // This is not a failed start, which would keep the restart policy from applying after the reboot.
+        self.gate.check_not_shutting_down()?;
+        self.fences.check_unfenced(id)?;
+        let started = async {
+            acquired?;
+            self.save_start(id).await?;
+            self.creator.prepare(id).await?;
+            self.start_shipping(id).await?;
+            let _permit = self.gate.permit().await;
+            let container = id.to_owned();
+            self.threads.run(self, move |this| this.start_process(&container)).await?;
+            self.health.spawn_monitor(id, false);
+            Ok::<_, ContainerError>(())
+        };
+        if let Err(error) = started.await {
+            self.abandon_start(id).await?;
+            return Err(error);
+        }
+        self.containers.await_state(id, START_WAIT, |state| !matches!(state, RunState::Created { .. })).await;
+        Ok(())
+    }
+
+    /// Stores that the container should run, and its restart count.
+    async fn save_start(&self, id: &str) -> Result<(), ContainerError> {
+        let count = self.containers.inspect(id)?.restart_count;
+        if self.containers.stored(id).is_some_and(|stored| stored.should_run && stored.restart_count == count) {
+            return Ok(());
+        }
+        self.containers
+            .update_stored(id, |stored| {
+                stored.should_run = true;
+                stored.restart_count = count;
+            })
+            .await
+    }
+
+    /// If the container's log plugin does not accept the stream, the run ends before it begins.
+    async fn start_shipping(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
+        let restarted = self.shippers.restart_shipper(id).await;
+        if let Err(error @ ContainerError::Failed(_)) = &restarted {
+            let id = id.to_owned();
+            let exit = ExitInfo { code: 128, ..ExitInfo::unobserved(&error.to_string()) };
+            self.threads
+                .run(self, move |this| {
+                    this.mounts.release_mounts(&id);
+                    this.containers.save_exit(&id, &exit);
+                    this.containers.transition(
+                        &id,
+                        |state| matches!(state, RunState::Created { .. }),
+                        RunState::Exited(exit),
+                    );
+                    delete_process(&this.keeper, &id)
+                })
+                .await?;
+        }
+        restarted
+    }
+
+    async fn abandon_start(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
+        self.containers.cancel_restart(id);
+        self.volumes.release(id);
+        self.containers.set_should_run(id, false).await?;
+        if self.containers.stored(id).is_some_and(|stored| stored.spec.auto_remove) && !self.fences.has_stopped(id) {
+            return self.remove_locked(id, true).await;
+        }
+        let released = self.networking.release_endpoint(id).await;
+        self.networks.release_addresses(id, None);
+        released
+    }
+
+    pub(crate) async fn remove_locked(self: &Arc<Self>, id: &str, volumes: bool) -> Result<(), ContainerError> {
+        self.containers.set_removing(id, true);
+        // A copy that does not end must not keep the container from being removed.
+        let _stuck = self.files.close_files(id).await;
+        // The network goes first, so that the ports are free when waiters learn of the removal.
+        let disconnected =
+            if self.containers.stored(id).is_some() { self.networking.leave_networks(id).await } else { Ok(()) };
+        let container = id.to_owned();
+        let removed = self.threads.run(self, move |this| this.delete(&container, volumes)).await;
+        // The entry still exists if the removal failed.
+        self.containers.set_removing(id, false);
+        removed.and(disconnected)
+    }
+
+    /// Makes a stopped container look newly created, so that neither a restart policy nor auto-removal applies to it,
+    /// also after a restart of the daemon. Requires the lock.
+    pub(crate) async fn park(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
+        if !self.containers.get(id).is_some_and(|view| view.state.is_finished()) {
+            return Ok(());
+        }
+        self.containers.set_should_run(id, false).await?;
+        let id = id.to_owned();
+        self.threads
+            .run(self, move |this| {
+                delete_process(&this.keeper, &id)?;
+                this.containers.transition(&id, RunState::is_finished, RunState::Created { pid: 0 });
+                this.containers.update_record(&id, |record| record.owner = Owner::User { prepared: false })
+            })
+            .await
+    }
+
+    fn start_process(&self, id: &str) -> Result<(), ContainerError> {
+        let Err(error) = self.keeper.start(&runtime_id(id)?) else { return Ok(()) };
+        self.mounts.release_mounts(id);
+        let code = match &error {
+            KeeperError::Rejected(Failure::Start(failure)) => i32::from(failure.exit_code()),
+            _ => 128,
+        };
+        let exit = ExitInfo { code, ..ExitInfo::unobserved(&shoal_fs::chain(&error)) };
+        self.containers.save_exit(id, &exit);
+        let never_ran = |state: &RunState| matches!(state, RunState::Created { .. } | RunState::Exited(_));
+        self.containers.transition(id, never_ran, RunState::Exited(exit));
+        Err(error.into())
+    }
+
+    fn delete(&self, id: &str, volumes: bool) -> Result<(), ContainerError> {
+        delete_process(&self.keeper, id)?;
+        // The keeper's event for this exit may arrive when the container is no longer in the table.
+        if let Some(view) = self.containers.get(id).filter(|view| view.record.owner == Owner::Client)
+            && let RunState::Running { started_at, .. } = view.state
+        {
+            let exit = ExitInfo { started_at, ..ExitInfo::unobserved("the container was removed") };
+            self.notifier.notify(view.record.key, Notification::Exited(exit));
+        }
+        self.rootfs.delete_files(id)?;
+        self.volumes.release(id);
+        // A standalone container must not return after a power failure. An owner would remove its container again.
+        if self.containers.stored(id).is_some() {
+            let directory = self.containers.dir(id).data;
+            shoal_fs::sync_parent(&directory).map_err(|error| ContainerError::file("sync", directory, error))?;
+        }
+        if volumes && let Some(view) = self.containers.get(id) {
+            self.mounts.remove_anonymous_volumes(&view.record)?;
+        }
+        self.health.remove(id);
+        self.networks.dns_sockets().remove(id);
+        if let Some(record) = self.containers.remove(id) {
+            self.containers.publish_for(&record, "destroy", BTreeMap::new());
+        }
+        Ok(())
+    }
+
+    fn rename_record(&self, record: &ContainerRecord, name: &str) -> Result<(), ContainerError> {
+        if record.name == name {
+            let message = "Renaming a container with the same name as its current name";
+            return Err(ContainerError::InvalidRequest(message.to_owned()));
+        }
+        self.containers.unreadable().check_name(name)?;
+        let _reservation = self.containers.reserve_name(name, &record.id)?;
+        self.containers.update_record(&record.id, |record| name.clone_into(&mut record.name))?;
+        self.containers.publish(
+            &record.id,
+            "rename",
+            BTreeMap::from([("oldName".to_owned(), format!("/{}", record.name))]),
+        );
+        Ok(())
+    }
+}

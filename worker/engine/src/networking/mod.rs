@@ -1,0 +1,222 @@
+//! Attaches containers to networks. It owns the endpoints of the containers whose spec is stored, their legacy links
+//! and their `/etc/hosts`. An owner sets up its containers' networks itself.
+//!
+//! An endpoint is created, changed and released under its container's lock. Overlay addresses come from other hosts, so
+//! they are allocated before the lock is taken.
+
+mod hosts_file;
+mod links;
+
+use std::sync::Arc;
+
+use shoal_network::{AttachmentNetwork, ContainerInterface, ContainerRef, EndpointConfig, HostNetworks};
+
+pub(crate) use self::hosts_file::write_etc_files;
+pub(crate) use self::links::Link;
+use crate::base::Base;
+use crate::containers::Containers;
+use crate::etc_files::{entries, own_addresses, own_names};
+use crate::fences::Fences;
+use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::threads::Threads;
+use crate::{ContainerError, ContainerSpec, Sandbox};
+
+#[derive(Debug)]
+pub(crate) struct Networking {
+    containers: Arc<Containers>,
+    fences: Arc<Fences>,
+    networks: HostNetworks,
+    threads: Threads,
+}
+
+impl Networking {
+    pub(crate) fn new(base: &Base) -> Self {
+        Self {
+            containers: base.containers.clone(),
+            fences: base.fences.clone(),
+            networks: base.networks.clone(),
+            threads: base.threads.clone(),
+        }
+    }
+
+    pub(crate) async fn connect(
+        self: &Arc<Self>,
+        reference: &str,
+        config: EndpointConfig,
+    ) -> Result<(), ContainerError> {
+        let id = &self.containers.resolve(reference)?;
+        let networks = &self.networks;
+        let spec = self.check_connect(id, &config)?;
+        let new = with_hostname(&spec, &config);
+        if self.containers.has_process(id) {
+            networks.allocate_addresses(ContainerRef { id, name: &spec.name }, std::slice::from_ref(&new)).await?;
+        }
+        let _lock = self.fences.lock_unfenced(id).await?;
+        // Another request may have connected it in the meantime.
+        let mut spec = self.check_connect(id, &config)?;
+        if self.containers.has_process(id) {
+            let connected = networks.connect(ContainerRef { id, name: &spec.name }, &endpoints(&spec), &new).await;
+            let interfaces = connected.inspect_err(|_| networks.release_addresses(id, Some(config.network)))?;
+            self.set_interfaces(id, interfaces).await?;
+        }
+        match spec.networks.iter_mut().find(|known| known.network == config.network) {
+            Some(known) => {
+                // An address may be reserved for a restart.
+                networks.release_addresses(id, Some(config.network));
+                *known = config;
+            }
+            None => spec.networks.push(config),
+        }
+        self.containers.update_stored(id, |stored| stored.spec.networks = spec.networks).await
+    }
+
+    pub(crate) async fn disconnect(
+        self: &Arc<Self>,
+        reference: &str,
+        network: AttachmentNetwork,
+    ) -> Result<(), ContainerError> {
+        let id = &self.containers.resolve(reference)?;
+        let networks = &self.networks;
+        let _lock = self.fences.lock_unfenced(id).await?;
+        let spec = self.connectable_spec(id)?;
+        if !spec.networks.iter().any(|config| config.network == network) {
+            let network = networks.name_of(network).unwrap_or_default();
+            return Err(ContainerError::NotConnected { container: spec.name, network });
+        }
+        if self.containers.has_process(id) {
+            let container = ContainerRef { id, name: &spec.name };
+            self.set_interfaces(id, networks.disconnect(container, &endpoints(&spec), network).await?).await?;
+        }
+        networks.release_addresses(id, Some(network));
+        self.containers
+            .update_stored(id, |stored| stored.spec.networks.retain(|config| config.network != network))
+            .await
+    }
+
+    pub(crate) async fn disconnect_overlay_networks(self: &Arc<Self>) {
+        for view in self.containers.all().into_iter().filter(|view| view.state.has_process()) {
+            let id = &view.record.id;
+            let networks = self.containers.spec(id).map(|spec| spec.networks).unwrap_or_default();
+            for config in networks.iter().filter(|config| matches!(config.network, AttachmentNetwork::Overlay(_))) {
+                if let Err(error) = self.disconnect(id, config.network).await {
+                    let error = &error as &dyn std::error::Error;
+                    tracing::warn!(container = id, error, "failed to disconnect a container from an overlay network");
+                }
+            }
+        }
+    }
+
+    /// Creates the container's endpoint. Returns `None` if it uses the host's network or another container's.
+    pub(crate) async fn open_sandbox(&self, id: &str, spec: &ContainerSpec) -> Result<Option<Sandbox>, ContainerError> {
+        if !spec.has_endpoint() {
+            return Ok(None);
+        }
+        let nameservers = spec.dns.nameservers.iter().filter_map(|text| text.parse().ok()).collect();
+        let container = ContainerRef { id, name: &spec.name };
+        let endpoint = self.networks.open_endpoint(container, &endpoints(spec), &spec.ports, nameservers).await?;
+        Ok(Some(Sandbox {
+            namespace: endpoint.namespace,
+            interfaces: endpoint.interfaces,
+            host_gateway: endpoint.host,
+            ports: Vec::new(),
+            bindings: endpoint.ports,
+        }))
+    }
+
+    /// Frees the interfaces, ports and DNS names of a container that has no process. Requires the lock.
+    pub(crate) async fn release_endpoint(&self, id: &str) -> Result<(), ContainerError> {
+        if self.containers.stored(id).is_some() && !self.containers.has_process(id) {
+            self.networks.close_endpoint(id).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the container's endpoint, whatever its state, and releases its overlay addresses.
+    pub(crate) async fn leave_networks(&self, id: &str) -> Result<(), ContainerError> {
+        let closed = self.networks.close_endpoint(id).await;
+        self.networks.release_addresses(id, None);
+        Ok(closed?)
+    }
+
+    async fn set_interfaces(
+        self: &Arc<Self>,
+        id: &str,
+        interfaces: Vec<ContainerInterface>,
+    ) -> Result<(), ContainerError> {
+        let before = self.containers.inspect(id)?.record;
+        let domain = self.containers.spec(id).and_then(|spec| spec.domainname);
+        self.threads
+            .run(self, move |this| {
+                let id = &before.id;
+                let own = own_names(&before.hostname, domain.as_deref());
+                let old = own_addresses(&before.network.interfaces, false);
+                let is_old =
+                    |address: &str, names: &str| names == own && address.parse().is_ok_and(|it| old.contains(&it));
+                if let Err(error) = this.edit_hosts(id, is_old, &entries(&own, &own_addresses(&interfaces, false))) {
+                    let error = &error as &dyn std::error::Error;
+                    tracing::warn!(container = id, error, "failed to update the container's addresses in /etc/hosts");
+                }
+                this.containers.update_record(id, |record| record.network.interfaces = interfaces)?;
+                if let Some(view) = this.containers.get(id) {
+                    this.update_links_to(&view.record);
+                }
+                Ok(())
+            })
+            .await
+    }
+
+    fn check_connect(&self, id: &str, config: &EndpointConfig) -> Result<ContainerSpec, ContainerError> {
+        let spec = self.connectable_spec(id)?;
+        self.networks.check(config)?;
+        if self.containers.has_process(id) && spec.networks.iter().any(|known| known.network == config.network) {
+            let network = self.networks.name_of(config.network).unwrap_or_default();
+            return Err(ContainerError::Connected { container: spec.name, network });
+        }
+        Ok(spec)
+    }
+
+    /// The stored spec, if its network mode allows the networks to change.
+    fn connectable_spec(&self, id: &str) -> Result<ContainerSpec, ContainerError> {
+        let spec = self.containers.spec(id).ok_or_else(|| ContainerError::NotFound(id.to_owned()))?;
+        match spec.network_mode.as_str() {
+            "host" => Err(ContainerError::FixedNetworkMode(
+                "container cannot be disconnected from host network or connected to host network",
+            )),
+            "none" => Err(ContainerError::FixedNetworkMode(
+                "container cannot be connected to multiple networks with one of the networks in private (none) mode",
+            )),
+            _ if spec.network_container().is_some() => Err(ContainerError::FixedNetworkMode(
+                "container sharing network namespace with another container or host cannot be connected to any other \
+                 network",
+            )),
+            _ => Ok(spec),
+        }
+    }
+
+    /// The ID, name and networks of each live unreadable container whose endpoint the engine created. If its spec cannot
+    /// be read either, it keeps its interfaces and ports but has no DNS names.
+    pub(crate) fn unreadable_endpoints(&self) -> Vec<(String, String, Vec<EndpointConfig>)> {
+        let endpoint = |id: String| match StoredSpec::load(&self.containers.dir(&id).file(SPEC_FILE)) {
+            Ok(stored) => {
+                let spec = stored?.spec;
+                spec.has_endpoint().then(|| (id, spec.name.clone(), endpoints(&spec)))
+            }
+            Err(_) => Some((id.clone(), id, Vec::new())),
+        };
+        self.containers.unreadable().live().into_iter().filter_map(endpoint).collect()
+    }
+}
+
+/// The spec's networks as they are set up.
+pub(crate) fn endpoints(spec: &ContainerSpec) -> Vec<EndpointConfig> {
+    spec.networks.iter().map(|config| with_hostname(spec, config)).collect()
+}
+
+/// A container's host name resolves like one of its aliases.
+fn with_hostname(spec: &ContainerSpec, config: &EndpointConfig) -> EndpointConfig {
+    let mut config = config.clone();
+    let is_new = |name: &String| *name != spec.name && !config.aliases.contains(name);
+    let hostname = spec.hostname.clone().filter(is_new);
+    config.aliases.extend(hostname);
+    config
+}

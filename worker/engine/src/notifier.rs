@@ -1,0 +1,47 @@
+//! Reports exits and health changes to the owners of containers. It owns the listener, and holds no lock while it calls
+//! it.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use shoal_proto::model::ContainerKey;
+
+use crate::ExitInfo;
+
+/// A change that is reported to a container's owner. Unlike events, notifications are never dropped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Notification {
+    /// Delivered before a stop request for the container returns.
+    Exited(ExitInfo),
+    Healthy,
+    /// Carries the first line of the failed check's output.
+    Unhealthy(String),
+}
+
+#[derive(Clone)]
+struct Listener(Arc<dyn Fn(ContainerKey, Notification) + Send + Sync>);
+
+#[derive(Debug, Default)]
+pub(crate) struct Notifier {
+    listener: Mutex<Option<Listener>>,
+}
+
+impl Notifier {
+    pub(crate) fn set_listener(&self, listener: impl Fn(ContainerKey, Notification) + Send + Sync + 'static) {
+        *self.listener.lock().unwrap_or_else(PoisonError::into_inner) = Some(Listener(Arc::new(listener)));
+    }
+
+    /// Calls the listener, which may block.
+    pub(crate) fn notify(&self, key: ContainerKey, notification: Notification) {
+        let listener = self.listener.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(Listener(listener)) = listener {
+            listener(key, notification);
+        }
+    }
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Listener")
+    }
+}

@@ -1,0 +1,95 @@
+//! The containers' root file systems and directories. It owns the lowest layer, which all containers share, and keeps
+//! the images that a container mounts from being removed.
+//!
+//! A deletion first marks the record as removed, so the next daemon finishes one that was interrupted.
+
+use std::fs::{DirBuilder, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::path::{Path, PathBuf};
+
+use shoal_image::ImageStore;
+use shoal_runtime::spec as runtime;
+
+use crate::memory_files::unmount_files;
+use crate::mounts::Mounted;
+use crate::plan::ETC_FILES;
+use crate::record::Roots;
+use crate::{ContainerError, ContainerSpec, ImageMount, MountPoint};
+
+#[derive(Debug)]
+pub(crate) struct RootFilesystems {
+    mountpoints: PathBuf,
+    roots: Roots,
+    images: ImageStore,
+}
+
+impl RootFilesystems {
+    /// Creates the lowest layer and the parents of the containers' directories.
+    pub(crate) fn open(roots: Roots, images: ImageStore) -> Result<Self, ContainerError> {
+        let mountpoints = roots.data.join("worker/mountpoints");
+        create_mountpoints(&mountpoints).map_err(|error| ContainerError::file("create", &mountpoints, error))?;
+        for parent in roots.parents() {
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(&parent);
+            created.map_err(|error| ContainerError::file("create", &parent, error))?;
+        }
+        Ok(Self { mountpoints, roots, images })
+    }
+
+    /// The lowest layer of every container. It holds the mount points, so that they need not be created in each,
+    /// and the files that Docker adds to every container.
+    pub(crate) fn lowest_layer(&self) -> PathBuf {
+        self.mountpoints.clone()
+    }
+
+    /// Resolves the image mounts. Their images are in use until the container's root file system is removed.
+    pub(crate) fn image_mounts(&self, id: &str, spec: &ContainerSpec) -> Result<Vec<Mounted>, ContainerError> {
+        let mounted = |image: &ImageMount| {
+            let lower = self.hold_image(id, image)?;
+            let point = MountPoint {
+                kind: "image".to_owned(),
+                name: Some(image.source.clone()),
+                source: lower.first().cloned().unwrap_or_default(),
+                target: image.target.clone(),
+                writable: false,
+                propagation: "rprivate".to_owned(),
+                driver: String::new(),
+            };
+            let subpath = image.subpath.as_ref().map(PathBuf::from);
+            let kind = runtime::MountKind::Overlay(runtime::OverlayMount { lower, subpath, writable: false });
+            Ok(Mounted { mount: runtime::Mount { target: PathBuf::from(&image.target), kind }, point })
+        };
+        spec.image_mounts.iter().map(mounted).collect()
+    }
+
+    /// Returns the layers of a mounted image, top first.
+    pub(crate) fn hold_image(&self, id: &str, image: &ImageMount) -> Result<Vec<PathBuf>, ContainerError> {
+        Ok(self.images.hold_image(id, &self.images.inspect(&image.image_id)?.id)?)
+    }
+
+    /// Deletes the container's root file system and directories.
+    pub(crate) fn delete_files(&self, id: &str) -> Result<(), ContainerError> {
+        let dir = self.roots.dir(id);
+        dir.mark_removed()?;
+        self.images.remove_rootfs(id)?;
+        unmount_files(&dir.memory_files())?;
+        for path in [dir.exec, dir.data] {
+            shoal_fs::remove_tree(&path).map_err(|error| ContainerError::file("remove", path, error))?;
+        }
+        Ok(())
+    }
+}
+
+fn create_mountpoints(layer: &Path) -> io::Result<()> {
+    for name in ["dev", "proc", "sys", "etc"] {
+        DirBuilder::new().recursive(true).mode(0o755).create(layer.join(name))?;
+    }
+    // Many programs look for `/.dockerenv` to learn that they run in a container.
+    for file in ETC_FILES.map(|name| format!("etc/{name}")).into_iter().chain([".dockerenv".to_owned()]) {
+        OpenOptions::new().create(true).append(true).open(layer.join(file))?;
+    }
+    match symlink("/proc/mounts", layer.join("etc/mtab")) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}
