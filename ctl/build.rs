@@ -1,10 +1,15 @@
-//! Lists the dashboard's files in `ui/src` for `src/ui/assets.rs`, which compiles them into the binary.
+//! Lists the dashboard's files in `ui/src` for `src/ui/assets.rs`, which compiles them into the binary. Also records the
+//! commit.
+
+#[path = "../deploy/commit.rs"]
+mod commit;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 fn main() -> Result<(), Box<dyn Error>> {
+    commit::main();
     println!("cargo::rerun-if-changed=ui/src");
     let mut entries = Vec::new();
     add_directory(Path::new("ui/src"), &mut entries)?;

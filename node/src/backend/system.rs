@@ -22,6 +22,7 @@ use crate::swarm::Membership;
 use crate::{convert, doctor};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+const COMMIT: &str = env!("SHOAL_COMMIT");
 
 #[async_trait]
 impl SystemBackend for Daemon {
@@ -43,6 +44,8 @@ impl SystemBackend for Daemon {
             detail("Arch", &arch),
             detail("KernelVersion", &facts.kernel),
             detail("Experimental", "false"),
+            detail("GitCommit", COMMIT),
+            detail("FormatVersion", &shoal_proto::format::FORMAT_VERSION.to_string()),
         ];
         let component = VersionComponent {
             name: "Engine".to_owned(),
@@ -52,6 +55,7 @@ impl SystemBackend for Daemon {
         Ok(SystemVersion {
             platform: VersionPlatform { name: "Shoal".to_owned() },
             version: VERSION.to_owned(),
+            git_commit: COMMIT.to_owned(),
             os: "linux".to_owned(),
             arch,
             kernel_version: facts.kernel,

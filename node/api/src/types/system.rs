@@ -44,7 +44,7 @@ pub struct VersionComponent {
     pub name: String,
     pub version: String,
     /// `GitCommit`, `ApiVersion`, `MinAPIVersion`, `GoVersion`, `Os`, `Arch`, `BuildTime`, `KernelVersion`,
-    /// `Experimental`.
+    /// `Experimental`, and Shoal's `FormatVersion`.
     #[serde(skip_serializing_if = "unset")]
     pub details: StringMap,
 }
