@@ -7,6 +7,7 @@ use super::api::{fetch, fetch_unlock_key, unlock_text};
 use crate::error::Error;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::flags::external_ca::ExternalCaFlag;
+use crate::flags::pair::{Pair, label, to_map};
 use crate::output::console::{print, print_line};
 use crate::transport::Client;
 
@@ -46,6 +47,12 @@ pub(crate) struct UpdateArgs {
     /// Change manager autolocking setting (true|false)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
+    /// Add or update a swarm label ("key=value")
+    #[arg(long, value_name = "list", value_parser = label)]
+    label_add: Vec<Pair>,
+    /// Remove a swarm label if it exists
+    #[arg(long, value_name = "list")]
+    label_rm: Vec<String>,
     #[command(flatten)]
     settings: SettingsFlags,
 }
@@ -84,10 +91,13 @@ impl SettingsFlags {
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Error> {
     let swarm = fetch(client).await?;
     let mut spec = swarm.cluster.spec.clone();
+    spec.labels.retain(|key, _| !args.label_rm.contains(key));
+    spec.labels.extend(to_map(&args.label_add));
     args.settings.apply(&mut spec);
     let locked = spec.encryption_config.auto_lock_managers;
     spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(locked);
-    if args.autolock.is_none() && spec == swarm.cluster.spec && !args.settings.given() {
+    let has_labels = !args.label_add.is_empty() || !args.label_rm.is_empty();
+    if args.autolock.is_none() && !has_labels && !args.settings.given() {
         return print_line("Nothing to change: `shoal swarm update --help` lists the flags.");
     }
     send(client, swarm.cluster.version.index, &spec, Rotation::default()).await?;

@@ -100,6 +100,17 @@ fn the_swarm_s_default_is_a_label() {
 }
 
 #[test]
+fn swarm_update_adds_and_removes_labels() {
+    let fake = FakeDaemon::start(|request: &Request| match request.path() {
+        "/swarm" => ok(json!({"Spec": {"Labels": {"kept": "1", "old": "2"}}})),
+        _ => respond(request),
+    });
+    assert_eq!(run(&fake, "swarm update --label-add shoal.rebalance=true --label-rm old --label-rm none").0, Some(0));
+    assert_eq!(fake.take().pop().unwrap().json()["Labels"], json!({"kept": "1", "shoal.rebalance": "true"}));
+    assert_eq!(run(&fake, "swarm update --label-add =true").0, Some(125));
+}
+
+#[test]
 fn node_rm_names_what_it_abandons_and_goes_on_without_a_terminal() {
     let fake = FakeDaemon::start(respond);
     let (code, out, err) = run(&fake, "node rm host1");
