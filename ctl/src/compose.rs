@@ -79,8 +79,14 @@ pub(crate) enum StackError {
     Syntax(#[from] YamlError),
     #[error(transparent)]
     Variable(#[from] VariableError),
-    #[error("unknown key {key:?} in {location}: correct or remove it")]
-    Key { location: String, key: String },
+    #[error("line {line}")]
+    Line { line: usize, source: Box<StackError> },
+    #[error(
+        "unknown key {key:?} in {}: {}",
+        if location.is_empty() { "the file" } else { location.as_str() },
+        similar.map_or_else(|| "correct or remove it".to_owned(), |similar| format!("did you mean {similar}?"))
+    )]
+    Key { location: String, key: String, similar: Option<&'static str> },
     #[error("{location}")]
     Value { location: String, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("{location}.{key} belongs to another Compose file version: {instead}")]
@@ -107,6 +113,21 @@ impl StackError {
     /// Returns the error for an invalid value at a path such as `services.web.ports`.
     fn at(location: impl Into<String>, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Self::Value { location: location.into(), source: source.into() }
+    }
+
+    /// Adds the number of the line in `text`, the file's content, that the error is about.
+    pub(crate) fn with_line(self, text: &str) -> Self {
+        let line = if let Self::Key { location, key, .. } | Self::OtherVersion { location, key, .. } = &self {
+            yaml::line_of(text, &yaml::child(location, key))
+        } else if let Self::Value { location, .. } = &self {
+            yaml::line_of(text, location)
+        } else {
+            None
+        };
+        match line {
+            Some(line) => Self::Line { line, source: Box::new(self) },
+            None => self,
+        }
     }
 }
 

@@ -23,19 +23,19 @@ fn container(keys: &str) -> Value {
 #[test]
 fn unknown_keys_are_refused_at_every_depth() {
     for (text, location) in [
-        (file("volumes: [{type: bind, source: /a, target: /a, typo: 1}]"), "services.web.volumes[0]"),
-        (file("volumes: [/a, {type: volume, target: /b, volume: {typo: 1}}]"), "services.web.volumes[1].volume"),
-        (file("ports: [{target: 80, typo: 1}]"), "services.web.ports[0]"),
-        (file("secrets: [{source: key, typo: 1}]"), "services.web.secrets[0]"),
-        (file("networks: {default: {typo: }}"), "services.web.networks.default"),
-        (file("logging: {typo: 1}"), "services.web.logging"),
-        (file("ulimits: {nofile: {soft: 1, hard: 2, typo: 3}}"), "services.web.ulimits.nofile"),
-        (file("") + "networks: {back: {typo: 1}}", "networks.back"),
-        (file("") + "networks: {back: {ipam: {config: [{typo: 1}]}}}", "networks.back.ipam.config[0]"),
-        (file("") + "volumes: {data: {external: {name: a, typo: 1}}}", "volumes.data.external"),
-        (file("") + "configs: {site: {file: a, typo: 1}}", "configs.site"),
+        (file("volumes: [{type: bind, source: /a, target: /a, bogus: 1}]"), "services.web.volumes[0]"),
+        (file("volumes: [/a, {type: volume, target: /b, volume: {bogus: 1}}]"), "services.web.volumes[1].volume"),
+        (file("ports: [{target: 80, bogus: 1}]"), "services.web.ports[0]"),
+        (file("secrets: [{source: key, bogus: 1}]"), "services.web.secrets[0]"),
+        (file("networks: {default: {bogus: }}"), "services.web.networks.default"),
+        (file("logging: {bogus: 1}"), "services.web.logging"),
+        (file("ulimits: {nofile: {soft: 1, hard: 2, bogus: 3}}"), "services.web.ulimits.nofile"),
+        (file("") + "networks: {back: {bogus: 1}}", "networks.back"),
+        (file("") + "networks: {back: {ipam: {config: [{bogus: 1}]}}}", "networks.back.ipam.config[0]"),
+        (file("") + "volumes: {data: {external: {name: a, bogus: 1}}}", "volumes.data.external"),
+        (file("") + "configs: {site: {file: a, bogus: 1}}", "configs.site"),
     ] {
-        assert_eq!(error_text(&text), format!("unknown key \"typo\" in {location}: correct or remove it"));
+        assert_eq!(error_text(&text), format!("unknown key \"bogus\" in {location}: correct or remove it"));
     }
 }
 

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::StackError;
 use super::merge::map_to_list;
 use super::schema::{FILE, Field, IGNORED_KEYS, OTHER_VERSION_KEYS, Shape};
+use super::yaml::child;
 
 /// Checks and normalizes a document. Returns the keys in it that have no effect in a swarm.
 pub(super) fn normalize(document: &mut Value) -> Result<BTreeSet<String>, StackError> {
@@ -111,7 +112,7 @@ impl Checker {
 
     /// Handles a key that is not among `fields`.
     fn other_key(&mut self, path: &str, key: String, fields: &[Field]) -> Result<(), StackError> {
-        let location = if path.is_empty() { "the file" } else { path }.to_owned();
+        let location = path.to_owned();
         let is_service = fields.iter().any(|(name, _)| *name == "deploy");
         if is_service && IGNORED_KEYS.contains(&key.as_str()) {
             self.ignored.insert(key);
@@ -119,9 +120,21 @@ impl Checker {
         }
         Err(match OTHER_VERSION_KEYS.iter().find(|(other, _)| is_service && *other == key) {
             Some((_, instead)) => StackError::OtherVersion { location, key, instead },
-            None => StackError::Key { location, key },
+            None => {
+                let ignored = if is_service { IGNORED_KEYS } else { &[] };
+                let known = fields.iter().map(|(name, _)| *name).chain(ignored.iter().copied());
+                StackError::Key { location, similar: most_similar(&key, known), key }
+            }
         })
     }
+}
+
+/// Returns the known key that `key` is most likely a misspelling of.
+fn most_similar(key: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+    let edits_max = (key.len() / 3).clamp(1, 2);
+    let candidates = known.filter(|name| name.len().abs_diff(key.len()) <= edits_max);
+    let (edits, name) = candidates.map(|name| (strsim::osa_distance(key, name), name)).min()?;
+    (edits <= edits_max).then_some(name)
 }
 
 /// Validates a single value. An empty choice, such as one from an unset variable, selects the default.
@@ -177,8 +190,4 @@ fn scalar(value: &Value) -> Option<String> {
         Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
         _ => None,
     }
-}
-
-fn child(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }

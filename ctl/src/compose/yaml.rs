@@ -1,6 +1,7 @@
 //! Parses the YAML of a stack file, and describes syntax errors by cause and line.
 
 use serde_json::Value;
+use serde_saphyr::granit_parser::{Event, Parser};
 use serde_saphyr::{Error, Options, UserMessageFormatter};
 
 use crate::limits::{STACK_DEPTH_MAX, STACK_NODES_MAX};
@@ -29,6 +30,67 @@ pub(crate) fn ignored_tag(text: &str) -> Option<String> {
     strict.reject_unsupported_tags = true;
     let error = serde_saphyr::from_multiple_with_options::<Value>(text, strict).err()?;
     matches!(cause(&error), Error::UnsupportedTag { .. }).then(|| describe(&error))
+}
+
+/// Returns the path of a mapping's entry, such as `services.web`. The document's own path is empty.
+pub(super) fn child(path: &str, key: &str) -> String {
+    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+}
+
+/// Returns the line of the key or list element at a path such as `services.web.ports[0]`. A key that comes from an
+/// anchor is written at another path, so it is found only if no other key has its name.
+pub(super) fn line_of(text: &str, path: &str) -> Option<usize> {
+    let mut open: Vec<Collection> = Vec::new();
+    let mut same_name = Vec::new();
+    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+        let scalar: &str = match &event {
+            Event::Scalar(scalar, ..) => scalar,
+            Event::Alias(_) | Event::MappingStart(..) | Event::SequenceStart(..) => "",
+            Event::MappingEnd | Event::SequenceEnd => {
+                open.pop();
+                continue;
+            }
+            _ => continue,
+        };
+        if open.last().is_some_and(Collection::expects_key) && path.rsplit('.').next() == Some(scalar) {
+            same_name.push(span.start.line());
+        }
+        let here = open.last_mut().map(|parent| parent.next_path(scalar)).unwrap_or_default();
+        if here == path {
+            return Some(span.start.line());
+        }
+        if matches!(event, Event::MappingStart(..) | Event::SequenceStart(..)) {
+            let is_mapping = matches!(event, Event::MappingStart(..));
+            open.push(Collection { path: here, is_mapping, nodes: 0, key: String::new() });
+        }
+    }
+    if let [line] = same_name[..] { Some(line) } else { None }
+}
+
+/// A mapping or a list that the parser is inside of.
+struct Collection {
+    path: String,
+    is_mapping: bool,
+    /// The number of keys, values and elements so far.
+    nodes: usize,
+    /// A mapping's latest key.
+    key: String,
+}
+
+impl Collection {
+    fn expects_key(&self) -> bool {
+        self.is_mapping && self.nodes.is_multiple_of(2)
+    }
+
+    /// Counts the next node and returns its path. A key has the same path as its value.
+    fn next_path(&mut self, scalar: &str) -> String {
+        if self.expects_key() {
+            scalar.clone_into(&mut self.key);
+        }
+        let index = self.nodes;
+        self.nodes += 1;
+        if self.is_mapping { child(&self.path, &self.key) } else { format!("{}[{index}]", self.path) }
+    }
 }
 
 fn options() -> Options {

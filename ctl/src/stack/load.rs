@@ -62,6 +62,7 @@ fn merged(files: &[PathBuf], interpolate: bool) -> Result<Value, Error> {
     }
     let mut unset = Vec::new();
     let mut documents = Vec::new();
+    let mut texts = Vec::new();
     for file in files {
         let file_error = |source| stack_error(std::slice::from_ref(file), source);
         let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
@@ -77,6 +78,7 @@ fn merged(files: &[PathBuf], interpolate: bool) -> Result<Value, Error> {
             unset.extend(found.map_err(StackError::from).map_err(file_error)?);
         }
         documents.push(document);
+        texts.push(text);
     }
     unset.sort_unstable();
     unset.dedup();
@@ -84,8 +86,9 @@ fn merged(files: &[PathBuf], interpolate: bool) -> Result<Value, Error> {
         note(&format!("The variable {name} is not set; using an empty string."));
     }
     if interpolate {
-        for (file, document) in files.iter().zip(&documents) {
-            compose::check(document).map_err(|source| stack_error(std::slice::from_ref(file), source))?;
+        for ((file, text), document) in files.iter().zip(&texts).zip(&documents) {
+            compose::check(document)
+                .map_err(|source| stack_error(std::slice::from_ref(file), source.with_line(text)))?;
         }
     }
     let replaced = compose::replaced_keys(&documents);

@@ -74,3 +74,28 @@ fn the_encoding_of_a_stack_file_does_not_change_the_result() {
         assert!(String::from_utf8_lossy(&config(latin1).stderr).contains("line 2 is not valid UTF-8"));
     }
 }
+
+#[test]
+fn a_mistake_in_a_stack_file_is_reported_with_its_line() {
+    let fake = FakeDaemon::start(respond);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (content, expected) in [
+        (
+            "services:\n  web:\n    image: web\n    enviroment:\n      A: 1\n",
+            "line 4: unknown key \"enviroment\" in services.web: did you mean environment?",
+        ),
+        (
+            "x-base: &base\n  imgae: web\nservices:\n  web:\n    <<: *base\n",
+            "line 2: unknown key \"imgae\" in services.web: did you mean image?",
+        ),
+        (
+            "services:\n  web:\n    ports:\n      - {target: 1, mode: host}\n      - {target: 2, mode: odd}\n",
+            "line 5: services.web.ports[1].mode: invalid value \"odd\"",
+        ),
+    ] {
+        std::fs::write(file.path(), content).unwrap();
+        let output = fake.shoal(&["stack", "config", "-c", file.path().to_str().unwrap()]);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stderr.contains(expected), "{stderr}");
+    }
+}
