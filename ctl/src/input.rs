@@ -6,6 +6,8 @@ use std::fs::File;
 use std::io::{self, BufRead, ErrorKind, IsTerminal, Read};
 use std::path::Path;
 
+use shoal_syntax::human::byte_size;
+
 use crate::error::Error;
 use crate::limits::KEY_BYTES_MAX;
 use crate::output::console::note;
@@ -72,8 +74,7 @@ pub(crate) fn read_bounded(input: impl Read, limit: u64) -> io::Result<Vec<u8>> 
 }
 
 fn too_large(limit: u64) -> io::Error {
-    let (amount, unit) = if limit.is_multiple_of(1 << 20) { (limit >> 20, "MiB") } else { (limit >> 10, "KiB") };
-    io::Error::new(ErrorKind::FileTooLarge, format!("the content is larger than the limit of {amount} {unit}"))
+    io::Error::new(ErrorKind::FileTooLarge, format!("the content is larger than the limit of {}", byte_size(limit)))
 }
 
 fn read_error(path: &Path, source: io::Error) -> Error {

@@ -4,9 +4,10 @@
 
 use std::error::Error as _;
 
-use clap::error::{ContextKind, ErrorKind};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 use shoal_api::types::invalid_enum_message;
+use shoal_syntax::human::counted;
 
 use crate::error::Error;
 
@@ -19,7 +20,7 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
     let known = words.iter().take_while(|word| **word != unknown);
     let command = known.fold(definition, |command, word| command.find_subcommand(word).unwrap_or(command));
     let path = command.get_bin_name()?;
-    let similar = context(ContextKind::SuggestedArg) + &context(ContextKind::SuggestedSubcommand);
+    let similar = context(ContextKind::SuggestedArg) + &similar_commands(error);
     let hint = usage_hint(path, &similar);
     let invalid_flag = |message| Error::InvalidFlag { message, hint: hint.clone() };
     let usage_error = |message| Error::Usage { message, hint: hint.clone() };
@@ -66,6 +67,14 @@ pub(crate) fn unknown_command(parent: &Command, word: &str, similar: &str) -> Er
         usage_hint(path, similar)
     };
     Error::usage(format!("unknown command: {path} {word}"), hint)
+}
+
+/// Lists the subcommands that resemble an unknown one, best match first. Clap puts it last.
+fn similar_commands(error: &clap::Error) -> String {
+    match error.get(ContextKind::SuggestedSubcommand) {
+        Some(ContextValue::Strings(names)) => names.iter().rev().map(String::as_str).collect::<Vec<_>>().join(", "),
+        other => other.map(ToString::to_string).unwrap_or_default(),
+    }
 }
 
 fn usage_hint(path: &str, similar: &str) -> String {
@@ -122,7 +131,7 @@ fn argument_count_message(command: &Command) -> String {
         least += if argument.is_required_set() { range.min_values() } else { 0 };
         most = most.saturating_add(range.max_values());
     }
-    let arguments = |count| format!("{count} argument{}", if count == 1 { "" } else { "s" });
+    let arguments = |count| counted(count, "argument");
     match (least, most) {
         (_, 0) => "accepts no arguments".to_owned(),
         (_, usize::MAX) => format!("requires at least {}", arguments(least)),

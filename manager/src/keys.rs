@@ -241,7 +241,7 @@ fn encrypt(key: &DataKey, kind: &'static [u8], plain: &[u8]) -> io::Result<Vec<u
     let salt = new_salt()?;
     let mut encrypted = [&salt[..], plain].concat();
     let key = FileKey::new(key, &salt, kind).and_then(|key| key.encrypt(0, &mut encrypted, SALT_BYTES));
-    key.map_err(|_| io::Error::other("the cipher failed"))?;
+    key.map_err(|_| io::Error::other("failed to encrypt the key"))?;
     Ok(encrypted)
 }
 

@@ -1,6 +1,7 @@
 //! Keeper errors, in a serializable form that keeps their cause across the socket.
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::human::counted;
 
 use crate::spec::ContainerId;
 
@@ -47,15 +48,15 @@ pub enum Failure {
         held: usize,
     },
     /// The keeper still has containers.
-    #[error("the keeper still has {held} containers; delete them first")]
+    #[error("the keeper still has {}; delete every container first", counted(held, "container"))]
     InUse {
         /// The number of containers.
         held: usize,
     },
     /// A system call failed outside of a container start.
-    #[error("{operation}: {}", errno_text(*.errno))]
+    #[error("failed to {operation}: {}", errno_text(*.errno))]
     System {
-        /// The operation, including the path.
+        /// The operation as a verb phrase, including the path.
         operation: String,
         errno: i32,
     },

@@ -79,7 +79,7 @@ pub(crate) enum FlagError {
     FileAndFlags,
     #[error("--managers {managers} exceeds the number of nodes ({nodes})")]
     MoreManagers { managers: u64, nodes: u64 },
-    #[error("--kill {kill} would leave none of the {nodes} nodes")]
+    #[error("--kill {kill} would leave no node: it must be less than --nodes {nodes}")]
     NoneLeft { kill: u64, nodes: u64 },
     #[error("--label {label} applies to more nodes than exist ({nodes})")]
     MoreLabels { label: String, nodes: usize },

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::ProgressMessage;
+use shoal_syntax::human::byte_size;
 
 use super::build_context::Context;
 use super::progress::{failure, show};
@@ -131,7 +132,8 @@ fn request<'a>(args: &BuildArgs, client: &'a Client) -> Result<Call<'a>, Error> 
         secrets.insert(&secret.id, STANDARD.encode(value));
     }
     if bytes > BUILD_SECRETS_BYTES_MAX {
-        let message = format!("the secrets total {bytes} bytes; the limit is {} KiB", BUILD_SECRETS_BYTES_MAX >> 10);
+        let message =
+            format!("the secrets total {}; the limit is {}", byte_size(bytes), byte_size(BUILD_SECRETS_BYTES_MAX));
         return Err(Error::usage(message, "for larger secrets, use the Docker CLI with buildx"));
     }
     if !secrets.is_empty() {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_api::types::{Service, ServiceMode, Task, TaskState, UpdateState};
+use shoal_syntax::human::counted;
 
 use crate::limits::{FAILURES_MAX, PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX, STABLE_FOR};
 use crate::output::human::{ellipsis, short_id};
@@ -186,8 +187,9 @@ impl Progress {
         let desired = counts.desired.unwrap_or(0);
         let text = last.map(failure_text).unwrap_or_default();
         let reason = format!(
-            "{} of {desired} tasks running; {position} failed {} times, most recently with: {text}",
+            "{} of {} running; {position} failed {} times, most recently with: {text}",
             counts.done,
+            counted(desired, "task"),
             ids.len(),
         );
         Verdict::Failed { reason }

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use shoal_api::types::{
     SimulatedLoss, SimulatedPhase, SimulatedService, Simulation, SimulationRequest, TaskExplanation,
 };
+use shoal_syntax::human::counted;
 
 use crate::dry_run::VOLUME_REMEDY;
 use crate::flags::duration::Nanoseconds;
@@ -28,15 +29,15 @@ fn assumptions(request: &SimulationRequest) -> String {
     let nodes = request.nodes.len();
     let node = request.nodes.first().cloned().unwrap_or_default();
     format!(
-        "{}, {}, with {} CPUs and {} each; seed {}.\n\
+        "{}, {}, with {} and {} each; seed {}.\n\
          Assumed: an image pull takes {}, a container is ready {} after it starts, and takes {} to stop.\n",
-        counted(nodes as u64, "node"),
+        counted(nodes, "node"),
         if request.managers == 1 {
             "1 of them a manager".to_owned()
         } else {
             format!("{} of them managers", request.managers)
         },
-        node.nano_cpus as f64 / 1e9,
+        counted(node.nano_cpus as f64 / 1e9, "CPU"),
         human::size_binary(node.memory_bytes),
         request.seed,
         Nanoseconds(request.pull),
@@ -178,10 +179,6 @@ fn running(service: &SimulatedService) -> String {
 fn time(nanoseconds: i64) -> String {
     let step = if nanoseconds < 60_000_000_000 { 100_000_000 } else { 1_000_000_000 };
     Nanoseconds((nanoseconds + step / 2) / step * step).to_string()
-}
-
-fn counted(count: u64, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
 /// The number of nodes named on one line, which fits on most screens.

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
+use shoal_syntax::human::counted;
 use tokio::time::sleep;
 
 use super::members::{StackObjects, stack_filters};
@@ -79,7 +80,7 @@ async fn wait_for_tasks(client: &Client, stack: &str) -> Result<(), Error> {
             return Ok(());
         }
         if !std::mem::replace(&mut announced, true) {
-            note(&format!("Waiting for {stopping} tasks to stop; press Ctrl-C to stop waiting"));
+            note(&format!("Waiting for {} to stop; press Ctrl-C to stop waiting", counted(stopping, "task")));
         }
         sleep(POLL_INTERVAL).await;
     }

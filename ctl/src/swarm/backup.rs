@@ -23,6 +23,7 @@ use crate::input::{read_bounded, read_hidden};
 use crate::limits::KEY_BYTES_MAX;
 use crate::output::console::{note, print, print_bytes, print_line};
 use crate::output::escape::decode_for_display;
+use crate::output::human;
 use crate::output::human::size;
 use crate::transport::Client;
 use crate::transport::stream::next_chunk;
@@ -111,7 +112,7 @@ fn summary_text(summary: &BackupSummary) -> String {
         "Swarm:    {}\nCreated:  {}, by shoald {}, at index {}, {encryption}\nNodes:    {}\nServices: {}\nTasks:    {}\n\
          Networks: {}\nSecrets:  {}\nConfigs:  {}\n",
         summary.cluster_id,
-        summary.created_at,
+        human::timestamp_unix(summary.created_at.0.unix_timestamp()),
         summary.engine_version,
         summary.index,
         summary.nodes,

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use shoal_api::types::{ExternalCa, Node, Swarm, SystemInfo};
+use shoal_syntax::human::counted;
 
 use super::api::fetch;
 use super::settings::{Rotation, send};
@@ -96,7 +97,7 @@ async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
         if !swarm.cluster.root_rotation_in_progress && done == nodes.len() {
             return Ok(swarm);
         }
-        let progress = format!("{done} of {} nodes have rotated their certificates", nodes.len());
+        let progress = format!("certificates rotated on {done} of {}", counted(nodes.len(), "node"));
         if !quiet && progress != last_progress {
             note(&progress);
             (last_progress, unchanged_since) = (progress, Some(Instant::now()));

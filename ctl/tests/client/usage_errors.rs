@@ -31,6 +31,12 @@ fn errors_match_dockers_messages_and_exit_codes() {
     assert!(differences.is_empty(), "\n{differences}");
 }
 
+#[test]
+fn the_closest_command_is_suggested_first() {
+    let stderr = text(&FakeDaemon::start(respond).shoal(&["servce"]).stderr);
+    assert!(stderr.contains("hint: did you mean service, secret, survive?"), "{stderr}");
+}
+
 fn respond(request: &Request) -> FakeResponse {
     match request.path() {
         _ if request.method == "POST" => error_response(400, SENT),

@@ -36,6 +36,7 @@ pub(crate) use volume::{check_volume, check_volume_removal};
 use serde::Serialize;
 use shoal_proto::codec;
 use shoal_proto::model::{ControlError, ControlErrorKind};
+use shoal_syntax::human::byte_size;
 
 use crate::limits::{PROBLEM_BYTES, PROBLEMS_REPORTED, SPEC_BYTES};
 
@@ -58,7 +59,7 @@ impl Problems {
     fn check_size(&mut self, what: &str, spec: &impl Serialize, remedy: &str) {
         let bytes = codec::encode(spec).map_or(usize::MAX, |bytes| bytes.len());
         self.add_if(bytes > SPEC_BYTES, || {
-            format!("the {what}'s spec is too large: {bytes} bytes, at most {SPEC_BYTES}; {remedy}")
+            format!("the {what}'s spec is too large: {}, at most {}; {remedy}", byte_size(bytes), byte_size(SPEC_BYTES))
         });
     }
 

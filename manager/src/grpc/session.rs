@@ -18,6 +18,7 @@ use shoal_proto::grpc::{
     Welcome, WorkerFrame,
 };
 use shoal_proto::model::{Departure, NodeDescription, NodeId, NodePressure, PathFaults, Revision, Role, Timestamp};
+use shoal_syntax::human::byte_size;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -150,8 +151,9 @@ impl Session {
         let length = register.description.len();
         if length > DESCRIPTION_BYTES {
             return Err(Status::invalid_argument(format!(
-                "the node description is too large: {length} bytes, limit {DESCRIPTION_BYTES}; shorten the labels that \
-                 its daemon is started with"
+                "the node description is too large: {}, limit {}; shorten the labels that its daemon is started with",
+                byte_size(length),
+                byte_size(DESCRIPTION_BYTES)
             )));
         }
         let mut description: NodeDescription = decode(&register.description)

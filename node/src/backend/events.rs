@@ -7,6 +7,7 @@ use futures_util::stream::{self, BoxStream};
 use shoal_api::types::{EventActor, EventMessage, Timestamp};
 use shoal_api::{ApiError, EventFeed};
 use shoal_engine::events::{LocalEvent, LocalEventKind};
+use shoal_syntax::human::counted;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -45,7 +46,8 @@ fn messages<T: Clone + Send + 'static>(
             Ok(event) => Some((Ok(message(event)), Some(live))),
             Err(RecvError::Lagged(missed)) => {
                 let text = format!(
-                    "{missed} events were dropped because the client is reading too slowly; reconnect with `since`"
+                    "dropped {} because the client is reading too slowly; reconnect with `since`",
+                    counted(missed, "event")
                 );
                 Some((Err(ApiError::system(text)), None))
             }

@@ -206,10 +206,11 @@ impl Daemon {
 
     /// Resolves a name or ID to an attachable swarm network.
     async fn attachable(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
+        // Clients match on "Could not attach to network" and on "not manually attachable".
         let not_attachable = || {
             ApiError::forbidden(format!(
-                "Could not attach to network {reference}: rpc error: code = PermissionDenied desc = network {reference} \
-                 not manually attachable: create it with --attachable"
+                "Could not attach to network {reference}: network {reference} not manually attachable: create it with \
+                 --attachable"
             ))
         };
         if let Ok(control) = self.control() {

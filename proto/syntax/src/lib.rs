@@ -8,6 +8,7 @@ pub mod dockerignore;
 pub mod duration;
 pub mod hex;
 pub mod host_access;
+pub mod human;
 pub mod json_keys;
 pub mod reference;
 pub mod size;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use oci_spec::runtime::{LinuxBlockIo, LinuxCpu, LinuxMemory, LinuxResources, LinuxThrottleDevice};
+use shoal_syntax::human::byte_size;
 
 use crate::cgroup::resources::{CPU_PERIOD_US, Writes, invalid, weight};
 use crate::cgroup::{CgroupLocation, Hierarchy, Step};
@@ -100,7 +101,11 @@ impl Planner<'_> {
         if let Some((limit, current)) = limit.zip(self.current).filter(|_| memory.check_before_update() == Some(true))
             && u64::try_from(limit).is_ok_and(|limit| limit <= current.memory_usage)
         {
-            return Err(refuse("memory.limit", limit, &format!("the container uses {} bytes", current.memory_usage)));
+            return Err(refuse(
+                "memory.limit",
+                limit,
+                &format!("the container uses {}", byte_size(current.memory_usage)),
+            ));
         }
         let swap = self.swap(limit, nonzero(memory.swap()))?;
         let swap_files = ["memory.memsw.limit_in_bytes", "memory.swap.max"];

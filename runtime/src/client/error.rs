@@ -14,10 +14,10 @@ pub enum KeeperError {
     #[error(transparent)]
     Rejected(#[from] Failure),
     /// Nothing is listening on the socket.
-    #[error("connect to the keeper at {}", socket.display())]
+    #[error("failed to connect to the keeper at {}", socket.display())]
     Connect { socket: PathBuf, source: io::Error },
     /// The keeper binary could not be started.
-    #[error("start the keeper {}", binary.display())]
+    #[error("failed to start the keeper {}", binary.display())]
     Launch { binary: PathBuf, source: io::Error },
     /// The keeper exited before it started serving.
     #[error("the keeper {} exited immediately: {message}", binary.display())]

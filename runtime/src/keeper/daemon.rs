@@ -66,13 +66,10 @@ pub fn keep(options: &KeepOptions) -> Result<(), KeepError> {
 }
 
 fn launch_error(line: &str) -> KeepError {
-    let line = line.trim();
-    let what = if line.is_empty() {
-        "start the background process: it exited without a message".to_owned()
-    } else {
-        line.to_owned()
-    };
-    KeepError::Host { what, source: io::ErrorKind::Other.into() }
+    match line.trim() {
+        "" => KeepError::Background("the background process exited without a message".to_owned()),
+        message => KeepError::Background(message.to_owned()),
+    }
 }
 
 /// Re-executes this program from a detached read-only mount, so that a container that opens `/proc/PID/exe` of a

@@ -10,6 +10,7 @@ use std::time::SystemTime;
 
 use shoal_image::archive::{Entry, EntryKind, clean_path};
 use shoal_syntax::dockerignore::{self, Matcher};
+use shoal_syntax::human::byte_size;
 
 use crate::error::{BuildError, ErrorKind};
 use crate::limits::{CONTEXT_ENTRIES_MAX, DOCKERFILE_BYTES_MAX};
@@ -65,7 +66,7 @@ impl Context {
         let found = resolve(self, relative(path).as_bytes())?;
         let Some(entry) = found.filter(|entry| entry.kind == EntryKind::File) else { return Ok(None) };
         if entry.size > bytes_max {
-            return Err(BuildError::invalid(format!("{path} is larger than {bytes_max} bytes")));
+            return Err(BuildError::invalid(format!("{path} is larger than {}", byte_size(bytes_max))));
         }
         let mut content = Vec::new();
         let read = self.open(&entry.path).and_then(|mut file| file.read_to_end(&mut content));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use shoal_proto::model::{
     Listening, NetworkId, PortStatus, Task, TaskAssignment, TaskExit, TaskId, TaskState, TaskStatus, Timestamp,
 };
+use shoal_syntax::human::byte_size;
 
 use crate::retry::Retry;
 use crate::secrets::SecretStore;
@@ -408,7 +409,7 @@ impl TaskMachine {
         }
         let limit = self.task().map_or(0, |task| task.spec.resources.limits.memory_bytes);
         if limit > 0 {
-            format!("task: non-zero exit ({code}): out of memory, the limit is {limit} bytes")
+            format!("task: non-zero exit ({code}): out of memory, the limit is {}", byte_size(limit))
         } else {
             format!("task: non-zero exit ({code}): out of memory")
         }

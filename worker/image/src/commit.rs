@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use shoal_syntax::human::byte_size;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -110,7 +111,7 @@ impl Installer {
         }
         let config = config.into_json(&chain.diff_ids());
         if config.len() as u64 > limits::CONFIG_BYTES_MAX {
-            let limit = format!("{} bytes", limits::CONFIG_BYTES_MAX);
+            let limit = byte_size(limits::CONFIG_BYTES_MAX);
             return Err(ImageError::TooLarge { what: "image configuration", limit });
         }
         let before = self.store.snapshot();
@@ -190,7 +191,7 @@ impl Write for TarFile {
             return Err(io::Error::other("cancelled"));
         }
         if self.length > limits::LAYER_BYTES_MAX {
-            return Err(io::Error::other(format!("layer exceeds the limit of {} bytes", limits::LAYER_BYTES_MAX)));
+            return Err(io::Error::other(format!("layer exceeds the limit of {}", byte_size(limits::LAYER_BYTES_MAX))));
         }
         let count = self.file.write(bytes)?;
         self.length += count as u64;

@@ -11,6 +11,7 @@ use std::{
 };
 
 use shoal_fs::{Durability, state_file};
+use shoal_syntax::human::byte_size;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufWriter},
     sync::oneshot,
@@ -196,7 +197,7 @@ impl Installer {
                 }
                 length += count as u64;
                 if length > limits::LAYER_BYTES_MAX {
-                    let limit = format!("{} bytes", limits::LAYER_BYTES_MAX);
+                    let limit = byte_size(limits::LAYER_BYTES_MAX);
                     return Err(ImageError::TooLarge { what: "archive", limit });
                 }
                 io::Write::write_all(&mut out, &buffer[..count]).map_err(failed)?;

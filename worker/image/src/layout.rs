@@ -9,6 +9,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::human::byte_size;
 
 use super::{
     archive::{EntryKind, TarError, TarReader},
@@ -235,7 +236,7 @@ impl Archive {
     fn read(&self, path: &str, limit: u64) -> Result<Vec<u8>, ImageError> {
         let blob = self.blob(path)?;
         if blob.length > limit {
-            return Err(ImageError::TooLarge { what: "archive member", limit: format!("{limit} bytes") });
+            return Err(ImageError::TooLarge { what: "archive member", limit: byte_size(limit) });
         }
         let mut bytes = Vec::new();
         install::open(&blob)?.read_to_end(&mut bytes).map_err(|e| ImageError::storage("read", self.file.path(), e))?;

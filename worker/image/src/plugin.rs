@@ -21,6 +21,7 @@ use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::json;
+use shoal_syntax::human::byte_size;
 use tokio::{io::AsyncRead, sync::mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -241,7 +242,7 @@ fn read_entries(
     while let Some(mut entry) = reader.next_entry().map_err(ArchiveError::from)? {
         bytes = bytes.saturating_add(entry.size);
         if bytes > limits::LAYER_BYTES_MAX {
-            let limit = format!("{} bytes unpacked", limits::LAYER_BYTES_MAX);
+            let limit = format!("{} unpacked", byte_size(limits::LAYER_BYTES_MAX));
             return Err(ImageError::TooLarge { what: "plugin", limit });
         }
         if cancel.is_cancelled() {
@@ -296,7 +297,7 @@ fn split_upload(
 fn read_config(entry: &Entry, data: &mut dyn Read) -> Result<Vec<u8>, ImageError> {
     if entry.kind != EntryKind::File || entry.size > limits::PLUGIN_CONFIG_BYTES_MAX {
         let limit = limits::PLUGIN_CONFIG_BYTES_MAX;
-        return Err(ImageError::Archive(format!("config.json must be a regular file of at most {limit} bytes")));
+        return Err(ImageError::Archive(format!("config.json must be a regular file of at most {}", byte_size(limit))));
     }
     let mut bytes = Vec::new();
     data.read_to_end(&mut bytes).map_err(|e| ArchiveError::Tar(e.into()))?;

@@ -203,7 +203,7 @@ impl ActionRunner {
             _ => return None,
         };
         Some(outcome.unwrap_or_else(|failure| {
-            tracing::warn!(%task, ?operation, reason = %failure.message, "an operation failed");
+            tracing::warn!(%task, reason = %failure.message, "failed to {}", describe(operation));
             Input::OperationFailed { task, operation, failure }
         }))
     }
@@ -271,5 +271,17 @@ fn network_result(outcome: Result<(), Failure>, network: NetworkId, done: Input)
             tracing::warn!(%network, reason = %failure.message, "failed to update a network");
             Input::NetworkFailed { network, failure }
         }
+    }
+}
+
+/// Names an operation as a verb phrase.
+fn describe(operation: Operation) -> &'static str {
+    match operation {
+        Operation::CreateEndpoint => "create the task's network endpoint",
+        Operation::CreateContainer => "create the task's container",
+        Operation::StartContainer => "start the task's container",
+        Operation::StopContainer => "stop the task's container",
+        Operation::RemoveEndpoint => "remove the task's network endpoint",
+        Operation::RemoveContainer => "remove the task's container",
     }
 }

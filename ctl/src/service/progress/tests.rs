@@ -104,7 +104,7 @@ fn repeated_task_failures_end_the_watch_with_their_error() {
     }
     let (lines, verdict) = progress.observe(seconds(2), &poll_of(service(1), tasks.clone()));
     assert_eq!(lines[1].text, "No such image: nope:1");
-    let reason = "0 of 1 tasks running; slot 1 failed 3 times, most recently with: No such image: nope:1 (task c, desired shutdown, actual rejected)";
+    let reason = "0 of 1 task running; slot 1 failed 3 times, most recently with: No such image: nope:1 (task c, desired shutdown, actual rejected)";
     assert_eq!(verdict, Verdict::Failed { reason: reason.into() });
 
     let mut progress = Progress::new(Goal::Update);

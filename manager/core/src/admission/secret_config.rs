@@ -5,6 +5,7 @@ use shoal_proto::model::{
     ServiceSpec, TaskSpec, TaskState, UpdateState,
 };
 use shoal_proto::template::{Scope, Template, TemplateError};
+use shoal_syntax::human::byte_size;
 
 use super::Problems;
 use crate::limits::{
@@ -189,7 +190,10 @@ fn check_total_size(tables: &Tables, kind: SecretOrConfigKind, bytes: usize, pro
     let stored = tables.secret_and_config_bytes();
     problems.add_if(bytes > 0 && stored + bytes > SECRET_AND_CONFIG_TOTAL_BYTES, || {
         format!(
-            "cannot store {bytes} more bytes in a {kind}: the swarm's secrets and configs total {stored} bytes, and the limit is {SECRET_AND_CONFIG_TOTAL_BYTES}; remove unused ones, and keep large data in volumes"
+            "cannot store another {} in a {kind}: the swarm's secrets and configs total {}, and the limit is {}; remove unused ones, and keep large data in volumes",
+            byte_size(bytes),
+            byte_size(stored),
+            byte_size(SECRET_AND_CONFIG_TOTAL_BYTES)
         )
     });
 }
@@ -251,9 +255,7 @@ mod tests {
             checked.err()
         });
         let rejected = rejected.unwrap().message;
-        for fragment in
-            ["511999 more bytes in a secret", "total 268287476 bytes", "the limit is 268435456", "remove unused"]
-        {
+        for fragment in ["another 500 KiB in a secret", "total 255.86 MiB", "the limit is 256 MiB", "remove unused"] {
             assert!(rejected.contains(fragment), "'{fragment}' is missing in: {rejected}");
         }
         let before = pending_state.tables().secret_or_config(SecretOrConfigId::from_random(0)).unwrap().clone();

@@ -1,6 +1,7 @@
 //! Validation of cluster volumes.
 
 use shoal_proto::model::{ControlError, ControlErrorKind, SecretOrConfigKind, Volume, VolumeSpec};
+use shoal_syntax::human::byte_size;
 
 use super::Problems;
 use crate::limits::{VOLUME_NAME_LENGTH, VOLUME_SECRET_BYTES, VOLUMES_MAX};
@@ -39,7 +40,8 @@ pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), Con
         }
     }
     problems.add_if(bytes > VOLUME_SECRET_BYTES, || {
-        format!("the volume's secrets total {bytes} bytes: plugins accept at most {VOLUME_SECRET_BYTES}")
+        let limit = byte_size(VOLUME_SECRET_BYTES);
+        format!("the volume's secrets total {}: plugins accept at most {limit}", byte_size(bytes))
     });
     problems.add_if(tables.volumes().count() >= VOLUMES_MAX, || {
         format!("the swarm has reached its limit of {VOLUMES_MAX} cluster volumes: remove some")

@@ -4,6 +4,7 @@
 //! any of these with a step, or a comma-separated list. If both day fields are restricted, matching either is enough.
 
 use jiff::civil::{Date, DateTime};
+use shoal_syntax::human::counted;
 
 use crate::limits::SCHEDULE_DAYS_MAX;
 
@@ -36,7 +37,7 @@ impl Expression {
         };
         let fields: Vec<&str> = text.split_whitespace().collect();
         let [minutes, hours, days, months, weekdays] = fields.as_slice() else {
-            return Err(format!("has {} fields instead of 5", fields.len()));
+            return Err(format!("has {} instead of 5", counted(fields.len(), "field")));
         };
         let is_wildcard = |field: &str| field.starts_with('*');
         let week = WEEKDAY.parse(weekdays)?;

@@ -81,7 +81,7 @@ fn specs_too_large_for_a_log_entry_are_rejected() {
     ];
     for (request, expected) in requests {
         let error = host.request(request).unwrap_err().message;
-        assert!(error.contains(expected) && error.contains("at most 524288; shorten its"), "{error}");
+        assert!(error.contains(expected) && error.contains("at most 512 KiB; shorten its"), "{error}");
     }
     let error = host.request(ControlRequest::CreateService { spec: Box::new(web(REPLICAS_MAX + 1)) }).unwrap_err();
     assert!(error.message.contains("Replicas 100001 is too large: use at most 100000"), "{error}");

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
+use shoal_syntax::human::byte_size;
 
 use super::app::App;
 use super::params::Params;
@@ -52,7 +53,10 @@ async fn read_whole(mut body: Body) -> Result<Bytes, ApiError> {
     let mut length = 0_usize;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            ApiError::invalid_parameter(format!("the backup upload was interrupted after {length} bytes: {error}"))
+            ApiError::invalid_parameter(format!(
+                "the backup upload was interrupted after {}: {error}",
+                byte_size(length)
+            ))
         })?;
         let Ok(data) = frame.into_data() else { continue };
         length = length.saturating_add(data.len());
@@ -64,7 +68,9 @@ async fn read_whole(mut body: Body) -> Result<Bytes, ApiError> {
     }
     if length > BACKUP_BYTES_MAX {
         return Err(ApiError::invalid_parameter(format!(
-            "the backup is {length} bytes, which exceeds the limit of {BACKUP_BYTES_MAX}"
+            "the backup is {}, which exceeds the limit of {}",
+            byte_size(length),
+            byte_size(BACKUP_BYTES_MAX)
         )));
     }
     Ok(read.freeze())

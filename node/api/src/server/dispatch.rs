@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use shoal_syntax::human::byte_size;
 use tower::ServiceExt as _;
 
 use super::app::App;
@@ -174,7 +175,10 @@ async fn read_whole(mut body: Incoming) -> Result<Bytes, ApiError> {
     let mut length = 0_u64;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            ApiError::invalid_parameter(format!("the request body was interrupted after {length} bytes: {error}"))
+            ApiError::invalid_parameter(format!(
+                "the request body was interrupted after {}: {error}",
+                byte_size(length)
+            ))
         })?;
         let Ok(data) = frame.into_data() else { continue };
         length += data.len() as u64;
@@ -184,7 +188,9 @@ async fn read_whole(mut body: Incoming) -> Result<Bytes, ApiError> {
     }
     if length > JSON_BODY_BYTES_MAX as u64 {
         return Err(ApiError::invalid_parameter(format!(
-            "the request body is {length} bytes, which exceeds the limit of {JSON_BODY_BYTES_MAX}"
+            "the request body is {}, which exceeds the limit of {}",
+            byte_size(length),
+            byte_size(JSON_BODY_BYTES_MAX)
         )));
     }
     Ok(read.freeze())

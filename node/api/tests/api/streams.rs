@@ -339,7 +339,7 @@ async fn oversized_body_is_rejected() {
     let response = wire::send(&server.socket, "POST /services/create", &[JSON], body.as_bytes()).await;
     let (code, message) = response.error();
     assert_eq!(code, 400);
-    assert!(message.contains("the limit of 4194304"), "{message}");
+    assert!(message.contains("the limit of 4 MiB"), "{message}");
     assert!(server.fake.take_calls().is_empty());
 }
 

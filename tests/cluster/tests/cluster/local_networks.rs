@@ -335,7 +335,7 @@ fn standalone_containers_survive_swarm_init_and_leave() {
     assert!(error.contains("belongs to a service"), "{error}");
     fixture.docker(&["network", "create", "-d", "overlay", "closed"]).ok();
     let closed = fixture.docker(&["run", "--rm", "--network", "closed", &fixture.web]).expect_failure();
-    assert!(closed.contains("network closed not manually attachable"), "{closed}");
+    assert!(closed.contains("Could not attach to network closed: network closed not manually attachable"), "{closed}");
     fixture.docker(&["swarm", "leave", "--force"]).ok();
     fixture.swarm.hosts[0].get("127.0.0.1", 8080).expect("the standalone container should keep running");
     assert_eq!(fixture.docker(&["ps", "--format", "{{.Names}}"]).ok(), "web");

@@ -2,6 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 use shoal_image::archive::{Entry, EntryKind, clean_path};
+use shoal_syntax::human::byte_size;
 
 use super::limits::{LISTING_BYTES_MAX, LISTING_ENTRY_BYTES};
 use super::wire::session::{Stat, Xattr};
@@ -59,9 +60,9 @@ impl Listing {
         self.content_bytes += entry.size;
         if self.memory_bytes > LISTING_BYTES_MAX || self.content_bytes > CONTEXT_BYTES_MAX {
             return Err(BuildError::invalid(format!(
-                "the build context is too large after {} entries and {} bytes: exclude files in .dockerignore",
+                "the build context is too large after {} entries and {}: exclude files in .dockerignore",
                 self.entries.len() + 1,
-                self.content_bytes
+                byte_size(self.content_bytes)
             )));
         }
         let digest = (entry.kind == EntryKind::File && entry.size == 0).then(|| Sha256::digest(b"").into());

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use shoal_syntax::human::byte_size;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
     sync::{Mutex, mpsc},
@@ -161,7 +162,7 @@ where
     wire::write(stream, &Request::Blob(digest.clone())).await?;
     match wire::read(stream, limits::PEER_STALL_TIMEOUT).await? {
         Reply::Blob { media_type, size } if size <= limit => Ok((media_type, size)),
-        Reply::Blob { .. } => Err(ImageError::TooLarge { what: "blob", limit: format!("{limit} bytes") }),
+        Reply::Blob { .. } => Err(ImageError::TooLarge { what: "blob", limit: byte_size(limit) }),
         Reply::Layers { .. } | Reply::Missing => Err(missing(digest)),
     }
 }

@@ -8,6 +8,7 @@ use hyper::{
     body::Incoming,
     header::{CONTENT_RANGE, HeaderValue, RANGE},
 };
+use shoal_syntax::human::byte_size;
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _, BufWriter};
 
 use super::{
@@ -58,7 +59,7 @@ impl Session {
         report: &(dyn Fn(DownloadEvent) + Sync),
     ) -> Result<(), ImageError> {
         if descriptor.size > limits::BLOB_BYTES_MAX {
-            return Err(ImageError::TooLarge { what: "layer", limit: format!("{} bytes", limits::BLOB_BYTES_MAX) });
+            return Err(ImageError::TooLarge { what: "layer", limit: byte_size(limits::BLOB_BYTES_MAX) });
         }
         let mut partial = Partial::new(file, path, &descriptor.digest);
         let fetch = Fetch { session: self, descriptor, report };

@@ -10,6 +10,7 @@ use hyper::{
     body::Incoming,
     header::{CONTENT_DISPOSITION, CONTENT_TYPE, LAST_MODIFIED},
 };
+use shoal_syntax::human::byte_size;
 use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 use tokio::io::{AsyncWriteExt as _, BufWriter};
 
@@ -118,7 +119,7 @@ impl Download<'_> {
             let Ok(bytes) = frame.into_data() else { continue };
             size += bytes.len() as u64;
             if size > limits::BLOB_BYTES_MAX {
-                let limit = format!("{} bytes", limits::BLOB_BYTES_MAX);
+                let limit = byte_size(limits::BLOB_BYTES_MAX);
                 return Err(Failure::permanent(ImageError::TooLarge { what: "download", limit }));
             }
             hasher.update(&bytes);

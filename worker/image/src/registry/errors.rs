@@ -10,6 +10,7 @@ use hyper::{
     header::{HeaderMap, RETRY_AFTER},
 };
 use serde::Deserialize;
+use shoal_syntax::human::byte_size;
 
 use crate::{error::ImageError, limits};
 
@@ -24,7 +25,7 @@ pub(super) async fn read_body(
     match tokio::time::timeout(limits::STALL_TIMEOUT, limited.collect()).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) if error.is::<http_body_util::LengthLimitError>() => {
-            Err(ImageError::TooLarge { what, limit: format!("{limit} bytes") })
+            Err(ImageError::TooLarge { what, limit: byte_size(limit) })
         }
         Ok(Err(error)) => Err(connection_lost(registry, what, error.into())),
         Err(_) => {

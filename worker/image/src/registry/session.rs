@@ -8,6 +8,7 @@ use hyper::{
     body::Incoming,
     header::{ACCEPT, CONTENT_TYPE, HeaderValue},
 };
+use shoal_syntax::human::byte_size;
 use tokio::sync::Mutex;
 
 use super::{
@@ -187,7 +188,7 @@ impl Session {
     /// Fetches a blob into memory. Used for image configurations.
     pub(crate) async fn small_blob(&self, what: &'static str, digest: &Digest, size: u64) -> Result<Bytes, ImageError> {
         if size > limits::CONFIG_BYTES_MAX {
-            return Err(ImageError::TooLarge { what, limit: format!("{} bytes", limits::CONFIG_BYTES_MAX) });
+            return Err(ImageError::TooLarge { what, limit: byte_size(limits::CONFIG_BYTES_MAX) });
         }
         let mut last = None;
         for endpoint_index in 0..self.endpoints.len() {

@@ -21,6 +21,7 @@ use rustls::{
     server::ParsedCertificate,
     sign::{CertifiedKey, SingleCertAndKey},
 };
+use shoal_syntax::human::byte_size;
 
 use crate::{error::ImageError, limits};
 
@@ -125,7 +126,7 @@ fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
     let outcome =
         File::open(path).and_then(|file| file.take(limits::CERTIFICATE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if outcome.map_err(|error| invalid(path, error))? as u64 > limits::CERTIFICATE_BYTES_MAX {
-        return Err(invalid(path, format!("it is larger than {} bytes", limits::CERTIFICATE_BYTES_MAX)));
+        return Err(invalid(path, format!("it is larger than {}", byte_size(limits::CERTIFICATE_BYTES_MAX))));
     }
     // Windows editors add a byte order mark.
     Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).to_vec())

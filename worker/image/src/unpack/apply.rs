@@ -13,6 +13,7 @@ use rustix::{
     fs::{FileType, Mode},
     io::Errno,
 };
+use shoal_syntax::human::byte_size;
 
 use crate::{
     archive::{
@@ -89,7 +90,7 @@ impl Layer<'_> {
         if self.bytes > limits::LAYER_BYTES_MAX {
             return Err(ImageError::TooLarge {
                 what: "layer",
-                limit: format!("{} bytes unpacked", limits::LAYER_BYTES_MAX),
+                limit: format!("{} unpacked", byte_size(limits::LAYER_BYTES_MAX)),
             });
         }
         self.create_entry(entry, data).map_err(|failure| match failure {
