@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Forecast, HostName, PlanRequest, ServiceForecast, ServiceSpec, decode};
+use shoal_syntax::human::counted;
 
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::explain::task_text;
@@ -135,7 +136,8 @@ fn text(result: &Forecast) -> String {
 fn service_text(result: &ServiceForecast) -> String {
     let ServiceForecast { name, before, after, wanted, fewest, staying, update, .. } = result;
     let mut text = format!(
-        "{name}: {before} tasks running now, at least {fewest} during the change, {after} of {wanted} afterwards"
+        "{name}: {} running now, at least {fewest} during the change, {after} of {wanted} afterwards",
+        counted(before, "task")
     );
     if *staying > 0 {
         let _infallible = write!(text, "; {staying} unchanged");

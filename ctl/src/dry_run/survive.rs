@@ -6,6 +6,7 @@ use std::fmt::Write;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{DomainSurvival, Survival};
+use shoal_syntax::human::counted;
 
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::output::Inspection;
@@ -44,10 +45,15 @@ pub(crate) async fn survive(args: SurviveArgs, client: &Client) -> Result<u8, Er
 
 fn text(mut analysis: Survival) -> String {
     analysis.domains.sort_by(|left, right| natural(&left.name, &right.name));
-    let headers = ["LOST", "HOSTS", "SURVIVED", "SERVICE", "TASKS", "REASON", "REMEDY"].map(str::to_owned).to_vec();
-    let rows = analysis.domains.iter().flat_map(rows);
-    let table = aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>());
+    let headers = ["LOST", "SURVIVED", "HOSTS"].map(str::to_owned).to_vec();
+    let table = aligned(&std::iter::once(headers).chain(analysis.domains.iter().map(row)).collect::<Vec<_>>());
     let mut text: String = table.lines().map(|line| line.trim_end().to_owned() + "\n").collect();
+    for domain in &analysis.domains {
+        let consequences = consequences(domain);
+        if !consequences.is_empty() {
+            let _infallible = write!(text, "\nIf {} is lost:\n{consequences}", domain.name);
+        }
+    }
     text.push('\n');
     let Survival { managers, managers_reachable: reachable, managers_expendable: expendable, .. } = analysis;
     let _infallible =
@@ -55,40 +61,45 @@ fn text(mut analysis: Survival) -> String {
     text
 }
 
-/// Returns one row per affected service, or a single row if the domain has no losses.
-fn rows(domain: &DomainSurvival) -> Vec<Vec<String>> {
+fn row(domain: &DomainSurvival) -> Vec<String> {
     let hosts: Vec<&str> = domain.hosts.iter().map(|host| host.hostname.as_str()).collect();
     let survived = if domain.survives { "yes" } else { "no" };
-    let row = |cells: [&str; 4]| {
-        let head = [domain.name.clone(), hosts.join(","), survived.to_owned()];
-        head.into_iter().chain(cells.map(str::to_owned)).collect::<Vec<_>>()
+    vec![domain.name.clone(), survived.to_owned(), hosts.join(",")]
+}
+
+/// Lists what the loss of a domain would cost. The reasons and remedies are too long for the cells of a table.
+fn consequences(domain: &DomainSurvival) -> String {
+    let mut text = String::new();
+    let mut add = |consequence: &str, reason: &str, remedy: &str| {
+        let _infallible = writeln!(text, "  {consequence}");
+        for (label, value) in [("reason", reason), ("remedy", remedy)] {
+            if !value.is_empty() {
+                let _infallible = writeln!(text, "    {label}: {value}");
+            }
+        }
     };
-    let mut rows = Vec::new();
     if domain.loses_quorum {
         let remedy = "add managers, keep their number odd, and spread them across failure domains";
-        rows.push(row(["(managers)", "-", "the managers lose their quorum", remedy]));
+        add("the managers lose their quorum", "", remedy);
     }
     for loss in &domain.losses {
-        rows.push(row([&loss.name, &format!("{} -> {}", loss.before, loss.after), &loss.reason, &loss.remedy]));
+        let consequence = format!("{} would keep {} of {}", loss.name, loss.after, counted(loss.before, "task"));
+        add(&consequence, &loss.reason, &loss.remedy);
     }
     if domain.left_out > 0 {
-        rows.push(row([&format!("and {} more", domain.left_out), "", "", ""]));
+        add(&format!("{} would lose tasks", counted(domain.left_out, "more service")), "", "");
     }
     if !domain.volumes.is_empty() {
-        let reason = format!("local data is on no other node: {}", domain.volumes.join(", "));
-        rows.push(row(["(volumes)", "-", &reason, VOLUME_REMEDY]));
+        add(&format!("local data is on no other node: {}", domain.volumes.join(", ")), "", VOLUME_REMEDY);
     }
     for image in &domain.images {
-        let reason = format!("image {image} is in no registry and on no other node");
-        rows.push(row(["(images)", "-", &reason, "push it to a registry, or add a node that can keep a copy"]));
+        let remedy = "push it to a registry, or add a node that can keep a copy";
+        add(&format!("image {image} is in no registry and on no other node"), "", remedy);
     }
     if !domain.whole {
-        rows.push(row(["", "", "the analysis reached its work limit before the swarm settled", ""]));
+        add("the analysis reached its work limit before the swarm settled", "", "");
     }
-    if rows.is_empty() {
-        rows.push(row([""; 4]));
-    }
-    rows
+    text
 }
 
 /// What protects the data in a local volume from the loss of its node.
@@ -104,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prints_a_row_per_affected_service() {
+    fn prints_a_row_per_domain_and_the_consequences_below() {
         let domain = |name: &str, hosts: &[&str]| DomainSurvival {
             name: name.into(),
             hosts: hosts.iter().map(|host| HostName { hostname: (*host).into(), ..HostName::default() }).collect(),
@@ -117,7 +128,7 @@ mod tests {
             before: 1,
             after: 0,
             reason: "no suitable node".into(),
-            remedy: "bring host1 back".into(),
+            remedy: "add a node that can replace host1".into(),
             ..ServiceLoss::default()
         };
         let fatal = DomainSurvival {
@@ -130,32 +141,34 @@ mod tests {
         let analysis =
             Survival { domains, managers: 3, managers_reachable: 3, managers_expendable: 1, ..Survival::default() };
         insta::assert_snapshot!(text(analysis), @r"
-        LOST      HOSTS         SURVIVED   SERVICE      TASKS     REASON                           REMEDY
-        rack2     host1,host2   no         (managers)   -         the managers lose their quorum   add managers, keep their number odd, and spread them across failure domains
-        rack2     host1,host2   no         db           1 -> 0    no suitable node                 bring host1 back
-        rack10    host3         yes
+        LOST      SURVIVED   HOSTS
+        rack2     no         host1,host2
+        rack10    yes        host3
+
+        If rack2 is lost:
+          the managers lose their quorum
+            remedy: add managers, keep their number odd, and spread them across failure domains
+          db would keep 0 of 1 task
+            reason: no suitable node
+            remedy: add a node that can replace host1
 
         Managers: 3 voting, 3 reachable; quorum survives the loss of 1.
         ");
     }
 
     #[test]
-    fn prints_a_row_for_local_data() {
+    fn names_local_data() {
         let volumes = vec!["data of db.1".to_owned(), "logs of db.1".to_owned()];
         let domain = DomainSurvival { name: "host1".into(), whole: true, volumes, ..DomainSurvival::default() };
-        let [row] = &rows(&domain)[..] else { panic!("expected one row") };
-        let reason = "local data is on no other node: data of db.1, logs of db.1";
-        assert_eq!(row[2..], ["no", "(volumes)", "-", reason, VOLUME_REMEDY]);
+        let expected = "  local data is on no other node: data of db.1, logs of db.1";
+        assert_eq!(consequences(&domain), format!("{expected}\n    remedy: {VOLUME_REMEDY}\n"));
     }
 
     #[test]
-    fn prints_a_row_per_image_without_another_copy() {
+    fn names_each_image_without_another_copy() {
         let images = vec!["app:latest of web".to_owned()];
         let domain = DomainSurvival { name: "host1".into(), whole: true, images, ..DomainSurvival::default() };
-        let [row] = &rows(&domain)[..] else { panic!("expected one row") };
-        assert_eq!(
-            row[2..6],
-            ["no", "(images)", "-", "image app:latest of web is in no registry and on no other node"]
-        );
+        let expected = "  image app:latest of web is in no registry and on no other node\n";
+        assert!(consequences(&domain).starts_with(expected));
     }
 }

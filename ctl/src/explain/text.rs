@@ -2,18 +2,20 @@
 
 use std::fmt::Write;
 
-use shoal_api::types::{NodeFilterResult, ServiceExplanation, TaskExplanation};
+use shoal_api::types::{NodeFilterResult, ServiceExplanation, TaskExplanation, Timestamp};
+use shoal_syntax::human::counted;
 
 use crate::output::human;
 use crate::output::table::aligned;
 
 /// Formats the explanation of a service and its tasks.
 pub(super) fn service_text(explanation: &ServiceExplanation) -> String {
-    let mut text = format!("{}: {} of {} tasks running\n", explanation.name, explanation.running, explanation.wanted);
+    let wanted = counted(explanation.wanted, "task");
+    let mut text = format!("{}: {} of {wanted} running\n", explanation.name, explanation.running);
     for note in &explanation.notes {
         let _infallible = writeln!(text, "  {note}");
     }
-    push_nodes(&mut text, &explanation.nodes);
+    push_nodes(&mut text, &explanation.nodes, "");
     for task in &explanation.tasks {
         text.push('\n');
         text.push_str(&task_text(task));
@@ -28,15 +30,14 @@ pub(super) fn service_text(explanation: &ServiceExplanation) -> String {
 pub(crate) fn task_text(explanation: &TaskExplanation) -> String {
     let similar = match explanation.alike {
         0 => String::new(),
-        1 => " and 1 similar task".to_owned(),
-        count => format!(" and {count} similar tasks"),
+        count => format!(" and {}", counted(count, "similar task")),
     };
     let mut text = format!(
         "{} ({}){similar}: {} since {}, desired state {}\n",
         explanation.name,
         human::short_id(&explanation.task_id),
         explanation.state.as_str(),
-        human::timestamp(explanation.since.0),
+        time(explanation.since),
         explanation.desired_state.as_str()
     );
     let mut line = |name: &str, value: &str| {
@@ -46,13 +47,18 @@ pub(crate) fn task_text(explanation: &TaskExplanation) -> String {
     };
     line("stage:", &explanation.stage);
     line("reason:", &explanation.reason);
-    line("until:", &explanation.until.map_or_else(String::new, |until| human::timestamp(until.0)));
+    line("until:", &explanation.until.map_or_else(String::new, time));
     line("remedy:", &explanation.remedy);
-    push_nodes(&mut text, &explanation.nodes);
+    push_nodes(&mut text, &explanation.nodes, &explanation.remedy);
     text
 }
 
-fn push_nodes(text: &mut String, nodes: &[NodeFilterResult]) {
+fn time(instant: Timestamp) -> String {
+    human::timestamp_unix(instant.0.unix_timestamp())
+}
+
+/// Appends the table of nodes. It does not repeat `shown_remedy`, which can be several commands long.
+fn push_nodes(text: &mut String, nodes: &[NodeFilterResult], shown_remedy: &str) {
     if nodes.is_empty() {
         return;
     }
@@ -61,12 +67,13 @@ fn push_nodes(text: &mut String, nodes: &[NodeFilterResult]) {
         "" => vec![node.hostname.clone(), "-".to_owned()],
         filter => {
             let suffix = if node.refusals > 1 { " (and more)" } else { "" };
+            let is_shown = !shown_remedy.is_empty() && node.remedy == shown_remedy;
             vec![
                 node.hostname.clone(),
                 format!("{filter}{suffix}"),
                 node.needed.clone(),
                 node.free.clone(),
-                node.remedy.clone(),
+                if is_shown { "see above".to_owned() } else { node.remedy.clone() },
             ]
         }
     });
@@ -77,7 +84,7 @@ fn push_nodes(text: &mut String, nodes: &[NodeFilterResult]) {
 
 #[cfg(test)]
 mod tests {
-    use shoal_api::types::{TaskState, Timestamp};
+    use shoal_api::types::TaskState;
 
     use super::*;
 
@@ -107,7 +114,7 @@ mod tests {
             desired_state: TaskState::Running,
             stage: "placement".into(),
             reason: "no suitable node (insufficient resources on 2 nodes): less than 5000 MiB free".into(),
-            remedy: "free memory on host10, or reserve less".into(),
+            remedy: "free memory on host10".into(),
             nodes: vec![
                 filter_result("host1", "ready", ["ready and active", "drained", "make host1 available"], 2),
                 filter_result("host10", "resources", ["5000 MiB", "4096 MiB of 8192 MiB", "free memory on host10"], 1),
@@ -124,10 +131,10 @@ mod tests {
         web.3 (taskpendinga) and 4 similar tasks: pending since 2023-11-14 22:13:20 +0000 UTC, desired state running
           stage:   placement
           reason:  no suitable node (insufficient resources on 2 nodes): less than 5000 MiB free
-          remedy:  free memory on host10, or reserve less
+          remedy:  free memory on host10
           NODE      REFUSED BY         NEEDED             THERE                  REMEDY
           host1     ready (and more)   ready and active   drained                make host1 available
-          host10    resources          5000 MiB           4096 MiB of 8192 MiB   free memory on host10
+          host10    resources          5000 MiB           4096 MiB of 8192 MiB   see above
           host2     -
         ");
     }
@@ -147,19 +154,19 @@ mod tests {
             name: "web".into(),
             wanted: 9,
             running: 4,
-            notes: vec!["update in progress: 4 of 9 tasks are up to date".into()],
+            notes: vec!["update in progress: 4 of 9 tasks up to date".into()],
             tasks: vec![held],
             left_out: 2,
             ..ServiceExplanation::default()
         };
         insta::assert_snapshot!(service_text(&explanation), @r"
         web: 4 of 9 tasks running
-          update in progress: 4 of 9 tasks are up to date
+          update in progress: 4 of 9 tasks up to date
 
         web.3 (taskpendinga): pending since 2023-11-14 22:13:20 +0000 UTC, desired state running
           stage:   held
           reason:  waiting for the restart delay
-          until:   2023-11-14 22:13:25.5 +0000 UTC
+          until:   2023-11-14 22:13:25 +0000 UTC
 
         and 2 more, shown once these are resolved
         ");

@@ -55,7 +55,7 @@ mod tests {
             (Pending, several, Some("constraint")),
             (Pending, "no suitable node (missing plugin on 1 node): no volume driver a on 1 node", Some("plugin")),
             (Pending, "no suitable node (cannot fulfill requested CSI volume mounts on 1 node)", Some("volume")),
-            (Pending, "its volume a is on b: no suitable node (1 node not available for new tasks)", Some("volume")),
+            (Pending, "its volume a is on b, which is down", Some("volume")),
             (Pending, "no suitable node", Some("node_unavailable")),
             (Assigned, "", None),
         ] {

@@ -140,6 +140,7 @@ fn a_drain_keeps_a_waiting_task_running_until_it_is_moved() {
         assert!(swarm.writers() == [home] && swarm.pause < Duration::from_secs(1));
         let message = &swarm.tables().unwrap().node(swarm.world.hosts[home.0].node).unwrap().status.message;
         assert!(message.contains("db.1") && message.contains("--move-volumes"), "{message}");
+        assert!(!message.contains("volume forget"), "{message}");
         let advice = swarm.explain();
         assert!(advice.find("shoal service move db.1").unwrap() < advice.find("to lose the data").unwrap());
 
@@ -210,6 +211,21 @@ fn true_leaves_a_removed_node_and_reports_it_until_the_volume_is_forgotten() {
     swarm.request(forget("data", home)).unwrap();
     swarm.run_for(SETTLE);
     assert_eq!((swarm.explain(), swarm.empty_starts), (String::new(), Some(1)));
+}
+
+#[test]
+fn the_failure_analysis_does_not_ask_to_repair_a_working_node() {
+    let mut swarm = Swarm::new(9, Some(waiting("true")), "assumed loss");
+    let [home, _] = swarm.source_and_target();
+    let Ok(ControlReply::FailuresAnalyzed(survival)) = swarm.request(ControlRequest::Survive { by: String::new() })
+    else {
+        panic!("expected an analysis")
+    };
+    let loss = survival.domains.iter().flat_map(|domain| &domain.losses).find(|loss| loss.name == "db").unwrap();
+    assert_eq!(loss.reason, format!("its volume data is on h{}, which is assumed to be lost", home.0));
+    let remedy = "back up the data, or use shared storage; before planned work, move the task with its data: \
+                  shoal service move db.1 NODE";
+    assert_eq!(loss.remedy, remedy);
 }
 
 #[test]

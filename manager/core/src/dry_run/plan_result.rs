@@ -8,6 +8,7 @@ use shoal_proto::model::{
     Service, ServiceForecast, ServiceId, ServiceSpec, Task, TaskChange, TaskExplanation, TaskForecast, TaskId,
     TaskState, Timestamp, UpdateStatus, WAIT_FOR_VOLUMES, WhatIf,
 };
+use shoal_syntax::human::counted;
 
 use super::failure_analysis::host;
 use super::quorum::Quorum;
@@ -191,7 +192,7 @@ fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Resu
     if quorum.is_lost() {
         let Quorum { voters, reachable, lost: lost_voters } = quorum;
         notes.push(format!(
-            "the managers lose their quorum: of {voters} voters, {lost_voters} are lost and {reachable} remain reachable; none of the following happens until enough return"
+            "the managers lose their quorum: {lost_voters} of {} lost, {reachable} still reachable; none of the following happens until enough return", counted(voters, "voter")
         ));
     }
     lost.iter().for_each(|node| sandbox.lose(*node));

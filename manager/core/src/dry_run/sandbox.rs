@@ -11,7 +11,7 @@ use crate::limits::{DRY_RUN_STEP, PASS_ROUNDS};
 use crate::random::Random;
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::leader_cache::LeaderCache;
-use crate::reconcile::predicates::is_down_or_removed;
+use crate::reconcile::predicates::{ASSUMED_LOST, is_assumed_lost, is_down_or_removed};
 use crate::reconcile::{Plan, Step, execute};
 use crate::reconcile_round::{ReconcileTarget, replace_lost, run_round, slots_to_examine};
 use crate::store::{Change, PendingState, Tables};
@@ -172,7 +172,10 @@ impl Sandbox {
         }
         // If the node is already down, no change would mark its services dirty.
         self.dirty.services.extend(self.pending_state.tables().node_tasks(node).map(|task| task.service));
-        let step = Step::SetNodeState { node, state: NodeState::Down, message: "lost" };
+        let is_really_down =
+            self.tables().node(node).is_some_and(|it| it.status.state == NodeState::Down && !is_assumed_lost(it));
+        let message = if is_really_down { "lost" } else { ASSUMED_LOST };
+        let step = Step::SetNodeState { node, state: NodeState::Down, message };
         execute(&mut self.pending_state, &mut self.random, step);
     }
 

@@ -7,8 +7,9 @@ use shoal_proto::model::{
     Id, NodeFilterResult, NodeId, Service, ServiceExplanation, ServiceMode, Task, TaskId, TaskState, Timestamp,
     UpdateState, Version,
 };
+use shoal_syntax::human::counted;
 
-use super::task::task;
+use super::task::{crash_loop, task, task_name};
 use crate::control::status;
 use crate::cron::schedule_status;
 use crate::limits::{BLOCKED_TASKS_MAX, EXPLANATIONS_MAX};
@@ -48,7 +49,7 @@ pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExp
         name: service.spec.name.clone(),
         desired: counts.desired,
         running: counts.running,
-        notes: notes(tables, service, counts.completed),
+        notes: notes(tables, service, counts.completed, now),
         tasks: explained.collect(),
         omitted,
         filter_results: filter_results_without_task(tables, service, now),
@@ -112,8 +113,24 @@ fn task_to_explain<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task
     }
 }
 
-fn notes(tables: &Tables, service: &Service, completed: u64) -> Vec<String> {
+/// Describes the tasks that count as running only because they are between two crashes.
+fn crash_loop_note(tables: &Tables, service: &Service, now: Timestamp) -> Option<String> {
+    let mut loops = tables.service_slots(service.id).filter_map(|(_, tasks)| {
+        let live = *tasks.iter().rfind(|task| is_live(task))?;
+        Some((live, crash_loop(live, &tasks, now)?))
+    });
+    let (first, exits) = loops.next()?;
+    let slots = counted(loops.count() + 1, "slot");
+    Some(format!(
+        "crash loop in {slots}: {} is running, but {exits}; check why (service logs {})",
+        task_name(first),
+        service.spec.name
+    ))
+}
+
+fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> Vec<String> {
     let mut notes = advice::left_behind_by(tables, service);
+    notes.extend(crash_loop_note(tables, service, now));
     if let Some(update) = &service.update_status
         && update.state != UpdateState::Completed
         && update.state != UpdateState::RollbackCompleted
@@ -122,7 +139,7 @@ fn notes(tables: &Tables, service: &Service, completed: u64) -> Vec<String> {
         let (current, all) = live.fold((0u64, 0u64), |(current, all), task| {
             (current + u64::from(is_current(tables, service, task)), all + 1)
         });
-        notes.push(format!("{}: {current} of {all} tasks are up to date", update.text()));
+        notes.push(format!("{}: {current} of {} up to date", update.text(), counted(all, "task")));
     }
     if is_stuck(tables, service) {
         notes.push(format!("no more tasks are created while {BLOCKED_TASKS_MAX} are waiting for a node or an address"));

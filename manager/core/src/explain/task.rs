@@ -6,10 +6,14 @@ use shoal_proto::model::{
     NodeFilterResult, NodeId, NodeState, RestartCondition, Stage, Task, TaskExplanation, TaskId, TaskState, Timestamp,
     UpdateState,
 };
+use shoal_syntax::human::counted;
 
+use crate::limits::BACKOFF_RESET_AFTER;
 use crate::local_volumes::{advice, records};
 use crate::reconcile::liveness::grace_period;
-use crate::reconcile::predicates::{exited_on_its_own, is_current, is_disconnected, is_live, is_lost, node_name};
+use crate::reconcile::predicates::{
+    ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost, node_name,
+};
 use crate::reconcile::restart::start_hold;
 use crate::reconcile::restart_policy::is_finished;
 use crate::reconcile::scheduler::{capacity_conflict, evaluate_filters};
@@ -88,7 +92,7 @@ fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     match state {
         TaskState::New => awaiting_allocation(task),
         TaskState::Pending => awaiting_placement(tables, task),
-        TaskState::Running if !task.status.is_restarting() => running(tables, task),
+        TaskState::Running if !task.status.is_restarting() => running(tables, task, now),
         _ => held(tables, task, now).unwrap_or_else(|| starting(tables, task)),
     }
 }
@@ -171,7 +175,11 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     let service = tables.service(task.service)?;
     let hold = start_hold(tables, service, task, now)?;
     let is_backing_off = hold.stopping.is_empty() && task.spec.restart.delay.is_none() && task.failures > 1;
-    let mut reason = if is_backing_off {
+    let before = tables.slot_tasks((service.id, Slot::of(task))).into_iter().rev().find(|other| other.id != task.id);
+    let has_not_run = before.is_some_and(|before| before.status.state == TaskState::Rejected);
+    let mut reason = if is_backing_off && has_not_run {
+        format!("backing off after {} failed attempts", task.failures)
+    } else if is_backing_off {
         format!("backing off: the previous {} tasks exited too soon", task.failures)
     } else if hold.stopping.is_empty() {
         "waiting for the restart delay".to_owned()
@@ -179,7 +187,6 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
         format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "))
     };
-    let before = tables.slot_tasks((service.id, Slot::of(task))).into_iter().rev().find(|other| other.id != task.id);
     let failed = before.filter(|_| hold.stopping.is_empty()).and_then(|before| failure(before, ""));
     if let Some(failure) = &failed {
         reason = format!("{reason}; the previous task {failure}");
@@ -190,8 +197,8 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         reason = format!("{reason}; meanwhile its preparation failed: {}", task.status.error);
     }
     let name = &service.spec.name;
-    let remedy =
-        format!("check why they exited (service logs {name}); to start at once: service update --force {name}");
+    let check = if has_not_run { FIX_START.to_owned() } else { format!("check why they exited (service logs {name})") };
+    let remedy = format!("{check}; to start at once: service update --force {name}");
     let diagnosis = Diagnosis::new(Stage::Held, reason).with_remedy(if is_backing_off || failed.is_some() {
         remedy
     } else {
@@ -243,13 +250,39 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
     }
 }
 
-fn running(tables: &Tables, task: &Task) -> Diagnosis {
+/// Describes the exits before a running task that has only just started, if there were several in a row. `slot` has
+/// the slot's tasks, oldest first.
+pub(super) fn crash_loop(task: &Task, slot: &[&Arc<Task>], now: Timestamp) -> Option<String> {
+    if task.status.state != TaskState::Running || now.since(task.status.timestamp) >= BACKOFF_RESET_AFTER {
+        return None;
+    }
+    let earlier = || slot.iter().rev().skip_while(|other| other.id != task.id).skip(1);
+    let previous = earlier().next().filter(|it| matches!(it.status.state, TaskState::Failed | TaskState::Complete))?;
+    let has_crashed = |other: &&&Arc<Task>| {
+        let status = &other.status;
+        status.state == TaskState::Failed
+            && other.spec_version == task.spec_version
+            && other.job_iteration == task.job_iteration
+            && status.ran_from.is_none_or(|from| status.timestamp.since(from) < BACKOFF_RESET_AFTER)
+    };
+    // The history is short, and `failures` omits the tasks that became healthy before they crashed.
+    let exits = earlier().take_while(has_crashed).count().max(task.failures as usize);
+    let last = failure(previous, "").unwrap_or_else(|| "completed".to_owned());
+    (exits > 1).then(|| format!("the previous {exits} tasks exited too soon; the last one {last}"))
+}
+
+fn running(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
     let service = tables.service(task.service);
     let Some(service) = service.filter(|service| !is_current(tables, service, task)) else {
         let left = records::of_slot(tables, task).into_iter().filter(|record| record.is_left_behind());
         let problems = left.map(|record| format!("; {}", advice::left_behind(tables, &record)));
-        return Diagnosis::new(Stage::Running, format!("running on {node}{}", problems.collect::<String>()));
+        let problems: String = problems.collect();
+        return match crash_loop(task, &tables.slot_tasks((task.service, Slot::of(task))), now) {
+            Some(exits) => Diagnosis::new(Stage::Running, format!("running on {node}, but {exits}{problems}"))
+                .with_remedy(format!("check why they exited (service logs {})", task.service_name)),
+            None => Diagnosis::new(Stage::Running, format!("running on {node}{problems}")),
+        };
     };
     let update = service.update_status.as_ref();
     let text = format!("running on {node} with an earlier service spec");
@@ -270,8 +303,17 @@ fn lost(tables: &Tables, task: &Task, node: NodeId) -> Diagnosis {
         tables.node(node).map(|node| node.status.message.clone()).filter(|message| !message.is_empty());
     let why = status_message.map_or_else(String::new, |message| format!(" ({message})"));
     let next = replacement(tables, task).map_or_else(String::new, |id| format!("; task {id} replaces it"));
-    let remedy = if next.is_empty() { format!("bring {name} back") } else { String::new() };
-    let cause = if is_disconnected(tables, node) {
+    let is_assumed = tables.node(node).is_some_and(|node| is_assumed_lost(node));
+    let remedy = if !next.is_empty() {
+        String::new()
+    } else if is_assumed {
+        format!("add a node that can replace {name}")
+    } else {
+        format!("bring {name} back")
+    };
+    let cause = if is_assumed {
+        format!("it runs on {name}, which is {ASSUMED_LOST}")
+    } else if is_disconnected(tables, node) {
         format!("the daemon on {name} is away, and the task cannot work without it")
     } else {
         format!("{name} is down{why}")
@@ -320,15 +362,18 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
         RestartCondition::OnFailure if status.state == TaskState::Complete => {
             "its restart condition is on-failure".to_owned()
         }
-        _ => format!("all {} restarts that its policy allows are used up", policy.max_attempts),
+        _ => format!("its restart policy allows only {}", counted(policy.max_attempts, "restart")),
     };
-    let remedy = format!(
-        "check why it exited (service logs {name}), then: service update --force {name}",
-        name = service.spec.name
-    );
+    let name = &service.spec.name;
+    let has_not_run = status.state == TaskState::Rejected;
+    let check = if has_not_run { FIX_START.to_owned() } else { format!("check why it exited (service logs {name})") };
+    let remedy = format!("{check}, then: service update --force {name}");
     let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; it will not be replaced: {why}")).with_remedy(remedy);
     Diagnosis { is_final: true, ..diagnosis }
 }
+
+/// The advice for a task that was rejected. It has no logs, because its container never ran.
+const FIX_START: &str = "fix the cause of the error in the service or on the node";
 
 /// Describes a failed or rejected task. `node` is inserted after the verb.
 fn failure(task: &Task, node: &str) -> Option<String> {

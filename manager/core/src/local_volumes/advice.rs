@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{Service, ServiceMode, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes};
+use shoal_syntax::human::counted;
 
 use super::mounts::{chosen_setting, local_mounts, wait_policy};
 use super::records::{host_name, user_name};
@@ -56,7 +57,8 @@ pub(crate) fn left_behind_by(tables: &Tables, service: &Service) -> Vec<String> 
     let left: Vec<_> = tables.service_volume_records(&service.spec.name).filter(|it| it.is_left_behind()).collect();
     let mut notes: Vec<String> = left.iter().take(LOSSES_MAX).map(|record| left_behind(tables, record)).collect();
     if left.len() > LOSSES_MAX {
-        notes.push(format!("{} more volumes were left behind: see shoal volume ls --swarm", left.len() - LOSSES_MAX));
+        let more = counted(left.len() - LOSSES_MAX, "more volume");
+        notes.push(format!("{more} left behind: see shoal volume ls --swarm"));
     }
     notes
 }

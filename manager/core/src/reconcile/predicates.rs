@@ -27,6 +27,14 @@ pub(crate) fn is_down_or_removed(tables: &Tables, node: NodeId) -> bool {
     tables.node(node).is_none_or(|node| node.status.state == NodeState::Down)
 }
 
+/// The status message of a working node that a dry run has marked as down in its copy of the store.
+pub(crate) const ASSUMED_LOST: &str = "assumed to be lost";
+
+/// Returns whether the node is down only in a dry run. Messages must not ask the user to repair such a node.
+pub(crate) fn is_assumed_lost(node: &Node) -> bool {
+    node.status.state == NodeState::Down && node.status.message == ASSUMED_LOST
+}
+
 /// Returns whether the node's daemon is away and its grace period is running.
 pub(crate) fn is_disconnected(tables: &Tables, node: NodeId) -> bool {
     tables.node(node).is_some_and(|node| node.status.state == NodeState::Disconnected)

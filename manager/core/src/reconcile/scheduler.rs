@@ -25,6 +25,7 @@ use shoal_proto::model::{NodeId, Task, Timestamp};
 
 use super::leader_cache::LeaderCache;
 use super::plan::{Plan, Step};
+use crate::explain::task_name;
 use crate::limits::PLAN_STEPS;
 use crate::store::Tables;
 use node_set::NodeSet;
@@ -117,30 +118,32 @@ fn place_with_data<'a>(
         VolumeAffinity::Anywhere => return false,
         VolumeAffinity::Node(data) => data,
         VolumeAffinity::Blocked { reason, remedy } => {
-            set_error(task, with_remedy(reason, &remedy), plan);
+            let error = if remedy.is_empty() { reason } else { with_pointer(&reason, task) };
+            set_error(task, error, plan);
             return true;
         }
     };
     if data.is_takeover && data.copies.iter().any(|copy| taken_over.contains(&copy.name)) {
         return true;
     }
-    match node_set.place_unless(data.node.id, task, |reason| !data.overrides(reason)) {
-        Ok(()) => {
-            if data.is_takeover {
-                taken_over.extend(data.copies.iter().map(|copy| copy.name.clone()));
-            }
-            plan.push(Step::Assign { task: task.id, node: data.node.id, message: AT_VOLUMES });
+    if node_set.place_unless(data.node.id, task, |reason| !data.overrides(reason)) {
+        if data.is_takeover {
+            taken_over.extend(data.copies.iter().map(|copy| copy.name.clone()));
         }
-        Err(rejection) if data.is_required => {
-            set_error(task, with_remedy(data.reason(tables, &rejection), &data.remedy(tables, task)), plan);
-        }
-        Err(_) => return false,
+        plan.push(Step::Assign { task: task.id, node: data.node.id, message: AT_VOLUMES });
+        return true;
     }
-    true
+    if data.is_required {
+        let error = format!("{}; {}", data.reason(tables, task), data.safe_remedy(tables, task));
+        set_error(task, with_pointer(&error, task), plan);
+    }
+    data.is_required
 }
 
-fn with_remedy(reason: String, remedy: &str) -> String {
-    if remedy.is_empty() { reason } else { format!("{reason}; {remedy}") }
+/// Refers to the task's explanation. Only that names the commands that lose data, because task lists show the error
+/// without being asked for advice.
+fn with_pointer(error: &str, task: &Task) -> String {
+    format!("{error}; see shoal explain {}", task_name(task))
 }
 
 fn place_with_cluster_volumes<'a>(
@@ -149,7 +152,7 @@ fn place_with_cluster_volumes<'a>(
     node_set: &mut NodeSet<'a>,
     plan: &mut Plan,
 ) {
-    let accepts = |node: &NodeId| !node_set.fails_often(*node) && node_set.place_at(*node, task).is_ok();
+    let accepts = |node: &NodeId| !node_set.fails_often(*node) && node_set.place_at(*node, task);
     match volumes::nodes_with_idle_volumes(tables, task).into_iter().find(accepts) {
         Some(node) => plan.push(Step::Assign { task: task.id, node, message: AT_VOLUMES }),
         None => place(&[task], node_set, plan),

@@ -34,7 +34,7 @@ fn suggested_remedy_unblocks_the_task(swarm: &Swarm, image: &str) {
     swarm.wait_running(0, "bound", 1, &[]);
     let text = swarm.hosts[0].shoal(&["explain", "bound", "bound.1"]);
     assert!(
-        text.ok().starts_with("bound: 1 of 1 tasks running") && text.out.contains("running on host"),
+        text.ok().starts_with("bound: 1 of 1 task running") && text.out.contains("running on host"),
         "{}",
         text.out
     );
@@ -80,7 +80,7 @@ fn survive_predicts_node_failures(swarm: &Swarm) {
     assert_eq!(output.code, 1, "{}{}", output.out, output.err);
     assert!(output.out.contains("host1") && output.out.contains("the managers lose their quorum"), "{}", output.out);
     assert!(
-        output.out.contains("web          2 -> 1"),
+        output.out.contains("web would keep 1 of 2 tasks"),
         "one replica per node, and there is no third node: {}",
         output.out
     );

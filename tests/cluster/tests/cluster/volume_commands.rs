@@ -39,7 +39,8 @@ fn commands_report_where_the_data_is() {
 fn dry_runs_agree(swarm: &Swarm) {
     let survive = shoal(swarm, "survive");
     let row = survive.out.lines().find(|row| row.starts_with("host2")).unwrap_or_default();
-    assert!(row.contains(" no ") && row.contains("data of db.1"), "{}", survive.out);
+    let details = survive.out.split("\n\n").find(|part| part.starts_with("If host2 is lost:")).unwrap_or_default();
+    assert!(row.contains(" no ") && details.contains("data of db.1"), "{}", survive.out);
     let plan = shoal(swarm, "plan --lose host2 --format {{.Volumes}}");
     assert_eq!((plan.code, plan.out.trim()), (1, "[data of db.1]"), "{}", plan.err);
 }

@@ -1,6 +1,7 @@
 //! Detects when one task blocks another by holding a resource that they cannot share.
 
 use shoal_proto::model::{GenericAmount, PortConfig, Task};
+use shoal_syntax::human::counted;
 
 use super::candidate::Candidate;
 use super::filter::rejections;
@@ -43,7 +44,7 @@ pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> 
     let node = tables.node(holder.node.filter(|_| occupies(holder))?)?;
     let mut load = tables.load(node.id);
     let lacking = rejections(task, &Candidate::new(tables, node, Some(&load))).find_map(|reason| match reason {
-        FilterReason::Cpus { needed, free, .. } => Some(format!("{} CPUs", Cpus(needed - free))),
+        FilterReason::Cpus { needed, free, .. } => Some(counted(Cpus(needed - free), "CPU")),
         FilterReason::Memory { needed, free, .. } => {
             let rounded_up = needed - free + (1 << 20) - 1;
             Some(format!("{} of memory", Mebibytes(rounded_up)))

@@ -11,10 +11,12 @@ use std::fmt;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Node, NodeId, PlacementFilter, Platform, PortProtocol};
+use shoal_syntax::human::counted;
 
 use super::units::{Cpus, Mebibytes};
 use super::volumes::{ObstacleCause, VolumeObstacle};
 use crate::reconcile::constraint::{self, Constraint, ConstraintFix, display_name};
+use crate::reconcile::predicates::is_assumed_lost;
 use crate::versions::name_list;
 
 /// The reason why one filter rejected one node. It borrows its data because it is created for every node in every pass.
@@ -117,7 +119,7 @@ impl FilterReason<'_> {
             Self::BridgeFull { limit } => format!("the limit of {limit} containers per bridge is reached"),
             Self::Paused => "paused".to_owned(),
             Self::Drained => "drained".to_owned(),
-            Self::Cpus { needed, .. } => format!("less than {} CPUs free", Cpus(*needed)),
+            Self::Cpus { needed, .. } => format!("less than {} free", cpus(*needed)),
             Self::Memory { needed, .. } => format!("less than {} MiB of memory free", needed >> 20),
             Self::Generic { kind, needed, .. } => format!("less than {needed} {kind} free"),
             Self::NamedGeneric { kind, name, exists: true } => format!("{kind} {name} is taken"),
@@ -141,9 +143,7 @@ impl FilterReason<'_> {
             Self::Down | Self::Unreachable | Self::DaemonAway | Self::Paused | Self::Drained => {
                 (active(), self.detail())
             }
-            Self::Cpus { needed, free, all } => {
-                (format!("{} CPUs", Cpus(*needed)), format!("{} of {} CPUs", Cpus(*free), Cpus(*all)))
-            }
+            Self::Cpus { needed, free, all } => (cpus(*needed), format!("{} of {}", Cpus(*free), cpus(*all))),
             Self::Memory { needed, free, all } => {
                 (Mebibytes(*needed).to_string(), format!("{} of {}", Mebibytes(*free), Mebibytes(*all)))
             }
@@ -173,7 +173,7 @@ impl FilterReason<'_> {
                 (format!("port {port}/{}", protocol_name(*protocol)), "taken".to_owned())
             }
             Self::MaxReplicas { limit, current } => {
-                (format!("fewer than {limit} tasks of the service"), current.to_string())
+                (format!("fewer than {} of the service", counted(limit, "task")), current.to_string())
             }
         }
     }
@@ -215,7 +215,7 @@ impl FilterReason<'_> {
             Self::Constraint { all, .. } => constraint::remedy(all, node).text(node),
             Self::Cpus { needed, all, .. } if needed <= all => format!("free CPUs on {name}, or reserve less"),
             Self::Memory { needed, all, .. } if needed <= all => format!("free memory on {name}, or reserve less"),
-            Self::Cpus { all, .. } => format!("reserve at most the {} CPUs that {name} has", Cpus(*all)),
+            Self::Cpus { all, .. } => format!("reserve at most the {} that {name} has", cpus(*all)),
             Self::Memory { all, .. } => format!("reserve at most the {} that {name} has", Mebibytes(*all)),
             Self::Generic { kind, needed, all, .. } if needed <= all => {
                 format!("free {kind} on {name}, or reserve fewer")
@@ -228,12 +228,15 @@ impl FilterReason<'_> {
             Self::NamedGeneric { kind, name: unit, exists: false } => {
                 format!("start shoald with --node-generic-resource {kind}={unit} on the host that has it")
             }
-            Self::MaxReplicas { limit, .. } => format!("allow more than {limit} replicas per node, or add a node"),
+            Self::MaxReplicas { limit, .. } => {
+                format!("allow more than {} per node, or add a node", counted(limit, "replica"))
+            }
             Self::HostPort { port, .. } => {
                 format!("publish a port other than {port}, or use ingress mode, or add a node")
             }
             Self::BridgeFull { .. } => format!("run fewer tasks on {name}, or add a node"),
             Self::Unreachable | Self::DaemonAway => format!("check that the daemon on {name} is running"),
+            Self::Down if is_assumed_lost(node) => format!("add a node that can replace {name}"),
             Self::Down => format!("bring {name} back"),
             Self::VolumeDriver(driver) => format!("install volume driver {driver} on {name}"),
             Self::Volume(obstacle) => obstacle.remedy(&name),
@@ -287,16 +290,19 @@ pub(super) struct RejectionSummary {
 type FixCost = (usize, Effort, i64, NodeId);
 
 impl RejectionSummary {
-    /// Counts a node under the first filter that rejects it.
+    /// Counts a node under the first filter that rejects it. A node that is assumed to be lost is not counted.
     pub(super) fn add<'a>(&mut self, node: &Node, reasons: impl Iterator<Item = FilterReason<'a>> + Clone) {
         let Some(first) = reasons.clone().next() else { return };
-        *self.counts.entry(first.filter()).or_default().entry(first.detail()).or_default() += 1;
+        let is_counted = !is_assumed_lost(node);
+        if is_counted {
+            *self.counts.entry(first.filter()).or_default().entry(first.detail()).or_default() += 1;
+        }
         let none: FixCost = (0, Effort::Command, 0, node.id);
         let cost = reasons.clone().fold(none, |(count, hardest, amount, id), reason| {
             let (effort, more) = reason.fix_cost(node);
             (count + 1, hardest.max(effort), amount.saturating_add(more), id)
         });
-        if cost.0 == 1 && matches!(first, FilterReason::Down) {
+        if is_counted && cost.0 == 1 && matches!(first, FilterReason::Down) {
             self.fits_but_down = self.fits_but_down.take().into_iter().chain([display_name(node)]).min();
         }
         if cost.0 == 1 && matches!(first, FilterReason::Outdated { .. }) {
@@ -358,20 +364,23 @@ impl RejectionSummary {
 fn details(counts: &BTreeMap<String, usize>) -> String {
     let mut sorted: Vec<_> = counts.iter().collect();
     sorted.sort_by_key(|(text, count)| (Reverse(**count), (*text).clone()));
-    let mut shown: Vec<String> =
-        sorted.iter().take(DETAILS_SHOWN).map(|(text, count)| format!("{text} on {}", nodes(**count))).collect();
+    let mut shown: Vec<String> = sorted
+        .iter()
+        .take(DETAILS_SHOWN)
+        .map(|(text, count)| format!("{text} on {}", counted(count, "node")))
+        .collect();
     if sorted.len() > DETAILS_SHOWN {
         shown.push("...".to_owned());
     }
     shown.join(", ")
 }
 
-fn nodes(count: usize) -> String {
-    if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") }
+fn cpus(nano_cpus: i64) -> String {
+    counted(Cpus(nano_cpus), "CPU")
 }
 
 fn swarm_text(filter: PlacementFilter, count: usize) -> String {
-    let nodes = nodes(count);
+    let nodes = counted(count, "node");
     match filter {
         PlacementFilter::Ready => format!("{nodes} not available for new tasks"),
         PlacementFilter::Resources => format!("insufficient resources on {nodes}"),

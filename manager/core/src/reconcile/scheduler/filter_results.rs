@@ -52,7 +52,7 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
     results.sort_by(|left, right| (&left.hostname, left.node).cmp(&(&right.hostname, right.node)));
     let (rejection, remedy) = match data {
         _ if fits => (None, String::new()),
-        Some(data) => (Some(data.reason(tables, &summary.reason())), data.remedy(tables, task)),
+        Some(data) => (Some(data.reason(tables, task)), data.remedy(tables, task)),
         None => (Some(summary.reason()), summary.remedy()),
     };
     FilterResults { nodes: results, rejection, remedy }

@@ -120,11 +120,8 @@ impl<'a> NodeSet<'a> {
         Some(Err(summary.to_string()))
     }
 
-    /// Places a task of the selected service on this node.
-    ///
-    /// # Errors
-    /// Returns the reason if the task does not fit there.
-    pub(super) fn place_at(&mut self, id: NodeId, task: &'a Task) -> Result<(), String> {
+    /// Places a task of the selected service on this node. Returns whether it fits there.
+    pub(super) fn place_at(&mut self, id: NodeId, task: &'a Task) -> bool {
         self.place_unless(id, task, |_| true)
     }
 
@@ -133,25 +130,23 @@ impl<'a> NodeSet<'a> {
         &mut self,
         id: NodeId,
         task: &'a Task,
-        counts: impl Fn(&FilterReason<'_>) -> bool + Copy,
-    ) -> Result<(), String> {
-        let mut summary = RejectionSummary::default();
-        let Ok(index) = self.ids.binary_search(&id) else { return Err(summary.reason()) };
+        counts: impl Fn(&FilterReason<'_>) -> bool,
+    ) -> bool {
+        let Ok(index) = self.ids.binary_search(&id) else { return false };
         let node = &mut self.nodes[index];
         if rejections(task, node).any(|reason| counts(&reason)) {
-            summary.add(node.node, rejections(task, node).filter(move |reason| counts(reason)));
-            return Err(summary.reason());
+            return false;
         }
         node.add_task(task);
         self.service_nodes.push(index);
         self.placed += 1;
-        Ok(())
+        true
     }
 
     /// Places a task of the selected service on a node that is better than `from`, if there is one.
     pub(super) fn place_better(&mut self, from: NodeId, task: &'a Task, now: Timestamp) -> Option<NodeId> {
         let to = self.ids[destination(task, self.ids.binary_search(&from).ok()?, &self.nodes, now)?];
-        self.place_at(to, task).is_ok().then_some(to)
+        self.place_at(to, task).then_some(to)
     }
 
     /// Returns whether tasks of the selected service fail repeatedly on the node.

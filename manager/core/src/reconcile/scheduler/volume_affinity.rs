@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Availability, Move, MovePhase, Node, NodeId, NodeState, Service, Task, TaskState, UpdateOrder, VolumeRecord,
-    WaitForVolumes,
+    Availability, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, Task, TaskState, UpdateOrder,
+    VolumeRecord, WaitForVolumes,
 };
 
 use super::candidate::Candidate;
@@ -22,7 +22,9 @@ use crate::local_volumes::mounts::{has_local_volumes, is_mounted, local_mounts, 
 use crate::local_volumes::records::{self, Records};
 use crate::local_volumes::reports::is_being_moved;
 use crate::reconcile::constraint::{display_name, satisfies_all};
-use crate::reconcile::predicates::{accepts_tasks, is_live, is_stopped, may_start_first, node_name};
+use crate::reconcile::predicates::{
+    ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_live, is_stopped, may_start_first, node_name,
+};
 use crate::store::{Slot, Tables, is_active, occupies};
 
 /// What its local volumes mean for an unassigned task.
@@ -198,7 +200,7 @@ impl<'a> Search<'a, '_> {
         let Some(node) = tables.node(object.home) else { return Ok(None) };
         let volumes = object.subject.volumes().join(", ");
         let is_in_use = tables.slot_tasks((task.service, Slot::of(task))).iter().any(|it| !is_stopped(tables, it));
-        let on_home = |reason| format!("its volume {volumes} is on {}: {reason}", display_name(node));
+        let on_home = |reason| format!("its volume {volumes} is on {}, but {reason}", display_name(node));
         let reason = if object.phase == MovePhase::Stopping || (is_in_use && object.phase < MovePhase::Stopping) {
             format!("its volume {volumes} is being moved to {}", node_name(tables, object.target))
         } else if is_in_use {
@@ -237,7 +239,7 @@ impl<'a> Search<'a, '_> {
             return Ok(VolumeAffinity::Node(found));
         }
         if mounted.iter().any(|copy| is_being_moved(tables, copy)) {
-            let reason = format!("{}: a move of it has not finished", self.locations(&mounted));
+            let reason = format!("{}, but a move of it has not finished", self.locations(&mounted));
             return Err(VolumeAffinity::blocked(reason, SEE_MOVES));
         }
         match self.earlier_tasks(found.node.id).find(|earlier| self.must_wait_for(earlier)) {
@@ -307,24 +309,47 @@ impl DataNode<'_> {
         self.held_by.is_some() && matches!(reason, FilterReason::Drained | FilterReason::Paused)
     }
 
-    /// Explains why the task is unassigned, given why the node was rejected.
-    pub(super) fn reason(&self, tables: &Tables, rejection: &str) -> String {
+    /// Explains why the task is unassigned, once the node has rejected it.
+    pub(super) fn reason(&self, tables: &Tables, task: &Task) -> String {
+        let load = tables.load(self.node.id);
+        let mut candidate = Candidate::new(tables, self.node, Some(&load));
+        candidate.service_tasks = tables.active_on(task.service, self.node.id);
+        let obstacle = match rejections(task, &candidate).find(|reason| !self.overrides(reason)) {
+            Some(FilterReason::Down) if is_assumed_lost(self.node) => format!("which is {ASSUMED_LOST}"),
+            Some(FilterReason::DaemonAway) => "whose daemon is away".to_owned(),
+            Some(reason) if reason.filter() == PlacementFilter::Ready => format!("which is {}", reason.detail()),
+            Some(reason) => format!("which cannot run it ({})", reason.detail()),
+            // The tasks that were placed earlier in this pass are not in the tables yet.
+            None => "which cannot run it".to_owned(),
+        };
         match locations(tables, &self.copies).as_str() {
-            "" => format!("a move keeps it on {}: {rejection}", display_name(self.node)),
-            locations => format!("{locations}: {rejection}"),
+            "" => format!("a move keeps it on {}, {obstacle}", display_name(self.node)),
+            locations => format!("{locations}, {obstacle}"),
         }
     }
 
-    /// Says how to start a task that the node has rejected. Fixes that involve another node would lose the data.
+    /// Lists every way to start a task that the node has rejected. The one that loses the data comes last.
     pub(super) fn remedy(&self, tables: &Tables, task: &Task) -> String {
-        if let Some(object) = self.held_by.filter(|object| !object.phase.is_outcome()) {
+        let safe = self.safe_remedy(tables, task);
+        if self.running_move().is_some() || is_assumed_lost(self.node) {
+            return safe;
+        }
+        format!("{safe}; {}", advice::give_up(tables, &self.copies))
+    }
+
+    /// Says how to start the task with its data. Fixes that involve another node would lose the data.
+    pub(super) fn safe_remedy(&self, tables: &Tables, task: &Task) -> String {
+        if let Some(object) = self.running_move() {
             return format!("move {} is in progress: {SEE_MOVES}", object.id);
         }
         let host = display_name(self.node);
         let load = tables.load(self.node.id);
         let candidate = Candidate::new(tables, self.node, Some(&load));
         let move_it = format!("move the task with its data: shoal service move {} NODE", task_name(task));
-        let keep = match first_rejection(task, &candidate) {
+        match first_rejection(task, &candidate) {
+            Some(FilterReason::Down) if is_assumed_lost(self.node) => {
+                format!("back up the data, or use shared storage; before planned work, {move_it}")
+            }
             Some(reason @ (FilterReason::Down | FilterReason::Unreachable | FilterReason::DaemonAway)) => {
                 format!("{}; while it is up, you can {move_it}", reason.remedy(self.node))
             }
@@ -333,8 +358,11 @@ impl DataNode<'_> {
                 reason.remedy(self.node)
             ),
             _ => format!("{move_it}; or make the task fit on {host}"),
-        };
-        format!("{keep}; {}", advice::give_up(tables, &self.copies))
+        }
+    }
+
+    fn running_move(&self) -> Option<&Move> {
+        self.held_by.filter(|object| !object.phase.is_outcome())
     }
 }
 
