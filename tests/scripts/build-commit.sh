@@ -15,7 +15,7 @@ if [ ! -d "$directory/bin" ]; then
     mkdir -p "$directory/source" "$directory/bin.new"
     git archive "$commit" | tar -x -C "$directory/source"
     # An old commit is not held to today's lints.
-    (cd "$directory/source" && env -u RUSTC_WORKSPACE_WRAPPER CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+    (cd "$directory/source" && env -u RUSTC_WORKSPACE_WRAPPER SHOAL_COMMIT="${commit:0:8}" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
         cargo build --locked --profile $profile --target-dir target -p shoald -p shoal -p shoal-runtime >&2)
     cp "$directory/source/target/$output"/{shoald,shoal,shoal-runtime} "$directory/bin.new"
     mv "$directory/bin.new" "$directory/bin"

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
@@ -151,6 +152,8 @@ impl Host {
         self.daemon = Some(command.spawn().expect("failed to start shoald"));
         wait_for(&format!("host {} responds", self.number), Duration::from_secs(40), || {
             self.assert_alive();
+            // This is much cheaper than a client that fails.
+            UnixStream::connect(self.socket()).map_err(|error| error.to_string())?;
             let output = self.docker(&["version", "--format", "{{.Server.Version}}"]);
             if output.code == 0 { Ok(()) } else { Err(output.err) }
         });
