@@ -9,7 +9,7 @@ if [ $# -gt 0 ]; then
 fi
 tests/scripts/install-packages.sh
 npm --prefix ctl/ui ci --ignore-scripts --no-audit --no-fund --loglevel error
-cargo build --release --locked --bin shoald --bin shoal --bin shoal-runtime
+cargo build --release --locked
 workers=$(cargo test --release --locked -p shoal-manager --test swarm --no-run --message-format json-render-diagnostics |
     jq -r 'select(.target.name == "swarm") | .executable')
 SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/release exec node ctl/ui/tests/scale.bench.js "$workers"
