@@ -1,4 +1,4 @@
-//! Measures the code that can reach a type's fields: the lines of its inherent `impl` blocks, in all files of its crate.
+//! Measures the code that can reach a type's fields: the lines of its `impl` blocks, in all files of its crate.
 //!
 //! Spreading methods over files does not change this measure, and neither does removing comments or blank lines. It
 //! falls only when a part of the type gets its own state.
@@ -26,12 +26,13 @@ pub fn object_sizes(sources: &[Source]) -> BTreeMap<String, usize> {
     sizes
 }
 
-/// Returns the type's name if the line opens an inherent `impl` block.
+/// Returns the type's name if the line opens an `impl` block.
 fn implemented_type(line: &str) -> Option<&str> {
     let rest = line.strip_prefix("impl")?;
-    if !rest.starts_with([' ', '<']) || rest.contains(" for ") || rest.ends_with('}') {
+    if !rest.starts_with([' ', '<']) || rest.ends_with('}') {
         return None;
     }
+    let rest = rest.split_once(" for ").map_or(rest, |(_, implementor)| implementor);
     let rest = if rest.starts_with('<') { rest.split_once("> ")?.1 } else { rest };
     rest.trim_start().split(['<', ' ']).next()?.rsplit("::").next()
 }

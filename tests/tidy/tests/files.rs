@@ -6,7 +6,8 @@ use shoal_tidy::{RULES, Source, object_sizes, workspace_sources};
 const OBJECT_LINES_MAX: usize = 1_200;
 
 /// Types that are larger, each with a size that it must not exceed. Split one when your work touches it.
-const LARGE_OBJECTS: &[(&str, usize)] = &[];
+const LARGE_OBJECTS: &[(&str, usize)] =
+    &[("node::Daemon", 2_600), ("runtime::Keeper", 2_200), ("sim::World", 2_200), ("worker/network::Actor", 2_000)];
 
 #[test]
 fn every_file_follows_every_rule() {
@@ -42,5 +43,5 @@ fn an_object_is_measured_across_files_without_comments() {
         source("a/src/two.rs", "impl super::Big<'_> {\n    fn g() {}\n}\nimpl Drop for Big<'_> {\n    fn h() {}\n}\n"),
         source("b/src/lib.rs", "impl Big {\n    fn f() {}\n}\n"),
     ]);
-    assert_eq!(Vec::from_iter(sizes), [("a::Big".to_owned(), 3), ("b::Big".to_owned(), 1)]);
+    assert_eq!(Vec::from_iter(sizes), [("a::Big".to_owned(), 4), ("b::Big".to_owned(), 1)]);
 }

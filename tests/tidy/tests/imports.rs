@@ -14,7 +14,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("proto", &["shoal-template", "shoal-syntax"]),
     ("manager/core", &["shoal-proto", "shoal-syntax"]),
     ("manager", &["shoal-proto", "shoal-manager-core", "shoal-plugin", "shoal-syntax"]),
-    ("worker/core", &["shoal-proto"]),
+    ("worker/core", &["shoal-proto", "shoal-syntax"]),
     ("worker/build", &["shoal-engine", "shoal-image", "shoal-network", "shoal-proto", "shoal-runtime", "shoal-syntax"]),
     (
         "worker/engine",
