@@ -55,8 +55,8 @@ fn run(settings: &Settings) -> Result<(), String> {
         other => chain(&other),
     })?;
     let keeper = settings.exec_root.join("keeper");
-    let stopped = shoal_runtime::keeper::cleanup(&keeper, settings.cgroup_parent.as_deref())
-        .map_err(|error| format!("failed to {}", chain(&error)))?;
+    let stopped =
+        shoal_runtime::keeper::cleanup(&keeper, settings.cgroup_parent.as_deref()).map_err(|error| chain(&error))?;
     println!("containers stopped: {stopped}");
 
     let network = shoal_network::clean_up(&settings.exec_root);

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use shoal_runtime::client::Takeover;
-use shoal_runtime::keeper::{KeepError, KeepOptions, TakeoverOptions, error_chain, keep, take_over};
+use shoal_runtime::keeper::{KeepError, KeepOptions, TakeoverOptions, keep, take_over};
 
 fn main() -> ExitCode {
     abort_on_panic();
@@ -35,7 +35,7 @@ fn abort_on_panic() {
 
 fn exit_code(outcome: Result<(), KeepError>) -> ExitCode {
     let Err(error) = outcome else { return ExitCode::SUCCESS };
-    eprintln!("shoal-runtime: failed to {}", error_chain(&error));
+    eprintln!("shoal-runtime: {}", shoal_fs::chain(&error));
     ExitCode::FAILURE
 }
 

@@ -12,6 +12,7 @@ use std::sync::{Mutex, PoisonError};
 use axum::http::header::{COOKIE, HOST, ORIGIN};
 use axum::http::{HeaderMap, Method, StatusCode};
 use sha2::{Digest, Sha256};
+use shoal_syntax::hex;
 
 use super::failure::Failure;
 use crate::error::Error;
@@ -73,7 +74,7 @@ impl Credentials {
 
     /// Returns a digest of `data`. It is salted, so that a browser cannot use it to guess the data.
     pub(super) fn fingerprint(&self, data: &str) -> String {
-        hex(&Sha256::new().chain_update(&self.salt).chain_update(data).finalize())
+        hex::encode(Sha256::new().chain_update(&self.salt).chain_update(data).finalize())
     }
 }
 
@@ -121,11 +122,7 @@ fn random_token() -> Result<String, Error> {
         action: "generate a sign-in token".to_owned(),
         source: io::Error::other("the system's random number generator failed"),
     })?;
-    Ok(hex(&bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    Ok(hex::encode(bytes))
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub fn keep(options: &KeepOptions) -> Result<(), KeepError> {
             let outcome = serve(single, options, &mut report);
             if let (Err(error), Some(mut report)) = (&outcome, report) {
                 // The keeper failed before serving, so the launcher is still listening unless it was killed.
-                let _launcher_gone = writeln!(report, "{}", crate::keeper::error_chain(error));
+                let _launcher_gone = writeln!(report, "{}", shoal_fs::chain(error));
             }
             outcome
         }

@@ -42,6 +42,5 @@ mod user_namespace;
 pub use cleanup::cleanup;
 pub use daemon::keep;
 pub use error::KeepError;
-pub use error::error_chain;
 pub use options::{KeepOptions, OptionsError, TakeoverOptions};
 pub use takeover::take_over;

@@ -17,7 +17,7 @@ use std::path::Path;
 use crate::client::{Keeper, KeeperError};
 use crate::keeper::daemon::read_only_program;
 use crate::keeper::record::Records;
-use crate::keeper::{KeepError, TakeoverOptions, error_chain, format};
+use crate::keeper::{KeepError, TakeoverOptions, format};
 use crate::sys;
 
 /// The program that the keeper is to execute, and its command line.
@@ -98,7 +98,7 @@ impl Program {
 }
 
 fn client_error(what: &str) -> impl FnOnce(KeeperError) -> KeepError {
-    move |error| KeepError::host(what)(io::Error::other(error_chain(&error)))
+    move |error| KeepError::host(what)(io::Error::other(shoal_fs::chain(&error)))
 }
 
 fn takeover_error(reason: impl Into<String>) -> KeepError {

@@ -7,7 +7,6 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use shoal_runtime::client::{Keeper, KeeperOptions};
-use shoal_runtime::keeper::error_chain;
 use shoal_runtime::state::ContainerStatus;
 
 use crate::adoption::kill_and_replace_keeper;
@@ -75,7 +74,7 @@ fn a_client_names_the_protocol_version_of_a_newer_keeper() {
         client.read_exact(&mut [0; 16]).unwrap();
         client.write_all(NEWER_FRAME).unwrap();
     });
-    let error = error_chain(&Keeper::connect(socket).unwrap_err());
+    let error = shoal_fs::chain(&Keeper::connect(socket).unwrap_err());
     assert!(error.contains("the running keeper uses protocol version 2"), "{error}");
     newer.join().unwrap();
 }

@@ -141,7 +141,7 @@ impl Execs {
         if request.args.is_empty() {
             return Err(ContainerError::invalid("exec command", "", "specify a command"));
         }
-        let id = crate::plan::hex(&rand::rng().random::<[u8; 32]>());
+        let id = shoal_syntax::hex::encode(rand::rng().random::<[u8; 32]>());
         let action = event_action("exec_create", &request);
         let exec = ExecView {
             id: id.clone(),

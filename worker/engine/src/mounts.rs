@@ -126,7 +126,7 @@ pub(crate) fn image_volumes(declared: &[String]) -> Vec<String> {
 
 /// The name of a container's anonymous volume at `target`. It is the same for every run.
 pub(crate) fn anonymous_name(key: ContainerKey, target: &str) -> String {
-    crate::plan::hex(&Sha256::digest(format!("shoal volume {key} {}", trimmed(target))))
+    shoal_syntax::hex::encode(Sha256::digest(format!("shoal volume {key} {}", trimmed(target))))
 }
 
 /// An empty `source` means an anonymous volume.

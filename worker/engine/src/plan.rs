@@ -11,7 +11,6 @@ mod process;
 mod resources;
 mod storage;
 
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use shoal_image::{ImageRecord, Rootfs};
@@ -262,15 +261,6 @@ fn log_driver(spec: &ContainerSpec, defaults: &ContainerDefaults) -> Option<LogD
         }
         (own, default) => own.clone().or(default),
     }
-}
-
-/// Encodes bytes as lower-case hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        // Writing to a string does not fail.
-        let _written = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// Bind mounts for the generated `/etc` files, except those that the spec replaces with a mount or a file.

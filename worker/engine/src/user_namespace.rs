@@ -31,7 +31,7 @@ pub fn open_user_namespace(
     let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
     created.map_err(|error| ContainerError::file("create", &directory, error))?;
     // Running containers may still use a namespace with other mappings.
-    let name = crate::plan::hex(&Sha256::digest(serde_json::json!(mappings).to_string())[..8]);
+    let name = shoal_syntax::hex::encode(&Sha256::digest(serde_json::json!(mappings).to_string())[..8]);
     let user = UserNamespace { path: directory.join(name), mappings };
     keeper.create_network_namespace(&user)?;
     Ok(user)

@@ -107,7 +107,8 @@ fn common_limits(requested: &Resources) -> Result<runtime::Resources, ContainerE
 fn check_memory(resources: &runtime::Resources) -> Result<(), ContainerError> {
     match resources.memory {
         Some(bytes @ ..MEMORY_BYTES_MIN) => refuse(format!(
-            "Minimum memory limit allowed is 6MB: the limit is {bytes} bytes; raise it to at least {MEMORY_BYTES_MIN}"
+            "Minimum memory limit allowed is 6MB: the limit is {}; raise it",
+            shoal_syntax::human::byte_size(bytes)
         )),
         _ => Ok(()),
     }
