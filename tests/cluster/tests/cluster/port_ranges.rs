@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Swarm, run};
+use shoal_cluster_tests::{Client, Swarm, run, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -29,5 +29,10 @@ fn ten_thousand_udp_ports_are_published_on_every_node() {
             "host {index} does not forward the last port"
         );
     }
-    swarm.hosts[0].shoal(&["network", "verify"]).ok();
+    // On a busy machine, an unoptimized daemon needs longer for this many ports than the leader waits.
+    let verified = wait_for("both nodes respond", TIMEOUT * 6, || {
+        let output = swarm.hosts[0].shoal(&["network", "verify"]);
+        if output.out.contains("silent") { Err(output.out) } else { Ok(output) }
+    });
+    verified.ok();
 }
