@@ -60,10 +60,12 @@ leftovers >target/leftovers-before
 
 # One failure must not hide another.
 run_tests() {
+    # Most tests wait for much of their time. More of them than this would only add the load of idle daemons.
+    local threads=$(($(nproc) + 2))
     if command -v cargo-nextest >/dev/null; then
-        cargo nextest run --workspace --locked --test-threads $(($(nproc) + 3)) "$@"
+        cargo nextest run --workspace --locked --test-threads $threads "$@"
     else
-        RUST_TEST_THREADS=$(($(nproc) + 2)) cargo test --workspace --locked --no-fail-fast "$@"
+        RUST_TEST_THREADS=$threads cargo test --workspace --locked --no-fail-fast "$@"
     fi
 }
 step tests
