@@ -101,6 +101,7 @@ impl TestHost {
         let root = tempfile::tempdir().unwrap();
         let name = root.path().file_name().unwrap().to_string_lossy().into_owned();
         let host = Self { cgroup: format!("/shoal-test{}", name.replace('.', "-")), root };
+        std::os::unix::fs::symlink(runtime_binary(), host.runtime_link()).unwrap();
         let store = shoal_image::StoreConfig { root: host.data_root(), ..Default::default() };
         fs::create_dir_all(host.data_root()).unwrap();
         let images = shoal_image::ImageStore::open(&store).unwrap();
@@ -122,12 +123,16 @@ impl TestHost {
         UnmountGuard(self.data_root().join("volumes").join(volume).join("_data"))
     }
 
+    fn runtime_link(&self) -> PathBuf {
+        self.root.path().join("shoal-runtime")
+    }
+
     fn exec_root(&self) -> PathBuf {
         self.root.path().join("run")
     }
 
     pub(super) fn config(&self) -> WorkerConfig {
-        let mut config = WorkerConfig::new(self.data_root(), self.exec_root(), runtime_binary());
+        let mut config = WorkerConfig::new(self.data_root(), self.exec_root(), self.runtime_link());
         config.cgroup_parent = Some(self.cgroup.clone());
         config
     }
@@ -169,6 +174,8 @@ impl TestHost {
 impl Drop for TestHost {
     /// Stops the keeper, which outlives the worker, and removes its containers and cgroups.
     fn drop(&mut self) {
+        // A thread of a stopped worker may still follow the keeper, and would start another.
+        let _removed = fs::remove_file(self.runtime_link());
         if let Ok(keeper) = Keeper::connect(self.exec_root().join("keeper/keeper.sock")) {
             for container in keeper.list().unwrap_or_default() {
                 let _checked_by_shutdown = keeper.delete(&container.id);
