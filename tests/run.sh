@@ -58,29 +58,36 @@ leftovers() {
 }
 leftovers >target/leftovers-before
 
-# One failure must not hide another.
+# Usage: run_tests THREADS [ARGUMENT...]. One failure must not hide another.
 run_tests() {
-    # Most tests wait for much of their time. More of them than this would only add the load of idle daemons.
-    local threads=$(($(nproc) + 2))
     if command -v cargo-nextest >/dev/null; then
-        cargo nextest run --workspace --locked --test-threads $threads "$@"
+        cargo nextest run --workspace --locked --test-threads "$@"
     else
-        RUST_TEST_THREADS=$threads cargo test --workspace --locked --no-fail-fast "$@"
+        RUST_TEST_THREADS=$1 cargo test --workspace --locked --no-fail-fast "${@:2}"
     fi
 }
+
+run_tests_of_other_programs() {
+    local status=0
+    step "Traefik, buildx and Compose"
+    if [ -d target/tools/bin ]; then
+        SHOAL_TRAEFIK=$PWD/target/tools/bin/traefik SHOAL_DOCKER_PLUGINS=$PWD/target/tools \
+            run_tests 1 --test cluster -- --ignored traefik:: buildx:: || status=1
+    else
+        echo "SKIPPED, because these programs are installed with micromamba, which is missing"
+    fi
+    step dashboard
+    SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug npm --prefix ctl/ui test || status=1
+    return $status
+}
+
 step tests
-run_tests || failed+=(tests)
-
-step "Traefik, buildx and Compose"
-if [ -d target/tools/bin ]; then
-    SHOAL_TRAEFIK=$PWD/target/tools/bin/traefik SHOAL_DOCKER_PLUGINS=$PWD/target/tools \
-        run_tests --test cluster -- --ignored traefik:: buildx:: || failed+=("Traefik, buildx or Compose")
-else
-    echo "SKIPPED, because these programs are installed with micromamba, which is missing"
-fi
-
-step dashboard
-SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug npm --prefix ctl/ui test || failed+=(dashboard)
+run_tests_of_other_programs >target/other-tests.log 2>&1 &
+others=$!
+# Most tests wait for much of their time. More of them than this would only add the load of idle daemons.
+run_tests $(($(nproc) + 2)) || failed+=(tests)
+wait $others || failed+=("Traefik, buildx, Compose or the dashboard")
+cat target/other-tests.log
 
 step leftovers
 if leftovers | grep -vxFf target/leftovers-before; then failed+=("the tests left these keepers or cgroups behind"); fi
