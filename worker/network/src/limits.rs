@@ -36,6 +36,13 @@ pub(super) const RECEIVE_BUFFER: usize = 32 << 10;
 /// How often the kernel state is compared with the desired state.
 pub(super) const VERIFY_PERIOD: Duration = Duration::from_secs(5);
 
+/// While the kernel reports no change, a host skips one full verification for each this many endpoints. That keeps the
+/// idle CPU time constant, and a host with 1,000 containers still reads everything within three minutes.
+pub(super) const ENDPOINTS_PER_SKIPPED_VERIFICATION: usize = 32;
+
+/// The rtnetlink notifications that are read at a time: more than a socket's default receive buffer holds.
+pub(super) const NOTIFICATIONS_PER_READ: usize = 4096;
+
 /// The number of requests per netlink datagram. Their error replies, about 700 bytes each, must fit the default receive
 /// buffer of 212,992 bytes.
 pub(super) const REQUESTS_PER_DATAGRAM: usize = 200;
@@ -139,8 +146,8 @@ pub(super) const CONNTRACK_FLUSH_INTERVAL_MIN: Duration = Duration::from_secs(1)
 /// limits it to about 5% of one CPU.
 pub(super) const CONNTRACK_FLUSH_IDLE_RATIO: u32 = 20;
 
-/// The initial polling interval for a container's listening sockets. Most programs open theirs within this time.
-pub(super) const LISTEN_PAUSE_FIRST: Duration = Duration::from_millis(2);
+/// The initial polling interval for a container's listening sockets. It is the resolution of the timer.
+pub(super) const LISTEN_PAUSE_FIRST: Duration = Duration::from_millis(1);
 
 /// The maximum to which that interval doubles. A task receives traffic at most this much late, and 200 waiting tasks
 /// cost 2,000 short queries a second.

@@ -142,6 +142,11 @@ impl DataPath<'_> {
         self.choose_mesh_backend_for(HostFirewall::from_chains(found))
     }
 
+    /// Chooses again, because there is no notification when IPsec policies change.
+    pub(super) fn poll_ipsec_policies(&mut self) -> Result<(), NetworkError> {
+        self.choose_mesh_backend_for(self.mesh.firewall)
+    }
+
     fn choose_mesh_backend_for(&mut self, firewall: HostFirewall) -> Result<(), NetworkError> {
         let firewall =
             HostFirewall { ipsec: has_ipsec_policies().map_err(kernel("count IPsec policies"))?, ..firewall };
@@ -208,8 +213,6 @@ impl DataPath<'_> {
 
     /// Verifies and repairs the published-port maps and the program attachments. Returns the differences found.
     pub(super) fn verify_mesh(&mut self) -> Result<Vec<String>, NetworkError> {
-        // There is no notification when IPsec policies change, so poll them.
-        self.choose_mesh_backend_for(self.mesh.firewall)?;
         self.update_fast_path()?;
         let mut differences = self.reattach_to_ports()?;
         if !self.mesh.active || !self.rules.are_known() {

@@ -88,6 +88,7 @@ struct Actor {
     colocated: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
     tunnel: wireguard::TunnelState,
     fallbacks: Fallbacks,
+    verify_schedule: verify::VerifySchedule,
 }
 
 impl Actor {

@@ -16,6 +16,7 @@ use super::nftables::KnownRules;
 use super::port_reservation::PortReservations;
 use super::scope::{LocalBridge, ScopeState};
 use super::verify::NO_RETURN_PATH;
+use super::verify::VerifySchedule;
 use super::vip::VipState;
 use super::wireguard::TunnelState;
 use super::{Actor, Job};
@@ -76,6 +77,7 @@ impl Actor {
             colocated: BTreeMap::new(),
             tunnel: TunnelState::default(),
             fallbacks: Fallbacks::default(),
+            verify_schedule: VerifySchedule::open().map_err(kernel("subscribe to network changes"))?,
         })
     }
 

@@ -2,6 +2,9 @@
 //!
 //! Runs every few seconds and on request. The `drift`, `nftables`, `mesh`, `networks` and `vip` modules do the reading
 //! and the repairs.
+//!
+//! A full verification takes time for every container. A host with many therefore runs it only after the kernel has
+//! reported a change, and at longer intervals for eBPF maps and other state that has no notifications.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -10,7 +13,8 @@ use std::fmt::Display;
 use super::Actor;
 use crate::NetworkError;
 use crate::firewall::ReplyHook;
-use crate::limits::DIFFERENCES_MAX;
+use crate::limits::{DIFFERENCES_MAX, ENDPOINTS_PER_SKIPPED_VERIFICATION};
+use crate::netlink::ChangeMonitor;
 
 /// What started a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,27 +34,63 @@ pub(super) const NO_RETURN_PATH: &str = "tasks on this host cannot answer client
 /// Verifies and repairs one part of the state.
 type Check = fn(&mut Actor, Trigger) -> Result<Vec<String>, NetworkError>;
 
+/// Which checks a verification includes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Depth {
+    /// Only forwarding, the firewall and IPsec policies, which are quick to read.
+    Quick,
+    Full,
+}
+
 /// In dependency order: tunnels must exist before the entries that use them.
-const CHECKS: [Check; 7] = [
-    |actor, _| actor.ensure_forwarding(),
-    |actor, _| actor.repair_drift(),
-    |actor, _| actor.update_probe_replies().map(|()| Vec::new()),
-    |actor, trigger| Ok(actor.each_path(|path| path.verify_rules(trigger))?.concat()),
-    |actor, _| Ok(actor.each_path(|path| path.verify_mesh())?.concat()),
-    |actor, _| actor.verify_peers(),
-    |actor, _| Ok(actor.each_path(|path| path.verify_vips())?.concat()),
+const CHECKS: [(Depth, Check); 8] = [
+    (Depth::Quick, |actor, _| actor.ensure_forwarding()),
+    (Depth::Full, |actor, _| actor.repair_drift()),
+    (Depth::Quick, |actor, _| actor.update_probe_replies().map(|()| Vec::new())),
+    (Depth::Quick, |actor, trigger| Ok(actor.each_path(|path| path.verify_rules(trigger))?.concat())),
+    (Depth::Quick, |actor, _| actor.each_path(|path| path.poll_ipsec_policies()).map(|_| Vec::new())),
+    (Depth::Full, |actor, _| Ok(actor.each_path(|path| path.verify_mesh())?.concat())),
+    (Depth::Full, |actor, _| actor.verify_peers()),
+    (Depth::Full, |actor, _| Ok(actor.each_path(|path| path.verify_vips())?.concat())),
 ];
 
+/// Decides which periodic verifications are full ones.
+#[derive(Debug)]
+pub(super) struct VerifySchedule {
+    changes: ChangeMonitor,
+    /// The quick verifications that may still precede the next full one.
+    skips_left: usize,
+}
+
+impl VerifySchedule {
+    pub(super) fn open() -> std::io::Result<Self> {
+        Ok(Self { changes: ChangeMonitor::open()?, skips_left: 0 })
+    }
+
+    fn next_depth(&mut self, endpoints: usize) -> Depth {
+        if self.changes.take_changed() || self.skips_left == 0 {
+            self.skips_left = endpoints / ENDPOINTS_PER_SKIPPED_VERIFICATION;
+            return Depth::Full;
+        }
+        self.skips_left -= 1;
+        Depth::Quick
+    }
+}
+
 impl Actor {
-    /// Verifies and repairs everything. Returns one line for each difference.
+    /// Verifies and repairs the kernel's state. Returns one line for each difference.
     pub(super) fn verify(&mut self, trigger: Trigger) -> Result<Vec<String>, NetworkError> {
-        let parts = CHECKS.map(|part| {
-            let found = part(self, trigger);
+        let depth = match trigger {
+            Trigger::Requested => Depth::Full,
+            Trigger::Periodic => self.verify_schedule.next_depth(self.endpoints.len()),
+        };
+        let mut parts = Vec::new();
+        for (_, check) in CHECKS.iter().filter(|(needed, _)| *needed <= depth) {
+            parts.push(check(self, trigger));
             if trigger == Trigger::Periodic {
                 self.serve_queued();
             }
-            found
-        });
+        }
         let mut found = Vec::new();
         for part in parts {
             found.extend(part?);
@@ -77,6 +117,7 @@ impl Actor {
     /// Runs a periodic verification and logs any error.
     pub(super) fn verify_periodically(&mut self) {
         if let Err(error) = self.verify(Trigger::Periodic) {
+            self.verify_schedule.skips_left = 0;
             tracing::warn!(error = &error as &dyn Error, "failed to verify the kernel network state");
         }
     }
@@ -110,4 +151,29 @@ pub(super) fn compare_each<K: Ord + Clone, V: PartialEq + Clone + Display>(
 ) -> Vec<String> {
     let listed = |table: &BTreeMap<K, V>| table.iter().map(|(key, value)| (key.clone(), vec![value.clone()])).collect();
     compare(&listed(desired), &listed(actual), name, V::to_string)
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::Depth::{Full, Quick};
+    use super::*;
+    use crate::netlink::{RouteChannel, on_temporary_thread};
+    use crate::plan::Step;
+
+    #[test]
+    fn a_host_with_many_endpoints_skips_full_verifications_until_something_changes() {
+        let opened = on_temporary_thread(|| {
+            unshare(CloneFlags::CLONE_NEWNET)?;
+            Ok((VerifySchedule::open()?, RouteChannel::open(0)?))
+        });
+        let (mut schedule, mut routes) = opened.unwrap();
+        let many = 2 * ENDPOINTS_PER_SKIPPED_VERIFICATION;
+        assert_eq!([1; 2].map(|few| schedule.next_depth(few)), [Full, Full]);
+        assert_eq!([many; 4].map(|many| schedule.next_depth(many)), [Full, Quick, Quick, Full]);
+        routes.queue(&Step::LinkUp { name: "lo".to_owned() }, 0, None).unwrap();
+        routes.flush().unwrap();
+        assert_eq!(schedule.next_depth(many), Full);
+    }
 }

@@ -9,6 +9,7 @@ mod channel;
 mod checksum_probe;
 mod conntrack;
 mod cookie;
+mod monitor;
 mod namespace;
 mod nftables;
 mod offload;
@@ -24,6 +25,7 @@ mod xfrm;
 pub(super) use channel::{Channel, Rejection};
 pub use checksum_probe::ChecksumSocket;
 pub(super) use cookie::{cookie_of, namespace_cookie};
+pub(super) use monitor::ChangeMonitor;
 pub(super) use namespace::{Namespace, SparePool, mount_namespace, on_temporary_thread, unmount_namespace};
 pub(super) use nftables::{
     FoundChain, LegacyFilter, chains, commit, element_counters, find_chain, generation, host_ports, input_rules,

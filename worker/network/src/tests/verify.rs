@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::fabric::{Fabric, connect, ingress, serve, service, task_address, task_request, within};
 use super::vip::{VIP, VipFixture};
 use crate::ebpf::{SetChange, VipPrograms};
+use crate::netlink::ChangeMonitor;
 use crate::{Mechanism, NetworkConfig};
 
 fn nft(namespace: &Path, arguments: &[&str]) -> String {
@@ -34,8 +35,10 @@ async fn published_ports_and_peer_entries() {
     let links = host.ip("-br link");
     let tunnel = links.split_whitespace().find(|word| word.starts_with("sx")).unwrap();
     let arguments = ["fdb", "del", "02:42:0a:00:00:67", "dev", tunnel, "dst", "192.168.77.2", "self"];
+    let monitor = within(&host.namespace, || ChangeMonitor::open().unwrap());
     let removed = within(&host.namespace, || Command::new("bridge").args(arguments).status().unwrap());
     assert!(removed.success());
+    assert!(monitor.take_changed());
 
     let found = networks.verify().await.unwrap();
     assert!(found.contains(&"published port 8080/tcp: found nothing, expected 10.0.0.101:80".to_owned()), "{found:?}");
@@ -74,7 +77,9 @@ async fn links_addresses_neighbours_routes_and_settings() {
         (vec![format!("link del {bridge}")], "attach sv"),
     ];
     for (commands, expected) in cases {
+        let monitor = within(&host.namespace, || ChangeMonitor::open().unwrap());
         commands.iter().for_each(|command| drop(host.ip(command)));
+        assert!(monitor.take_changed(), "{commands:?} would not cause a full verification");
         let found = networks.verify().await.unwrap();
         assert!(found.iter().any(|line| line.contains(expected)), "{commands:?}: {found:?}");
         assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new(), "after {commands:?}");

@@ -151,11 +151,16 @@ impl RouteChannel {
     }
 
     fn routes_via(&mut self, include: impl Fn(&str) -> bool) -> io::Result<Vec<HostRoute>> {
-        let links = self.links()?.into_iter().filter(|link| include(&link.name));
-        let links: BTreeSet<u32> = links.map(|link| link.index).collect();
         let mut wanted = RouteMessage::default();
         wanted.header.address_family = AddressFamily::Inet;
         let found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
+        let routed: BTreeSet<u32> = found.iter().flat_map(route_links).collect();
+        let mut links = BTreeSet::new();
+        for index in routed {
+            if self.link_at(index)?.iter().find_map(found_link).is_some_and(|link| include(&link.name)) {
+                links.insert(index);
+            }
+        }
         Ok(found.iter().filter_map(|message| host_route(message, &links)).collect())
     }
 
@@ -209,15 +214,22 @@ fn route_destination(message: &RouteNetlinkMessage) -> Option<Cidr> {
     Some(Cidr { address, prefix: message.header.destination_prefix_length })
 }
 
+/// Returns the indexes of a route's output interfaces.
+fn route_links(message: &RouteNetlinkMessage) -> Vec<u32> {
+    let RouteNetlinkMessage::NewRoute(message) = message else { return Vec::new() };
+    let links = message.attributes.iter().flat_map(|attribute| match attribute {
+        RouteAttribute::Oif(link) => vec![*link],
+        RouteAttribute::MultiPath(hops) => hops.iter().map(|hop| hop.interface_index).collect(),
+        _ => Vec::new(),
+    });
+    links.filter(|index| *index != 0).collect()
+}
+
 fn host_route(message: &RouteNetlinkMessage, links: &BTreeSet<u32>) -> Option<HostRoute> {
     let subnet = route_destination(message)?;
+    let by_link = route_links(message).iter().any(|link| links.contains(link));
     let RouteNetlinkMessage::NewRoute(message) = message else { return None };
     let has = |wanted: fn(&RouteAttribute) -> bool| message.attributes.iter().any(wanted);
-    let by_link = message.attributes.iter().any(|attribute| match attribute {
-        RouteAttribute::Oif(link) => links.contains(link),
-        RouteAttribute::MultiPath(hops) => hops.iter().any(|hop| links.contains(&hop.interface_index)),
-        _ => false,
-    });
     let is_direct = !has(|attribute| matches!(attribute, RouteAttribute::Gateway(_) | RouteAttribute::MultiPath(_)));
     (message.header.kind == RouteType::Unicast && by_link).then_some(HostRoute { subnet, is_direct })
 }
