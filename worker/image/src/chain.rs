@@ -21,13 +21,13 @@ use super::{
     store::{ImageStore, Inner},
 };
 
-/// A stack of layers in the store. Clones share its lease.
+/// A stack of layers in the store. Clones share its leases.
 #[derive(Debug, Clone)]
 pub struct LayerChain {
     /// Bottom layer first. Shared, because a build keeps clones for each of its steps.
     pub(super) layers: Arc<[StoredLayer]>,
     paths: Paths,
-    _lease: Arc<Lease>,
+    leases: Arc<[Arc<Lease>]>,
 }
 
 /// A directory on the store's file system. It is removed on drop, which blocks, or else when the store next opens.
@@ -43,7 +43,7 @@ impl TempDir {
 
 impl LayerChain {
     pub(super) fn new(inner: &Inner, layers: Vec<StoredLayer>, lease: Lease) -> Self {
-        Self { layers: layers.into(), paths: inner.paths.clone(), _lease: Arc::new(lease) }
+        Self { layers: layers.into(), paths: inner.paths.clone(), leases: [Arc::new(lease)].into() }
     }
 
     /// Returns the OCI chain ID, or `None` for the empty chain.
@@ -94,14 +94,23 @@ impl LayerChain {
         if self.len() >= limits::LAYERS_MAX {
             return Err(ImageError::TooLarge { what: "image", limit: format!("{} layers", limits::LAYERS_MAX) });
         }
-        Ok(layers::chain_ids(&[self.diff_ids(), vec![diff_id.clone()]].concat()))
+        let below = self.layers.iter().map(|layer| layer.chain_id.clone());
+        Ok(below.chain([layers::chain_id(self.id(), diff_id)]).collect())
     }
 
     /// Returns this chain with one more layer, on which the caller holds a lease.
     pub(super) fn with(&self, inner: &Inner, layer: StoredLayer) -> Self {
-        let layers = [self.layers.to_vec(), vec![layer]].concat();
-        let lease = inner.leases.take(layers.iter().flat_map(StoredLayer::digests));
-        Self::new(inner, layers, lease)
+        let lease = inner.leases.take(layer.digests());
+        self.extended(vec![layer], lease)
+    }
+
+    /// Returns this chain with more layers, which `lease` covers.
+    pub(super) fn extended(&self, layers: Vec<StoredLayer>, lease: Lease) -> Self {
+        Self {
+            layers: self.layers.iter().cloned().chain(layers).collect(),
+            paths: self.paths.clone(),
+            leases: self.leases.iter().cloned().chain([Arc::new(lease)]).collect(),
+        }
     }
 }
 

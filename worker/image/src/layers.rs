@@ -34,12 +34,17 @@ pub(super) struct LayerFile {
 pub(super) fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     let mut chain: Vec<Digest> = Vec::with_capacity(diff_ids.len());
     for diff_id in diff_ids {
-        chain.push(match chain.last() {
-            None => diff_id.clone(),
-            Some(below) => Digest::sha256(format!("{below} {diff_id}").as_bytes()),
-        });
+        chain.push(chain_id(chain.last(), diff_id));
     }
     chain
+}
+
+/// Returns the chain ID of a layer on the chain `below`.
+pub(super) fn chain_id(below: Option<&Digest>, diff_id: &Digest) -> Digest {
+    match below {
+        None => diff_id.clone(),
+        Some(below) => Digest::sha256(format!("{below} {diff_id}").as_bytes()),
+    }
 }
 
 pub(super) fn directory(paths: &Paths, chain_id: &Digest) -> PathBuf {

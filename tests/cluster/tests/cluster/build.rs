@@ -323,3 +323,21 @@ fn an_interrupted_build_leaves_nothing_running() {
     assert_eq!(project.leftovers(), Vec::<PathBuf>::new());
     assert_eq!(project.swarm.cli_ok("ps --all --quiet"), "");
 }
+
+#[test]
+fn the_mount_points_of_one_step_do_not_hide_the_changes_of_later_ones() {
+    let project = Project::new();
+    let steps = [
+        "FROM BASE",
+        "RUN touch /first",
+        "RUN chmod 711 /etc",
+        "RUN stat -c %a /etc >/modes && mkdir /real && ln -s /real /link",
+        "RUN --mount=type=tmpfs,target=/link/scratch chmod 701 /real",
+        "RUN --mount=type=tmpfs,target=/link/scratch stat -c %a /real >>/modes",
+        "RUN test ! -e /real/scratch",
+    ];
+    project.write("Dockerfile", &steps.join("\n"));
+    project.rebuild("");
+    assert_eq!(project.shell("cat /modes"), "711\n701");
+    wait_until_eq("the temporary files", LIMIT, &Vec::<PathBuf>::new(), || project.leftovers());
+}

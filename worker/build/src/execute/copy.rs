@@ -89,7 +89,7 @@ pub(super) async fn execute(
         (Arc::clone(&workspace), chain.clone(), copy.clone(), job.client.cancel.clone());
     let write = move || {
         let owner = copy.chown.as_deref().map(|text| accounts::owner(&mount_read_only(&lower)?, text)).transpose()?;
-        let (root, _) = directories.mount(&lower, UPPER)?;
+        let (root, _) = directories.mount(&lower.lower_dirs(), UPPER)?;
         write_sources(&Writer { root: &root, owner, chmod: copy.chmod.as_ref(), cancel: &cancel }, &copy, &sources)
     };
     blocking(write).await?;
@@ -107,7 +107,7 @@ pub(super) async fn create_directory(
     let (directories, lower, cancel) = (Arc::clone(&workspace), chain.clone(), job.client.cancel.clone());
     let (path, user) = (path.to_owned(), user.to_owned());
     let create = move || {
-        let (root, _) = directories.mount(&lower, UPPER)?;
+        let (root, _) = directories.mount(&lower.lower_dirs(), UPPER)?;
         let writer = Writer { root: &root, owner: None, chmod: None, cancel: &cancel };
         if writer.is_directory(path.as_bytes()) {
             return Ok(());

@@ -10,6 +10,7 @@ use tokio::sync::{OnceCell, SemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::cache::Cache;
+use super::mount_points::MountPoints;
 use crate::context::Context;
 use crate::error::BuildError;
 use crate::events::Event;
@@ -28,6 +29,8 @@ pub(super) struct Job {
     contexts: Mutex<HashMap<Option<String>, ContextCell>>,
     /// Namespaces that no step is using. Creating one costs more than a trivial step does.
     idle_networks: Mutex<Vec<(Network, StepNetwork)>>,
+    /// Those of the last `RUN` step, unless another step has taken them.
+    mount_points: Mutex<Option<MountPoints>>,
 }
 
 type ContextCell = Arc<OnceCell<Result<Arc<Context>, BuildError>>>;
@@ -91,8 +94,22 @@ impl Job {
         (plan, bases): (Plan, HashMap<ImageName, Base>),
         cache: Cache,
     ) -> Self {
-        let (contexts, idle_networks) = Default::default();
-        Self { host, request, client, plan, cache, bases, finished: watch::Sender::default(), contexts, idle_networks }
+        Self {
+            host,
+            request,
+            client,
+            plan,
+            cache,
+            bases,
+            finished: watch::Sender::default(),
+            contexts: Mutex::default(),
+            idle_networks: Mutex::default(),
+            mount_points: Mutex::default(),
+        }
+    }
+
+    pub(super) fn replace_mount_points(&self, new: Option<MountPoints>) -> Option<MountPoints> {
+        std::mem::replace(&mut self.mount_points.lock().unwrap_or_else(PoisonError::into_inner), new)
     }
 
     pub(super) fn finish_stage(&self, index: usize, snapshot: Snapshot) {

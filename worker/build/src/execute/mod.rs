@@ -8,6 +8,7 @@ mod bases;
 mod cache;
 mod copy;
 mod job;
+mod mount_points;
 mod run;
 mod workspace;
 mod write;

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::join;
 use shoal_engine::{BuildStep, ContainerSpec, MemoryFile};
-use shoal_image::archive::{Entry, EntryKind, ExtractOptions, Extractor, Root};
+use shoal_image::archive::{EntryKind, Root};
 use shoal_image::{CacheDirectory, CacheKind, LayerChain, Rootfs};
 use shoal_runtime::spec::{self as runtime, BindMount, OverlayMount, TmpfsMount};
 use shoal_runtime::state::ExitStatus;
@@ -19,13 +17,13 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::cache;
 use super::copy::{Files, Input, digest_bytes, files_input};
 use super::job::Job;
+use super::mount_points::MountPoints;
 use super::workspace::{UPPER, Workspace, mount_read_only};
 use super::write::Writer;
 use crate::error::{BuildError, ErrorKind};
 use crate::events::{Event, Step};
 use crate::host::blocking;
 use crate::limits::RELAY_QUEUE;
-use crate::paths::rooted;
 use crate::plan::{CacheMount, Mount, MountKind, Origin, RunCommand};
 use crate::select::{Query, resolve};
 
@@ -62,8 +60,14 @@ pub(super) async fn execute(
     }
     let Mounts { prepared, mut targets, caches: _caches, .. } = mounts;
     targets.extend(spec.files.iter().map(|file| (file.path.clone(), false)));
-    let (directories, lower) = (Arc::clone(&workspace), chain.clone());
-    let rootfs = blocking(move || rootfs(&directories, &lower, &targets)).await?;
+    let directories = Arc::clone(&workspace);
+    let layers = chain.lower_dirs();
+    let previous = job.replace_mount_points(None);
+    let (rootfs, mount_points) = blocking(move || {
+        let mount_points = MountPoints::prepare(previous, Arc::clone(&directories), layers, targets)?;
+        Ok((rootfs(&directories, &mount_points)?, mount_points))
+    })
+    .await?;
 
     let exit = run_container(job, run, BuildStep { spec, rootfs, mounts: prepared }, step).await?;
     let code = exit.code();
@@ -73,6 +77,10 @@ pub(super) async fn execute(
         let cause = if exit.oom_killed { ": it exceeded the memory limit" } else { "" };
         let message = format!("The command '{command}' returned a non-zero code: {code}{cause}");
         return Err(BuildError::new(ErrorKind::Exit(code), message));
+    }
+    // They keep the step's workspace, which may hold large copies for bind mounts.
+    if run.binds().next().is_none() {
+        job.replace_mount_points(Some(mount_points));
     }
     workspace.commit(job, chain).await
 }
@@ -235,38 +243,13 @@ impl Mounts<'_> {
 }
 
 /// Creates the directories of the step's root file system. Blocks.
-///
-/// The runtime would create missing mount points in the upper directory, and so in the layer. They are created in an
-/// extra lower directory instead. That is done through a mount, so that symlinks are followed and parents keep their
-/// owners and modes.
-fn rootfs(workspace: &Workspace, chain: &LayerChain, targets: &[(String, bool)]) -> Result<Rootfs, BuildError> {
-    let (root, mount_points) = workspace.mount(chain, "mount-points")?;
-    let targets = targets.iter().map(|(path, is_directory)| (path.as_str(), *is_directory));
-    for (target, is_directory) in STANDARD_MOUNTS.into_iter().chain(targets) {
-        let path = root.resolve(Path::new(target)).map_err(BuildError::io(format!("resolve {target}")))?;
-        let path = path.as_os_str().as_bytes();
-        if root.lstat(&rooted(path)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-            let entry = Entry::new(if is_directory { EntryKind::Directory } else { EntryKind::File }, path);
-            Extractor::new(&root, Path::new("/"), ExtractOptions::default()).add(&entry, io::empty())?;
-        }
-    }
-    drop(root);
-    let lower = [vec![mount_points], chain.lower_dirs()].concat();
+fn rootfs(workspace: &Workspace, mount_points: &MountPoints) -> Result<Rootfs, BuildError> {
     Ok(Rootfs {
-        lower,
+        lower: mount_points.lower_dirs(),
         upper: workspace.create(UPPER)?,
         work: workspace.create("work")?,
         merged: workspace.create("merged")?,
     })
 }
 
-/// What every container mounts, and whether it is a directory.
-const STANDARD_MOUNTS: [(&str, bool); 6] = [
-    ("/proc", true),
-    ("/dev", true),
-    ("/sys", true),
-    ("/etc/hosts", false),
-    ("/etc/hostname", false),
-    ("/etc/resolv.conf", false),
-];
 const HOSTNAME: &str = "shoal-build";

@@ -41,11 +41,11 @@ impl Workspace {
         Ok(path)
     }
 
-    /// Mounts the chain under a new upper directory, and returns both. The mount ends when the root is dropped.
-    pub(super) fn mount(&self, chain: &LayerChain, name: &str) -> Result<(Root, PathBuf), BuildError> {
+    /// Mounts the layers under a new upper directory, and returns both. The mount ends when the root is dropped.
+    pub(super) fn mount(&self, layers: &[PathBuf], name: &str) -> Result<(Root, PathBuf), BuildError> {
         let (directory, work) = (self.create(name)?, self.create(&format!("{name}.work"))?);
         let upper = Upper { directory: &directory, work: &work, is_scratch: true };
-        Ok((Root::overlay(&chain.lower_dirs(), Some(upper)).map_err(mount_failed)?, directory))
+        Ok((Root::overlay(layers, Some(upper)).map_err(mount_failed)?, directory))
     }
 
     /// Adds [`UPPER`], which must be unmounted, to the chain. An empty directory adds no layer.

@@ -110,12 +110,13 @@ impl ImageStore {
             let mut steps = self.inner.steps.lock();
             let step = steps.by_key.get_mut(key).filter(|step| step.base.as_ref() == base.id())?;
             step.usage.touch();
-            let (layers, created) = ([&*base.layers, step.layers.as_slice()].concat(), step.created.clone());
+            let layers = step.layers.clone();
+            let created = step.created.clone();
             steps.unsaved_since.get_or_insert_with(Instant::now);
             let digests = layers.iter().flat_map(StoredLayer::digests).collect();
             Some(((layers, created), digests))
         })?;
-        Some(CacheHit { chain: LayerChain::new(&self.inner, layers, lease), created })
+        Some(CacheHit { chain: base.extended(layers, lease), created })
     }
 
     /// Stores the steps that a build ran, replacing records with the same keys. Call it at the end of every build: now
