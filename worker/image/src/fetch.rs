@@ -3,12 +3,12 @@
 //! Only missing layers are downloaded, in parallel with unpacking. No source is trusted: manifests and the configuration
 //! are verified against the digests that lead to them, and each unpacked layer against the configuration.
 
-use std::{path::Path, sync::Arc};
+use std::{fs::File, path::Path, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 
 use super::{
     config::PullOrigin,
@@ -131,13 +131,15 @@ impl Fetch<'_> {
         resolved: &ResolvedImage,
         chain: &[Digest],
     ) -> Result<Vec<(StoredLayer, Option<Lease>)>, ImageError> {
-        let slots = Semaphore::new(limits::CONCURRENT_LAYERS_MAX);
+        let downloads = Semaphore::new(limits::CONCURRENT_LAYERS_MAX);
+        let unpacks = Semaphore::new(limits::CONCURRENT_UNPACKS_MAX);
         let mut below = None;
         let mut jobs = Vec::with_capacity(chain.len());
         for (at, blob) in resolved.layers.iter().enumerate() {
             let (done, next) = oneshot::channel();
             let diff_id = &resolved.document.rootfs.diff_ids[at];
-            let job = Layer { fetch: *self, blob, diff_id, chain: &chain[..=at], slots: &slots };
+            let job =
+                Layer { fetch: *self, blob, diff_id, chain: &chain[..=at], downloads: &downloads, unpacks: &unpacks };
             self.progress.layer(blob.digest.short(), Status::PullingFsLayer);
             jobs.push(job.install(below.replace(next), done));
         }
@@ -152,7 +154,8 @@ struct Layer<'a> {
     diff_id: &'a Digest,
     /// Chain IDs from the bottom layer up to and including this one.
     chain: &'a [Digest],
-    slots: &'a Semaphore,
+    downloads: &'a Semaphore,
+    unpacks: &'a Semaphore,
 }
 
 impl Layer<'_> {
@@ -208,7 +211,8 @@ impl Layer<'_> {
         if blob.is_present(paths) {
             return installer.verify(paths.blob(&blob.digest), self.diff_id).await.map(|()| blob);
         }
-        let (file, _slot) = self.download().await?;
+        let file = self.download().await?;
+        let _slot = self.unpacks.acquire().await.map_err(|_| ImageError::Cancelled)?;
         installer.verify(file.file.path().into(), self.diff_id).await?;
         installer.commit_blob(blob, file).await
     }
@@ -216,14 +220,15 @@ impl Layer<'_> {
     /// Downloads and unpacks the layer, and keeps its archive.
     async fn unpack(&self) -> Result<StagedLayer, ImageError> {
         let installer = self.fetch.installer;
-        let (file, _slot) = self.download().await?;
+        let file = self.download().await?;
+        let _slot = self.unpacks.acquire().await.map_err(|_| ImageError::Cancelled)?;
         let (progress_sender, id) = (self.fetch.progress.clone(), self.blob.digest.short().to_owned());
         let (total, path) = (file.length, file.file.path().to_owned());
         let report =
             Arc::new(move |current| progress_sender.layer(&id, Status::Extracting(Counter { current, total })));
         // The archive reaches the disk while it is unpacked, so it adds nothing to the sync at the end of the pull.
         let write_back = installer.blocking(move |_| {
-            writeback::start(&path);
+            writeback::start(&File::open(&path).map_err(|e| ImageError::storage("open", &path, e))?);
             Ok(())
         });
         let (staged, ()) =
@@ -232,12 +237,12 @@ impl Layer<'_> {
         Ok(staged)
     }
 
-    async fn download(&self) -> Result<(Blob, SemaphorePermit<'_>), ImageError> {
-        let slot = match self.slots.try_acquire() {
+    async fn download(&self) -> Result<Blob, ImageError> {
+        let _slot = match self.downloads.try_acquire() {
             Ok(slot) => slot,
             Err(_) => {
                 self.report_status(Status::Waiting);
-                self.slots.acquire().await.map_err(|_| ImageError::Cancelled)?
+                self.downloads.acquire().await.map_err(|_| ImageError::Cancelled)?
             }
         };
         let installer = self.fetch.installer;
@@ -252,7 +257,7 @@ impl Layer<'_> {
         };
         self.fetch.source.layer(self.blob, Target { file, path: temp.path(), report: &report }).await?;
         self.report_status(Status::DownloadComplete);
-        Ok((Blob::whole(temp, total), slot))
+        Ok(Blob::whole(temp, total))
     }
 
     fn report_status(&self, status: Status) {

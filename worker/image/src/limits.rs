@@ -24,6 +24,12 @@ pub(super) const PEER_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Layers that one pull or push transfers concurrently. Docker's default for pulls is also 3.
 pub(super) const CONCURRENT_LAYERS_MAX: usize = 3;
+/// Layers that one pull unpacks concurrently, while further ones download. That is enough to keep a fast disk busy.
+pub(super) const CONCURRENT_UNPACKS_MAX: usize = 4;
+/// Smallest file of a layer that is written to disk at once. The final sync merges smaller ones into fewer requests.
+pub(super) const WRITEBACK_FILE_BYTES_MIN: u64 = 64 << 10;
+/// Bytes of a large file that are unpacked between two starts of writeback. It is enough for sequential writes.
+pub(super) const WRITEBACK_STEP_BYTES: usize = 8 << 20;
 /// Maximum concurrent pulls. More would only compete for the same network and disk.
 pub(super) const CONCURRENT_PULLS_MAX: usize = 8;
 

@@ -15,7 +15,10 @@ use super::{
     directory::{DirFd, PathComponents},
     entry::{Entry, EntryKind, display_path},
 };
-use crate::limits;
+use crate::{
+    limits,
+    writeback::{self, Writeback},
+};
 
 pub(crate) const COPY_BUFFER: usize = 256 << 10;
 
@@ -69,12 +72,23 @@ pub(crate) fn create_leaf(
     entry: &Entry,
     data: &mut impl Read,
     buffer: &mut [u8],
+    writeback: Writeback,
 ) -> Result<(), EntryError> {
     match entry.kind {
         EntryKind::File => {
             let mut file = parent.create_file(name)?;
+            let is_early = writeback == Writeback::Early && entry.size >= limits::WRITEBACK_FILE_BYTES_MIN;
+            let mut dirty = 0;
             while let count @ 1.. = data.read(buffer).map_err(EntryError::Stream)? {
                 file.write_all(&buffer[..count])?;
+                dirty += count;
+                if is_early && dirty >= limits::WRITEBACK_STEP_BYTES {
+                    writeback::start(&file);
+                    dirty = 0;
+                }
+            }
+            if is_early {
+                writeback::start(&file);
             }
             set_metadata(&file, entry)?;
             return Ok(rustix::fs::futimens(&file, &times(entry.mtime))?);

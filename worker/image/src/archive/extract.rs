@@ -19,6 +19,7 @@ use super::{
     walk::{Found, HardLinks},
 };
 use crate::limits::LAYER_ENTRIES_MAX;
+use crate::writeback::Writeback;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ExtractOptions {
@@ -102,7 +103,7 @@ impl<'a> Extractor<'a> {
         let created = match entry.kind {
             EntryKind::Directory => self.create_directory(&parent, &parents, &name, entry),
             EntryKind::HardLink => self.create_hard_link(&parent, &name, entry),
-            _ => create_leaf(&parent, &name, entry, &mut data, &mut self.buffer),
+            _ => create_leaf(&parent, &name, entry, &mut data, &mut self.buffer, Writeback::Lazy),
         };
         self.parent = Some((parents, parent));
         created.map_err(failed)

@@ -26,6 +26,7 @@ use crate::{
     digest::{Algorithm, Digest, Hasher},
     error::ImageError,
     limits,
+    writeback::Writeback,
 };
 
 /// Result of unpacking a layer.
@@ -168,7 +169,7 @@ impl Layer<'_> {
         if entry.kind == EntryKind::HardLink {
             return self.create_hard_link(entry, parent, name);
         }
-        create_leaf(parent, name, entry, data, &mut self.buffer)
+        create_leaf(parent, name, entry, data, &mut self.buffer, Writeback::Early)
     }
 
     fn create_directory(
