@@ -3,7 +3,7 @@
 //!
 //! A deletion first marks the record as removed, so the next daemon finishes one that was interrupted.
 
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
@@ -74,10 +74,21 @@ impl RootFilesystems {
         self.images.remove_rootfs(id)?;
         unmount_files(&dir.memory_files())?;
         for path in [dir.exec, dir.data] {
-            shoal_fs::remove_tree(&path).map_err(|error| ContainerError::file("remove", path, error))?;
+            remove_locked(&path).map_err(|error| ContainerError::file("remove", path, error))?;
         }
         Ok(())
     }
+}
+
+/// Removes a directory while it holds the lock that every write of a state file takes. A log shipper outlives its
+/// container, and could otherwise save its cursor in the directory that has just been emptied.
+fn remove_locked(path: &Path) -> io::Result<()> {
+    let directory = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened?,
+    };
+    directory.lock()?;
+    shoal_fs::remove_tree(path).and(directory.unlock())
 }
 
 fn create_mountpoints(layer: &Path) -> io::Result<()> {
@@ -91,5 +102,26 @@ fn create_mountpoints(layer: &Path) -> io::Result<()> {
     match symlink("/proc/mounts", layer.join("etc/mtab")) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_fs::{Durability, state_file};
+
+    use super::*;
+
+    #[test]
+    fn a_directory_is_removed_while_a_state_file_is_being_saved_in_it() {
+        for _ in 0..200 {
+            let directory = tempfile::tempdir().unwrap();
+            let save = || state_file::replace(&directory.path().join("cursor"), b"1", Durability::Unsynced);
+            save().unwrap();
+            std::thread::scope(|scope| {
+                scope.spawn(|| (0..20).try_for_each(|_| save()));
+                remove_locked(directory.path()).unwrap();
+            });
+            assert!(!directory.path().exists());
+        }
     }
 }
