@@ -53,8 +53,8 @@ pub const OUTPUT_READ_BYTES: usize = 16 << 10;
 pub const OUTPUT_BURST: Duration = Duration::from_secs(1);
 /// How long removing a cgroup is retried while the kernel is still tearing down its processes.
 pub const CGROUP_REMOVAL_MAX: Duration = Duration::from_secs(10);
-/// Maximum pre-forked processes that wait in their own cgroups to become containers. Concurrent starts beyond this pay
-/// for the cgroup migration, but they share the kernel's wait for it.
+/// Maximum pre-forked processes that wait in their own cgroups to become containers. Concurrent starts beyond this
+/// create their cgroups themselves.
 pub const PREFORKED_MAX: usize = 3;
 /// How long the keeper waits for a child to accept its task. The child does nothing but read it.
 pub const TASK_TIMEOUT: Duration = Duration::from_secs(10);

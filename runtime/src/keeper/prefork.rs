@@ -1,8 +1,8 @@
 //! Pool of pre-forked children, each waiting in its own cgroup.
 //!
-//! On cgroup v1, the first move into a cgroup waits about 10 ms for an RCU grace period. A pre-forked child has already
-//! paid that cost, and its cgroup is renamed to the container's. Each child is used once. On v2 a process is cloned
-//! directly into its cgroup, so no pool is needed.
+//! On cgroup v1, a container needs a cgroup in each of about ten hierarchies. A pre-forked child has already created
+//! and entered them, and they are renamed to the container's. Each child is used once. On v2 a process is cloned
+//! directly into its one cgroup, so no pool is needed.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -63,6 +63,10 @@ impl Keeper {
     pub(super) fn refill_prefork_pool(&mut self) {
         if !self.prefork.stale.is_empty() && self.prefork.stale_pause.is_none() {
             self.remove_stale();
+        }
+        // A host that has never had a container spends no memory on the pool.
+        if self.next_serial == 0 {
+            return;
         }
         while self.building == 0 && self.prefork.children.len() < self.prefork.target_size {
             if let Err(error) = self.prefork_child() {
