@@ -61,6 +61,14 @@ impl Keeper {
         Ok(())
     }
 
+    /// Returns whether the running keeper can mount a volatile root file system.
+    ///
+    /// # Errors
+    /// Fails if the keeper does not respond.
+    pub fn supports_volatile(&self) -> Result<bool, KeeperError> {
+        Ok(self.format_version()? >= 4)
+    }
+
     fn call_version_4(&self, name: &str, request: &Request) -> Result<(), KeeperError> {
         match self.call_expecting_done(request) {
             Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => Err(too_old("operation", name)),

@@ -13,7 +13,7 @@ pub struct RootFs {
     /// Mounts the root read-only (`--read-only`). Mounts and their mount points are still created.
     #[serde(default)]
     pub read_only: bool,
-    /// For an upper directory that becomes an image layer after one run. It is never synced, and overlayfs's `index`,
+    /// For an upper directory that is worthless after a power failure. It is never synced, and overlayfs's `index`,
     /// `metacopy` and `redirect_dir` are off, so that it is self-contained. Otherwise the kernel's defaults apply.
     #[serde(default)]
     pub volatile: bool,

@@ -340,6 +340,16 @@ impl Drop for Host {
 }
 
 impl Host {
+    /// Kills all of the host's processes, deletes its exec root and starts its daemon again.
+    ///
+    /// # Panics
+    /// Panics if the daemon does not respond after the restart.
+    pub fn power_cycle(&mut self) {
+        self.clean_up();
+        crate::run::run_ok("rm", &["-r", "--one-file-system", &self.exec_root().to_string_lossy()]);
+        self.start_daemon();
+    }
+
     /// Kills the daemon, its keeper and its containers, and removes their cgroups and mounts.
     fn clean_up(&mut self) {
         if let Some(mut daemon) = self.daemon.take() {

@@ -106,9 +106,11 @@ impl Adoption {
         let id = record.id.clone();
         let paused = live.as_ref().is_some_and(|live| live.paused);
         let dir = self.roots.dir(&id);
+        // The record may be older than the start, which is synced only in the spec.
+        let was_started = stored.as_ref().is_some_and(|stored| stored.should_run);
         let state = match (state_of(live, saved_exit), record.owner) {
-            (RunState::Lost, Owner::User { prepared: false }) => RunState::Created { pid: 0 },
-            (RunState::Lost, Owner::User { prepared: true }) => {
+            (RunState::Lost, Owner::User { prepared: false }) if !was_started => RunState::Created { pid: 0 },
+            (RunState::Lost, Owner::User { .. }) => {
                 RunState::Exited(ExitInfo::unobserved("the host restarted while the container was running"))
             }
             (state, _) => state,

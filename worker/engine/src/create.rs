@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use shoal_fs::Durability;
 use shoal_network::{ContainerRef, HostNetworks};
 use shoal_proto::model::{ContainerKey, Id, container_id};
 use shoal_runtime::client::Keeper;
@@ -26,12 +27,13 @@ use crate::memory_files::mount_files;
 use crate::networking::{Link, Networking, endpoints, write_etc_files};
 use crate::plan::{ContainerPlan, HostResources};
 use crate::planner::Planner;
+use crate::record::ContainerDir;
 use crate::rootfs::RootFilesystems;
 use crate::stored::{SPEC_FILE, StoredSpec};
 use crate::subsystems::Subsystems;
 use crate::threads::Threads;
 use crate::volumes::{Mounts, block_devices};
-use crate::{ContainerDefaults, ContainerError, ContainerSpec, Owner, RunState, Sandbox};
+use crate::{ContainerDefaults, ContainerError, ContainerRecord, ContainerSpec, Owner, RunState, Sandbox};
 
 #[derive(Debug)]
 pub(crate) struct Creator {
@@ -162,7 +164,8 @@ impl Creator {
         let saved = planned.and_then(|ContainerPlan { mut record, .. }| {
             record.owner = Owner::User { prepared: false };
             record.network.namespace = None;
-            dir.save_record(&record)?;
+            // Saving the spec syncs the directory for both files.
+            dir.save_record(&record, Durability::ContentSynced)?;
             stored.save(&dir.file(SPEC_FILE))?;
             Ok(record)
         });
@@ -221,7 +224,15 @@ impl Creator {
             );
         }
         mount_files(&dir.memory_files(), &stored.spec.files, planned.record.options.id_mappings.as_ref())?;
-        dir.save_record(&planned.record)?;
+        // If a power failure undoes this for the first run of a standalone container, the record from its creation is
+        // still there, and the stored spec says whether it was started.
+        let is_first_run = self
+            .containers
+            .get(id)
+            .is_some_and(|view| view.record.owner != Owner::Client && view.state == RunState::Created { pid: 0 });
+        dir.save_record(&planned.record, if is_first_run { Durability::ContentSynced } else { Durability::Synced })?;
+        planned.spec.rootfs.volatile =
+            is_disposable(&stored.spec, &planned.record, &dir) && self.keeper.supports_volatile()?;
         let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();
         self.containers.insert(planned.record.clone(), RunState::Created { pid }, None);
         self.mounts.publish_volume_mounts(&planned.record);
@@ -232,4 +243,12 @@ impl Creator {
         }
         Ok(())
     }
+}
+
+/// Returns whether a run can write only to a new layer that is removed when the run ends, also after a power failure.
+/// Its overlay then need not sync, which at the unmount would flush the whole file system of the data root.
+fn is_disposable(spec: &ContainerSpec, record: &ContainerRecord, dir: &ContainerDir) -> bool {
+    spec.auto_remove
+        && record.mounts.iter().all(|mount| !mount.writable || mount.kind == "tmpfs")
+        && std::fs::read_dir(dir.file("upper")).is_ok_and(|mut entries| entries.next().is_none())
 }

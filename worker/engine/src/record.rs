@@ -318,7 +318,7 @@ impl ContainerDir {
 
     /// Saves the record and, if the container has exited, its exit status.
     pub(crate) fn save(&self, view: &ContainerView) -> Result<(), ContainerError> {
-        self.save_record(&view.record)?;
+        self.save_record(&view.record, Durability::Synced)?;
         match &view.state {
             RunState::Exited(exit) => self.save_exit(exit),
             _ => Ok(()),
@@ -326,8 +326,8 @@ impl ContainerDir {
     }
 
     /// Atomically replaces the record, which also clears the exit status.
-    pub(crate) fn save_record(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
-        self.write_line(record, |path, line| state_file::replace(path, line, Durability::Synced))
+    pub(crate) fn save_record(&self, record: &ContainerRecord, durability: Durability) -> Result<(), ContainerError> {
+        self.write_line(record, |path, line| state_file::replace(path, line, durability))
     }
 
     /// Appends the exit status without syncing it. An owner that depends on it must persist it.
@@ -415,7 +415,7 @@ mod tests {
             finished_at: Timestamp(2),
             error: String::new(),
         };
-        dir.save_record(&record).unwrap();
+        dir.save_record(&record, Durability::Synced).unwrap();
         assert_eq!(dir.load().unwrap(), Some((record.clone(), None)));
         dir.save_exit(&exit).unwrap();
         assert_eq!(dir.load().unwrap(), Some((record.clone(), Some(exit))));

@@ -170,6 +170,8 @@ fn create_directories(directory: &Path) -> io::Result<()> {
             _ => {}
         }
     }
+    // A volatile mount leaves this marker, and overlayfs would refuse the next mount.
+    shoal_fs::remove_tree(&directory.join("work/work/incompat"))?;
     // The mount's root takes its owner and mode from `upper`. Like Docker, ignore a layer's `./` entry: it often has the
     // mode 0700 of a temporary directory, which would lock out every user but root.
     let upper = directory.join(DIRECTORIES[0]);

@@ -329,3 +329,34 @@ fn ending_a_tasks_container_replaces_the_task() {
     fixture.docker("service rm web").ok();
     wait_until_eq("the containers", TIMEOUT, &"", || fixture.docker("ps -aq").out);
 }
+
+#[test]
+fn only_a_container_that_keeps_nothing_has_a_volatile_root_and_it_can_restart() {
+    let fixture = Fixture::new(Swarm::unjoined(1));
+    let is_volatile = |name: &str| fixture.docker(&format!("exec {name} cat /proc/mounts")).ok().contains("volatile");
+    fixture.run("kept", &[], IDLE);
+    fixture.run("writer", &["--rm", "-v", "data:/data"], IDLE);
+    fixture.run("brief", &["--rm"], IDLE);
+    assert_eq!(["kept", "writer", "brief"].map(is_volatile), [false, false, true]);
+    fixture.docker("exec brief touch /file").ok();
+    fixture.docker("restart brief").ok();
+    fixture.docker("exec brief test -e /file").ok();
+}
+
+#[test]
+fn a_first_run_is_restarted_or_removed_after_a_power_failure_that_undid_its_record() {
+    let mut fixture = Fixture::new(Swarm::unjoined(1));
+    for (name, flag) in [("server", "--restart=always"), ("brief", "--rm"), ("unstarted", "--restart=always")] {
+        let created = fixture.docker(&format!("create --name {name} --network host {flag} {} sleep 1d", fixture.image));
+        let path = fixture.host().data_root().join("container").join(created.ok()).join("record.json");
+        let record = fs::read(&path).unwrap();
+        if name != "unstarted" {
+            fixture.docker(&format!("start {name}")).ok();
+        }
+        fs::write(path, record).unwrap();
+    }
+    fixture.swarm.hosts[0].power_cycle();
+    wait_until_eq("the containers", TIMEOUT, &"unstarted:created\nserver:running", || {
+        fixture.docker("ps -a --format {{.Names}}:{{.State}}").ok().to_owned()
+    });
+}
