@@ -1,8 +1,9 @@
 //! The orchestration benchmarks. Each creates its own swarm and tears it down afterwards.
 
-use std::time::Instant;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
-use shoal_cluster_tests::{Client, Engine, Swarm, wait_for};
+use shoal_cluster_tests::{Client, Engine, Follower, Swarm, http_get, in_netns, wait_for};
 
 use crate::encryption::ENCRYPTION;
 use crate::footprint::{engine_processes, mib, proportional_kib};
@@ -44,14 +45,19 @@ fn scale(engine: Engine) -> Vec<(Row, f64)> {
     let registry = swarm.start_registry();
     let image = registry.push_idle("idle", "1");
     host.docker(&["pull", &image]).ok();
+    // Polling with `docker ps` would take one of the cores.
+    let events = ["events", "--since=10m", "--filter=type=container", "--filter=event=start", "--format=start"];
+    let mut starts = Follower::start(host.client_command(Client::Docker).args(events));
     let create = ["service", "create", "-d", "--name", "many", "--network", "host", "--replicas", "100"];
     host.docker(&[&create[..], &["--restart-condition", "none", &image]].concat()).ok();
     wait_containers(host, 100);
     let before = overhead_kib(engine, &swarm);
     let started = Instant::now();
     host.docker(&["service", "scale", "-d", "many=200"]).ok();
-    wait_containers(host, 200);
+    starts.wait("200 starts", WAIT_TIMEOUT, |lines| lines.len() >= 200);
     let up = started.elapsed();
+    drop(starts);
+    wait_containers(host, 200);
     let per_container = mib(overhead_kib(engine, &swarm).saturating_sub(before)) / 100.0;
     let started = Instant::now();
     host.docker(&["service", "rm", "many"]).ok();
@@ -69,7 +75,6 @@ fn first_response(engine: Engine) -> Vec<(Row, f64)> {
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
     host.docker(&["pull", &image]).ok();
-    let address = host.address();
     let mut times: Vec<f64> = (0..10)
         .map(|round| {
             let (name, port) = (format!("web{round}"), 8000 + round);
@@ -78,7 +83,15 @@ fn first_response(engine: Engine) -> Vec<(Row, f64)> {
             let create =
                 ["service", "create", "-d", "--no-resolve-image", "--name", &name, "--publish", &publish, &image];
             host.docker(&create).ok();
-            wait_for("the service responds", WAIT_TIMEOUT, || host.get(&address, port));
+            let server = host.port(port);
+            in_netns(&swarm.external_namespace(), || {
+                // A SYN that arrives while the port is being published may be dropped, and sent again only a second later.
+                let accepts = || TcpStream::connect_timeout(&server, Duration::from_millis(2)).is_ok();
+                while !(accepts() && http_get(server).is_ok()) {
+                    assert!(started.elapsed() < WAIT_TIMEOUT, "{server} does not respond");
+                    std::thread::park_timeout(Duration::from_millis(1));
+                }
+            });
             let took = started.elapsed().as_secs_f64() * 1000.0;
             host.docker(&["service", "rm", &name]).ok();
             wait_containers(host, 0);
