@@ -21,7 +21,8 @@ esac
 export INSTA_UPDATE=no
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 # Without --all-targets, the features of dev-dependencies would make the tests compile every crate a second time.
-build() { cargo build --workspace --all-targets --locked; }
+# Huge pages for the compiler's allocator save page faults, which are slow in virtual machines.
+build() { MALLOC_CONF=thp:always,metadata_thp:always cargo build --workspace --all-targets --locked; }
 
 step format
 cargo fmt --all --check
