@@ -11,6 +11,7 @@ use std::error::Error;
 use std::fmt::Display;
 
 use super::Actor;
+use super::start::kernel;
 use crate::NetworkError;
 use crate::firewall::ReplyHook;
 use crate::limits::{DIFFERENCES_MAX, ENDPOINTS_PER_SKIPPED_VERIFICATION};
@@ -49,10 +50,18 @@ const CHECKS: [(Depth, Check); 8] = [
     (Depth::Quick, |actor, _| actor.update_probe_replies().map(|()| Vec::new())),
     (Depth::Quick, |actor, trigger| Ok(actor.each_path(|path| path.verify_rules(trigger))?.concat())),
     (Depth::Quick, |actor, _| actor.each_path(|path| path.poll_ipsec_policies()).map(|_| Vec::new())),
-    (Depth::Full, |actor, _| Ok(actor.each_path(|path| path.verify_mesh())?.concat())),
+    (Depth::Full, verify_mesh),
     (Depth::Full, |actor, _| actor.verify_peers()),
     (Depth::Full, |actor, _| Ok(actor.each_path(|path| path.verify_vips())?.concat())),
 ];
+
+/// The mesh checks its tc filters by replacing them. That must not count as a change, or every verification would be full.
+fn verify_mesh(actor: &mut Actor, _: Trigger) -> Result<Vec<String>, NetworkError> {
+    actor.verify_schedule.changes.watch_filters(false).map_err(kernel("unsubscribe from tc changes"))?;
+    let found = actor.each_path(|path| path.verify_mesh());
+    actor.verify_schedule.changes.watch_filters(true).map_err(kernel("subscribe to tc changes"))?;
+    Ok(found?.concat())
+}
 
 /// Decides which periodic verifications are full ones.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::fabric::{Fabric, connect, ingress, serve, service, task_address, task_request, within};
 use super::vip::{VIP, VipFixture};
@@ -127,4 +127,38 @@ async fn virtual_ips_with_nftables() {
     let expected =
         "virtual address 10.91.1.2 in container client: found nothing, expected 10.91.1.11 10.91.1.12 10.91.1.13";
     check_virtual_ips(Mechanism::Nftables, expected).await;
+}
+
+/// A full verification replaces the tc filters, which another subscriber sees.
+#[tokio::test]
+async fn a_full_verification_does_not_cause_the_next_one() {
+    let fabric = Fabric::new(1);
+    let host = &fabric.hosts[0];
+    let period = Duration::from_millis(200);
+    let networks = host.start_swarm(NetworkConfig { verify_period: period, ..host.config() });
+    networks.ensure_network(host.ingress_spec()).await.unwrap();
+    for number in (101..).take(4 * crate::limits::ENDPOINTS_PER_SKIPPED_VERIFICATION) {
+        networks.create_endpoint(task_request(number)).await.unwrap();
+    }
+    networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
+    let monitor = within(&host.namespace, || ChangeMonitor::open().unwrap());
+    networks.verify().await.unwrap();
+    assert!(monitor.take_changed());
+    // Quick verifications repair the ruleset too.
+    let await_verification = || {
+        host.run_nft("flush ruleset");
+        let begin = Instant::now();
+        while !host.nft().contains("tcp . 8080") {
+            assert!(begin.elapsed() < Duration::from_secs(30), "the ruleset was not repaired");
+        }
+    };
+    for _ in 0..30 {
+        // The second one shows that the first has ended.
+        await_verification();
+        await_verification();
+        if !monitor.take_changed() {
+            return;
+        }
+    }
+    panic!("every periodic verification was a full one");
 }
