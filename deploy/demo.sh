@@ -32,7 +32,9 @@ fi
 
 if [ -z "$bin" ]; then
     say "building without optimization, which is quick to compile but runs slower than the packages"
-    CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=80 cargo build --profile quick --locked
+    # Huge pages speed up the compiler.
+    MALLOC_CONF=thp:always,metadata_thp:always CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=80 \
+        cargo build --profile quick --locked
     bin=$(realpath "${CARGO_TARGET_DIR:-target}/quick")
 fi
 if $keep; then exec deploy/demo/keep.sh "$bin"; fi
