@@ -70,10 +70,10 @@ run_tests() {
 
 run_tests_of_other_programs() {
     local status=0
-    step "Traefik, buildx and Compose"
+    step "Traefik, buildx, Compose and SeaweedFS"
     if [ -d target/tools/bin ]; then
         SHOAL_TRAEFIK=$PWD/target/tools/bin/traefik SHOAL_DOCKER_PLUGINS=$PWD/target/tools \
-            run_tests 1 -- --ignored traefik:: buildx:: build_sources:: || status=1
+            run_tests 1 -- --ignored traefik:: buildx:: build_sources:: s3_backups:: || status=1
     else
         echo "SKIPPED, because these programs are installed with micromamba, which is missing"
     fi
@@ -87,7 +87,7 @@ run_tests_of_other_programs >target/other-tests.log 2>&1 &
 others=$!
 # Most tests wait for much of their time. More of them than this would only add the load of idle daemons.
 run_tests $(($(nproc) + 2)) || failed+=(tests)
-wait $others || failed+=("Traefik, buildx, Compose or the dashboard")
+wait $others || failed+=("Traefik, buildx, Compose, SeaweedFS or the dashboard")
 cat target/other-tests.log
 
 step leftovers

@@ -7,6 +7,7 @@ mod reference;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::backup::BackupCommand;
 use crate::container::{ContainerCommand, ContainerShortcut, ExecArgs, ListArgs, LogsArgs};
 use crate::doctor::doctor;
 use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
@@ -69,6 +70,9 @@ pub(crate) enum Command {
     /// Show the HTTP routes of services
     #[command(subcommand)]
     Route(RouteCommand),
+    /// Back up and restore the volumes of services
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Manage swarm secrets
     #[command(subcommand)]
     Secret(SecretCommand),
@@ -203,6 +207,7 @@ impl Command {
             Self::Node(command) => command.run(client).await,
             Self::Service(command) => command.run(client).await,
             Self::Stack { command, .. } => command.run(client).await,
+            Self::Backup(command) => command.run(client).await,
             Self::Route(command) => command.run(client).await,
             Self::Secret(command) => command.run(client).await,
             Self::Config(command) => command.run(client).await,

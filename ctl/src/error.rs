@@ -169,6 +169,11 @@ pub(crate) enum Error {
     MoveStuck { id: String, subject: String, target: String, reason: String },
     #[error("stopped watching; the move continues in the background")]
     MoveInterrupted,
+    /// A backup, a verification, a restore or a failover did not succeed.
+    #[error("{message}")]
+    Activity { message: String },
+    #[error("stopped watching; the work continues in the background")]
+    ActivityInterrupted,
     #[error("failed to {action}")]
     Local { action: String, source: io::Error },
     #[error("failed to build the image: {message}")]
@@ -227,7 +232,10 @@ impl Error {
                 | FlagError::MoreLabels { .. },
             ) => EXIT_USAGE,
             Self::Format(_) => EXIT_FORMAT,
-            Self::Interrupted { .. } | Self::ReleaseInterrupted { .. } | Self::MoveInterrupted => EXIT_INTERRUPTED,
+            Self::Interrupted { .. }
+            | Self::ReleaseInterrupted { .. }
+            | Self::MoveInterrupted
+            | Self::ActivityInterrupted => EXIT_INTERRUPTED,
             // `shoal ps | head` is not a failure.
             Self::OutputClosed => EXIT_SUCCESS,
             Self::Api { action: EXEC, message, .. } | Self::Stream { action: EXEC, message } => {
@@ -316,6 +324,7 @@ impl Error {
                 "the move continues: fix the cause, or return to the source's copy with `shoal move cancel --force {id}`"
             ),
             Self::MoveInterrupted => "`shoal move ls` shows its progress, and `shoal move cancel ID` cancels it".into(),
+            Self::ActivityInterrupted => "`shoal backup status` shows it, and `shoal backup cancel SERVICE` cancels it".into(),
             Self::ExternalNetwork { name } => format!("create it with `shoal network create {name}`"),
             Self::Simulator { .. } => "shoald runs the simulation: install it in the same directory as shoal, or on the PATH".into(),
             Self::Doctor { .. } => "install the same release of shoald in the same directory as shoal, or on the PATH".into(),

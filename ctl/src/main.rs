@@ -4,6 +4,7 @@
 //! results, `transport` connects to the daemon, and `error` defines errors and exit codes.
 
 mod archive;
+mod backup;
 mod command;
 mod compose;
 mod container;

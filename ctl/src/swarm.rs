@@ -2,6 +2,7 @@
 
 mod api;
 mod backup;
+mod backup_flags;
 mod ca;
 mod command;
 mod init_join;

@@ -20,7 +20,7 @@ pub(crate) mod stdin;
 pub(crate) mod stream;
 mod tls;
 
-pub(crate) use call::Filters;
+pub(crate) use call::{Call, Filters};
 pub(crate) use client::Client;
 pub(crate) use config::ConfigDir;
 pub(crate) use endpoint::Endpoint;

@@ -58,6 +58,20 @@ fn removed_name(path: &Path) -> PathBuf {
     path.with_added_extension("removed")
 }
 
+/// Durably renames `path` to `wanted` in the same directory, or to `wanted-2` and so on if that exists. Returns the new path.
+pub fn rename_aside(path: &Path, wanted: &Path) -> io::Result<PathBuf> {
+    let mut free = wanted.to_owned();
+    let mut number = 1;
+    while free.symlink_metadata().is_ok() {
+        number += 1;
+        free = wanted.to_owned();
+        free.as_mut_os_string().push(format!("-{number}"));
+    }
+    fs::rename(path, &free)?;
+    sync_parent(&free)?;
+    Ok(free)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,6 +16,6 @@ pub mod state_file;
 
 pub use atomic::{AtomicFile, Durability, write_atomic};
 pub use confined::Confinement;
-pub use directory::{descriptor_path, finish_removal, remove_directory, sync_directory, sync_parent};
+pub use directory::{descriptor_path, finish_removal, remove_directory, rename_aside, sync_directory, sync_parent};
 pub use error::chain;
 pub use remove::remove_tree;

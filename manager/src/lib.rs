@@ -49,8 +49,8 @@ pub use manager::{Manager, ManagerExit};
 pub use member_file::MemberFileError;
 pub use shoal_manager_core::store::Tables;
 pub use shoal_manager_core::{
-    Change, ChangeSet, Difference, Leadership, Member, check_request_version, needs_version_check, route_backends,
-    routes, version_skew, watch_interval,
+    Change, ChangeSet, Difference, Leadership, Member, check_request_version, needs_version_check, protection,
+    route_backends, routes, version_skew, watch_interval,
 };
 
 #[cfg(test)]

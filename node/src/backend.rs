@@ -23,6 +23,7 @@ mod networks;
 mod peer_service;
 mod plugins;
 mod port_forward;
+mod protection;
 mod releases;
 mod remote;
 mod routes;
@@ -40,7 +41,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use shoal_api::{ApiError, BackendParts, ReleaseBackend, RouteBackend};
+use shoal_api::{ApiError, BackendParts, ProtectionBackend, ReleaseBackend, RouteBackend};
 use shoal_build::Builder;
 use shoal_build::buildkit::BuildKit;
 use shoal_image::ImageStore;
@@ -53,6 +54,7 @@ use crate::plugins::ManagedPlugins;
 use crate::settings::Settings;
 use crate::swarm::{LOCKED, Membership, SwarmHandle};
 use control::ControlClient;
+use protection::Protections;
 use releases::Releases;
 use remote::NodeQueries;
 use routes::Routes;
@@ -71,6 +73,7 @@ pub struct Daemon {
     peers: Peers,
     pub(crate) image_checks: ImageChecks,
     releases: Releases,
+    protections: Protections,
     routes: Routes,
     nodes: NodeQueries,
 }
@@ -98,6 +101,7 @@ impl Daemon {
         let buildkit = BuildKit::new(builder.clone());
         let nodes = NodeQueries { swarm: swarm.clone(), peers: peers.clone() };
         Self {
+            protections: Protections::new(nodes.clone(), worker.clone()),
             routes: Routes { nodes: nodes.clone(), proxy: worker.proxy().clone() },
             nodes,
             releases: Releases { settings: Arc::clone(&settings), swarm: swarm.clone(), worker: worker.clone() },
@@ -137,6 +141,10 @@ impl Daemon {
 impl BackendParts for Daemon {
     fn releases(&self) -> &dyn ReleaseBackend {
         &self.releases
+    }
+
+    fn protection(&self) -> &dyn ProtectionBackend {
+        &self.protections
     }
 
     fn http_routes(&self) -> &dyn RouteBackend {

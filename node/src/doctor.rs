@@ -48,7 +48,7 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
         message: finding.detail,
         fix: finding.fix.unwrap_or_default(),
     }));
-    checks.extend([clock(), disk(&settings.data_root)]);
+    checks.extend([clock(), disk(&settings.data_root), restic()]);
     if !nix::unistd::geteuid().is_root() {
         checks.push(warning("network", "not checked, because that needs root", "run the command as root"));
         return checks;
@@ -88,6 +88,17 @@ fn version_problem(release: &str, what: &str, (major, minor): (u32, u32)) -> Opt
     let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     (version < (major, minor))
         .then(|| format!("this host runs Linux {release}, but {what} needs {major}.{minor} or later"))
+}
+
+fn restic() -> DoctorCheck {
+    if shoal_worker::has_restic() {
+        return ok("restic", "installed");
+    }
+    warning(
+        "restic",
+        "not installed, so this node cannot create or restore backups",
+        "install it, such as with apt install restic",
+    )
 }
 
 fn clock() -> DoctorCheck {

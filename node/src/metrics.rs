@@ -12,6 +12,7 @@ mod left_behind;
 mod local_node;
 mod node_loss;
 mod pending;
+mod protection;
 mod recent;
 mod routes;
 mod server;
@@ -42,6 +43,7 @@ use history::History;
 use left_behind::LeftBehindSeries;
 use local_node::{LocalNodeSeries, RaftSample};
 use node_loss::NodeLossCache;
+use protection::ProtectionSeries;
 use recent::Recent;
 use routes::{ProxySeries, RouteSeries};
 use services::ServiceSeries;
@@ -86,7 +88,7 @@ struct Sources {
     history: History,
     image_checks: ImageChecks,
     snapshot: Recent<LeaderSnapshot>,
-    stored: Recent<(LeftBehindSeries, RouteSeries)>,
+    stored: Recent<(LeftBehindSeries, RouteSeries, ProtectionSeries)>,
     node_loss: Mutex<NodeLossCache>,
 }
 
@@ -106,9 +108,10 @@ impl server::Source for Sources {
         if let Some((services, nodes)) = leader {
             registry.register_collector(Box::new(services));
             registry.register_collector(Box::new(nodes));
-            if let Some((left_behind, routes)) = stored.map(Arc::unwrap_or_clone) {
+            if let Some((left_behind, routes, protection)) = stored.map(Arc::unwrap_or_clone) {
                 registry.register_collector(Box::new(left_behind));
                 registry.register_collector(Box::new(routes));
+                registry.register_collector(Box::new(protection));
             }
         }
         if let Some(proxy) = proxy {
@@ -145,12 +148,16 @@ impl Sources {
         Some(ProxySeries(timeout(SOURCE_TIMEOUT, proxy.query(Request::Stats)).await.ok().and_then(Result::ok)))
     }
 
-    async fn stored(&self) -> Option<Arc<(LeftBehindSeries, RouteSeries)>> {
+    async fn stored(&self) -> Option<Arc<(LeftBehindSeries, RouteSeries, ProtectionSeries)>> {
         let manager = self.swarm.view().manager.clone()?;
         let take = async {
             let tables = manager.tables().await?;
             let left_behind = LeftBehindSeries::new(tables.volume_records().map(|record| &**record));
-            Some((left_behind, RouteSeries(convert::route_list(&tables, "", "").routes)))
+            Some((
+                left_behind,
+                RouteSeries(convert::route_list(&tables, "", "").routes),
+                ProtectionSeries::new(&tables, crate::swarm::now()),
+            ))
         };
         timeout(SOURCE_TIMEOUT, self.stored.get(Instant::now(), take)).await.ok()?
     }

@@ -8,7 +8,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The newest format version that this build reads and writes. It reads every earlier version too.
-pub const FORMAT_VERSION: u32 = 8;
+pub const FORMAT_VERSION: u32 = 9;
 
 /// A format version that a node supports, or that some data requires of its readers.
 ///
@@ -34,6 +34,8 @@ impl FormatVersion {
     pub const V7: Self = Self(7);
     /// The first version with HTTP routes and their certificates.
     pub const V8: Self = Self(8);
+    /// The first version with snapshots, backups and standby copies.
+    pub const V9: Self = Self(9);
     /// The version of this build.
     pub const CURRENT: Self = Self(FORMAT_VERSION);
 

@@ -13,6 +13,7 @@ mod container;
 mod container_id;
 mod control_api;
 mod cron;
+mod data_job;
 mod dry_run;
 mod endpoint_options;
 mod explanation;
@@ -28,6 +29,7 @@ mod moves;
 mod network;
 mod node;
 mod peers;
+mod protection;
 mod release;
 mod route;
 mod route_table;
@@ -62,6 +64,10 @@ pub use control_api::{
     ServiceView, TaskFilter,
 };
 pub use cron::{CronState, CronStatus, JobRun, RunEnd, RunOutcome, SkippedRun};
+pub use data_job::{
+    DataJob, DataJobAssignment, DataJobReport, DataJobReports, DataJobSuccess, DataWork, Repository, SnapshotOptions,
+    StagedCopy, Tree,
+};
 pub use dry_run::{
     DomainSurvival, Forecast, HostName, ServiceForecast, ServiceLoss, Survival, TaskChange, TaskForecast, WhatIf,
 };
@@ -70,14 +76,14 @@ pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceE
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
 pub use id::{
-    AttachmentId, CertificateId, ClusterId, ContainerKey, Id, IdError, MoveId, NetworkId, NodeId, RevisionEntryId,
-    RevisionId, SecretOrConfigId, ServiceId, TaskId, VolumeId, VolumeRecordId,
+    AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, Id, IdError, MoveId, NetworkId, NodeId,
+    ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId, ServiceId, TaskId, VolumeId, VolumeRecordId,
 };
 pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,
     ImageSource, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX,
 };
-pub use lease::{AT_MOST_ONE, LEASE, LEASE_EXPIRY};
+pub use lease::{AT_MOST_ONE, FAILOVER_AFTER, LEASE, LEASE_EXPIRY};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
 pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogConfig, LogFormat, SyslogHeader};
 pub use meta::{Labels, Meta, Timestamp, Version};
@@ -93,6 +99,10 @@ pub use node::{
     NodePressure, NodeSpec, NodeState, NodeStatus, Platform, Plugin, Reachability, Role,
 };
 pub use peers::{PeerTable, Peers};
+pub use protection::{
+    Activity, ActivityOutcome, ActivityView, Protection, ProtectionRequest, ProtectionView, RecoveryPoint, Standby,
+    Switch, SwitchCause, SwitchStage,
+};
 pub use release::{
     Condition, DEPENDS_ON, EntryStage, ONE_OFF_OF, OneOff, PRE_START, Release, ReleaseFailure, ReleasePolicy,
     ReleaseTarget, RevisionEntry, RevisionOrigin, RevisionState, RevisionView, STACK_LABEL, StackRevision, StackSpecs,

@@ -4,6 +4,7 @@
 mod generated;
 mod moves;
 mod placement;
+mod protection;
 mod releases;
 mod swarm;
 mod upgrade;

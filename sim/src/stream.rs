@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use shoal_manager_core::CloseReason;
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, AttachmentSpec, Departure, ImagePlan, ImageReport, MoveReports, NodeId, PathFaults,
-    Revision, TaskReport, Timestamp, Verification, VolumeReport,
+    AssignmentDiff, AttachmentId, AttachmentSpec, DataJobReports, Departure, ImagePlan, ImageReport, MoveReports,
+    NodeId, PathFaults, Revision, TaskReport, Timestamp, Verification, VolumeReport,
 };
 
 use crate::host::SwarmInfo;
@@ -54,6 +54,7 @@ pub(crate) enum Up {
     Images(ImageReport),
     Attachments(BTreeMap<AttachmentId, AttachmentSpec>),
     Moves(MoveReports),
+    DataJobs(DataJobReports),
     LocalVolumes(VolumeReport),
     Closed,
 }

@@ -106,6 +106,7 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::RevisionEntry(difference) => {
             format!("revision entry {:?}", difference.after.as_ref().map(|it| (&it.name, it.stage)))
         }
+        Change::Protection(difference) => format!("protection {:?}", difference.after),
         Change::Certificate(difference) => format!("certificate {:?}", difference.after.as_ref().map(|it| &it.subject)),
         Change::VolumeRecord(difference) => match &difference.after {
             Some(record) => format!("volume {} on {}, current: {}", record.name, record.hostname, record.is_current),

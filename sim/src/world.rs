@@ -7,6 +7,7 @@
 
 mod agents;
 mod api;
+mod data_jobs;
 mod executors;
 pub(crate) mod fault_rates;
 mod health;

@@ -9,7 +9,9 @@
 //! is reachable, the last assignments stay in force.
 
 pub mod config;
+mod connection;
 pub mod csi;
+mod data_jobs;
 mod error;
 mod executor;
 mod image_collection;
@@ -26,6 +28,7 @@ mod testing;
 mod worker;
 
 pub use config::WorkerConfig;
+pub use data_jobs::{BackupEntry, SwarmState, has_restic, list_backups_on};
 pub use error::WorkerError;
 pub use executor::process_problems;
 pub use log_archive::LogRetention;

@@ -151,3 +151,33 @@ pub(crate) const PROXY_RETRY: Duration = Duration::from_secs(1);
 
 /// The size of each of the two files of the proxy's own output.
 pub(crate) const PROXY_LOG_BYTES: u64 = 64 << 10;
+
+/// Snapshots that are taken or sent at once. Each keeps a core and a disk busy.
+pub(crate) const SNAPSHOTS_AT_ONCE: usize = 4;
+
+/// How long the command before a snapshot may run. It may write a dump.
+pub(crate) const SNAPSHOT_COMMAND_TIMEOUT: Duration = Duration::from_hours(1);
+
+/// How long a standby's node waits for the job of a snapshot, which its sender may have received first.
+pub(crate) const DATA_JOB_ARRIVAL: Duration = Duration::from_secs(10);
+
+/// How often a data job reports its progress.
+pub(crate) const DATA_JOB_PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often a job checks whether another has released a directory.
+pub(crate) const DIRECTORY_LOCK_POLL: Duration = Duration::from_millis(20);
+
+/// How long restic may transfer nothing while it opens a repository. By itself it retries for a quarter of an hour.
+pub(crate) const RESTIC_OPEN_STALL: Duration = Duration::from_secs(30);
+
+/// The same for its other work.
+pub(crate) const RESTIC_STALL: Duration = Duration::from_mins(10);
+
+/// Retries and status lines transfer less than this in those times.
+pub(crate) const RESTIC_ACTIVITY_BYTES: u64 = 256 << 10;
+
+/// One line of restic's output. The longest is the list of a slot's backups, with about 700 bytes for each.
+pub(crate) const RESTIC_LINE_BYTES_MAX: u64 = 32 << 20;
+
+/// The manifest of a snapshot, which comes from a repository or from another node.
+pub(crate) const MANIFEST_BYTES_MAX: u64 = 4 << 20;

@@ -7,20 +7,20 @@
 //! Invariants: the source serves only the target of a move that it has offered, once. A step that deletes or publishes
 //! files waits until the move's transfer has ended.
 
-mod connection;
 mod lookup;
+mod messages;
 mod source;
 mod space;
 mod target;
 
 use std::collections::HashMap;
-use std::error::Error;
+
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use shoal_engine::{ContainerError, Engine, MoveContent, Owner};
-use shoal_fs::chain;
+
 use shoal_image::ImageStore;
 use shoal_network::HostNetworks;
 use shoal_peer::Peers;
@@ -32,6 +32,8 @@ use tokio_util::task::TaskTracker;
 
 pub use self::lookup::{FoundContainer, find_container, find_local_container};
 use self::target::Download;
+use crate::connection::StepError;
+use crate::data_jobs::Copies;
 use crate::executor::{Images, Moves};
 
 /// Performs this node's steps of all moves. Clones share their state.
@@ -53,6 +55,7 @@ pub(crate) struct MoverParts {
     pub(crate) images: Arc<dyn Images>,
     pub(crate) networks: HostNetworks,
     pub(crate) peers: Peers,
+    pub(crate) copies: Copies,
 }
 
 /// The part of a move that does not survive the daemon.
@@ -69,21 +72,11 @@ struct Transfer {
     served: watch::Sender<Option<Result<(), String>>>,
 }
 
-/// Why a step failed, as a message for the user.
-#[derive(Debug)]
-struct StepError(String);
-
-impl<E: Error> From<E> for StepError {
-    fn from(error: E) -> Self {
-        Self(chain(&error))
-    }
-}
-
 impl Mover {
     /// Starts to serve other nodes.
     pub(crate) fn serve(parts: MoverParts) -> Self {
         let mover = Self { parts: Arc::new(parts), transfers: Arc::default(), steps: TaskTracker::new() };
-        mover.parts.peers.serve(connection::SERVICE, Arc::new(mover.clone()));
+        mover.parts.peers.serve(messages::SERVICE, Arc::new(mover.clone()));
         mover
     }
 

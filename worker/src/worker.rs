@@ -12,7 +12,7 @@ use shoal_engine::{ContainerDefaults, Engine, EngineParts, KEEPER_DIRECTORY, Sup
 use shoal_image::{ImageStore, StoreConfig};
 use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
 use shoal_plugin::Plugins;
-use shoal_proto::model::{AssignmentSet, NodeDescription};
+use shoal_proto::model::{AssignmentSet, NodeDescription, NodeId, Repository};
 use shoal_runtime::client::{Keeper, KeeperOptions};
 use shoal_runtime::spec::UserNamespace;
 use shoal_volume::Volumes;
@@ -20,7 +20,9 @@ use shoal_worker_core::CoreConfig;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
+use crate::connection::{StepError, blocking};
 use crate::csi::{ClusterVolumes, Mounter};
+use crate::data_jobs::{BackupEntry, Copies, JobRunner, Restic, SwarmState};
 use crate::executor::{
     ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, TaskContainers, TaskShutdown, key_of,
 };
@@ -69,6 +71,7 @@ struct Parts {
     announcer: Announcer,
     archive: LogArchive,
     proxy: ProxyHandle,
+    swarm_state: SwarmState,
 }
 
 #[derive(Debug)]
@@ -199,6 +202,7 @@ impl Membership {
             config: CoreConfig::new(session.node, description.clone()),
             runner,
             moves: Arc::new(mover.clone()),
+            data_jobs: Arc::new(self.serve_data_jobs(session.node)),
             state,
             description,
             hostname,
@@ -225,7 +229,25 @@ impl Membership {
     fn serve_moves(&self, images: StoreImages) -> Mover {
         let (engine, networks) = (self.parts.containers.clone(), self.parts.networks.clone());
         let (store, peers) = (images.store.clone(), self.config.peers.clone());
-        Mover::serve(MoverParts { engine, store, images: Arc::new(images), networks, peers })
+        Mover::serve(MoverParts {
+            engine,
+            store,
+            images: Arc::new(images),
+            networks,
+            peers,
+            copies: self.parts.copies(),
+        })
+    }
+
+    fn serve_data_jobs(&self, node: NodeId) -> JobRunner {
+        let parts = &self.parts;
+        JobRunner::serve(
+            node,
+            parts.containers.clone(),
+            parts.copies(),
+            self.config.peers.clone(),
+            parts.swarm_state.clone(),
+        )
     }
 
     fn spawn_collector(&self, downloaded: Arc<Notify>) -> JoinSet<()> {
@@ -257,7 +279,15 @@ impl Membership {
 }
 
 impl Parts {
+    fn copies(&self) -> Copies {
+        Copies { volumes: self.volumes.clone() }
+    }
+
     async fn forget_swarm(&self) {
+        let copies = self.copies();
+        if let Err(StepError(reason)) = blocking(move || copies.release()).await {
+            tracing::error!(?reason, "failed to turn the standby copies into volumes");
+        }
         self.archive.clear().await;
         self.proxy.apply(&Default::default()).await;
     }
@@ -319,6 +349,7 @@ impl Parts {
             assignments,
             hostname,
             announcer,
+            swarm_state: SwarmState::default(),
         };
         Ok((parts, supervisor, proxy_supervisor))
     }
@@ -427,6 +458,20 @@ impl WorkerHandle {
     #[must_use]
     pub fn proxy(&self) -> &ProxyHandle {
         &self.parts.proxy
+    }
+
+    /// Where the node registers its manager for backups of the swarm's state.
+    #[must_use]
+    pub fn swarm_state(&self) -> &SwarmState {
+        &self.parts.swarm_state
+    }
+
+    /// Returns the backups of these slots, oldest first.
+    pub async fn list_backups(&self, repository: Repository, subjects: &[String]) -> Result<Vec<BackupEntry>, String> {
+        Restic { repository, cache: self.parts.copies().restic_cache() }
+            .list(subjects)
+            .await
+            .map_err(|StepError(reason)| reason)
     }
 
     /// The image store.

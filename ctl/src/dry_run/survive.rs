@@ -92,6 +92,9 @@ fn consequences(domain: &DomainSurvival) -> String {
     if !domain.volumes.is_empty() {
         add(&format!("local data is on no other node: {}", domain.volumes.join(", ")), "", VOLUME_REMEDY);
     }
+    for volume in &domain.recoverable {
+        add(&format!("volume {volume}"), "", "");
+    }
     for image in &domain.images {
         let remedy = "push it to a registry, or add a node that can keep a copy";
         add(&format!("image {image} is in no registry and on no other node"), "", remedy);
@@ -103,8 +106,7 @@ fn consequences(domain: &DomainSurvival) -> String {
 }
 
 /// What protects the data in a local volume from the loss of its node.
-pub(crate) const VOLUME_REMEDY: &str =
-    "back it up, or use shared storage; before planned work, move it with shoal service move";
+pub(crate) const VOLUME_REMEDY: &str = "back it up with the label shoal.backup.to, keep a copy with shoal.standby, or use shared storage; before planned work, move it with shoal service move";
 
 const ACTION: &str = "analyze failure tolerance";
 

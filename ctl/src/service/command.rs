@@ -20,6 +20,7 @@ use super::stats::{ServiceStatsArgs, stats};
 use super::tasks::{TasksArgs, tasks};
 use super::update::{UpdateArgs, update};
 use super::watch::watch_for;
+use crate::backup::{FailoverArgs, failover};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::moves::{ServiceMoveArgs, move_task};
@@ -36,6 +37,8 @@ pub(crate) enum ServiceCommand {
     Endpoints(EndpointsArgs),
     /// Execute a command in a running task on any node
     Exec(ServiceExecArgs),
+    /// Start a task with the standby copy of its volumes
+    Failover(FailoverArgs),
     /// Display detailed information on one or more services
     Inspect(InspectArgs),
     /// Fetch the logs of a service or task
@@ -90,6 +93,7 @@ impl ServiceCommand {
             Self::Inspect(args) => inspect(args, client).await,
             Self::Logs(args) => logs(args, client).await,
             Self::Ls(flags) => list(flags, client).await,
+            Self::Failover(args) => failover(args, client).await,
             Self::Move(args) => move_task(args, client).await,
             Self::PortForward(args) => port_forward(args, client).await,
             Self::Ps(args) => tasks(args, client).await,

@@ -16,7 +16,7 @@ use crate::limits::SPEC_BYTES_MAX;
 use crate::output::console::note;
 use crate::transport::Client;
 
-const ROUTE_SECRET_LABELS: [&str; 2] = ["shoal.route.basic-auth", "shoal.route.certificate"];
+const SECRET_LABELS: [&str; 3] = ["shoal.backup.secret", "shoal.route.basic-auth", "shoal.route.certificate"];
 const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 #[derive(Args, Debug)]
@@ -61,13 +61,12 @@ pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
     let mut stack = FileFlags { profile: args.profile, ..files }.load(&name, dialect)?;
     // A secret of a build or of an inactive profile must not be stored in the swarm, and need not exist.
     let containers = || stack.services.iter().flat_map(|service| &service.spec.task_template.container_spec);
-    let in_routes = || {
-        stack.services.iter().flat_map(|service| ROUTE_SECRET_LABELS.map(|key| service.spec.labels.get(key))).flatten()
-    };
+    let in_labels =
+        || stack.services.iter().flat_map(|service| SECRET_LABELS.map(|key| service.spec.labels.get(key))).flatten();
     stack.secrets.retain(|secret| {
         let secret = &secret.spec.name;
         containers().flat_map(|it| &it.secrets).any(|used| used.secret_name == *secret)
-            || in_routes().any(|used| used == secret || format!("{name}_{used}") == *secret)
+            || in_labels().any(|used| used == secret || format!("{name}_{used}") == *secret)
     });
     stack
         .configs

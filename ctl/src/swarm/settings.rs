@@ -4,6 +4,7 @@ use clap::Args;
 use shoal_api::types::SwarmSpec;
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
+use super::backup_flags::BackupFlags;
 use super::route_flags::RouteFlags;
 use crate::error::Error;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
@@ -58,6 +59,8 @@ pub(crate) struct UpdateArgs {
     settings: SettingsFlags,
     #[command(flatten)]
     routes: RouteFlags,
+    #[command(flatten)]
+    backups: Box<BackupFlags>,
 }
 
 impl SettingsFlags {
@@ -99,9 +102,10 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     args.settings.apply(&mut spec);
     let locked = spec.encryption_config.auto_lock_managers;
     spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(locked);
-    let route_labels = args.routes.into_labels()?;
-    let has_labels = !args.label_add.is_empty() || !args.label_rm.is_empty() || !route_labels.is_empty();
-    for (key, value) in route_labels {
+    let mut flag_labels = args.routes.into_labels()?;
+    flag_labels.extend(args.backups.into_labels());
+    let has_labels = !args.label_add.is_empty() || !args.label_rm.is_empty() || !flag_labels.is_empty();
+    for (key, value) in flag_labels {
         if value.is_empty() {
             spec.labels.remove(&key);
         } else {

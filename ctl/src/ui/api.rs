@@ -154,6 +154,14 @@ pub(super) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Fail
     }
 }
 
+pub(super) async fn protection(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    match app.client.get("/shoal/protection", "read the state of backups").bytes().await.map_err(Error::or_unsupported)
+    {
+        Err(Error::Unsupported { .. }) => Ok(json("[]".into())),
+        list => Ok(json(list?)),
+    }
+}
+
 pub(super) async fn volume_records(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     Ok(Json(fetch_records(&app.client, "list the volume records").await?).into_response())
 }

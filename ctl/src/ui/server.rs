@@ -58,6 +58,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/api/configs", get(api::configs))
         .route("/api/cluster-volumes", get(api::cluster_volumes))
         .route("/api/routes", get(api::routes))
+        .route("/api/protection", get(api::protection))
         .route("/api/volumes", get(api::volumes))
         .route("/api/volume-records", get(api::volume_records))
         .route("/api/stats", get(api::stats))

@@ -40,6 +40,7 @@ pub(super) async fn list_copies(flags: &ListFlags, client: &Client) -> Result<()
             ("Users", "USED BY"),
             ("Current", "CURRENT"),
             ("Status", "STATUS"),
+            ("AtRisk", "LOST WITH ITS NODE"),
         ],
         extra_columns: vec![("NodeID", "NODE ID"), ("Driver", "DRIVER"), ("Labels", "LABELS")],
         identifier: "Name",
@@ -53,7 +54,7 @@ fn shows_sizes(style: &Style) -> bool {
     match style {
         Style::Table | Style::Json => true,
         Style::TableTemplate(template) | Style::Template(template) => {
-            template.contains("Size") || template.contains("json")
+            template.contains("Size") || template.contains("AtRisk") || template.contains("json")
         }
         Style::Quiet => false,
     }
@@ -70,6 +71,7 @@ fn row(volume: &NodeVolume, node: &NodeVolumes) -> Row {
         .with("Users", users(volume).join(", "))
         .with("Current", current(&volume.records))
         .with("Status", status(volume).join(", "))
+        .with("AtRisk", at_risk(volume))
         .with("Driver", &volume.driver)
         .with("Labels", labels.join(","))
 }
@@ -79,6 +81,12 @@ fn users(volume: &NodeVolume) -> Vec<String> {
     let slots: Vec<String> =
         volume.records.iter().map(|record| record.user.clone()).filter(|user| !user.is_empty()).collect();
     if slots.is_empty() { volume.containers.clone() } else { slots }
+}
+
+/// The managers do not record a volume that only standalone containers use, and Shoal makes no copies of it.
+fn at_risk(volume: &NodeVolume) -> &str {
+    let recorded = volume.records.iter().map(|record| record.at_risk.as_str()).find(|text| !text.is_empty());
+    recorded.unwrap_or(if volume.size.is_some() { "everything" } else { "" })
 }
 
 fn current(records: &[VolumeRecord]) -> &'static str {

@@ -12,6 +12,7 @@ mod name;
 mod network;
 mod node;
 mod ports;
+mod protection;
 mod routes;
 mod secret_config;
 mod secret_refs;
@@ -28,6 +29,7 @@ pub use image_watch::{WATCH_IMAGE, watch_interval};
 pub(crate) use moves::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move};
 pub(crate) use network::{admit_network, check_network_removal, is_encrypted, is_encrypted_by_yaml_boolean};
 pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
+pub(crate) use protection::check_swarm_backups;
 pub(crate) use routes::check_proxy_settings;
 pub(crate) use secret_config::{
     SecretOrConfigChange, VERSION_OF, check_secret_or_config, check_secret_or_config_change,

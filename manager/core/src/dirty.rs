@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use shoal_proto::model::{Node, NodeId, Service, ServiceId, Task, TaskState, VolumeId};
+use shoal_proto::model::{Node, NodeId, Protection, Service, ServiceId, Task, TaskState, VolumeId};
 
 use crate::limits::SWEEP_WORK;
 use crate::local_volumes::mounts::has_local_volumes;
@@ -96,6 +96,12 @@ impl Dirty {
                 if revision.before.as_ref().is_some_and(|it| it.state.is_active()) {
                     self.services.extend(tables.services().filter(|service| service.is_held).map(|service| service.id));
                 }
+            }
+            Change::Protection(object) => {
+                let placement = |it: &Option<Arc<Protection>>| {
+                    it.as_ref().map(|it| (it.home, it.switch.as_ref().map(|switch| switch.stage)))
+                };
+                self.schedule |= placement(&object.before) != placement(&object.after);
             }
             // No reconciler is triggered by these.
             Change::SecretOrConfig(_) | Change::RevisionEntry(_) | Change::Certificate(_) => {}

@@ -18,7 +18,8 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    NetworkId, Node, NodeId, NodeState, Revision, SecretOrConfigId, Service, ServiceId, Task, Timestamp, Volume,
+    NetworkId, Node, NodeId, NodeState, Protection, Revision, SecretOrConfigId, Service, ServiceId, Task, Timestamp,
+    Volume,
 };
 
 use crate::output::CloseReason;
@@ -191,6 +192,7 @@ impl Dispatcher {
             Change::SecretOrConfig(_) => {}
             Change::VolumeRecord(_) | Change::StackRevision(_) | Change::RevisionEntry(_) | Change::Certificate(_) => {}
             Change::Volume(volume) => self.on_volume_change(volume),
+            Change::Protection(object) => self.on_protection_change(object, tables),
             Change::Move(object) => {
                 for node in object.id(|it| [it.source, it.target]).into_iter().flatten() {
                     self.mark_stale(node, |stale| stale.moves = true);
@@ -199,6 +201,24 @@ impl Dispatcher {
             Change::Node(node) => return self.on_node_change(node, tables),
         }
         None
+    }
+
+    fn on_protection_change(&mut self, object: &Difference<Protection>, tables: &Tables) {
+        let versions = || object.before.iter().chain(&object.after);
+        let mut with_stale_tasks = BTreeSet::new();
+        for job in versions().flat_map(|object| &object.jobs) {
+            job.nodes().for_each(|node| self.mark_stale(node, |stale| stale.data_jobs = true));
+            if job.work.renames_trees() {
+                with_stale_tasks.insert(job.node);
+            }
+        }
+        // The slot has got its first standby copy, or has lost its last.
+        if versions().filter(|object| object.copies().next().is_some()).count() == 1 {
+            with_stale_tasks.extend(versions().filter_map(|object| object.home));
+        }
+        for node in with_stale_tasks {
+            self.mark_stale(node, |stale| stale.tasks.extend(tables.node_tasks(node).map(|task| task.id)));
+        }
     }
 
     fn on_volume_change(&mut self, volume: &Difference<Volume>) {

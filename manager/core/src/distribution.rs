@@ -115,6 +115,12 @@ impl Distribution {
                 let has_requests = |node: &NodeId| self.nodes.get(node).is_some_and(|it| !it.requests.is_empty());
                 self.stale_tasks.extend(nodes.filter(has_requests));
             }
+            Change::Protection(object) => {
+                let service = object.id(|object| pending.service_named(&object.service)).flatten();
+                self.next_pass
+                    .images
+                    .extend(service.and_then(|it| ImageDigest::of_reference(&it.spec.task.container.image)));
+            }
             Change::Move(object) => self.stale_tasks.extend(object.id(|object| object.target)),
             Change::Node(node) => {
                 let Some(id) = node.id(|node| node.id) else { return };

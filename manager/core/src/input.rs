@@ -7,9 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, Departure, ImageReport,
-    JoinTokens, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults, ReleasedVolumes, Revision, Role,
-    RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification, VolumeReport,
+    AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, DataJobReports,
+    Departure, ImageReport, JoinTokens, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults,
+    ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp,
+    Verification, VolumeReport,
 };
 
 use crate::Member;
@@ -157,6 +158,8 @@ pub enum Input {
     },
     /// The state of all moves that a worker has been assigned in this session.
     MoveReports { node: NodeId, session: SessionId, reports: MoveReports },
+    /// A worker's reports on its data jobs.
+    DataJobReports { node: NodeId, session: SessionId, reports: DataJobReports },
     /// A worker has compared its kernel state with its assignments.
     Verified { node: NodeId, session: SessionId, verification: Verification },
     /// The images that a worker has and needs.

@@ -93,6 +93,7 @@ pub(crate) struct LeaderState {
     timers: BTreeMap<ServiceId, Timestamp>,
     full_pass_at: Timestamp,
     releases_due: Timestamp,
+    protection: crate::protection::controller::Controller,
     dispatcher: Dispatcher,
     distribution: Distribution,
     leases: Leases,
@@ -177,6 +178,7 @@ impl LeaderState {
             timers: BTreeMap::new(),
             full_pass_at: now + FULL_PASS_PERIOD,
             releases_due: now,
+            protection: Default::default(),
             closed_sessions: Vec::new(),
             batching_since: None,
         };

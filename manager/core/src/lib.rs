@@ -10,7 +10,7 @@
 //! - `leader` holds all leader-only state in one value.
 //! - `control` and `admission` handle and validate control API requests.
 //! - [`reconcile`] contains the reconcilers, and [`cron`] parses job schedules.
-//! - `local_volumes` knows which node has the data of each slot.
+//! - `local_volumes` knows which node has the data of each slot, and [`protection`] keeps backups and standby copies of it.
 //! - [`explain`] diagnoses services that do not converge, and [`dry_run`] predicts the effect of a change.
 //! - `dispatch` sends assignments to workers, and `distribution` tells them where to fetch images.
 
@@ -33,6 +33,7 @@ mod leader;
 pub mod limits;
 mod local_volumes;
 mod output;
+pub mod protection;
 mod raft;
 mod random;
 pub mod reconcile;

@@ -3,6 +3,7 @@
 mod certificates;
 mod distribution;
 mod moves;
+mod protection;
 mod releases;
 mod volumes;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 pub(crate) use certificates::*;
 pub(crate) use distribution::*;
 pub(crate) use moves::*;
+pub(crate) use protection::*;
 pub(crate) use releases::*;
 pub(crate) use volumes::*;
 

@@ -19,6 +19,7 @@ use crate::{RequestId, SessionId};
 
 /// One action for the shell.
 #[derive(Debug, Clone, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the most frequent one")]
 pub enum Output {
     /// Write to the log, then feed [`crate::Input::Persisted`] back.
     Persist(Persist),

@@ -171,6 +171,7 @@ fn become_sole_manager(
     own.manager = Some(ManagerStatus { raft_id: recovery_node.raft_id, address: recovery_node.address.clone() });
     pending_state.put(own);
     abandon_moves(&mut pending_state);
+    crate::protection::requests::abandon(&mut pending_state);
     pending_state.prepare();
     let mut tables = pending_state.tables().clone();
     tables.advance(index);

@@ -16,6 +16,7 @@ mod networks;
 mod node_usage;
 mod nodes;
 mod pending_state;
+mod protections;
 mod revisions;
 mod routes;
 mod secrets;

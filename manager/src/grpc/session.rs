@@ -192,6 +192,9 @@ impl Session {
             WorkerKind::VolumesReleased(it) => {
                 Input::VolumesReleased { node, session, volumes: parse(&it.volumes, "released volumes")? }
             }
+            WorkerKind::DataJobs(it) => {
+                Input::DataJobReports { node, session, reports: parse(&it.reports, "data job reports")? }
+            }
             WorkerKind::Moves(it) => Input::MoveReports { node, session, reports: parse(&it.reports, "move reports")? },
             WorkerKind::Verified(it) => {
                 Input::Verified { node, session, verification: parse(&it.verification, "verification result")? }

@@ -20,6 +20,7 @@ use crate::lifecycle::LifecycleBackend;
 use crate::moves::MoveBackend;
 use crate::plugins::PluginBackend;
 use crate::process::ExecStarted;
+use crate::protection::ProtectionBackend;
 use crate::query::{
     ContainerListQuery, ImageListQuery, ImageRemoveQuery, LogsQuery, NetworkInspectQuery, PullRequest,
     ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery, SwarmUpdateQuery, TerminalSize,
@@ -43,6 +44,7 @@ use crate::usage::{PruneQuery, UsageBackend};
 pub trait BackendParts {
     fn releases(&self) -> &dyn ReleaseBackend;
     fn http_routes(&self) -> &dyn RouteBackend;
+    fn protection(&self) -> &dyn ProtectionBackend;
 }
 
 /// All backend traits that the server needs.

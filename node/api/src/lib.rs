@@ -19,6 +19,7 @@ mod error;
 pub mod fields;
 #[cfg(feature = "server")]
 mod files;
+#[cfg(feature = "server")]
 mod http_routes;
 #[cfg(feature = "server")]
 mod image_transfer;
@@ -32,6 +33,8 @@ mod moves;
 mod plugins;
 #[cfg(feature = "server")]
 mod process;
+#[cfg(feature = "server")]
+mod protection;
 #[cfg(feature = "server")]
 mod query;
 #[cfg(feature = "server")]
@@ -71,11 +74,14 @@ pub use plugins::{PluginBackend, PluginPullRequest};
 #[cfg(feature = "server")]
 pub use process::{AttachTarget, ByteReader, ByteWriter, ExecOutput, ExecStarted, ExecStreams};
 #[cfg(feature = "server")]
+pub use protection::{ProtectionAction, ProtectionBackend};
+#[cfg(feature = "server")]
 pub use query::{
     ContainerCreateQuery, ContainerListQuery, ImageListQuery, ImageRemoveQuery, LegacyDefaults, LogStreams, LogsQuery,
     NetworkInspectQuery, PullRequest, RegistryAuthFrom, ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery,
     SwarmUpdateQuery, TerminalSize, TokenRotation,
 };
+#[cfg(feature = "server")]
 pub use releases::{ReleaseBackend, RunGuard};
 #[cfg(feature = "server")]
 pub use remote::{RemoteBackend, RemoteContainer, RemoteNode};

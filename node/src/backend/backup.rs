@@ -77,7 +77,7 @@ fn backup_error(error: &BackupError) -> ApiError {
 
 /// How long this manager may take to catch up with the leader's log. The same as the timeout for a request to the
 /// leader.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 const PASSPHRASE_REQUIRED: &str =
     "a backup contains the swarm's CA key, join tokens and secrets: set a passphrase to encrypt it, or set Unencrypted";

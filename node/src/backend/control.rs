@@ -9,9 +9,9 @@ use shoal_api::{ApiError, ErrorKind};
 use shoal_manager::{LogLines, ManagerHandle, check_request_version, needs_version_check};
 use shoal_proto::model::{
     Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, Forecast, HostVerification,
-    LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, RevisionView, SecretOrConfig, SecretOrConfigId,
-    SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Survival, Task, TaskEndpoint, TaskExplanation,
-    TaskFilter, Volume, VolumeOperation, VolumeRecordView, VolumeSpec, WhatIf,
+    LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, ProtectionView, RevisionView, SecretOrConfig,
+    SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Survival, Task, TaskEndpoint,
+    TaskExplanation, TaskFilter, Volume, VolumeOperation, VolumeRecordView, VolumeSpec, WhatIf,
 };
 
 use crate::convert::{RootCas, ValidationError};
@@ -186,6 +186,10 @@ impl ControlClient {
     pub(super) async fn forget_volume(&self, name: &str, node: &str) -> Result<Vec<String>, ApiError> {
         let request = ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() };
         call!(self, request, ControlReply::VolumeForgotten { notes } => notes)
+    }
+
+    pub(super) async fn protections(&self, request: ControlRequest) -> Result<Vec<ProtectionView>, ApiError> {
+        call!(self, request, ControlReply::Protections(views) => views)
     }
 
     pub(super) async fn moves(&self, request: ControlRequest) -> Result<Vec<MoveView>, ApiError> {

@@ -89,6 +89,7 @@ fn domain(source: DomainSurvival) -> types::DomainSurvival {
         left_out: source.omitted,
         volumes: source.volumes,
         images: source.images,
+        recoverable: source.recoverable,
         whole: source.is_complete,
     }
 }

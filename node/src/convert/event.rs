@@ -9,8 +9,8 @@ use std::sync::Arc;
 use shoal_api::types::{EventActor, EventMessage, StringMap};
 use shoal_manager::{Change, ChangeSet, Difference, MemberStatus};
 use shoal_proto::model::{
-    Labels, Meta, Network, Node, SecretOrConfig, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState, Volume,
-    VolumeRecord,
+    Activity, Labels, Meta, Network, Node, Protection, SecretOrConfig, Service, ServiceMode, Task, TaskState,
+    Timestamp, UpdateState, Volume, VolumeRecord,
 };
 
 /// The type of task events, which are sent only to clients that filter for it.
@@ -45,6 +45,7 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         }
         Change::Volume(difference) => Some(event("volume", difference, now, (volume_info, |_, _| ()), |_, _, _| ())),
         Change::StackRevision(_) | Change::RevisionEntry(_) | Change::Certificate(_) => None,
+        Change::Protection(difference) => protection_event(difference),
         Change::VolumeRecord(difference) => left_behind_event(difference, now),
         Change::Cluster(_) | Change::Move(_) => None,
     };
@@ -126,6 +127,26 @@ fn message(kind: &str, action: &str, actor: EventActor, time: Timestamp) -> Even
         time_nano: time.0,
         ..EventMessage::default()
     }
+}
+
+/// Returns an event if a failover, a restore or a backup has ended.
+fn protection_event(difference: &Difference<Protection>) -> Option<EventMessage> {
+    let (before, after) = difference.before.as_ref().zip(difference.after.as_ref())?;
+    let (activity, outcome) = after.outcomes.iter().rfind(|(activity, outcome)| {
+        matches!(activity, Activity::Backup | Activity::Restore | Activity::Failover)
+            && before.outcomes.get(activity) != Some(outcome)
+    })?;
+    let mut attributes = Attributes(StringMap::new());
+    attributes.set("name", after.subject());
+    attributes.set("service", &after.service);
+    attributes.set("outcome", if outcome.failures == 0 { "succeeded" } else { "failed" });
+    attributes.set("message", &outcome.message);
+    Some(message(
+        "volume",
+        &activity.to_string(),
+        EventActor { id: after.subject(), attributes: attributes.0 },
+        outcome.at,
+    ))
 }
 
 /// Returns an event if a slot was started without this copy of its volume, or if that is no longer so.

@@ -1,8 +1,8 @@
 //! The checks of `shoal doctor` that concern the other nodes.
 
 use futures_util::future::join_all;
-use shoal_api::SwarmBackend as _;
 use shoal_api::types::{DoctorCheck, Filters, Node, NodeState};
+use shoal_api::{BackendParts as _, SwarmBackend as _};
 use tokio::net::TcpStream;
 
 use super::{error, ok, warning};
@@ -29,6 +29,12 @@ pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
                     checks.push(ok("nodes", format!("{} ready", nodes.len())));
                 }
                 checks.extend(problems);
+                for slot in backend.protection().protections(None).await.unwrap_or_default() {
+                    let name = format!("data of {}", slot.subject);
+                    checks.extend(
+                        slot.problems.iter().map(|problem| warning(&name, problem, "see 'shoal backup status'")),
+                    );
+                }
             }
             Err(failure) => {
                 let fix = "bring back a majority of the managers, or run 'shoal swarm recover'";

@@ -116,6 +116,7 @@ mod tests {
             omitted: 0,
             volumes: Vec::new(),
             images: Vec::new(),
+            recoverable: Vec::new(),
             is_complete: true,
         }
     }

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AttachmentId, Cidr, EndpointDigest, Listening, LocalNetwork, MoveAssignment, MoveId, NetworkId, NetworkSpec,
-    NodeId, PeerTable, PerHost, PortConfig, RouteDiff, RouteTable, SecretOrConfigId, SecretOrConfigKind,
-    SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId, TaskStatus, TemplateDriver, TunnelKey,
-    VolumeAssignment, VolumeId,
+    AttachmentId, Cidr, DataJobAssignment, DataJobId, EndpointDigest, Listening, LocalNetwork, MoveAssignment, MoveId,
+    NetworkId, NetworkSpec, NodeId, PeerTable, PerHost, PortConfig, RouteDiff, RouteTable, SecretOrConfigId,
+    SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId, TaskStatus, TemplateDriver,
+    TunnelKey, VolumeAssignment, VolumeId,
 };
 
 /// Sequence number of the assignment sets within one session, starting at 1.
@@ -67,6 +67,9 @@ pub struct TaskAssignment {
     /// The image that a rollback of the task's service would use. The node must not garbage-collect it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_image: Option<String>,
+    /// The task may have failed over to a standby copy, so the node must not start it from saved assignments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_standby: bool,
 }
 
 /// A task's attachment to a network of which each node has its own instance.
@@ -271,6 +274,9 @@ pub struct AssignmentDiff {
     /// phase.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub moves: BTreeMap<MoveId, Option<Arc<MoveAssignment>>>,
+    /// Like moves, they are not saved.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub data_jobs: BTreeMap<DataJobId, Option<Arc<DataJobAssignment>>>,
     /// They contain private keys, so they are not part of [`AssignmentSet`] either.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub routes: RouteDiff,
@@ -307,6 +313,7 @@ impl AssignmentDiff {
             && self.secrets_and_configs.is_empty()
             && self.volumes.is_empty()
             && self.moves.is_empty()
+            && self.data_jobs.is_empty()
             && self.routes.is_empty()
     }
 
@@ -326,6 +333,7 @@ impl AssignmentDiff {
             volumes,
             routes,
             moves,
+            data_jobs,
             index,
             verify,
         } = next;
@@ -344,6 +352,7 @@ impl AssignmentDiff {
         self.secrets_and_configs.extend(secrets_and_configs);
         self.volumes.extend(volumes);
         self.moves.extend(moves);
+        self.data_jobs.extend(data_jobs);
         self.routes.extend(routes);
         self.verify = verify.or(self.verify);
     }
@@ -369,6 +378,7 @@ impl AssignmentSet {
             secrets_and_configs: BTreeMap::new(),
             volumes: BTreeMap::new(),
             moves: BTreeMap::new(),
+            data_jobs: BTreeMap::new(),
             routes: BTreeMap::new(),
             index: 0,
             verify: None,

@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Availability, Certificate, CertificateId, Cluster, ClusterSpec, CronStatus, CsiVolume, Forecast, HostVerification,
-    MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff, Reachability, Release,
-    RevisionView, Rotation, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec, Service,
-    ServiceExplanation, ServiceId, ServiceSpec, Survival, Task, TaskEndpoint, TaskExplanation, TaskState, Version,
-    Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeRecordView, VolumeSpec, WhatIf,
+    MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff, ProtectionRequest,
+    ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId,
+    SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Survival, Task,
+    TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome,
+    VolumeRecordView, VolumeSpec, WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -140,6 +141,11 @@ pub enum ControlRequest {
     RemoveCertificate { id: CertificateId },
     /// Starts the task of a one-off job. Reply: `Done`.
     StartTask { reference: Reference },
+    /// Selects a service or `SERVICE.SLOT`, or everything if `reference` is `None`. An empty reference means the swarm's
+    /// own state. Reply: `Protections`.
+    ListProtections { reference: Option<Reference> },
+    /// Reply: `Protections`, with the slots that are affected.
+    Protect { reference: Reference, request: ProtectionRequest },
 }
 
 /// Selects the spec that an update applies.
@@ -220,6 +226,7 @@ pub enum ControlReply {
     #[serde(rename = "VolumeOrders")]
     VolumeOperations(Vec<(CsiVolume, VolumeOperation)>),
     Moves(Vec<MoveView>),
+    Protections(Vec<ProtectionView>),
     Revisions(Vec<RevisionView>),
     Move(Box<MoveView>),
     /// Sorted by volume, node and user.

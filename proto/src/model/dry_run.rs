@@ -136,6 +136,9 @@ pub struct DomainSurvival {
     pub omitted: u64,
     /// The local volumes whose data exists only in this domain, each as `VOLUME of TASK`.
     pub volumes: Vec<String>,
+    /// The volumes that have a backup or a standby copy outside this domain, each with what it would lose.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recoverable: Vec<String>,
     /// Images that are in no registry and exist only in this domain, each as `IMAGE of SERVICE`.
     #[serde(default)]
     pub images: Vec<String>,

@@ -161,6 +161,10 @@ identifiers! {
     VolumeId,
     /// Identifies a record of a local volume.
     VolumeRecordId,
+    /// Identifies the record of a slot's backups and standby copy.
+    ProtectionId,
+    /// Identifies a data job, or a copy that data jobs create. Never reused.
+    DataJobId,
     /// Identifies the certificate of a route.
     CertificateId,
     /// Identifies a revision of a stack.

@@ -11,6 +11,9 @@ use super::{Labels, ServiceSpec, Task};
 /// Setting this label to `true` makes a service at-most-one.
 pub const AT_MOST_ONE: &str = "shoal.at-most-one";
 
+/// A service with this label fails over to its standby copy by itself, so its tasks need the lease too.
+pub const FAILOVER_AFTER: &str = "shoal.standby.failover-after";
+
 /// How long tasks may keep running, by the worker's clock, counted from when it requested the last granted renewal.
 pub const LEASE: Duration = Duration::from_secs(10);
 
@@ -24,10 +27,22 @@ impl ServiceSpec {
     pub fn is_at_most_one(&self) -> bool {
         has_at_most_one_label(&self.labels)
     }
+
+    /// Returns whether the service's tasks run under a lease.
+    #[must_use]
+    pub fn is_leased(&self) -> bool {
+        self.is_at_most_one() || self.labels.contains_key(FAILOVER_AFTER)
+    }
 }
 
 impl Task {
     /// Returns whether the task runs under a lease.
+    #[must_use]
+    pub fn is_leased(&self) -> bool {
+        self.is_at_most_one() || self.service_labels.contains_key(FAILOVER_AFTER)
+    }
+
+    /// Returns whether the task's service was at-most-one when the task was created.
     #[must_use]
     pub fn is_at_most_one(&self) -> bool {
         has_at_most_one_label(&self.service_labels)

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Labels, Meta, NodeId, ServiceId, VolumeRecordId};
+use super::{Labels, Meta, NodeId, ServiceId, Timestamp, VolumeRecordId};
 
 /// The label, on a service or on the swarm as the default, that holds a [`WaitForVolumes`].
 pub const WAIT_FOR_VOLUMES: &str = "shoal.wait-for-volumes";
@@ -89,6 +89,12 @@ pub struct VolumeRecordView {
     pub is_node_removed: bool,
     /// If the copy was left behind, says so and gives the commands that resolve it. Otherwise empty.
     pub problem: String,
+    /// What the loss of the node would cost, if this is a current copy that has been written. Otherwise empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub at_risk: String,
+    /// A backup or a standby copy has the writes before this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub safe_until: Option<Timestamp>,
 }
 
 /// Where a volume keeps its data.

@@ -1,6 +1,7 @@
-//! The requests that format versions 4 and 5 added, and the checks that keep an older keeper from ignoring newer options.
+//! The requests that format version 4 and later ones added, and the checks that keep an older keeper from ignoring newer options.
 
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use crate::client::connection::unexpected;
 use crate::client::{Keeper, KeeperError};
@@ -18,12 +19,26 @@ impl Keeper {
     /// # Errors
     /// Fails if the container is not running, or a process does not stop in time. The container then keeps running.
     pub fn pause(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.call_version_4("pause", &Request::Pause { id: id.clone() })
+        self.call_if_known("pause", &Request::Pause { id: id.clone() })
     }
 
     /// Thaws a running container. Idempotent.
     pub fn unpause(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.call_version_4("unpause", &Request::Unpause { id: id.clone() })
+        self.call_if_known("unpause", &Request::Unpause { id: id.clone() })
+    }
+
+    /// Like [`Self::pause`], but the keeper thaws the container after `limit`, or when it is replaced. The container is
+    /// not listed as paused.
+    pub fn freeze(&self, id: &ContainerId, limit: Duration) -> Result<(), KeeperError> {
+        self.call_if_known("freeze", &Request::Freeze { id: id.clone(), limit_ms: limit.as_millis() as u64 })
+    }
+
+    /// Ends a freeze.
+    ///
+    /// # Errors
+    /// Fails if the freeze has already ended, so that the container may have run meanwhile.
+    pub fn thaw(&self, id: &ContainerId) -> Result<(), KeeperError> {
+        self.call_if_known("thaw", &Request::Thaw { id: id.clone() })
     }
 
     /// Applies the limits that `resources` sets, and leaves the others and the device rules unchanged.
@@ -31,7 +46,7 @@ impl Keeper {
     /// # Errors
     /// Fails if the container has exited or the kernel rejects a limit. The previous limits then stay.
     pub fn update(&self, id: &ContainerId, resources: &Resources) -> Result<(), KeeperError> {
-        self.call_version_4("update", &Request::Update { id: id.clone(), resources: Box::new(resources.clone()) })
+        self.call_if_known("update", &Request::Update { id: id.clone(), resources: Box::new(resources.clone()) })
     }
 
     /// Creates a network namespace for containers in `user`, whose root then has all privileges over it. The first call
@@ -69,7 +84,7 @@ impl Keeper {
         Ok(self.format_version()? >= 4)
     }
 
-    fn call_version_4(&self, name: &str, request: &Request) -> Result<(), KeeperError> {
+    fn call_if_known(&self, name: &str, request: &Request) -> Result<(), KeeperError> {
         match self.call_expecting_done(request) {
             Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => Err(too_old("operation", name)),
             outcome => outcome,

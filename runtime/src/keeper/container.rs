@@ -33,6 +33,8 @@ pub(super) struct Container {
     pub(super) deleting: Vec<ReplyTo>,
     /// Pause requests that are waiting for the processes to stop, with their arrival times.
     pub(super) pausing: Vec<(ReplyTo, Instant)>,
+    /// When the keeper ends a freeze that has a limit.
+    pub(super) frozen_until: Option<Instant>,
     pub(super) cgroup: CgroupRemoval,
 }
 
@@ -131,6 +133,7 @@ impl Container {
             oom_kills: 0,
             deleting: Vec::new(),
             pausing: Vec::new(),
+            frozen_until: None,
             cgroup: CgroupRemoval::Pending,
         }
     }

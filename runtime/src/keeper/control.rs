@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use crate::keeper::clients::ReplyTo;
 use crate::keeper::container::Container;
 use crate::keeper::poll::Serial;
+use crate::keeper::record::FROZEN;
 use crate::keeper::run::Keeper;
 use crate::keeper::start::system_failure;
 use crate::keeper::timers::TimerKind;
@@ -15,15 +16,62 @@ use crate::limits::FREEZE_TIMEOUT;
 use crate::spec::{ContainerId, Resources};
 
 impl Keeper {
-    /// Freezes a running container. Responds once all of its processes have stopped.
-    pub(super) fn pause(&mut self, reply: ReplyTo, id: &ContainerId) {
-        match self.find(id) {
-            Err(failure) => self.send_failure(reply, failure),
-            Ok(serial) => {
-                self.with_container(serial, |_, container| container.pausing.push((reply, Instant::now())));
-                self.continue_pause(serial);
+    /// Freezes a running container, for no longer than `limit`. Responds once all of its processes have stopped.
+    pub(super) fn pause(&mut self, reply: ReplyTo, id: &ContainerId, limit: Option<Duration>) {
+        let serial = match self.find(id) {
+            Ok(serial) => serial,
+            Err(failure) => return self.send_failure(reply, failure),
+        };
+        self.with_container(serial, |keeper, container| {
+            let until = limit.map(|limit| Instant::now() + limit);
+            match keeper.set_freeze_limit(container, until) {
+                Ok(()) => container.pausing.push((reply, Instant::now())),
+                Err(failure) => keeper.send_failure(reply, failure),
             }
+        });
+        if let Some(limit) = limit {
+            self.timers.add(limit, TimerKind::FreezeLimit(serial));
         }
+        self.continue_pause(serial);
+    }
+
+    fn set_freeze_limit(&self, container: &mut Container, until: Option<Instant>) -> Result<(), Failure> {
+        if container.frozen_until.is_some() != until.is_some() {
+            let marker = self.records.path(&container.record.id, FROZEN);
+            let marked = if until.is_some() { fs::write(marker, "") } else { fs::remove_file(marker) };
+            marked.map_err(system_failure("record the freeze"))?;
+        }
+        container.frozen_until = until;
+        Ok(())
+    }
+
+    pub(super) fn enforce_freeze_limit(&mut self, serial: Serial) {
+        self.with_container(serial, Self::thaw_if_due);
+    }
+
+    pub(super) fn end_inherited_freeze(&mut self, container: &mut Container) {
+        if self.records.path(&container.record.id, FROZEN).exists() {
+            container.frozen_until = Some(Instant::now());
+            self.thaw_if_due(container);
+        }
+    }
+
+    fn thaw_if_due(&mut self, container: &mut Container) {
+        if container.frozen_until.is_some_and(|until| until <= Instant::now())
+            && let Err(failure) = self.thaw(container)
+        {
+            eprintln!("{}: {failure}", container.record.id);
+        }
+    }
+
+    /// Thaws a container. Fails unless it has been frozen without interruption.
+    pub(super) fn end_freeze(&mut self, id: &ContainerId) -> Result<(), Failure> {
+        let serial = self.find(id)?;
+        let end = |keeper: &mut Self, container: &mut Container| match container.frozen_until {
+            Some(_) => keeper.thaw(container),
+            None => Err(container.wrong_status("thawed")),
+        };
+        self.with_container(serial, end).unwrap_or_else(|| Err(Failure::NotFound { id: id.clone() }))
     }
 
     /// Responds to the pending pause requests if the container is frozen, and otherwise tries again later.
@@ -70,7 +118,8 @@ impl Keeper {
             let cancelled = system_failure("freeze the container")(rustix::io::Errno::CANCELED.into());
             self.finish_pause(container, &Err(cancelled));
         }
-        cgroup::thaw(&self.host.locate(&container.record.cgroup)).map_err(system_failure("thaw the container"))
+        cgroup::thaw(&self.host.locate(&container.record.cgroup)).map_err(system_failure("thaw the container"))?;
+        self.set_freeze_limit(container, None)
     }
 
     /// When the init process of a PID namespace exits, the kernel kills the other processes and waits for them. On cgroup

@@ -266,7 +266,9 @@ const EXIT_CODE_FIELD: usize = 52;
 const STATE: &str = "state";
 const TEMPORARY: &str = "new";
 /// The extensions of the files that belong to a record.
-const COMPANIONS: [&str; 4] = ["stdin", "stdout", "stderr", TEMPORARY];
+const COMPANIONS: [&str; 5] = ["stdin", "stdout", "stderr", FROZEN, TEMPORARY];
+/// Marks a freeze that has a limit, so that the next keeper ends it.
+pub(super) const FROZEN: &str = "frozen";
 
 #[cfg(test)]
 mod formats;

@@ -33,7 +33,8 @@ impl Keeper {
             let serial = self.next_serial;
             self.serials.insert(record.id.clone(), serial);
             let handover = handed_over.get(&record.id);
-            let container = self.recover_container(serial, record, handover);
+            let mut container = self.recover_container(serial, record, handover);
+            self.end_inherited_freeze(&mut container);
             self.watch_for_kill(serial, &container);
             self.containers.insert(serial, Box::new(container));
             self.try_remove_cgroup(serial);

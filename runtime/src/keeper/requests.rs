@@ -20,6 +20,7 @@ impl Keeper {
             Request::Signal { id, signal } => self.signal(&id, signal),
             Request::Stop { id, signal, grace_ms } => self.stop(&id, signal, grace_ms),
             Request::Unpause { id } => self.unpause(&id),
+            Request::Thaw { id } => self.end_freeze(&id),
             Request::Update { id, resources } => self.update(&id, &resources),
             Request::HoldLease { until_ms } => {
                 self.hold_lease(Duration::from_millis(until_ms));
@@ -40,7 +41,8 @@ impl Keeper {
             }
             Request::Create { spec, start } => return self.create(reply, &spec, start),
             Request::Start { id } => return self.start(reply, &id),
-            Request::Pause { id } => return self.pause(reply, &id),
+            Request::Pause { id } => return self.pause(reply, &id, None),
+            Request::Freeze { id, limit_ms } => return self.pause(reply, &id, Some(Duration::from_millis(limit_ms))),
             Request::Delete { id } => return self.delete(reply, &id),
             Request::List => {
                 let containers = self.list();
@@ -93,7 +95,7 @@ impl Keeper {
                     Phase::Building { .. } | Phase::Discarding { .. } | Phase::Failing { termination: None, .. }
                 )
             })
-            .map(|container| container.record.state(self.is_paused(container)))
+            .map(|container| container.record.state(container.frozen_until.is_none() && self.is_paused(container)))
             .chain(self.unreadable_running())
             .collect()
     }

@@ -142,6 +142,7 @@ impl Keeper {
         match due {
             TimerKind::Kill(serial, stop) => self.grace_period_expired(serial, stop),
             TimerKind::Freeze(serial) => self.continue_pause(serial),
+            TimerKind::FreezeLimit(serial) => self.enforce_freeze_limit(serial),
             TimerKind::ThawIfKilled(serial) => self.thaw_if_killed(serial),
             TimerKind::ExitUnknown(serial) => self.exit_unknown(serial),
             TimerKind::RemoveCgroup(serial) => self.try_remove_cgroup(serial),

@@ -13,6 +13,8 @@ pub(super) enum TimerKind {
     Kill(Serial, u64),
     /// Checks whether a container that is being paused is frozen.
     Freeze(Serial),
+    /// A freeze has reached its limit, unless it has ended.
+    FreezeLimit(Serial),
     /// Checks whether a paused container has been sent SIGKILL.
     ThawIfKilled(Serial),
     /// A recovered process has exited, and its exit status has not become available.

@@ -104,6 +104,15 @@ pub(crate) enum Request {
     Unpause {
         id: ContainerId,
     },
+    /// Like `Pause`, but the keeper thaws the container after `limit_ms`. Unknown before version 9.
+    Freeze {
+        id: ContainerId,
+        limit_ms: u64,
+    },
+    /// Ends a `Freeze`, and fails if it has ended already. Unknown before version 9.
+    Thaw {
+        id: ContainerId,
+    },
     /// Changes the limits that `resources` sets. Unknown before version 4.
     Update {
         id: ContainerId,

@@ -95,3 +95,29 @@ fn an_oom_kill_is_reported_for_a_limit_that_an_update_added() {
     fixture.keeper.exec(&spec.id, &ExecSpec::new(vec!["/bin/eat".into(), "200".into()])).unwrap();
     fixture.wait_event("OOM kill", |event| matches!(event, Event::OomKilled { .. }).then_some(()));
 }
+
+#[test]
+fn the_keeper_ends_a_freeze_at_its_limit_or_when_it_is_replaced() {
+    for fixture in [Fixture::new(), Fixture::on_v2()] {
+        let keeper = &fixture.keeper;
+        let long = Duration::from_secs(1000);
+        let [limited, inherited] = ["limited", "inherited"].map(|id| start_paused(&fixture, id));
+        keeper.unpause(&limited).unwrap();
+        keeper.freeze(&limited, long).unwrap();
+        assert!(!keeper.list().unwrap().iter().any(|state| state.id == limited && state.paused));
+        keeper.thaw(&limited).unwrap();
+        assert!(!is_paused(&fixture, &limited));
+
+        // The signal is handled only after the thaw.
+        keeper.freeze(&limited, Duration::from_secs(1)).unwrap();
+        keeper.signal(&limited, Signal::TERM).unwrap();
+        assert_eq!(fixture.wait(&limited).code(), 7);
+        keeper.thaw(&limited).unwrap_err();
+
+        keeper.unpause(&inherited).unwrap();
+        keeper.freeze(&inherited, long).unwrap();
+        kill_and_replace_keeper(&fixture);
+        assert!(!is_paused(&fixture, &inherited));
+        keeper.thaw(&inherited).unwrap_err();
+    }
+}

@@ -11,8 +11,8 @@ use shoal_manager_core::store::Tables;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, ControlError, ControlReply, ControlRequest, Id, Mount, MountKind, Move, MovePhase, MoveRequest,
-    NodeDescription, NodeId, NodeSpec, NodeState, ResourceReservations, Rollback, ServiceMode, ServiceSpec, TaskId,
-    TaskState, Timestamp, VolumeOptions, WAIT_FOR_VOLUMES,
+    NodeDescription, NodeId, NodeSpec, NodeState, ResourceReservations, Rollback, ServiceMode, ServiceSpec,
+    SwitchStage, TaskId, TaskState, Timestamp, VolumeOptions, WAIT_FOR_VOLUMES,
 };
 use shoal_worker_core::{Action, WorkerCore};
 
@@ -39,7 +39,7 @@ pub(super) struct Observer {
     violation: Option<String>,
     attempt: u64,
     response: Option<Outcome>,
-    /// Counts the steps and reports of moves that the workers have issued.
+    /// Counts the steps and reports of moves and data jobs that the workers have issued.
     pub(super) milestones: usize,
     /// The service and arguments of each task that a worker has created.
     commands: BTreeMap<TaskId, String>,
@@ -74,8 +74,15 @@ impl Scenario for Observer {
                 self.commands.insert(task.id, format!("{} {}", task.service_name, task.spec.container.args.join(" ")));
             }
         }
-        self.milestones +=
-            actions.iter().filter(|it| matches!(it, Action::Move { .. } | Action::ReportMoves(_))).count();
+        self.milestones += actions
+            .iter()
+            .filter(|it| {
+                matches!(
+                    it,
+                    Action::Move { .. } | Action::ReportMoves(_) | Action::BeginDataJob(_) | Action::ReportDataJobs(_)
+                )
+            })
+            .count();
     }
 }
 
@@ -87,6 +94,12 @@ pub(super) struct Swarm {
     /// The number of each slot's last write to each volume.
     pub(super) acknowledged: BTreeMap<(u64, String), u64>,
     writes: u64,
+    /// The number and the time of each write that a volume should have.
+    history: BTreeMap<(u64, String), Vec<(u64, Timestamp)>>,
+    /// A restore or a failover has reported that it loses the writes to a volume since this time.
+    reported_losses: BTreeMap<(u64, String), Timestamp>,
+    /// How often a task has started without such writes.
+    pub(super) losses: usize,
     /// Two tasks of a slot may write to one volume, because an update has started the new one first.
     pub(super) allows_overlap: bool,
     /// If set, counts the starts without data instead of failing on them.
@@ -176,6 +189,9 @@ impl Swarm {
             case: format!("seed {seed}, {case}"),
             acknowledged: BTreeMap::new(),
             writes: 0,
+            history: BTreeMap::new(),
+            reported_losses: BTreeMap::new(),
+            losses: 0,
             allows_overlap: false,
             empty_starts: None,
             last_write: None,
@@ -235,6 +251,7 @@ impl Swarm {
     pub(super) fn step(&mut self) {
         self.world.step();
         assert_eq!(self.world.scenario.violation, None, "{}", self.case);
+        self.note_reported_losses();
         let mut written = BTreeSet::new();
         for (host, mounts) in self.mounts() {
             let writable = mounts.iter().filter(|mount| mount.is_writable);
@@ -245,8 +262,27 @@ impl Swarm {
             mounts.into_iter().for_each(|mount| self.use_volume(host, mount));
         }
         for ((slot, name), last) in &self.acknowledged {
-            let has_it = |host: &Host| host.kernel.data.copies.get(name).is_some_and(|it| it.get(slot) == Some(last));
+            let has_it = |host: &Host| {
+                let data = &host.kernel.data;
+                let set_aside = data.set_aside.iter().map(|(_, content)| content);
+                data.copies.get(name).into_iter().chain(set_aside).any(|it| it.get(slot) == Some(last))
+            };
             assert!(self.world.hosts.iter().any(has_it), "{}: writes to {name} were lost", self.case);
+        }
+    }
+
+    fn note_reported_losses(&mut self) {
+        for object in self.tables().into_iter().flat_map(Tables::protections).cloned().collect::<Vec<_>>() {
+            let Some(switch) =
+                object.switch.as_ref().filter(|it| it.stage == SwitchStage::Committed && !it.is_lossless)
+            else {
+                continue;
+            };
+            for tree in &switch.point.trees {
+                let since =
+                    self.reported_losses.entry((object.slot, tree.name().to_owned())).or_insert(switch.point.at);
+                *since = switch.point.at.min(*since);
+            }
         }
     }
 
@@ -255,7 +291,17 @@ impl Swarm {
         let now = self.world.now();
         let key = (mount.slot, mount.name);
         let content = self.world.hosts[host.0].kernel.data.copies.entry(key.1.clone()).or_default();
-        if self.acknowledged.get(&key).is_some_and(|last| content.get(&key.0) != Some(last)) {
+        let history = self.history.entry(key.clone()).or_default();
+        if let Some(since) = self.reported_losses.remove(&key) {
+            let lost = history.split_off(history.partition_point(|(number, _)| Some(number) <= content.get(&key.0)));
+            assert!(
+                lost.iter().all(|(_, at)| *at >= since),
+                "{}: lost {:?}, but reported {since:?}",
+                self.case,
+                lost[0]
+            );
+            self.losses += usize::from(!lost.is_empty());
+        } else if self.acknowledged.get(&key).is_some_and(|last| content.get(&key.0) != Some(last)) {
             match &mut self.empty_starts {
                 Some(count) => *count += 1,
                 None => panic!("{}: {key:?} runs on stale or empty data on {host:?}", self.case),
@@ -263,6 +309,7 @@ impl Swarm {
         }
         if mount.is_writable {
             self.writes += 1;
+            history.push((self.writes, now));
             content.insert(key.0, self.writes);
             self.acknowledged.insert(key, self.writes);
             self.pause = self.pause.max(now.since(self.last_write.replace(now).unwrap_or(now)));
@@ -271,6 +318,12 @@ impl Swarm {
 
     /// Injects a fault into a host, and repairs it after a time.
     pub(super) fn inject(&mut self, host: HostId, fault: Fault, duration: Duration) {
+        self.begin_fault(host, fault);
+        self.run_for(duration);
+        self.repair(host);
+    }
+
+    pub(super) fn begin_fault(&mut self, host: HostId, fault: Fault) {
         let alone = HostSet::default().with(host);
         let all = HostSet::first(HOSTS);
         match fault {
@@ -280,7 +333,9 @@ impl Swarm {
                 self.world.network.cut(Cut { from: all, to: alone });
             }
         }
-        self.run_for(duration);
+    }
+
+    pub(super) fn repair(&mut self, host: HostId) {
         self.world.boot(host);
         self.world.network.clear_faults();
         self.world.resume_streams();
@@ -355,7 +410,13 @@ impl Swarm {
     pub(super) fn run_while(&mut self, what: &str, is_waiting: impl Fn(&Self) -> bool) {
         let deadline = self.world.now() + PATIENCE;
         while is_waiting(self) {
-            assert!(self.world.now() < deadline, "{}: timed out until {what}: {:?}", self.case, self.newest_move());
+            assert!(
+                self.world.now() < deadline,
+                "{}: timed out until {what}: {:?} {:?}",
+                self.case,
+                self.newest_move(),
+                self.tables().and_then(|it| it.protections().next())
+            );
             self.step();
         }
     }

@@ -22,6 +22,8 @@ pub(crate) struct AgentProcess {
     pub(crate) operations_started: u64,
     /// The state of moves that is lost with the process.
     pub(crate) transfers: super::moves::Transfers,
+    /// The data jobs that have not been cancelled, each with the snapshot that it took when it began.
+    pub(crate) data_jobs: BTreeMap<shoal_proto::model::DataJobId, Option<super::moves::Copies>>,
     pub(crate) grants: BTreeSet<ImageGrant>,
     /// The fetches for which the source has had a grant.
     pub(crate) admitted_fetches: BTreeSet<PullId>,
@@ -70,6 +72,7 @@ impl AgentProcess {
             operations: BTreeMap::new(),
             operations_started: 0,
             transfers: super::moves::Transfers::new(),
+            data_jobs: BTreeMap::new(),
             grants: BTreeSet::new(),
             admitted_fetches: BTreeSet::new(),
             timer: None,

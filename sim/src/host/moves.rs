@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_proto::model::{MountKind, MoveId, MoveSubject, Task, TaskId};
+use shoal_proto::model::{DataJobId, MountKind, MoveId, MoveSubject, Task, TaskId, Timestamp};
 use shoal_worker_core::MoveRecord;
 
 use crate::network::HostId;
@@ -24,6 +24,12 @@ pub(crate) struct HostData {
     /// The standalone containers that run. They restart with their host.
     pub(crate) standalone: BTreeSet<String>,
     pub(crate) records: BTreeMap<MoveId, StoredMove>,
+    /// The standby copies and the restored ones.
+    pub(crate) staged: BTreeMap<DataJobId, Copies>,
+    /// The volumes that a restore or a failover has replaced.
+    pub(crate) set_aside: Vec<(String, Content)>,
+    /// The backups that this host has made, each with its subject and time. Every host can read them at any time.
+    pub(crate) backups: Vec<(String, Timestamp, Copies)>,
 }
 
 /// A container's use of a volume.

@@ -105,6 +105,12 @@ impl<S: Scenario> World<S> {
                 Action::ReportImages(report) => self.send_to_leader(host, Up::Images(report)),
                 Action::GrantImages(grants) => self.grant_images(host, grants),
                 Action::ReportMoves(reports) => self.report_moves(host, reports),
+                Action::ReportDataJobs(reports) => {
+                    self.report_volumes(host);
+                    self.send_to_leader(host, Up::DataJobs(reports));
+                }
+                Action::BeginDataJob(assignment) => self.begin_data_job(host, assignment),
+                Action::CancelDataJob(id) => self.cancel_data_job(host, id),
                 Action::AnnounceShutdown => self.announce(host, Departure::Shutdown),
                 Action::HoldLease { until } => self.hold_lease(host, until),
                 Action::Resync => self.end_session(host, None),

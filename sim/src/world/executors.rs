@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{Listening, TaskId, Timestamp};
-use shoal_worker_core::{Action, Input, NetworkNamespace, Operation};
+use shoal_worker_core::{Action, DataJobInput, Input, NetworkNamespace, Operation};
 
 use super::World;
 use crate::event::{DaemonEvent, Event};
@@ -26,7 +26,10 @@ impl<S: Scenario> World<S> {
             Action::StopContainer { task, grace, .. } => Some((*task, *grace)),
             _ => None,
         };
-        let latency = self.begin_download(host, &action);
+        let latency = match action {
+            Action::BeginDataJob(_) => Some(self.rng.millis(20..600)),
+            _ => self.begin_download(host, &action),
+        };
         if let Some((task, _)) = stop {
             S::on_task_stop(self, host, task);
         }
@@ -74,7 +77,7 @@ impl<S: Scenario> World<S> {
     pub(crate) fn on_operation_done(&mut self, host: HostId, operation: u64) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         let Some(action) = agent.operations.remove(&operation) else { return };
-        if self.move_step_waits(host, &action) {
+        if self.move_step_waits(host, &action) || self.data_job_waits(host, &action) {
             return self.begin_operation(host, action);
         }
         let fails = self.fault_rates.operation_fails(&mut self.rng);
@@ -90,6 +93,9 @@ impl<S: Scenario> World<S> {
 
     /// Applies an operation to the kernel and returns the input that reports its result.
     pub(crate) fn apply_operation(&mut self, host: HostId, action: &Action) -> Option<Input> {
+        if let Action::BeginDataJob(assignment) = action {
+            return Some(self.end_data_job(host, assignment));
+        }
         if let Action::Move { id, step } = action {
             return self.apply_move_step(host, *id, step);
         }
@@ -193,6 +199,9 @@ impl<S: Scenario> World<S> {
                 });
             }
             Action::Move { id, step } => return super::moves::result(*id, step, Err(failure.message)),
+            Action::BeginDataJob(it) => {
+                return Some(Input::DataJob(it.job.id, DataJobInput::Done(Err(failure.message))));
+            }
             Action::CreateEndpoint(plan) => (plan.task, Operation::CreateEndpoint),
             Action::RemoveEndpoint { task } => (*task, Operation::RemoveEndpoint),
             Action::CreateContainer { task, .. } => (task.id, Operation::CreateContainer),
@@ -245,7 +254,7 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
                 container.service = Some(task.service);
                 container.has_health_check =
                     task.spec.container.health_check.as_ref().is_some_and(|check| check.test.len() > 1);
-                container.at_most_one_service = task.is_at_most_one().then(|| task.service_name.clone());
+                container.at_most_one_service = task.is_leased().then(|| task.service_name.clone());
             }
             let container = Kernel::container_id(id);
             result_input(id, Operation::CreateContainer, created, |()| Input::ContainerCreated { task: id, container })?

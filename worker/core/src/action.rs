@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    AssignmentSet, AttachmentId, AttachmentSpec, HostAttachment, ImageGrant, ImagePeer, ImageReport, Labels, MoveId,
-    MoveReports, NetworkAssignment, NetworkAttachment, NetworkId, NodeId, PathFaults, Peers, PortConfig, ProbedHost,
-    PullCredentials, Revision, SensitiveBytes, ServiceSet, Task, TaskId, TaskReport, TaskStatus, Timestamp,
-    Verification,
+    AssignmentSet, AttachmentId, AttachmentSpec, DataJobAssignment, DataJobId, DataJobReports, HostAttachment,
+    ImageGrant, ImagePeer, ImageReport, Labels, MoveId, MoveReports, NetworkAssignment, NetworkAttachment, NetworkId,
+    NodeId, PathFaults, Peers, PortConfig, ProbedHost, PullCredentials, Revision, SensitiveBytes, ServiceSet, Task,
+    TaskId, TaskReport, TaskStatus, Timestamp, Verification,
 };
 
 /// Identifies a pull, to match its result to its action.
@@ -51,13 +51,23 @@ pub enum Action {
     /// Tell the leader which images this node has and needs. Issued only while a session is up.
     ReportImages(ImageReport),
     /// Cancel a pull or fetch that no task needs any more. Any result that still arrives is ignored.
-    CancelPull { pull: PullId },
+    CancelPull {
+        pull: PullId,
+    },
     /// Create or update a network on this host. Result: `NetworkReady` or `NetworkFailed`.
-    EnsureNetwork { network: NetworkId, assignment: NetworkAssignment },
+    EnsureNetwork {
+        network: NetworkId,
+        assignment: NetworkAssignment,
+    },
     /// Remove a network from this host. Result: `NetworkRemoved` or `NetworkFailed`.
-    RemoveNetwork { network: NetworkId },
+    RemoveNetwork {
+        network: NetworkId,
+    },
     /// Set the complete list of other hosts on a network. Result: `PeersSet` or `NetworkFailed`.
-    SetPeers { network: NetworkId, peers: Arc<Peers> },
+    SetPeers {
+        network: NetworkId,
+        peers: Arc<Peers>,
+    },
     /// Set the backends of published ports, DNS names and virtual IPs. Result: `ServicesSet` or `ServicesFailed`.
     SetServices(Arc<ServiceSet>),
     /// Probe these hosts periodically for reachability and path MTU. Result: `PathFaults`, whenever the faults change.
@@ -86,7 +96,10 @@ pub enum Action {
         files: Vec<ContainerFile>,
     },
     /// Start a container. Result: `ContainerStarted` or `OperationFailed`.
-    StartContainer { task: TaskId, container: String },
+    StartContainer {
+        task: TaskId,
+        container: String,
+    },
     /// Wait until each of these TCP ports has a listener in a task's network namespace. Result: `PortsAwaited`.
     AwaitPorts {
         task: TaskId,
@@ -105,7 +118,9 @@ pub enum Action {
         grace: Duration,
     },
     /// Remove a task's interfaces and namespace. Result: `EndpointRemoved` or `OperationFailed`.
-    RemoveEndpoint { task: TaskId },
+    RemoveEndpoint {
+        task: TaskId,
+    },
     /// Remove a container with its file system and logs. Result: `ContainerRemoved` or `OperationFailed`.
     RemoveContainer {
         task: TaskId,
@@ -121,7 +136,9 @@ pub enum Action {
         reports: Vec<TaskReport>,
     },
     /// Report to the leader that this host's kernel reflects the assignments of this revision.
-    Applied { revision: Revision },
+    Applied {
+        revision: Revision,
+    },
     /// Report all current faults of the paths to other hosts to the leader. Issued only while a session is up.
     #[serde(rename = "TellPathFaults")]
     ReportPathFaults(PathFaults),
@@ -132,9 +149,17 @@ pub enum Action {
     #[serde(rename = "TellVerified")]
     ReportVerification(Verification),
     /// Perform a step of a move. Result: `Move`.
-    Move { id: MoveId, step: crate::MoveStep },
+    Move {
+        id: MoveId,
+        step: crate::MoveStep,
+    },
     /// Send the leader the state of all moves that it has assigned in this session.
     ReportMoves(MoveReports),
+    /// Answered by [`Input::DataJob`](crate::Input::DataJob).
+    BeginDataJob(Arc<DataJobAssignment>),
+    /// Makes a job end soon. A snapshot that it has not begun to receive is refused.
+    CancelDataJob(DataJobId),
+    ReportDataJobs(DataJobReports),
     /// Ask the leader to renew this host's lease. Issued only while a session is up. Result: `LeaseRenewed`, or none.
     RenewLease {
         /// Echoed by the result.
@@ -142,13 +167,17 @@ pub enum Action {
     },
     /// Make the keeper (the container supervisor) kill all leased containers at this time, unless the deadline is
     /// extended first.
-    HoldLease { until: Timestamp },
+    HoldLease {
+        until: Timestamp,
+    },
     /// Tell the leader that the host is shutting down. Issued once in each session from then on.
     AnnounceShutdown,
     /// An incremental update did not apply. Start a new session to get the full assignments.
     Resync,
     /// Deliver a `Tick` at this time. Replaces any earlier timer.
-    ArmTimer { at: Timestamp },
+    ArmTimer {
+        at: Timestamp,
+    },
 }
 
 /// A read-only file for a container that is never stored on disk.
@@ -336,6 +365,9 @@ impl Action {
                 files.iter().try_for_each(|file| write!(out, " with {}", file.path))
             }
             Self::Move { id, step } => write!(out, "move {id}: {step}"),
+            Self::BeginDataJob(it) => write!(out, "begin data job {}: {:?}", it.job.id, it.job.work),
+            Self::CancelDataJob(id) => write!(out, "cancel data job {id}"),
+            Self::ReportDataJobs(reports) => write!(out, "report data jobs: {reports:?}"),
             Self::ReportMoves(reports) => write!(out, "report moves: {reports:?}"),
             Self::StartContainer { task, .. } => write!(out, "start {task}"),
             Self::AwaitPorts { task, ports, .. } => write!(out, "await ports of {task}: {ports:?}"),

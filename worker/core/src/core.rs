@@ -5,6 +5,7 @@
 //!
 //! Invariant: in the result of `handle`, persist actions come before reports.
 
+mod data_jobs;
 mod lease;
 mod moves;
 mod pulls;
@@ -22,6 +23,7 @@ use shoal_proto::model::{
 };
 
 use crate::attachments::Attachments;
+use crate::data_jobs::DataJobs;
 use crate::datapath::{DataPath, NetworkOutcome};
 use crate::images::Images;
 use crate::lease::Lease;
@@ -62,6 +64,7 @@ pub struct WorkerCore {
     attachments: Attachments,
     lease: Lease,
     moves: Moves,
+    data_jobs: DataJobs,
     verifier: Verifier,
     outbox: Outbox,
     armed: Option<Timestamp>,
@@ -91,6 +94,7 @@ impl WorkerCore {
             attachments: Attachments::default(),
             lease: Lease::default(),
             moves: Moves::default(),
+            data_jobs: DataJobs::default(),
             verifier: Verifier::default(),
             outbox: Outbox::default(),
             armed: None,
@@ -116,6 +120,7 @@ impl WorkerCore {
             self.step_tasks(&mut out);
             self.step_images(&mut out);
             self.step_moves(&mut out);
+            self.step_data_jobs(&mut out);
             self.step_datapath(&mut out);
         }
         self.emit_reports(&mut out);
@@ -168,7 +173,12 @@ impl WorkerCore {
             Input::Assignments(diff) => self.assign(diff, out),
             Input::LeaseRenewed { number } => {
                 out.actions.extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
-                out.touched.extend(self.tasks.values().filter(|machine| machine.is_leased()).map(|machine| machine.id));
+                out.touched.extend(
+                    self.tasks
+                        .values()
+                        .filter(|machine| machine.is_leased() || machine.has_standby())
+                        .map(|machine| machine.id),
+                );
             }
             Input::ReportsAcknowledged { sequence } => self.outbox.acknowledged(sequence),
             Input::NetworksFound(found) => self.datapath.adopt(found),
@@ -198,6 +208,7 @@ impl WorkerCore {
             Input::PathFaults(faults) => out.services_changed |= self.peer_health.set_faults(faults),
             Input::AttachmentRequests(requests) => self.attachments.set_requests(requests),
             Input::Move(input) => self.on_move_input(input, out),
+            Input::DataJob(id, input) => self.data_jobs.handle(id, input, out.now, &self.config.limits),
             Input::HostShutdown => self.begin_shutdown(out),
             Input::HostRenamed { hostname } => self.config.description.hostname = hostname,
             Input::Tick => {
@@ -288,6 +299,7 @@ impl WorkerCore {
         }
         self.secrets.apply(diff.base == Revision(0), std::mem::take(&mut diff.secrets_and_configs));
         self.moves.assign(self.config.node, diff.base == Revision(0), std::mem::take(&mut diff.moves));
+        self.data_jobs.assign(diff.base == Revision(0), std::mem::take(&mut diff.data_jobs));
         if diff.base == Revision(0) {
             self.routes = None;
         }
@@ -400,7 +412,7 @@ impl WorkerCore {
     fn arm_timer(&mut self, out: &mut Outputs) {
         let waits = self.tasks.values().filter_map(|machine| machine.wake).chain(self.moves.wake(out.now));
         let repeat = self.outbox.repeat_at(self.config.limits.report_repeat);
-        let waits = waits.chain(self.images.wake());
+        let waits = waits.chain(self.images.wake()).chain(self.data_jobs.wake(out.now));
         let next = waits.chain(self.datapath.wake(out.now)).chain(repeat).chain(self.lease_wake(out.now)).min();
         if next != self.armed {
             self.armed = next;

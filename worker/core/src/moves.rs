@@ -89,7 +89,7 @@ impl Moves {
     /// Starts the next step of each move. `may_run` tells whether a slot may have a process on this node.
     pub(crate) fn step(&mut self, now: Timestamp, may_run: impl Fn((ServiceId, u64)) -> bool) -> Vec<Action> {
         self.machines.retain(|_, machine| machine.assignment.is_some() || !machine.is_finished());
-        let knows_all = self.session.has_assignments && self.session.is_confirmed;
+        let knows_all = self.is_leader_confirmed();
         let next = |(id, machine): (&MoveId, &mut MoveMachine)| {
             if knows_all && machine.assignment.is_none() {
                 machine.advance(MovePhase::Abandoned);
@@ -98,6 +98,11 @@ impl Moves {
             Some(Action::Move { id: *id, step: machine.begin_step(is_stopped, now)? })
         };
         self.machines.iter_mut().filter_map(next).collect()
+    }
+
+    /// Returns whether this session's assignments have arrived, and a quorum has confirmed their leader.
+    pub(crate) fn is_leader_confirmed(&self) -> bool {
+        self.session.has_assignments && self.session.is_confirmed
     }
 
     /// Returns whether a move waits for a quorum to confirm the leader that does not list it.

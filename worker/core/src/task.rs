@@ -183,7 +183,11 @@ impl TaskMachine {
 
     /// Returns whether the task may run only while this host's lease is valid.
     pub(crate) fn is_leased(&self) -> bool {
-        self.task().is_some_and(Task::is_at_most_one)
+        self.task().is_some_and(Task::is_leased)
+    }
+
+    pub(crate) fn has_standby(&self) -> bool {
+        self.assigned.as_ref().is_some_and(|assigned| assigned.has_standby)
     }
 
     /// Returns whether the task is in a terminal state and has no process.

@@ -47,6 +47,8 @@ struct Entry {
     state: watch::Sender<RunState>,
     stored: Option<Arc<StoredSpec>>,
     paused: bool,
+    /// How often a freeze for a snapshot has begun or ended.
+    freezes: u32,
     removing: bool,
     restart: RestartState,
     lock: Arc<tokio::sync::Mutex<()>>,
@@ -107,7 +109,8 @@ impl Containers {
             let state = watch::Sender::new(state);
             let stored = stored.map(Arc::new);
             let lock = Arc::default();
-            let entry = Entry { record, state, stored, paused: false, removing: false, restart, lock, meter: None };
+            let entry =
+                Entry { record, state, stored, paused: false, freezes: 0, removing: false, restart, lock, meter: None };
             maps.entries.insert(id, entry);
         }
     }
@@ -142,6 +145,15 @@ impl Containers {
     /// Sets the flag of an adopted container, without an event.
     pub(crate) fn adopt_pause(&self, id: &str, paused: bool) {
         self.with_entry(id, |entry| entry.paused = paused);
+    }
+
+    pub(crate) fn count_freeze(&self, id: &str) {
+        self.with_entry(id, |entry| entry.freezes = entry.freezes.wrapping_add(1));
+    }
+
+    /// Returns a number that changes whenever a freeze for a snapshot begins or ends.
+    pub(crate) fn freezes(&self, id: &str) -> u32 {
+        self.with_entry(id, |entry| entry.freezes).unwrap_or(0)
     }
 
     /// Returns false if the container does not exist.

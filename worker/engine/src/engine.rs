@@ -23,6 +23,8 @@ use crate::create::Creator;
 use crate::events::LocalEventFeed;
 use crate::exec::Execs;
 use crate::files::Files;
+use crate::freeze::Frozen;
+use crate::health::run_command;
 use crate::health::was_healthy;
 use crate::lifecycle::Lifecycle;
 use crate::limits::{EXIT_QUEUE, PLUGIN_SHUTDOWN_WAIT};
@@ -229,6 +231,25 @@ impl Engine {
     /// Resumes the processes of a paused container.
     pub async fn unpause(&self, reference: &str) -> Result<(), ContainerError> {
         self.subsystems.freezer.unpause(reference).await
+    }
+
+    /// Freezes the selected running containers for a snapshot, for no longer than `limit`.
+    pub async fn freeze(
+        &self,
+        is_writer: impl Fn(&ContainerRecord) -> bool + Send + Sync + 'static,
+        limit: Duration,
+    ) -> Result<Frozen, ContainerError> {
+        Frozen::new(Arc::clone(&self.base), is_writer, limit).await
+    }
+
+    /// Runs a command in a container, and returns its exit code and the start of its output.
+    pub async fn run_command(
+        &self,
+        id: &str,
+        args: Vec<String>,
+        timeout: Duration,
+    ) -> Result<(i32, String), ContainerError> {
+        run_command(&self.subsystems.execs, id, args, timeout, "command").await
     }
 
     /// Renames a container. The new name resolves on its networks immediately.

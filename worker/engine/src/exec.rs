@@ -164,6 +164,9 @@ impl Execs {
     /// and the exit code becomes 126 or 127.
     pub async fn start(self: &Arc<Self>, id: &str, detach: bool) -> Result<Option<ExecStreams>, ContainerError> {
         let container = self.inspect(id)?.container;
+        // The keeper refuses an exec during the freeze of a snapshot, which holds the lock.
+        let _lock =
+            if self.containers.freezes(&container) > 0 { Some(self.containers.lock(&container).await) } else { None };
         let view = self.containers.inspect(&container)?;
         // As in Docker, an exec belongs to one run of its container.
         if !self.with(id, |exec| Ok(exec.run == view.state))? {

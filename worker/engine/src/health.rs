@@ -154,6 +154,7 @@ impl HealthChecks {
 
 impl Monitor {
     async fn run(mut self) {
+        let mut was_excused = false;
         loop {
             let in_start_period =
                 self.health.status == HealthStatus::Starting && self.since.elapsed() < self.check.start_period;
@@ -169,11 +170,15 @@ impl Monitor {
             if is_paused() {
                 continue;
             }
+            let freezes = checks.containers.freezes(&self.record.id);
             let result = self.probe(&checks.execs).await;
             if self.state.borrow().is_finished() {
                 return;
             }
-            if is_paused() {
+            // A snapshot's freeze can make a check time out. If that excused every failure, frequent snapshots would hide a hang.
+            was_excused =
+                !was_excused && result.exit_code != 0 && checks.containers.freezes(&self.record.id) != freezes;
+            if is_paused() || was_excused {
                 continue;
             }
             let before = self.health.status;
@@ -189,12 +194,8 @@ impl Monitor {
     /// Runs the check once.
     async fn probe(&self, execs: &Arc<Execs>) -> HealthResult {
         let start = now();
-        let request =
-            ExecRequest { args: self.check.args.clone(), stdout: true, stderr: true, ..ExecRequest::default() };
-        let outcome = match execs.create(&self.record.id, request) {
-            Ok(id) => run_probe(execs, &id, self.check.timeout).await,
-            Err(error) => Err(error),
-        };
+        let outcome =
+            run_command(execs, &self.record.id, self.check.args.clone(), self.check.timeout, "Health check").await;
         let (exit_code, output) = outcome.unwrap_or_else(|error| (-1, shoal_fs::chain(&error)));
         HealthResult { start, end: now(), exit_code, output }
     }
@@ -269,7 +270,15 @@ async fn read_prefix(stream: Option<impl AsyncRead + Unpin>, prefix: &mut Vec<u8
     }
 }
 
-async fn run_probe(execs: &Arc<Execs>, id: &str, timeout: Duration) -> Result<(i32, String), ContainerError> {
+/// Runs a command, and returns its exit code and the start of its output. After the timeout, the code is -1.
+pub(crate) async fn run_command(
+    execs: &Arc<Execs>,
+    container: &str,
+    args: Vec<String>,
+    timeout: Duration,
+    noun: &str,
+) -> Result<(i32, String), ContainerError> {
+    let id = &execs.create(container, ExecRequest { args, stdout: true, stderr: true, ..ExecRequest::default() })?;
     let Some(streams) = execs.start(id, false).await? else { return Ok((-1, String::new())) };
     let ExecOutput::Pipes { stdout, stderr } = streams.output else { return Ok((-1, String::new())) };
     let mut output = Vec::new();
@@ -285,7 +294,7 @@ async fn run_probe(execs: &Arc<Execs>, id: &str, timeout: Duration) -> Result<(i
     }
     execs.kill(id).await?;
     let separator = if output.is_empty() { "" } else { ": " };
-    Ok((-1, format!("Health check exceeded timeout ({timeout:?}){separator}{output}")))
+    Ok((-1, format!("{noun} exceeded timeout ({timeout:?}){separator}{output}")))
 }
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);

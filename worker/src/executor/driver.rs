@@ -14,7 +14,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::action_runner::{ActionRunner, PullRequest, PullSource};
 use super::clock::Clock;
-use super::traits::Moves;
+use super::traits::{DataJobs, Moves};
 use crate::limits::{
     BATCH_PAUSE_MAX, BATCH_PAUSE_PER_OPERATION, INPUT_QUEUE_CAPACITY, INPUTS_PER_ITERATION, LEAVE_GRACE, LEAVE_TIMEOUT,
     LOG_REQUEST_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY, SHUTDOWN_MARGIN, UNBATCHED_OPERATIONS_MAX,
@@ -30,6 +30,7 @@ pub(crate) struct Driver {
     clock: Clock,
     runner: ActionRunner,
     moves: Arc<dyn Moves>,
+    data_jobs: Arc<dyn DataJobs>,
     state: StateFiles,
     description: NodeDescription,
     hostname: watch::Receiver<String>,
@@ -67,6 +68,7 @@ pub(crate) struct DriverParts {
     pub(crate) config: CoreConfig,
     pub(crate) runner: ActionRunner,
     pub(crate) moves: Arc<dyn Moves>,
+    pub(crate) data_jobs: Arc<dyn DataJobs>,
     pub(crate) state: StateFiles,
     /// The description that this node registers with.
     pub(crate) description: NodeDescription,
@@ -125,6 +127,7 @@ impl Driver {
             image_changes: parts.runner.images.changes(),
             runner: parts.runner,
             moves: parts.moves,
+            data_jobs: parts.data_jobs,
             state: parts.state,
             description: parts.description,
             hostname: parts.hostname,
@@ -383,6 +386,9 @@ impl Driver {
             Action::ReportAttachments(requests) => self.outgoing.attachments(requests),
             Action::ReportMoves(reports) => self.outgoing.moves(reports),
             Action::Move { id, step } => drop(self.performing.spawn(self.moves.begin(id, step, self.inputs.clone()))),
+            Action::BeginDataJob(job) => drop(self.performing.spawn(self.data_jobs.begin(job, self.inputs.clone()))),
+            Action::CancelDataJob(id) => self.data_jobs.cancel(id),
+            Action::ReportDataJobs(reports) => self.outgoing.data_jobs(reports),
             Action::ReportVerification(verification) => self.outgoing.verified(verification),
             Action::RenewLease { number } => self.outgoing.renew(number),
             Action::HoldLease { until } => {

@@ -27,7 +27,7 @@ pub(crate) use images::StoreImages;
 pub(crate) use task_spec::common_fields;
 pub use task_spec::process_problems;
 pub(crate) use task_spec::{host_requirements, key_of, task_of};
-pub(crate) use traits::{Images, Moves};
+pub(crate) use traits::{DataJobs, Images, Moves};
 
 #[cfg(test)]
 mod tests;

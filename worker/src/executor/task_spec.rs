@@ -53,7 +53,7 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
         files: files.into_iter().map(file).collect(),
         block_devices: cluster_volumes,
         stdin_once: task.service_labels.contains_key(model::ONE_OFF_OF),
-        leased: task.is_at_most_one(),
+        leased: task.is_leased(),
         ..common_fields(task.spec.container.clone())
     };
     grant_host_access(&mut spec)?;

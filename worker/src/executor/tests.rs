@@ -69,6 +69,7 @@ impl Host {
             config: shoal_worker_core::CoreConfig::new(node(), Default::default()),
             runner,
             moves: Arc::new(crate::testing::NoMoves),
+            data_jobs: Arc::new(crate::testing::NoMoves),
             state,
             description: Default::default(),
             hostname: hostname.subscribe(),

@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_network::{ContainerInterface, PortReadiness};
 use shoal_proto::model::{
-    ImageGrant, ImagePeer, MoveId, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceSet, Task,
-    TaskId, TaskTraffic,
+    DataJobAssignment, DataJobId, ImageGrant, ImagePeer, MoveId, NetworkAssignment, NetworkId, NodeId, Peers,
+    PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
 };
 use shoal_worker_core::{
     AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, MoveRecord, MoveStep, ProbedHost,
@@ -152,4 +153,12 @@ pub(crate) struct ExistingContainer {
     pub(crate) container: String,
     pub(crate) task: TaskId,
     pub(crate) state: AdoptedState,
+}
+
+/// Takes snapshots, and maintains backups and standby copies.
+pub(crate) trait DataJobs: Debug + Send + Sync {
+    /// Like [`Moves::begin`].
+    fn begin(&self, assignment: Arc<DataJobAssignment>, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>>;
+
+    fn cancel(&self, id: DataJobId);
 }

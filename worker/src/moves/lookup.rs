@@ -8,7 +8,8 @@ use shoal_peer::Peers;
 use shoal_proto::model::NodeId;
 use tokio::time::timeout;
 
-use super::connection::{Reply, Request, SERVICE};
+use super::messages::{Request, SERVICE};
+use crate::connection::Reply;
 use crate::limits::MOVE_REQUEST_TIMEOUT;
 
 /// A standalone container.

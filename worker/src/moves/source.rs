@@ -11,8 +11,9 @@ use shoal_proto::model::{MoveAssignment, MoveId, NodeId};
 use shoal_transfer::{Pass, Progress, Sender, measure};
 use tokio::time::timeout;
 
-use super::connection::{Command, Connection, Offer, Reply, Request, TreeSize, blocking, unless_cancelled};
+use super::messages::{Command, Offer, Request, TreeSize};
 use super::{Mover, StepError, Transfer, Transfers, find_local_container};
+use crate::connection::{Connection, Reply, blocking, unless_cancelled};
 use crate::limits::MOVE_REQUEST_TIMEOUT;
 
 /// Returns a move that has been offered, if `caller` is its target.
@@ -99,12 +100,22 @@ impl Mover {
             let size = |size: shoal_transfer::Size| TreeSize { bytes: size.bytes, files: size.entries };
             trees.iter().map(|tree| measure(tree).map(size).map_err(StepError::from)).collect()
         });
-        let offer = Offer { manifest: manifest.clone(), sizes: sizes.await? };
+        let offer = Offer { manifest: manifest.clone(), sizes: sizes.await?, can_resume: true };
         connection.send(&Reply::Ok(offer)).await?;
         loop {
             let pass = match connection.receive::<Command>().await? {
                 Command::Image(digest) => {
                     self.upload_image(assignment, &manifest, &digest.parse()?, &mut connection).await?;
+                    continue;
+                }
+                Command::Resume => {
+                    let read = connection.copy(move |stream| {
+                        let mut input = std::io::BufReader::new(stream);
+                        senders.iter_mut().try_for_each(|sender| sender.read_index(&mut input))?;
+                        Ok(senders)
+                    });
+                    (connection, senders) = read.await?;
+                    connection.send(&Reply::Ok(())).await?;
                     continue;
                 }
                 Command::LivePass => Pass::Live,

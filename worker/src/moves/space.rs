@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::StepError;
-use super::connection::TreeSize;
+use super::messages::TreeSize;
 use crate::limits::MOVE_SPACE_MARGIN;
 
 /// Fails if the trees, which may be on different file systems, do not fit. Blocks.

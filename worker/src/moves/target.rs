@@ -1,20 +1,22 @@
 //! The target's side of a transfer: checks that the subject fits, fetches its image, and receives the passes.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use shoal_engine::FinalState;
 use shoal_image::{PullOrigin, Reference, Status, WantedImage};
-use shoal_proto::model::{MoveAssignment, MoveProgress, TaskAssignment};
+use shoal_proto::model::{MoveAssignment, MoveProgress, MoveSubject, TaskAssignment};
 use shoal_transfer::{Pass, Progress, Receiver, TransferError};
 use shoal_worker_core::{Input, MoveInput};
 use tokio::sync::mpsc;
 use tokio::time::{interval, timeout};
 
-use super::connection::{Command, Connection, Offer, Reply, Request, SERVICE, blocking, unless_cancelled};
+use super::messages::{Command, Offer, Request, SERVICE};
 use super::space::check_space;
 use super::{Mover, StepError, Transfer};
+use crate::connection::{Connection, Reply, blocking, unless_cancelled};
 use crate::executor::host_requirements;
 use crate::limits::{
     MOVE_LIVE_PASSES_MAX, MOVE_PROGRESS_INTERVAL, MOVE_REQUEST_TIMEOUT, MOVE_SMALL_PASS_BYTES,
@@ -79,7 +81,7 @@ impl Mover {
         }
         let stream = unless_cancelled(&transfer.cancel, self.connect(assignment)).await??;
         let mut connection = Connection { stream, cancel: transfer.cancel.clone() };
-        let Offer { manifest, sizes } = self.reply(assignment, &mut connection).await?;
+        let Offer { manifest, sizes, can_resume } = self.reply(assignment, &mut connection).await?;
         if !manifest.describes(&self.content(&assignment.subject)) {
             return Err(StepError(format!("the source offered something other than {}", assignment.subject)));
         }
@@ -103,10 +105,34 @@ impl Mover {
         }
         // The images have used some of it.
         check().await?;
-        let create = move || trees.into_iter().map(|tree| Receiver::create(tree).map_err(StepError::from)).collect();
-        let receivers = blocking(create).await?;
+        let is_seeded = can_resume && self.seed(&trees, &reporter, transfer).await?;
+        let open = move |tree: PathBuf| if is_seeded { Receiver::resume(&tree) } else { Receiver::create(tree) };
+        let mut receivers: Vec<Receiver> =
+            blocking(move || trees.into_iter().map(|tree| Ok(open(tree)?)).collect()).await?;
+        if is_seeded {
+            connection.send(&Command::Resume).await?;
+            let sent = connection.copy(move |stream| {
+                receivers.iter().try_for_each(|receiver| receiver.send_index(stream))?;
+                Ok(receivers)
+            });
+            (connection, receivers) = sent.await?;
+            self.reply::<()>(assignment, &mut connection).await?;
+        }
         engine.moves().prepare_move(assignment.id).await?;
         Ok(Download { connection, receivers, reporter })
+    }
+
+    /// Fills the staged volumes from this node's standby copy, if it has one. That stays intact, in case the source is lost.
+    async fn seed(&self, trees: &[PathBuf], reporter: &Reporter, transfer: &Transfer) -> Result<bool, StepError> {
+        let MoveSubject::Task { service_name, slot, volumes, .. } = &reporter.assignment.subject else {
+            return Ok(false);
+        };
+        let subject = format!("{service_name}.{slot}");
+        let wanted: Vec<(String, PathBuf)> = volumes.iter().cloned().zip(trees.iter().cloned()).collect();
+        let copies = self.parts.copies.clone();
+        let progress = Arc::clone(&reporter.progress);
+        let cancel = transfer.cancel.clone();
+        reporter.follow_pass(blocking(move || copies.seed(&subject, &wanted, &progress, &cancel))).await
     }
 
     /// Checks what the scheduler cannot know about this node.

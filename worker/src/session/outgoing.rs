@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, ImageReport, MoveReports, PathFaults, Revision, TaskId, TaskReport, TaskStatus,
-    Verification,
+    AttachmentId, AttachmentSpec, DataJobReports, ImageReport, MoveReports, PathFaults, Revision, TaskId, TaskReport,
+    TaskStatus, Verification,
 };
 use tokio::sync::Notify;
 
@@ -31,6 +31,7 @@ pub(crate) struct PendingReports {
     pub(crate) attachments: Option<BTreeMap<AttachmentId, AttachmentSpec>>,
     pub(crate) images: Option<ImageReport>,
     pub(crate) moves: Option<MoveReports>,
+    pub(crate) data_jobs: Option<DataJobReports>,
     /// The most recently requested lease renewal.
     pub(crate) renewal: Option<u64>,
     pub(crate) resync: bool,
@@ -76,6 +77,10 @@ impl Outgoing {
     /// Reports the state of the moves that the leader has assigned.
     pub(crate) fn moves(&self, reports: MoveReports) {
         self.put(|pending| pending.moves = Some(reports));
+    }
+
+    pub(crate) fn data_jobs(&self, reports: DataJobReports) {
+        self.put(|pending| pending.data_jobs = Some(reports));
     }
 
     /// Requests a lease renewal.

@@ -10,8 +10,8 @@ use shoal_proto::grpc::dispatcher_client::DispatcherClient;
 use shoal_proto::grpc::manager_frame::Kind as FromManager;
 use shoal_proto::grpc::worker_frame::Kind as ToManager;
 use shoal_proto::grpc::{
-    Applied, Attachments, Cluster, Heartbeat, Images, LocalVolumes, ManagerFrame, MoveStatuses, PathFaults, Pressure,
-    Register, TaskStatuses, Verified, VolumesReleased, WorkerFrame,
+    Applied, Attachments, Cluster, DataJobStatuses, Heartbeat, Images, LocalVolumes, ManagerFrame, MoveStatuses,
+    PathFaults, Pressure, Register, TaskStatuses, Verified, VolumesReleased, WorkerFrame,
 };
 use shoal_proto::model::{
     self, AssignmentDiff, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey, VolumeReport,
@@ -371,6 +371,10 @@ impl Stream {
         }
         if let Some(reports) = &pending.moves {
             send(&self.frames, ToManager::Moves(MoveStatuses { reports: codec::encode(reports)?.into() })).await?;
+        }
+        if let Some(reports) = &pending.data_jobs {
+            send(&self.frames, ToManager::DataJobs(DataJobStatuses { reports: codec::encode(reports)?.into() }))
+                .await?;
         }
         if pending.has_reports() {
             let reports = codec::encode(&pending.reports())?.into();

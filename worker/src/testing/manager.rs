@@ -243,6 +243,7 @@ impl LeaderSession {
             | FromWorker::Attachments(_)
             | FromWorker::Images(_)
             | FromWorker::Moves(_)
+            | FromWorker::DataJobs(_)
             | FromWorker::LocalVolumes(_)
             | FromWorker::VolumesReleased(_) => {}
         }

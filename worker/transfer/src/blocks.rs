@@ -96,3 +96,19 @@ pub(crate) fn new_holes(blocks: &[Block], size: u64, before: &[Block]) -> Vec<Ra
     };
     starts.zip(ends).map(|(start, end)| start..end).filter(|hole| !hole.is_empty() && had_data(hole)).collect()
 }
+
+/// Makes `file` share the data of `original`. btrfs requires that both have copy-on-write on or off, which can be set only
+/// while a file is empty.
+pub(crate) fn clone_file(file: &File, original: &File) -> io::Result<()> {
+    use rustix::fs::{IFlags, fstat, ioctl_ficlone, ioctl_getflags, ioctl_setflags};
+    let cloned = ioctl_ficlone(file, original);
+    if cloned != Err(Errno::INVAL) || fstat(file)?.st_blocks > 0 {
+        return Ok(cloned?);
+    }
+    let flags = (ioctl_getflags(file)? - IFlags::NOCOW) | (ioctl_getflags(original)? & IFlags::NOCOW);
+    let size = file.metadata()?.len();
+    file.set_len(0)?;
+    let cloned = ioctl_setflags(file, flags).and_then(|()| ioctl_ficlone(file, original));
+    file.set_len(size.max(file.metadata()?.len()))?;
+    Ok(cloned?)
+}

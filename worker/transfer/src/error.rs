@@ -22,6 +22,9 @@ pub enum TransferError {
         "the copy differs from the original; check that nothing else writes to it, and that both file systems support the same attributes"
     )]
     Mismatch,
+    /// A journal or a scratch file could not be used.
+    #[error(transparent)]
+    Storage(#[from] io::Error),
     #[error("the copy was cancelled")]
     Cancelled,
 }

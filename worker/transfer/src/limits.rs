@@ -6,8 +6,8 @@ use std::time::Duration;
 /// entry, plus twice its path, link target and extended attributes. The receiver holds one, after the final pass.
 pub(crate) const ENTRIES_MAX: usize = 2_000_000;
 
-/// The smallest block. Below this size, BLAKE3 cannot fill its vector registers.
-pub(crate) const BLOCK_BYTES_MIN: u64 = 16 << 10;
+/// The smallest block, which is a page of PostgreSQL. Below this size, BLAKE3 cannot fill its vector registers.
+pub(crate) const BLOCK_BYTES_MIN: u64 = 8 << 10;
 
 /// The largest block, which is held in memory while it is sent.
 pub(crate) const BLOCK_BYTES_MAX: u64 = 4 << 20;
@@ -30,3 +30,15 @@ pub(crate) const BLOCKS_PER_THREAD_MIN: usize = 256;
 /// A file that changed this recently is read again by the next pass, because a further write might leave its change
 /// time as it is. Some file systems store only whole seconds.
 pub(crate) const TIMESTAMP_MARGIN: Duration = Duration::from_secs(2);
+
+/// Files that are synced one by one. For more, one sync of the file system is faster, although it flushes the neighbours.
+pub(crate) const FILE_SYNCS_MAX: usize = 256;
+
+/// Live passes of one snapshot. Each adds to the journal, and they stop getting shorter under a steady load.
+pub const LIVE_PASSES_MAX: usize = 3;
+
+/// The space that snapshots and journals leave free for the containers.
+pub(crate) const SPACE_MARGIN: u64 = 64 << 20;
+
+/// How much is written between two checks of that margin.
+pub(crate) const SPACE_CHECK_BYTES: u64 = 8 << 20;

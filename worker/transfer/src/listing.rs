@@ -40,12 +40,40 @@ pub(crate) struct Entry {
     has_other_names: bool,
 }
 
+/// The inode of an entry that only the receiver has described.
+pub(crate) const UNKNOWN_INODE: (u64, u64) = (0, 0);
+
+impl Entry {
+    /// Returns an entry from the receiver's index. No file has its mode, so the next pass sets its attributes.
+    pub(crate) fn indexed(path: &[u8], kind: Kind) -> Self {
+        Self {
+            path: Path::new(OsStr::from_bytes(path)).into(),
+            kind,
+            attributes: Attributes { mode: u32::MAX, ..Attributes::default() },
+            inode: UNKNOWN_INODE,
+            changed: Time::default(),
+            size: 0,
+            allocated: 0,
+            has_other_names: false,
+        }
+    }
+}
+
 /// The size of a tree.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
     /// Disk space, in which a file with several names counts once.
     pub bytes: u64,
     pub entries: u64,
+}
+
+impl std::iter::Sum for Size {
+    fn sum<I: Iterator<Item = Self>>(sizes: I) -> Self {
+        sizes.fold(Self::default(), |sum, size| Self {
+            bytes: sum.bytes + size.bytes,
+            entries: sum.entries + size.entries,
+        })
+    }
 }
 
 /// Returns the size of a tree that may be changing.
@@ -108,7 +136,7 @@ fn read_names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-fn was_replaced(error: &io::Error) -> bool {
+pub(crate) fn was_replaced(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::INVAL))
 }
 

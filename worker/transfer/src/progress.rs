@@ -49,6 +49,12 @@ impl Progress {
         if self.is_cancelled.load(Relaxed) { Err(TransferError::Cancelled) } else { Ok(()) }
     }
 
+    /// Starts to count other work than passes, of this size.
+    pub fn restart(&self, bytes: u64) {
+        self.total.store(bytes, Relaxed);
+        self.done.store(0, Relaxed);
+    }
+
     pub(crate) fn begin(&self, bytes: u64) {
         self.total.fetch_add(bytes, Relaxed);
     }
@@ -56,6 +62,10 @@ impl Progress {
     pub(crate) fn add_sent(&self, bytes: u64) {
         self.done.fetch_add(bytes, Relaxed);
         self.sent.fetch_add(bytes, Relaxed);
+    }
+
+    pub fn add_done(&self, bytes: u64) {
+        self.done.fetch_add(bytes, Relaxed);
     }
 
     pub(crate) fn end(&self) {

@@ -2,25 +2,34 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{DirBuilder, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{self, AtFlags, FallocateFlags, FileType, Mode, OFlags, Timespec, Timestamps};
-use rustix::io::Errno;
+
 use shoal_fs::descriptor_path;
 
 use crate::error::AtPath;
-use crate::limits::{BLOCK_BYTES_MAX, BUFFER_BYTES};
+use crate::limits::{BUFFER_BYTES, FILE_SYNCS_MAX};
+use crate::listing::Entry;
 use crate::root::Root;
+use crate::space::Margin;
 use crate::wire::{self, Attributes, Kind, Message};
-use crate::{Progress, Summary, TransferError, listing};
+use crate::{Pass, Progress, Summary, TransferError, blocks, listing};
 
 /// Receives one tree from one [`Sender`](crate::Sender).
 #[derive(Debug)]
 pub struct Receiver {
     root: Root,
+    /// The file that the last `Open` selected.
+    open: Option<(PathBuf, File)>,
+    /// The first entries that have changed since the last sync.
+    unsynced: Vec<PathBuf>,
+    /// The size of the tree in the current pass.
+    entries: usize,
+    margin: Option<Margin>,
 }
 
 impl Receiver {
@@ -31,8 +40,42 @@ impl Receiver {
     /// Fails if the directory cannot be created.
     pub fn create(root: PathBuf) -> io::Result<Self> {
         shoal_fs::remove_tree(&root)?;
-        DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
-        Ok(Self { root: Root::open(&root)? })
+        Self::resume(&root)
+    }
+
+    /// Like [`Self::create`], but keeps an existing tree. A new sender then needs [`Self::send_index`].
+    pub fn resume(root: &Path) -> io::Result<Self> {
+        DirBuilder::new().recursive(true).mode(0o700).create(root)?;
+        Ok(Self { root: Root::open(root)?, open: None, unsynced: Vec::new(), entries: 0, margin: None })
+    }
+
+    /// Like [`Self::resume`], but fails before it fills the disk.
+    pub fn with_margin(root: PathBuf) -> io::Result<Self> {
+        let receiver = Self::resume(&root)?;
+        Ok(Self { margin: Some(Margin::new(root)), ..receiver })
+    }
+
+    /// Reads the whole tree, and describes it for [`Sender::read_index`](crate::Sender::read_index).
+    pub fn send_index(&self, stream: &mut impl Write) -> Result<(), TransferError> {
+        let mut output = BufWriter::with_capacity(BUFFER_BYTES, stream);
+        let listing = listing::list(&self.root, Pass::Final, 0)?;
+        let block_size = blocks::block_size(listing::size(&listing).bytes);
+        Message::Index { block_size }.write(&mut output)?;
+        let mut data = Vec::new();
+        for Entry { path, kind, size, .. } in listing {
+            Message::Create { path: wire::path_bytes(&path), kind }.write(&mut output)?;
+            if size == 0 {
+                continue;
+            }
+            let file = self.root.file(&path, OFlags::RDONLY | OFlags::NOATIME).at(&path)?;
+            for block in blocks::split(&file, size, block_size).at(&path)? {
+                block.read(&file, &mut data).at(&path)?;
+                Message::Data { offset: block.offset, length: block.length.into(), hash: wire::hash(&data) }
+                    .write(&mut output)?;
+            }
+        }
+        Message::End { fingerprint: None }.write(&mut output)?;
+        output.flush().map_err(TransferError::Connection)
     }
 
     /// Receives one pass, and returns once it is on disk.
@@ -42,59 +85,77 @@ impl Receiver {
     pub fn receive(&mut self, stream: &mut (impl Read + Write), progress: &Progress) -> Result<Summary, TransferError> {
         // The sender waits after the end of a pass, so this buffer cannot swallow later bytes.
         let mut input = BufReader::with_capacity(BUFFER_BYTES, &mut *stream);
-        let Message::Begin { pass, bytes, entries } = Message::read(&mut input)? else {
-            return Err(TransferError::Protocol("expected the start of a pass"));
+        let received = match wire::read_pass(&mut input, progress, |message, data| self.apply(message, data)) {
+            Err(TransferError::Mismatch) => None,
+            result => Some(result?),
         };
-        progress.begin(bytes);
-        let mut summary = Summary { pass, entries, bytes_sent: 0 };
-        let (mut open, mut data): (Option<(PathBuf, File)>, _) = (None, Vec::new());
-        let fingerprint = loop {
-            progress.check()?;
-            match (Message::read(&mut input)?, &open) {
-                (Message::Remove { path }, _) => with_path(path, |path| self.remove(path))?,
-                (Message::Create { path, kind }, _) => with_path(path, |path| self.create_entry(path, kind))?,
-                (Message::SetAttributes { path, attributes }, _) => {
-                    with_path(path, |path| self.set_attributes(path, &attributes))?;
-                }
-                (Message::Open { path, size }, _) => open = Some(with_path(path, |path| self.open(path, size))?),
-                (Message::Hole { offset, length }, Some((path, file))) => {
-                    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-                    fs::fallocate(file, flags, offset, length).at(path)?;
-                }
-                (Message::Data { offset, length, hash }, Some((path, file))) if length <= BLOCK_BYTES_MAX => {
-                    data.resize(length as usize, 0);
-                    input.read_exact(&mut data).map_err(TransferError::Connection)?;
-                    if wire::hash(&data) != hash {
-                        return Err(TransferError::Protocol("a block does not match its hash"));
-                    }
-                    file.write_all_at(&data, offset).at(path)?;
-                    summary.bytes_sent += length;
-                    progress.add_sent(length);
-                }
-                (Message::End { fingerprint }, _) if fingerprint.is_some() == (pass == wire::Pass::Final) => {
-                    break fingerprint;
-                }
-                _ => return Err(TransferError::Protocol("unexpected message")),
-            }
-        };
-        self.root.sync().at(Path::new(""))?;
-        let is_identical = match fingerprint {
-            Some(expected) => listing::fingerprint(&listing::list(&self.root, pass, entries as usize)?) == expected,
-            None => true,
-        };
+        self.sync_all()?;
         let mut reply = Vec::new();
-        Message::Synced { is_identical }.write(&mut reply)?;
+        Message::Synced { is_identical: received.is_some() }.write(&mut reply)?;
         stream.write_all(&reply).and_then(|()| stream.flush()).map_err(TransferError::Connection)?;
         progress.end();
-        if is_identical { Ok(summary) } else { Err(TransferError::Mismatch) }
+        received.ok_or(TransferError::Mismatch)
+    }
+
+    pub(crate) fn apply(&mut self, message: Message, data: &[u8]) -> Result<(), TransferError> {
+        if let Some(margin) = &mut self.margin {
+            margin.before_write(data)?;
+        }
+        match (message, &self.open) {
+            (Message::Begin { entries, .. }, _) => self.entries = entries as usize,
+            (Message::Remove { path }, _) => with_path(path, |path| self.remove(path))?,
+            (Message::Create { path, kind }, _) => {
+                with_path(path, |path| match self.create_entry(path, kind.clone()) {
+                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                        self.remove(path).and_then(|()| self.create_entry(path, kind))
+                    }
+                    created => created,
+                })?
+            }
+            // A pass sets the attributes of everything that it has changed.
+            (Message::SetAttributes { path, attributes }, _) => with_path(path, |path| {
+                if self.unsynced.len() <= FILE_SYNCS_MAX {
+                    self.unsynced.push(path.to_owned());
+                }
+                self.set_attributes(path, &attributes)
+            })?,
+            (Message::Open { path, size }, _) => self.open = Some(with_path(path, |path| self.open(path, size))?),
+            (Message::Hole { offset, length }, Some((path, file))) => {
+                fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length).at(path)?;
+            }
+            (Message::Data { offset, .. }, Some((path, file))) => file.write_all_at(data, offset).at(path)?,
+            (Message::End { fingerprint }, _) => {
+                self.open = None;
+                if let Some(expected) = fingerprint
+                    && listing::fingerprint(&listing::list(&self.root, Pass::Final, self.entries)?) != expected
+                {
+                    return Err(TransferError::Mismatch);
+                }
+            }
+            (Message::Hole { .. } | Message::Data { .. } | Message::Index { .. } | Message::Synced { .. }, _) => {
+                return Err(TransferError::Protocol("unexpected message"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the open file share the data of `original`. Returns false if the file system cannot do that.
+    pub(crate) fn share_data(&self, original: &File) -> bool {
+        self.open.as_ref().is_some_and(|(_, file)| blocks::clone_file(file, original).is_ok())
+    }
+
+    /// Writes the changes since the last call to disk.
+    pub(crate) fn sync_changes(&mut self) -> io::Result<()> {
+        self.root.sync_entries(std::mem::take(&mut self.unsynced).iter().map(PathBuf::as_path))
+    }
+
+    pub(crate) fn sync_all(&self) -> Result<(), TransferError> {
+        self.root.sync().at(Path::new(""))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let (parent, name) = self.root.parent(path)?;
-        match fs::unlinkat(&parent, name, AtFlags::empty()) {
-            Err(Errno::ISDIR) => Ok(fs::unlinkat(&parent, name, AtFlags::REMOVEDIR)?),
-            result => Ok(result?),
-        }
+        shoal_fs::remove_tree(&descriptor_path(&parent).join(name))
     }
 
     fn create_entry(&self, path: &Path, kind: Kind) -> io::Result<()> {

@@ -11,6 +11,8 @@ use rustix::io::Errno;
 use shoal_fs::mount_table::mount_point_error;
 use shoal_fs::{Confinement, descriptor_path};
 
+use crate::limits::FILE_SYNCS_MAX;
+
 /// The root directory of a tree. Paths are relative to it, and the empty path is the root itself.
 #[derive(Debug)]
 pub(crate) struct Root(OwnedFd);
@@ -46,6 +48,22 @@ impl Root {
     /// Writes the whole file system's dirty data to disk.
     pub(crate) fn sync(&self) -> io::Result<()> {
         Ok(rustix::fs::syncfs(&self.0)?)
+    }
+
+    /// Writes these files and directories to disk. If they are many, or one is of another kind, it syncs the file system.
+    pub(crate) fn sync_entries<'a>(&self, paths: impl Iterator<Item = &'a Path>) -> io::Result<()> {
+        let paths: Vec<&Path> = paths.take(FILE_SYNCS_MAX + 1).collect();
+        if paths.len() > FILE_SYNCS_MAX {
+            return self.sync();
+        }
+        for path in paths {
+            let directory = self.resolve(path, OFlags::DIRECTORY).map(File::from);
+            match directory.or_else(|_| self.file(path, OFlags::RDONLY)) {
+                Ok(file) => file.sync_all()?,
+                Err(_) => return self.sync(),
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether the tree is on a tmpfs.

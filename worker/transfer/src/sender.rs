@@ -1,11 +1,11 @@
 //! The sending side: compares the tree with what earlier passes sent, and sends the difference.
 //!
 //! A file is read again if its change time (ctime) differs. A write through a memory mapping updates that time only
-//! if the page was clean, so a live pass syncs the file system after it has listed the tree and before it reads files.
+//! if the page was clean, so a live pass syncs the changed files after it has listed the tree and before it reads them.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::ffi::OsStrExt;
+
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,18 +14,18 @@ use rustix::fs::OFlags;
 
 use crate::blocks::{self, Block};
 use crate::error::AtPath;
-use crate::limits::{BUFFER_BYTES, TIMESTAMP_MARGIN};
-use crate::listing::{self, Entry, Listing, position};
+use crate::limits::{BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BLOCKS_WANTED, BUFFER_BYTES, ENTRIES_MAX, TIMESTAMP_MARGIN};
+use crate::listing::{self, Entry, Listing, UNKNOWN_INODE, position};
 use crate::root::Root;
-use crate::wire::{Kind, Message, hash};
-use crate::{Pass, Progress, Summary, TransferError};
+use crate::wire::{Kind, Message, hash, path_bytes};
+use crate::{Pass, Progress, Sink, Summary, TransferError};
 
 /// Sends one tree to one [`Receiver`](crate::Receiver).
 #[derive(Debug)]
 pub struct Sender {
     root: PathBuf,
-    /// Chosen by the first pass.
-    block_size: Option<u64>,
+    /// Zero before the first pass.
+    block_size: u64,
     /// The receiver's entries.
     sent: Listing,
     /// The receiver's data, for each entry of `sent`.
@@ -39,21 +39,42 @@ struct Content {
     is_settled: bool,
 }
 
+/// The tree as a pass has listed it.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    pub(crate) root: Root,
+    pub(crate) listing: Listing,
+    /// Files that changed before this time, in seconds, get a different change time at their next write.
+    settled_before: i64,
+}
+
+/// Which data a pass reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reading<'a> {
+    Live,
+    /// Like `Live`, but files that have just changed are skipped, because the final pass will clone them.
+    Settled,
+    /// Nothing writes to the tree.
+    Stopped,
+    /// This directory has a clone of each changed file, named by its index in the listing.
+    Clones(&'a Path),
+}
+
 /// The state of one pass.
-struct Output<'a, W: Write> {
-    stream: BufWriter<W>,
+struct Output<'a, 's> {
+    sink: &'a mut Sink<'s>,
     root: Root,
+    reading: Reading<'a>,
     progress: &'a Progress,
     summary: Summary,
     block_size: u64,
-    /// Files that changed before this time, in seconds, get a different change time at their next write.
     settled_before: i64,
 }
 
 impl Sender {
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
-        Self { root, block_size: None, sent: Listing::new(), contents: Vec::new() }
+        Self { root, block_size: 0, sent: Listing::new(), contents: Vec::new() }
     }
 
     /// Runs one pass, and returns once the receiver has it on disk.
@@ -66,35 +87,10 @@ impl Sender {
         pass: Pass,
         progress: &Progress,
     ) -> Result<Summary, TransferError> {
-        let top = Path::new("");
-        let root = Root::open(&self.root).at(&self.root)?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        // On a tmpfs, writes through a memory mapping leave no trace in the file's times.
-        let is_in_memory = root.is_in_memory().at(top)?;
-        let settled_before =
-            if is_in_memory { i64::MIN } else { now.saturating_sub(TIMESTAMP_MARGIN).as_secs() as i64 };
-        let listing = listing::list(&root, pass, self.sent.len())?;
-        if pass == Pass::Live {
-            root.sync().at(top)?;
-        }
-        let size = listing::size(&listing);
-        let mut output = Output {
-            stream: BufWriter::with_capacity(BUFFER_BYTES, &mut *stream),
-            root,
-            progress,
-            summary: Summary { pass, entries: size.entries, bytes_sent: 0 },
-            block_size: *self.block_size.get_or_insert_with(|| blocks::block_size(size.bytes)),
-            settled_before: if pass == Pass::Live { settled_before } else { i64::MIN },
-        };
-        let outdated = listing.iter().filter(|entry| self.needs_data(entry, self.find_sent(entry)));
-        let bytes = outdated.map(|entry| entry.allocated.min(entry.size)).sum();
-        progress.begin(bytes);
-        output.write(&Message::Begin { pass, bytes, entries: size.entries })?;
-        self.send_changes(&mut output, listing)?;
-        let fingerprint = (pass == Pass::Final).then(|| listing::fingerprint(&self.sent));
-        output.write(&Message::End { fingerprint })?;
-        output.stream.flush().map_err(TransferError::Connection)?;
-        let summary = output.summary;
+        let mut output = BufWriter::with_capacity(BUFFER_BYTES, &mut *stream);
+        let reading = if pass == Pass::Live { Reading::Live } else { Reading::Stopped };
+        let summary = self.write_pass(self.scan(pass)?, reading, &mut Sink::Stream(&mut output), progress)?;
+        output.flush().map_err(TransferError::Connection)?;
         drop(output);
         match Message::read(stream)? {
             Message::Synced { is_identical: true } => progress.end(),
@@ -104,14 +100,96 @@ impl Sender {
         Ok(summary)
     }
 
+    /// Learns what the receiver already has. The stream should be buffered.
+    pub fn read_index(&mut self, stream: &mut impl Read) -> Result<(), TransferError> {
+        let invalid = Err(TransferError::Protocol("expected the index of a tree"));
+        let Message::Index { block_size: block_size @ BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX } = Message::read(stream)?
+        else {
+            return invalid;
+        };
+        *self = Self { block_size, ..Self::new(self.root.clone()) };
+        let mut blocks = Vec::new();
+        let mut room = 4 * BLOCKS_WANTED;
+        loop {
+            let message = Message::read(stream)?;
+            if let Message::Data { offset, length, hash } = message {
+                if room == 0 || offset.checked_add(length).is_none() {
+                    return invalid;
+                }
+                room -= 1;
+                blocks.push(Block { offset, length: length as u32, hash: Some(hash) });
+                continue;
+            }
+            if let Some(content) = self.contents.last_mut() {
+                content.blocks = blocks.drain(..).collect();
+            }
+            match message {
+                Message::Create { path, kind } if self.sent.len() < ENTRIES_MAX => {
+                    self.sent.push(Entry::indexed(&path, kind));
+                    self.contents.push(Content::default());
+                }
+                Message::End { .. } => return Ok(()),
+                _ => return invalid,
+            }
+        }
+    }
+
+    pub(crate) fn scan(&self, pass: Pass) -> Result<Scan, TransferError> {
+        let root = Root::open(&self.root).at(&self.root)?;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        // On a tmpfs, writes through a memory mapping leave no trace in the file's times.
+        let settled_before = if root.is_in_memory().at(&self.root)? {
+            i64::MIN
+        } else {
+            now.saturating_sub(TIMESTAMP_MARGIN).as_secs() as i64
+        };
+        let listing = listing::list(&root, pass, self.sent.len())?;
+        Ok(Scan { root, listing, settled_before })
+    }
+
+    /// Returns the files that a pass would read, each with its index.
+    pub(crate) fn outdated<'a>(&self, listing: &'a [Entry]) -> impl Iterator<Item = (usize, &'a Entry)> {
+        listing.iter().enumerate().filter(|(_, entry)| self.needs_data(entry, self.find_sent(entry)))
+    }
+
+    pub(crate) fn write_pass(
+        &mut self,
+        scan: Scan,
+        reading: Reading<'_>,
+        sink: &mut Sink<'_>,
+        progress: &Progress,
+    ) -> Result<Summary, TransferError> {
+        let Scan { root, listing, settled_before } = scan;
+        let (pass, settled_before) = match reading {
+            Reading::Live | Reading::Settled => (Pass::Live, settled_before),
+            Reading::Stopped | Reading::Clones(_) => (Pass::Final, i64::MIN),
+        };
+        let settled = self.outdated(&listing).filter(|(_, entry)| entry.changed.0 < settled_before);
+        root.sync_entries(settled.map(|(_, entry)| &*entry.path)).at(&self.root)?;
+        let size = listing::size(&listing);
+        // A new size makes all blocks of a changed file differ, so it waits until the tree has grown a lot.
+        if blocks::block_size(size.bytes) > 2 * self.block_size {
+            self.block_size = blocks::block_size(size.bytes);
+        }
+        let summary = Summary { pass, entries: size.entries, bytes_sent: 0 };
+        let mut output = Output { sink, root, reading, progress, summary, block_size: self.block_size, settled_before };
+        let bytes = self.outdated(&listing).map(|(_, entry)| entry.allocated.min(entry.size)).sum();
+        progress.begin(bytes);
+        output.write(Message::Begin { pass, bytes, entries: size.entries })?;
+        self.send_changes(&mut output, listing)?;
+        let fingerprint = (pass == Pass::Final).then(|| listing::fingerprint(&self.sent));
+        output.write(Message::End { fingerprint })?;
+        Ok(output.summary)
+    }
+
     /// Sends the difference between `sent` and `listing`, which then takes its place.
-    fn send_changes(&mut self, output: &mut Output<'_, impl Write>, listing: Listing) -> Result<(), TransferError> {
+    fn send_changes(&mut self, output: &mut Output<'_, '_>, listing: Listing) -> Result<(), TransferError> {
         // The entries whose attributes must be set. Adding or removing a name changes its directory's modification time.
         let mut touched = vec![false; listing.len()];
         let parent_of = |entry: &Entry| position(&listing, entry.path.parent()?);
         for old in self.sent.iter().rev() {
             if !position(&listing, &old.path).is_some_and(|new| is_same_object(old, &listing[new])) {
-                output.write(&Message::Remove { path: bytes(&old.path) })?;
+                output.write(Message::Remove { path: path_bytes(&old.path) })?;
                 if let Some(parent) = parent_of(old) {
                     touched[parent] = true;
                 }
@@ -126,16 +204,16 @@ impl Sender {
             if old.is_none()
                 && let Some(parent) = parent_of(entry)
             {
-                output.write(&Message::Create { path: bytes(&entry.path), kind: entry.kind.clone() })?;
+                output.write(Message::Create { path: path_bytes(&entry.path), kind: entry.kind.clone() })?;
                 touched[parent] = true;
             }
             let before = old.map(|old| std::mem::take(&mut self.contents[old])).unwrap_or_default();
-            contents.push(if needs_data { output.send_file(entry, &before.blocks)? } else { before });
+            contents.push(if needs_data { output.send_file(index, entry, &before.blocks)? } else { before });
         }
         for (entry, is_touched) in listing.iter().zip(touched) {
             if is_touched && !matches!(entry.kind, Kind::HardLink { .. }) {
                 let attributes = entry.attributes.clone();
-                output.write(&Message::SetAttributes { path: bytes(&entry.path), attributes })?;
+                output.write(Message::SetAttributes { path: path_bytes(&entry.path), attributes })?;
             }
         }
         self.sent = listing;
@@ -158,15 +236,21 @@ impl Sender {
     }
 }
 
-impl<W: Write> Output<'_, W> {
-    fn write(&mut self, message: &Message) -> Result<(), TransferError> {
-        message.write(&mut self.stream)
+impl Output<'_, '_> {
+    fn write(&mut self, message: Message) -> Result<(), TransferError> {
+        self.sink.write(message, &[])
     }
 
     /// Sends the blocks of a file that differ from `before`, and returns what the receiver then has.
-    fn send_file(&mut self, entry: &Entry, before: &[Block]) -> Result<Content, TransferError> {
+    fn send_file(&mut self, index: usize, entry: &Entry, before: &[Block]) -> Result<Content, TransferError> {
         let path = &*entry.path;
-        let file = match self.open(entry) {
+        let is_settled = entry.changed.0 < self.settled_before;
+        let opened = match self.reading {
+            Reading::Settled if !is_settled => return Ok(Content { blocks: before.into(), is_settled }),
+            Reading::Clones(directory) => File::open(directory.join(index.to_string())),
+            Reading::Live | Reading::Settled | Reading::Stopped => open_entry(&self.root, entry),
+        };
+        let file = match opened {
             // The file was probably removed or replaced. A lasting error will fail the final pass.
             Err(_) if self.summary.pass == Pass::Live => {
                 return Ok(Content { blocks: before.into(), is_settled: false });
@@ -174,39 +258,44 @@ impl<W: Write> Output<'_, W> {
             result => result.at(path)?,
         };
         let mut blocks = blocks::split(&file, entry.size, self.block_size).at(path)?;
+        self.write(Message::Open { path: path_bytes(path), size: entry.size })?;
+        if self.sink.share_data(&file) {
+            return Ok(Content { blocks: blocks.into(), is_settled });
+        }
         blocks::mark_unchanged(&file, &mut blocks, before).at(path)?;
-        self.write(&Message::Open { path: bytes(path), size: entry.size })?;
         for hole in blocks::new_holes(&blocks, entry.size, before) {
-            self.write(&Message::Hole { offset: hole.start, length: hole.end - hole.start })?;
+            self.write(Message::Hole { offset: hole.start, length: hole.end - hole.start })?;
         }
         let mut data = Vec::new();
         for block in blocks.iter_mut().filter(|block| block.hash.is_none()) {
             self.progress.check()?;
             block.read(&file, &mut data).at(path)?;
-            let (length, hash) = (u64::from(block.length), *block.hash.insert(hash(&data)));
-            self.write(&Message::Data { offset: block.offset, length, hash })?;
-            self.stream.write_all(&data).map_err(TransferError::Connection)?;
+            let length = u64::from(block.length);
+            let hash = *block.hash.insert(hash(&data));
+            self.sink.write(Message::Data { offset: block.offset, length, hash }, &data)?;
             self.summary.bytes_sent += length;
-            self.progress.add_sent(length);
+            if matches!(self.sink, Sink::Local(_)) {
+                self.progress.add_done(length);
+            } else {
+                self.progress.add_sent(length);
+            }
         }
-        Ok(Content { blocks: blocks.into(), is_settled: entry.changed.0 < self.settled_before })
+        Ok(Content { blocks: blocks.into(), is_settled })
     }
+}
 
-    fn open(&self, entry: &Entry) -> io::Result<File> {
-        let file = self.root.file(&entry.path, OFlags::RDONLY | OFlags::NOATIME)?;
-        let status = file.metadata()?;
-        if (status.dev(), status.ino()) != entry.inode {
-            return Err(io::Error::other("the file was replaced during the copy"));
-        }
-        Ok(file)
+pub(crate) fn open_entry(root: &Root, entry: &Entry) -> io::Result<File> {
+    let file = root.file(&entry.path, OFlags::RDONLY | OFlags::NOATIME)?;
+    let status = file.metadata()?;
+    if (status.dev(), status.ino()) != entry.inode {
+        return Err(io::Error::other("the file was replaced during the copy"));
     }
+    Ok(file)
 }
 
 /// Returns whether the receiver's entry can be updated in place.
 fn is_same_object(old: &Entry, new: &Entry) -> bool {
-    old.kind == new.kind && (old.inode == new.inode || old.kind == Kind::Directory)
-}
-
-fn bytes(path: &Path) -> Vec<u8> {
-    path.as_os_str().as_bytes().to_vec()
+    // A hard link from the receiver's index is created again, because its target may be.
+    let is_indexed = old.inode == UNKNOWN_INODE && !matches!(old.kind, Kind::HardLink { .. });
+    old.kind == new.kind && (old.inode == new.inode || is_indexed || old.kind == Kind::Directory)
 }

@@ -1,5 +1,7 @@
 //! Copies real directories over a socket pair, and compares the results without the crate's own listing.
 
+mod snapshots;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::{Cursor, Read, Write};
@@ -106,7 +108,7 @@ fn a_later_pass_sends_only_changed_blocks() {
         file.write_all_at(b"changed", offset).unwrap();
     }
     fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 1 << 20, 8 << 20).unwrap();
-    assert_eq!(trees.pass(Pass::Final).unwrap().bytes_sent, 32 << 10);
+    assert_eq!(trees.pass(Pass::Final).unwrap().bytes_sent, 16 << 10);
     trees.assert_equal();
     assert!(trees.target.join("data").metadata().unwrap().blocks() * 512 < 9 << 20);
 }

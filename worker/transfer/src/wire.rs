@@ -2,11 +2,13 @@
 //! nodes. Paths are bytes, because they need not be UTF-8.
 
 use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::TransferError;
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::limits::{BLOCK_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::{Progress, Summary, TransferError};
 
 /// The first 128 bits of a BLAKE3 hash.
 pub(crate) type Hash = (u64, u64);
@@ -47,7 +49,7 @@ pub(crate) enum Kind {
     },
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attributes {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
@@ -58,7 +60,7 @@ pub(crate) struct Attributes {
     pub(crate) extended: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Message {
     /// Starts a pass that reads `bytes` of files.
     Begin {
@@ -97,7 +99,12 @@ pub(crate) enum Message {
     End {
         fingerprint: Option<Hash>,
     },
-    /// The receiver's only message: the pass is on its disk.
+    /// From the receiver, before any pass: it already has a tree, which `Create` and `Data` without the bytes
+    /// describe up to `End`. Unknown before format version 9.
+    Index {
+        block_size: u64,
+    },
+    /// From the receiver: the pass is on its disk.
     Synced {
         is_identical: bool,
     },
@@ -120,5 +127,55 @@ impl Message {
         let mut body = vec![0; length];
         stream.read_exact(&mut body).map_err(TransferError::Connection)?;
         rmp_serde::from_slice(&body).map_err(|_| TransferError::Protocol("a message cannot be decoded"))
+    }
+}
+
+pub(crate) fn path_bytes(path: &Path) -> Vec<u8> {
+    path.as_os_str().as_bytes().to_vec()
+}
+
+/// Reads one pass, checks its blocks, and gives each message with its data to `consume`.
+pub(crate) fn read_pass(
+    input: &mut impl Read,
+    progress: &Progress,
+    mut consume: impl FnMut(Message, &[u8]) -> Result<(), TransferError>,
+) -> Result<Summary, TransferError> {
+    let begin @ Message::Begin { pass, bytes, entries } = Message::read(input)? else {
+        return Err(TransferError::Protocol("expected the start of a pass"));
+    };
+    consume(begin, &[])?;
+    progress.begin(bytes);
+    let mut summary = Summary { pass, entries, bytes_sent: 0 };
+    let mut data = Vec::new();
+    loop {
+        progress.check()?;
+        let message = Message::read(input)?;
+        match message {
+            Message::Data { length, hash: expected, .. } if length <= BLOCK_BYTES_MAX => {
+                data.resize(length as usize, 0);
+                input.read_exact(&mut data).map_err(TransferError::Connection)?;
+                if hash(&data) != expected {
+                    return Err(TransferError::Protocol("a block does not match its hash"));
+                }
+                consume(message, &data)?;
+                summary.bytes_sent += length;
+                progress.add_sent(length);
+            }
+            Message::End { fingerprint } if fingerprint.is_some() == (pass == Pass::Final) => {
+                return consume(message, &[]).map(|()| summary);
+            }
+            Message::Remove { .. }
+            | Message::Create { .. }
+            | Message::Open { .. }
+            | Message::Hole { .. }
+            | Message::SetAttributes { .. } => consume(message, &[])?,
+            Message::Begin { .. }
+            | Message::Data { .. }
+            | Message::End { .. }
+            | Message::Index { .. }
+            | Message::Synced { .. } => {
+                return Err(TransferError::Protocol("unexpected message"));
+            }
+        }
     }
 }

@@ -19,6 +19,7 @@ mod plugin_mounts;
 mod plugin_records;
 mod plugin_volumes;
 mod removal;
+mod replacement;
 mod report;
 mod store;
 

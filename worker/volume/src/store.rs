@@ -431,7 +431,7 @@ pub(super) const DATA: &str = "_data";
 const STAGING: &str = "_data.new";
 /// A complete copy whose remaining entries are yet to be moved in. The next `ensure` resumes the move.
 const READY: &str = "_data.ready";
-const METADATA_FILE: &str = "volume.json";
+pub(super) const METADATA_FILE: &str = "volume.json";
 /// The label with which Docker marks anonymous volumes.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 

@@ -50,7 +50,7 @@ pub(crate) fn check_node_removal(node: &Node, force: bool) -> Result<(), Control
 /// Rejects the removal of a node that may still be running an at-most-one task. Without the node, nothing would wait
 /// for that task to stop.
 pub(crate) fn check_at_most_one_tasks(tables: &Tables, node: &Node, now: Timestamp) -> Result<(), ControlError> {
-    let at_most_one = tables.node_tasks(node.id).filter(|task| task.is_at_most_one());
+    let at_most_one = tables.node_tasks(node.id).filter(|task| task.is_leased());
     let may_run = |task: &'_ Arc<Task>| Some((task.clone(), confirm_stopped(tables, task, now).err()?));
     let Some((task, until)) = at_most_one.into_iter().find_map(may_run) else { return Ok(()) };
     let remedy = match until {

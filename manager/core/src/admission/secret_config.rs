@@ -8,10 +8,12 @@ use shoal_proto::template::{Scope, Template, TemplateError};
 use shoal_syntax::human::byte_size;
 
 use super::Problems;
+use super::protection::backup_users;
 use super::routes::{check_new_content, secret_users};
 use crate::limits::{
     CONFIG_BYTES, DRIVER_NAME_LENGTH, SECRET_AND_CONFIG_TOTAL_BYTES, SECRET_BYTES, SECRET_OR_CONFIG_NAME_LENGTH,
 };
+use crate::protection::credentials;
 use crate::store::{Tables, label_bytes};
 
 /// The label that marks a superseded version of a secret or config. Its value is the name that the newer version took
@@ -72,6 +74,10 @@ pub(crate) fn check_secret_or_config_change(
     let has_other_data = !spec.data.is_empty() && spec.data != stored.data;
     if has_other_data || spec.template != stored.template || spec.driver != stored.driver {
         check_new_content(tables, object, spec, &mut problems);
+        if let Some(problem) = backup_users(tables, object).find_map(|(_, to)| credentials::environment(spec, to).err())
+        {
+            problems.add(problem);
+        }
         return check_content(tables, kind, spec, problems).map(|()| SecretOrConfigChange::Content);
     }
     problems.check_size(&kind.to_string(), &spec.labels, "shorten its labels");
@@ -113,6 +119,9 @@ pub(crate) fn check_secret_or_config_removal(tables: &Tables, object: &SecretOrC
             "secret '{name}' is in use by the routes of service {}: remove its label first",
             service.spec.name
         ));
+    }
+    if let Some((user, _)) = backup_users(tables, object).next() {
+        return reject(format!("secret '{name}' is in use by the backups of {user}: turn them off first"));
     }
     let is_this_secret = |secret: &String| kind == SecretOrConfigKind::Secret && secret.eq_ignore_ascii_case(name);
     if let Some(volume) = tables.volumes().find(|volume| volume.spec.secrets.values().any(is_this_secret)) {

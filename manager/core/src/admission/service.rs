@@ -13,6 +13,7 @@ use super::control_characters::check_control_characters;
 use super::image_watch::watch_interval;
 use super::name::check_service_name;
 use super::ports::{check_conflicts, check_endpoint, check_reserved_ports, without_ingress_ports};
+use super::protection::check_protection;
 use super::routes::check_routes;
 use super::secret_refs::check_secret_and_config_refs;
 use super::task::check_task;
@@ -45,6 +46,7 @@ pub(crate) fn check_service(
     check_endpoint(&spec.endpoint, &mut problems);
     check_networks(tables, spec, &mut problems);
     check_routes(tables, existing, spec, &mut problems);
+    check_protection(tables, existing, spec, &mut problems);
     check_secret_and_config_refs(tables, &spec.task.container, &mut problems);
     check_templates(spec, &mut problems);
     check_control_characters(spec, existing.map(|existing| &existing.spec), &mut problems);

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, ControlReply, ControlRequest, Node, NodeId, NodeState, NodeView, Reachability,
-    Service, ServiceId, ServiceMode, ServiceStatus, ServiceView, Task, TaskFilter, TaskState, TaskStatus, Timestamp,
+    ControlError, ControlErrorKind, ControlReply, ControlRequest, DataJobReports, Node, NodeId, NodeState, NodeView,
+    Reachability, Service, ServiceId, ServiceMode, ServiceStatus, ServiceView, Task, TaskFilter, TaskState, TaskStatus,
+    Timestamp,
 };
 
 use super::lookup::find_move;
@@ -17,6 +18,7 @@ use super::{
 use crate::admission::check_service;
 use crate::cron::schedule_status;
 use crate::explain;
+use crate::protection::requests;
 use crate::reconcile::membership::MembersView;
 use crate::reconcile::moves::ReportedMoves;
 use crate::reconcile::predicates::{is_current, is_lost};
@@ -43,6 +45,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ListVolumeOperations
         | Request::ListVolumeRecords
         | Request::ListMoves
+        | Request::ListProtections { .. }
         | Request::CheckRelease { .. }
         | Request::ListRevisions { .. }
         | Request::GetMove { .. }
@@ -66,6 +69,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ReportVolume { .. }
         | Request::ForgetVolume { .. }
         | Request::CreateMove { .. }
+        | Request::Protect { .. }
         | Request::Release { .. }
         | Request::RemoveRevisions { .. }
         | Request::PutCertificate { .. }
@@ -85,6 +89,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) tables: &'a Tables,
     pub(crate) members: &'a MembersView,
     pub(crate) moves: &'a ReportedMoves,
+    pub(crate) data_jobs: &'a DataJobReports,
     pub(crate) now: Timestamp,
 }
 
@@ -145,6 +150,9 @@ impl Reader<'_> {
             ControlRequest::ListVolumeRecords => ControlReply::VolumeRecords(volume_records::list(tables)),
             ControlRequest::CheckRelease { release } => admit::check(tables, self.now, release)?,
             ControlRequest::ListRevisions { stack, number } => view::list(tables, stack, *number)?,
+            ControlRequest::ListProtections { reference } => {
+                requests::list(tables, self.data_jobs, reference.as_deref(), self.now)?
+            }
             ControlRequest::ListMoves => ControlReply::Moves(moves::list(tables, self.moves)),
             ControlRequest::GetMove { reference } => {
                 ControlReply::Move(Box::new(moves::view(tables, self.moves, find_move(tables, reference)?)))

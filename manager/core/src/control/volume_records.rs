@@ -12,6 +12,7 @@ use super::lookup::find_node_strictly;
 use crate::admission::truncate_middle;
 use crate::local_volumes::reports::is_being_moved;
 use crate::local_volumes::{advice, changes, records};
+use crate::protection::risk;
 use crate::random::Random;
 use crate::reconcile::predicates::is_live;
 use crate::reconcile::{Step, execute};
@@ -27,7 +28,14 @@ pub(super) fn list(tables: &Tables) -> Vec<VolumeRecordView> {
 fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
     let is_only_copy = || tables.named_volume_records(&record.name).all(|other| other.node == record.node);
     let is_current = record.is_current && (record.user.is_some() || is_only_copy());
+    let (safe_until, at_risk) = match risk::recovery(tables, record, &BTreeSet::from([record.node])) {
+        _ if !record.is_current || !record.is_written => (None, String::new()),
+        Some((at, text)) => (Some(at), text),
+        None => (None, "everything".to_owned()),
+    };
     VolumeRecordView {
+        at_risk,
+        safe_until,
         record: VolumeRecord { hostname: records::host_name(tables, record), is_current, ..record.clone() },
         user_name: records::user_name(tables, record),
         is_in_use: records::is_in_use(tables, record),

@@ -13,8 +13,9 @@ use super::{conflict_diff, find_network, find_service, moves, secrets, volume_re
 use crate::ObjectKey;
 use crate::admission::{
     check_at_most_one_tasks, check_cluster, check_network_removal, check_node_removal, check_node_update,
-    check_proxy_settings,
+    check_proxy_settings, check_swarm_backups,
 };
+use crate::protection::requests;
 use crate::random::Random;
 use crate::reconcile::membership::MembersView;
 use crate::store::PendingState;
@@ -86,6 +87,7 @@ fn apply(
         ControlRequest::DrainWithVolumes { reference } => moves::drain(pending_state, random, &reference),
         ControlRequest::CancelMove { reference, force } => moves::cancel(pending_state, random, &reference, force),
         ControlRequest::ForgetVolume { name, node } => volume_records::forget(pending_state, random, &name, &node),
+        ControlRequest::Protect { reference, request } => requests::apply(pending_state, random, &reference, &request),
         ControlRequest::Release { release } => admit::release(pending_state, random, &release),
         ControlRequest::RunTask { reference, suffix, one_off } => {
             let parent = find_service(pending_state.tables(), &reference)?.clone();
@@ -132,6 +134,7 @@ fn update_cluster(
     check_version(pending_state, ObjectKey::Cluster, version)?;
     check_cluster(&spec)?;
     check_proxy_settings(pending_state.tables(), &spec.labels)?;
+    check_swarm_backups(pending_state.tables(), &spec.labels)?;
     cluster.spec = spec;
     if let Some(token) = rotation.worker {
         cluster.join_tokens.worker = token;

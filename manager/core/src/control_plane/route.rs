@@ -114,6 +114,7 @@ impl ControlPlane {
             Input::PathFaults { node, session, faults } => leader_state.path_faults(node, session, faults),
             Input::Shortage { node, session, shortage } => leader_state.shortage(node, session, shortage),
             Input::VolumesReleased { node, session, volumes } => leader_state.volumes_released(node, session, volumes),
+            Input::DataJobReports { node, session, reports } => leader_state.data_job_reports(node, session, reports),
             Input::MoveReports { node, session, reports } => leader_state.move_reports(node, session, reports),
             Input::Clock { node, session, ahead_ms } => leader_state.clock(node, session, ahead_ms),
             Input::Attachments { node, session, requests } => leader_state.set_attachments(node, session, requests),
@@ -167,6 +168,7 @@ fn session_of(input: &Input) -> Option<(NodeId, SessionId)> {
         | Input::Shortage { node, session, .. }
         | Input::VolumesReleased { node, session, .. }
         | Input::MoveReports { node, session, .. }
+        | Input::DataJobReports { node, session, .. }
         | Input::Clock { node, session, .. }
         | Input::Attachments { node, session, .. }
         | Input::Verified { node, session, .. }

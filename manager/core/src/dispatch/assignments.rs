@@ -12,6 +12,7 @@ use shoal_proto::model::{
 use shoal_proto::template::{Budget, Scope, TaskContext, Template};
 
 use crate::admission::{is_encrypted, requested_mtu};
+use crate::protection::slot::{has_standby, is_withheld};
 use crate::reconcile::allocator::overlays;
 use crate::reconcile::predicates::is_lost;
 use crate::reconcile::volumes::plugin_view;
@@ -20,7 +21,7 @@ use crate::store::Tables;
 /// Returns the task if it belongs in the node's assignments, which it does from assignment until deletion. An orphaned
 /// task is never sent again.
 pub(super) fn task(tables: &Tables, node: NodeId, id: TaskId) -> Option<&Arc<Task>> {
-    tables.task(id).filter(|task| is_assigned(task, node))
+    tables.task(id).filter(|task| is_assigned(task, node) && !is_withheld(tables, task))
 }
 
 /// Builds the assignment for a task.
@@ -38,7 +39,13 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
     }
     let previous_spec = tables.service(task.service).and_then(|service| service.previous_spec.as_ref());
     let rollback_image = previous_spec.map(|spec| spec.task.container.image.clone());
-    TaskAssignment { task: sent, local_network: local_network(tables, task, &per_host), per_host, rollback_image }
+    TaskAssignment {
+        task: sent,
+        local_network: local_network(tables, task, &per_host),
+        per_host,
+        rollback_image,
+        has_standby: has_standby(tables, task),
+    }
 }
 
 /// Returns the cluster volumes that a node must mount or unmount.

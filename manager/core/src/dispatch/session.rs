@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, Drained, MoveAssignment, MoveId, NetworkAssignment, NetworkAttachment, NetworkId,
-    NodeId, Revision, RouteKey, SecretOrConfigAssignment, SecretOrConfigId, ServiceId, StandaloneAttachment, Task,
-    TaskId, TaskState, VolumeAssignment, VolumeId,
+    AssignmentDiff, AttachmentId, DataJobAssignment, DataJobId, Drained, MoveAssignment, MoveId, NetworkAssignment,
+    NetworkAttachment, NetworkId, NodeId, Revision, RouteKey, SecretOrConfigAssignment, SecretOrConfigId, ServiceId,
+    StandaloneAttachment, Task, TaskId, TaskState, VolumeAssignment, VolumeId,
 };
 
 use super::assignments::{self, is_assigned};
@@ -17,6 +17,8 @@ use super::moves::node_moves;
 use super::routes::{Routes, hosts_key};
 use super::secret_driver::DriverRequests;
 use super::secrets::SessionSecrets;
+use crate::protection::assignments::node_jobs;
+use crate::protection::slot::has_standby;
 use crate::routes::PROXY_VERSION;
 use crate::store::Tables;
 use crate::versions::required::withhold_unreadable;
@@ -40,6 +42,7 @@ pub(super) struct Session {
     has_routes: bool,
     volumes: BTreeMap<VolumeId, Arc<VolumeAssignment>>,
     moves: BTreeMap<MoveId, Arc<MoveAssignment>>,
+    data_jobs: BTreeMap<DataJobId, Arc<DataJobAssignment>>,
     attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
     attachable: Arc<BTreeMap<NetworkId, String>>,
 }
@@ -52,6 +55,7 @@ pub(super) struct StaleAssignments {
     pub(super) networks: bool,
     pub(super) volumes: bool,
     pub(super) moves: bool,
+    pub(super) data_jobs: bool,
     /// The sequence number of a data-path verification to request from the worker.
     pub(super) verify: Option<u64>,
 }
@@ -73,11 +77,12 @@ pub(super) struct FlushContext<'a> {
 struct SentTask {
     desired: TaskState,
     attachments: Vec<NetworkAttachment>,
+    has_standby: bool,
 }
 
 impl SentTask {
-    fn from_task(task: &Task) -> Self {
-        Self { desired: task.desired, attachments: task.attachments.clone() }
+    fn from_task(tables: &Tables, task: &Task) -> Self {
+        Self { desired: task.desired, attachments: task.attachments.clone(), has_standby: has_standby(tables, task) }
     }
 }
 
@@ -97,6 +102,7 @@ impl Session {
             has_routes: false,
             volumes: BTreeMap::new(),
             moves: BTreeMap::new(),
+            data_jobs: BTreeMap::new(),
             attachments: BTreeMap::new(),
             attachable: Arc::default(),
         }
@@ -195,6 +201,10 @@ impl Session {
             let before = std::mem::replace(&mut self.moves, node_moves(flush.tables, node));
             diff.moves = changes(&before, &self.moves);
         }
+        if stale.data_jobs && self.format_version >= FormatVersion::V9 {
+            let before = std::mem::replace(&mut self.data_jobs, node_jobs(flush.tables, node));
+            diff.data_jobs = changes(&before, &self.data_jobs);
+        }
         for id in stale.tasks {
             self.add_task(flush, (node, id), diff);
         }
@@ -220,7 +230,7 @@ impl Session {
             }
             return;
         };
-        let sent = SentTask::from_task(task);
+        let sent = SentTask::from_task(tables, task);
         if self.tasks.get(&id) != Some(&sent) {
             self.tasks.insert(id, sent);
             diff.tasks.insert(id, Some(Arc::new(assignments::assignment(tables, task))));
@@ -265,5 +275,5 @@ fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
     let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();
     let drained = tasks.iter().copied().filter(|task| flush.drains.drained(*task).is_some()).collect();
-    StaleAssignments { tasks, drained, networks: true, volumes: true, moves: true, verify: None }
+    StaleAssignments { tasks, drained, networks: true, volumes: true, moves: true, data_jobs: true, verify: None }
 }

@@ -1,4 +1,4 @@
-//! Chooses the nodes that keep a service's image if it is in no registry.
+//! Chooses the nodes that keep a service's image because it is in no registry, or they have a standby copy.
 //!
 //! Nodes that already hold the image come first, so that a copy is never released for one that does not exist yet.
 //! Otherwise managers are preferred, because they are replaced less often and every node can reach them.
@@ -9,6 +9,7 @@ use shoal_proto::model::{ImageDigest, NodeId};
 
 use super::records::{Image, NodeImages, Nodes};
 use super::sources::is_manager;
+use crate::ObjectKey;
 use crate::limits::{IMAGE_COPIES, KEPT_IMAGES_PER_NODE};
 use crate::store::Tables;
 
@@ -23,6 +24,19 @@ pub(super) struct Choice {
 }
 
 pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tables) -> Choice {
+    let mut choice = choose_spares(digest, image, nodes, tables);
+    // A failover must not wait for a download.
+    for key in image.services.keys() {
+        let ObjectKey::Service(id) = key else { continue };
+        let objects =
+            tables.service(*id).into_iter().flat_map(|service| tables.service_protections(&service.spec.name));
+        let standbys = objects.filter_map(|object| Some(object.standby.as_ref()?.copy.node));
+        choice.keepers.extend(standbys.filter(|id| nodes.get(id).is_some_and(|node| node.has_reported)));
+    }
+    choice
+}
+
+fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tables) -> Choice {
     if image.services.is_empty() || image.holders.is_empty() || image.is_in_registry(digest, nodes) {
         return Choice::default();
     }

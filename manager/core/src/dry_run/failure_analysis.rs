@@ -12,6 +12,7 @@ use super::sandbox::{Budget, Sandbox};
 use crate::explain;
 use crate::limits::LOSSES_MAX;
 use crate::local_volumes::{advice, records};
+use crate::protection::risk;
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::constraint::display_name;
 use crate::reconcile::leader_cache::LeaderCache;
@@ -49,6 +50,7 @@ impl FailureDomain {
             losses: Vec::new(),
             omitted: 0,
             volumes: Vec::new(),
+            recoverable: Vec::new(),
             images: Vec::new(),
             is_complete: false,
         }
@@ -110,6 +112,7 @@ impl FailureAnalysis {
             affected.filter(|task| is_live(task) && occupies(task)).map(|task| task.service).collect();
         let before: BTreeMap<ServiceId, u64> = affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
         let volumes = local_volumes_on(tables, &lost);
+        let recoverable = recoverable_volumes(tables, &lost);
         lost.iter().for_each(|node| self.sandbox.lose(*node));
         // Only placement matters, so there is no need to simulate until the tasks run.
         self.sandbox.replace_lost(cache, budget);
@@ -126,6 +129,7 @@ impl FailureAnalysis {
             losses,
             omitted,
             volumes,
+            recoverable,
             images: Vec::new(),
             is_complete: true,
         }
@@ -175,7 +179,19 @@ fn assigned_tasks(tables: &Tables, id: ServiceId) -> impl Iterator<Item = &Task>
 /// Lists the local volumes of services whose data is only on these nodes, each as `VOLUME of TASK`.
 #[must_use]
 pub fn local_volumes_on(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> {
-    advice::volume_list(tables, &records::service_data_on(tables, lost))
+    let mut data = records::service_data_on(tables, lost);
+    data.retain(|record| risk::recovery(tables, record, lost).is_none());
+    advice::volume_list(tables, &data)
+}
+
+fn recoverable_volumes(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> {
+    let mut lines = Vec::new();
+    for record in records::service_data_on(tables, lost) {
+        if let Some((_, writes)) = risk::recovery(tables, &record, lost) {
+            lines.push(format!("{} of {} loses the {writes}", record.name, records::user_name(tables, &record)));
+        }
+    }
+    lines
 }
 
 fn domains(tables: &Tables, by: &str) -> VecDeque<FailureDomain> {

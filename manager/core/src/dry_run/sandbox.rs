@@ -226,6 +226,7 @@ impl Sandbox {
 
     /// Reschedules the tasks that lost their node, as far as capacity allows.
     pub(super) fn replace_lost(&mut self, cache: &LeaderCache, budget: &mut Budget) {
+        crate::protection::switch::assume_failovers(&mut self.pending_state, &mut self.random);
         self.absorb_changes();
         let services = std::mem::take(&mut self.dirty).services;
         let tables = self.tables();

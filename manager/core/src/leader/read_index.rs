@@ -103,7 +103,8 @@ impl LeaderState {
             return Vec::new();
         };
         let Waiting { replies, renewals } = confirmed.waiting;
-        let reader = Reader { tables, members, moves: &self.cache.moves, now: self.now };
+        let reader =
+            Reader { tables, members, moves: &self.cache.moves, data_jobs: &self.protection.reports, now: self.now };
         let answer = |(id, pending)| {
             let outcome = match pending {
                 PendingRead::Read(request) => reader.read(&request).map(Answer::Control),

@@ -101,6 +101,9 @@ impl LeaderState {
     pub(super) fn run_passes(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
         self.wake();
         self.advance_releases();
+        self.absorb_changes();
+        let wall = self.wall_clock();
+        self.protection.advance(&mut self.pending_state, &mut self.random, wall);
         for _ in 0..PASS_ROUNDS {
             self.absorb_changes();
             let behind = raft_node.next_index().saturating_sub(raft_node.applied()) > PROPOSALS_IN_FLIGHT;
@@ -187,6 +190,7 @@ impl LeaderState {
                 }
                 _ => {}
             }
+            self.protection.on_change(&change);
             self.dirty.mark(&change, self.pending_state.tables());
         }
     }

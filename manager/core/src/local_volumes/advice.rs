@@ -29,6 +29,9 @@ pub(crate) fn location(tables: &Tables, record: &VolumeRecord) -> String {
 
 /// Says how to let a waiting task start without these copies.
 pub(crate) fn give_up(tables: &Tables, records: &[Arc<VolumeRecord>]) -> String {
+    if records.is_empty() {
+        return format!("to start without the data: set the label {WAIT_FOR_VOLUMES}=false");
+    }
     let commands: Vec<String> = records.iter().map(|record| forget_command(tables, record)).collect();
     format!("to lose the data and start with an empty volume: {}", commands.join(", and "))
 }

@@ -6,6 +6,7 @@ use shoal_proto::model::{
 };
 use shoal_proto::template::{Budget, Scope, TaskContext, Template};
 
+use crate::protection::labels::is_requested;
 use crate::store::Tables;
 
 /// A mount of a named volume that outlives the task, and that may exist only on one node.
@@ -90,6 +91,10 @@ pub(crate) fn chosen_setting(tables: &Tables, service_labels: &Labels) -> Option
 
 /// Returns when the service's tasks with this spec may start without their data.
 pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -> WaitForVolumes {
+    // A task that started empty would replace the copies of its data with its own.
+    if is_requested(&service.spec.labels) && setting(&service.spec.labels) != Some(WaitForVolumes::No) {
+        return WaitForVolumes::Always;
+    }
     if let Some(own) = setting(&service.spec.labels) {
         return own;
     }

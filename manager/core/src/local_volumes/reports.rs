@@ -14,6 +14,7 @@ use super::mounts::has_local_volumes;
 use super::records::tasks_on_copy;
 use super::{changes, upgrade};
 use crate::limits::{LOCAL_VOLUME_NAME_LENGTH, VOLUME_RECORDS_MAX};
+use crate::protection::slot::is_being_renamed;
 use crate::reconcile::constraint::display_name;
 use crate::reconcile::{Plan, Step};
 use crate::store::Tables;
@@ -88,9 +89,11 @@ fn stored_volumes(report: &VolumeReport) -> impl Iterator<Item = &String> {
     stored.map(|(name, _)| name).filter(|name| name.len() <= LOCAL_VOLUME_NAME_LENGTH)
 }
 
-/// Returns whether a task or a move may yet create the record's volume.
+/// Returns whether a task, a move or a restore may yet create the record's volume.
 fn may_be_created(tables: &Tables, record: &VolumeRecord) -> bool {
-    tasks_on_copy(tables, record).next().is_some() || is_being_moved(tables, record)
+    tasks_on_copy(tables, record).next().is_some()
+        || is_being_moved(tables, record)
+        || is_being_renamed(tables, record.node, &record.name)
 }
 
 /// Returns whether the record's node has yet to finish its part in a move of the volume.

@@ -68,7 +68,7 @@ pub(crate) fn may_have_written(task: &Task) -> bool {
 }
 
 /// Returns the record for a mount of a task on a node. It gets its ID when it is stored.
-pub(super) fn new_record(tables: &Tables, task: &Task, mount: LocalMount<'_>, node: NodeId) -> VolumeRecord {
+pub(crate) fn new_record(tables: &Tables, task: &Task, mount: LocalMount<'_>, node: NodeId) -> VolumeRecord {
     VolumeRecord {
         id: VolumeRecordId::from_random(0),
         meta: Meta::default(),

@@ -36,13 +36,15 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
         let has_generic = |free: &mut GenericResources| {
             task.generic.iter().all(|(kind, amount)| free.get_mut(kind).is_some_and(|free| free.take(amount)))
         };
+        let is_replaced =
+            || !task.is_at_most_one() && service.is_some_and(|service| needs_replacement(tables, service, task));
         if satisfies_constraints && fits(reserved, free) && has_generic(&mut free_generic) {
             free.nano_cpus -= reserved.nano_cpus;
             free.memory_bytes -= reserved.memory_bytes;
-        } else if is_live(task) && task.is_at_most_one() {
-            // Only the worker's report or the expiry of the lease proves that an at-most-one task has stopped.
+        } else if is_live(task) && task.is_leased() && !is_replaced() {
+            // Only the worker's report or the expiry of the lease proves that such a task has stopped.
             plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
-        } else if service.is_some_and(|service| needs_replacement(tables, service, task)) {
+        } else if is_replaced() {
             plan.push(Step::SetError { task: task.id, error: EVICTED.to_owned() });
             plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
             let (slot, run) = (Slot::of(task), task.job_iteration);

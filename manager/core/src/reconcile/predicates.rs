@@ -57,7 +57,7 @@ fn gets_grace(tables: &Tables, task: &Task) -> bool {
         task.status.effective_state() == TaskState::Running && !networks.any(|network| is_encrypted(&network.spec));
     // These may be running too, and a replacement would repeat their work or write to the same data.
     let must_not_overlap = task.job_iteration.is_some() || may_share_data(&task.spec);
-    !task.is_at_most_one() && (works || must_not_overlap)
+    !task.is_leased() && (works || must_not_overlap)
 }
 
 /// Returns the display names of the nodes, separated by commas.
@@ -115,8 +115,8 @@ pub(crate) fn confirm_stopped(tables: &Tables, task: &Task, now: Timestamp) -> R
     match node.status.state {
         // The node still renews its lease.
         NodeState::Down if node.status.is_shutting_down() => Err(None),
-        NodeState::Down if !task.is_at_most_one() => Ok(()),
-        NodeState::Down | NodeState::Disconnected if task.is_at_most_one() => {
+        NodeState::Down if !task.is_leased() => Ok(()),
+        NodeState::Down | NodeState::Disconnected if task.is_leased() => {
             if now >= node.status.leased_until {
                 Ok(())
             } else {
@@ -129,7 +129,7 @@ pub(crate) fn confirm_stopped(tables: &Tables, task: &Task, now: Timestamp) -> R
 
 /// Returns the initial desired state of a new task. An at-most-one task goes no further than `Ready`; `restart` starts
 /// it once no other task can be running.
-pub(super) fn initial_desired_state(service: &Service, desired: TaskState) -> TaskState {
+pub(crate) fn initial_desired_state(service: &Service, desired: TaskState) -> TaskState {
     if service.spec.is_at_most_one() || awaits_client(service) { desired.min(TaskState::Ready) } else { desired }
 }
 
@@ -166,7 +166,7 @@ pub(super) fn is_current_by(
     (tables, service): (&Tables, &Service),
     task: &Task,
 ) -> bool {
-    if task.is_at_most_one() != service.spec.is_at_most_one() {
+    if task.is_at_most_one() != service.spec.is_at_most_one() || task.is_leased() != service.spec.is_leased() {
         // Whether a task runs under a lease is fixed for its lifetime.
         return false;
     }
@@ -226,7 +226,7 @@ pub(crate) fn needs_ingress(service: &Service) -> bool {
 /// Returns whether two tasks may briefly run in the same slot.
 pub(super) fn may_overlap(service: &Service, spec: &TaskSpec) -> bool {
     let is_replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
-    is_replicated && !service.spec.is_at_most_one() && !has_shared_data(spec)
+    is_replicated && !service.spec.is_leased() && !has_shared_data(spec)
 }
 
 /// Returns whether a running task may be moved by starting its replacement first. A directory of the host may be a network

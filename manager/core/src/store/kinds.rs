@@ -61,6 +61,10 @@ macro_rules! with_kinds {
                 list: "certificates", get: certificate, all: certificates, set: set_certificate,
                 weight: NODE_WEIGHT, order: 5
             }
+            Protection(ProtectionId) {
+                list: "protections", get: protection, all: protections, set: set_protection,
+                weight: SERVICE_WEIGHT, order: 5
+            }
         }
     };
 }

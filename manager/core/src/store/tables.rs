@@ -12,6 +12,7 @@ use super::index::{Addresses, TaskIndex};
 use super::moves::Moves;
 use super::networks::Networks;
 use super::nodes::Nodes;
+use super::protections::Protections;
 use super::revisions::Revisions;
 use super::routes::Routes;
 use super::secrets::SecretsAndConfigs;
@@ -31,6 +32,7 @@ pub struct Tables {
     pub(super) secrets_and_configs: SecretsAndConfigs,
     pub(super) volumes: Volumes,
     pub(super) moves: Moves,
+    pub(super) protections: Protections,
     pub(super) revisions: Revisions,
     pub(super) routes: Routes,
     pub(super) volume_records: VolumeRecords,

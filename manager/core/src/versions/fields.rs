@@ -114,6 +114,16 @@ checked_fields! {
     }
     Issued { public, private, not_after }
     AcmeOrder { url, key }
+    Protection {
+        id, meta, service, slot, home, standby, lost_at, next_standby, repository, backup, scheduled_until, switch, jobs, outcomes
+    }
+    Standby { copy, point }
+    StagedCopy { id, node }
+    RecoveryPoint { at, trees }
+    Switch { cause, stage, from, to, point, is_lossless }
+    DataJob { id, node, work, trees, issued_at }
+    ActivityOutcome { at, failures, message, details }
+    DataJobSuccess { backup, frozen, sent, warning }
     RouteSpec { routes, strip_prefix, redirect, basic_auth, certificate, allow, max_body, sticky, h2c }
     OneOff { image, args, user, dir, env, privileged, tty, open_stdin }
 }

@@ -7,14 +7,16 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON, EndpointOptions, MountKind, NetworkSpec,
-    NodeSpec, Privileges, ProxySettings, ROUTE, ReleaseTarget, Resources, SecretOrConfigRef, SecretOrConfigSpec,
-    SecretOrConfigTarget, ServiceMode, ServiceSpec, TaskSpec, TmpfsOptions, VolumeSpec, WaitForVolumes,
+    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON, EndpointOptions, FAILOVER_AFTER, Labels,
+    MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, ROUTE, ReleaseTarget, Resources, SecretOrConfigRef,
+    SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec, TmpfsOptions, VolumeSpec,
+    WaitForVolumes,
 };
 use shoal_syntax::host_access::HostAccess;
 
 use crate::ObjectKey;
 use crate::admission::is_encrypted_by_yaml_boolean;
+use crate::protection::labels::is_requested;
 use crate::routes::AcmeSettings;
 use crate::store::{Tables, Write};
 
@@ -24,17 +26,21 @@ const V4: FormatVersion = FormatVersion::V4;
 const V6: FormatVersion = FormatVersion::V6;
 const V7: FormatVersion = FormatVersion::V7;
 const V8: FormatVersion = FormatVersion::V8;
+const V9: FormatVersion = FormatVersion::V9;
 
-fn concerns_routes(request: &ControlRequest) -> bool {
-    let has_route = |spec: &ServiceSpec| spec.labels.contains_key(ROUTE);
-    let is_setting = |key: &String| key.starts_with(ProxySettings::PREFIX) || key.starts_with(AcmeSettings::PREFIX);
+fn has_route_settings(labels: &Labels) -> bool {
+    labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(AcmeSettings::PREFIX))
+}
+
+/// Returns whether the request sets matching labels on a service or on the swarm.
+fn has_labels(request: &ControlRequest, of_service: fn(&Labels) -> bool, of_swarm: fn(&Labels) -> bool) -> bool {
     match request {
-        ControlRequest::CreateService { spec } | ControlRequest::UpdateService { spec, .. } => has_route(spec),
+        ControlRequest::CreateService { spec } | ControlRequest::UpdateService { spec, .. } => of_service(&spec.labels),
         ControlRequest::Release { release } | ControlRequest::CheckRelease { release } => match &release.target {
-            ReleaseTarget::Specs(specs) => specs.services.iter().any(|(spec, _)| has_route(spec)),
+            ReleaseTarget::Specs(specs) => specs.services.iter().any(|(spec, _)| of_service(&spec.labels)),
             ReleaseTarget::Revision(_) => false,
         },
-        ControlRequest::UpdateCluster { spec, .. } => spec.labels.keys().any(is_setting),
+        ControlRequest::UpdateCluster { spec, .. } => of_swarm(&spec.labels),
         _ => false,
     }
 }
@@ -43,15 +49,12 @@ fn concerns_routes(request: &ControlRequest) -> bool {
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
-        // An older leader would neither validate nor serve these.
-        _ if concerns_routes(request) => V8,
+        // An older leader would neither validate nor act on these labels.
+        _ if has_labels(request, is_requested, is_requested) => V9,
+        _ if has_labels(request, |labels| labels.contains_key(ROUTE), has_route_settings) => V8,
+        Request::ListProtections { .. } | Request::Protect { .. } => V9,
         Request::PutCertificate { .. } | Request::RemoveCertificate { .. } => V8,
-        // An older leader would start the tasks at once.
-        Request::CreateService { spec } | Request::UpdateService { spec, .. }
-            if spec.labels.contains_key(DEPENDS_ON) =>
-        {
-            V7
-        }
+        _ if has_labels(request, |labels| labels.contains_key(DEPENDS_ON), |_| false) => V7,
         // An older leader would ignore the swarm's default for waiting, and take `always` for `false`.
         Request::UpdateCluster { spec, .. } if matches!(WaitForVolumes::from_labels(&spec.labels), Ok(Some(_))) => V6,
         Request::CreateService { spec } | Request::UpdateService { spec, .. }
@@ -121,6 +124,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Node { object, .. } if object.has_recorded_volumes => V6,
         Write::VolumeRecord { .. } => V6,
         Write::Certificate { .. } => V8,
+        Write::Protection { .. } => V9,
         Write::StackRevision { .. } | Write::RevisionEntry { .. } => V7,
         Write::Service { object, .. } if object.is_held => V7,
         Write::Cluster { object, .. } => for_cluster(&object.spec),
@@ -143,6 +147,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             ObjectKey::Move(_) => FormatVersion::V5,
             ObjectKey::VolumeRecord(_) => V6,
             ObjectKey::Certificate(_) => V8,
+            ObjectKey::Protection(_) => V9,
             ObjectKey::StackRevision(_) | ObjectKey::RevisionEntry(_) => V7,
         },
     }
@@ -153,7 +158,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
 pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVersion) {
     let AssignmentDiff {
         tasks, base: _, result: _, networks: _, peers: _, services: _, discovery: _, drained: _, attachments: _, secrets_and_configs: _,
-        volumes: _, moves: _, routes: _, index: _, verify: _,
+        volumes: _, moves: _, data_jobs: _, routes: _, index: _, verify: _,
     } = diff;
     tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|it| for_task(&it.task.spec) <= supported));
 }
@@ -164,7 +169,12 @@ pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
 }
 
 /// The version that a worker needs to run a task and to create its networks.
-pub(crate) fn for_placement(tables: &Tables, spec: &TaskSpec) -> FormatVersion {
+pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
+    // An older worker would run it without a lease.
+    if task.service_labels.contains_key(FAILOVER_AFTER) {
+        return V9;
+    }
+    let spec = &task.spec;
     let mut networks = spec.networks.iter().filter_map(|attachment| tables.resolve_network(&attachment.target));
     for_task(spec).max(if networks.any(|network| network.spec.configures_each_host()) { V4 } else { V1 })
 }

@@ -40,6 +40,7 @@ mod params;
 mod peer_server;
 mod plugins;
 mod port_forward;
+mod protection;
 mod relay;
 mod releases;
 mod remote_execs;

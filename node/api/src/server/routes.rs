@@ -7,8 +7,8 @@ use axum::routing::{get, post};
 use super::app::App;
 use super::{
     backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files, http_routes,
-    images, lifecycle, moves, networks, nodes, plugins, port_forward, releases, secrets, services, swarm, swarm_usage,
-    swarm_volumes, system, tasks, usage,
+    images, lifecycle, moves, networks, nodes, plugins, port_forward, protection, releases, secrets, services, swarm,
+    swarm_usage, swarm_volumes, system, tasks, usage,
 };
 use crate::error::ApiError;
 
@@ -28,6 +28,7 @@ pub(super) fn router(app: App) -> Router {
         .merge(moves::routes())
         .merge(releases::routes())
         .merge(http_routes::routes())
+        .merge(protection::routes())
         .merge(swarm_usage::routes())
         .merge(swarm_volumes::routes())
         .fallback(page_not_found)

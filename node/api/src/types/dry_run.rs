@@ -125,6 +125,9 @@ pub struct DomainSurvival {
     /// Images that are in no registry and exist only in this domain, each as `IMAGE of SERVICE`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
+    /// The volumes that have a backup or a standby copy outside the domain, each with what it would lose.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recoverable: Vec<String>,
     /// Whether the simulation ran to completion.
     pub whole: bool,
 }

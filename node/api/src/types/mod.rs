@@ -33,6 +33,7 @@ mod node;
 mod plugin;
 mod port;
 mod progress;
+mod protection;
 mod release;
 mod resources;
 mod route;
@@ -98,6 +99,7 @@ pub use plugin::{
 };
 pub use port::{PortConfig, PortProtocol, PublishMode};
 pub use progress::{ErrorDetail, ErrorResponse, IdResponse, ProgressDetail, ProgressMessage, UpperIdResponse};
+pub use protection::{EndedActivity, Protection, RecoveryPoint, RunningActivity, StoredBackup};
 pub use release::{
     FieldChange, OneOffSpec, ReleaseFailure, ReleaseOptions, ReleaseRequest, ReleaseService, Revision, RevisionService,
     RevisionState, RollbackRequest,

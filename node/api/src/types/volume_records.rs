@@ -31,6 +31,12 @@ pub struct VolumeRecord {
     /// Set if the slot was started without this data. It includes the commands that resolve that.
     #[serde(skip_serializing_if = "unset")]
     pub problem: String,
+    /// What the loss of the node would cost: `everything`, or the writes since a time. Empty unless the copy is current.
+    #[serde(skip_serializing_if = "unset")]
+    pub at_risk: String,
+    /// A backup or a standby copy has the writes before this time.
+    #[serde(skip_serializing_if = "unset")]
+    pub safe_until: Option<super::Timestamp>,
 }
 
 /// The response to `DELETE /shoal/volume-records/{name}`.

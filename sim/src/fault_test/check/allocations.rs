@@ -156,6 +156,7 @@ impl CommittedState {
             | Change::VolumeRecord(_)
             | Change::StackRevision(_)
             | Change::RevisionEntry(_)
+            | Change::Protection(_)
             | Change::Certificate(_) => {}
             Change::Node(difference) => return self.node(difference, request_log),
             Change::Service(difference) => {
@@ -184,6 +185,7 @@ impl CommittedState {
             | Change::VolumeRecord(_)
             | Change::StackRevision(_)
             | Change::RevisionEntry(_)
+            | Change::Protection(_)
             | Change::Certificate(_)
             | Change::Move(_) => None,
         };

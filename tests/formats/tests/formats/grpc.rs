@@ -8,8 +8,9 @@ use shoal_format_tests::{MessagePack, messages};
 use shoal_manager_core::store::{Command, StoreSnapshot};
 use shoal_proto::grpc::{self, control_response::Outcome, manager_frame, worker_frame};
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, AttachmentSpec, ControlError, ControlReply, ControlRequest, ImagePlan, ImageReport,
-    LogRequest, MoveReports, NodeDescription, ReleasedVolumes, TaskReport, Verification, VolumeReport,
+    AssignmentDiff, AttachmentId, AttachmentSpec, ControlError, ControlReply, ControlRequest, DataJobReports,
+    ImagePlan, ImageReport, LogRequest, MoveReports, NodeDescription, ReleasedVolumes, TaskReport, Verification,
+    VolumeReport,
 };
 
 use crate::manager::command;
@@ -44,6 +45,7 @@ fn samples() {
     MessagePack.check_samples::<ImageReport>("session-image-report");
     MessagePack.check_samples::<ImagePlan>("session-image-plan");
     MessagePack.check_samples::<MoveReports>("session-move-reports");
+    MessagePack.check_samples::<DataJobReports>("session-data-job-reports");
     MessagePack.check_samples::<VolumeReport>("session-volume-report");
 }
 

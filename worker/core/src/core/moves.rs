@@ -30,10 +30,11 @@ impl WorkerCore {
         out.actions.extend(self.moves.report());
     }
 
-    /// Makes a task wait instead of mounting volumes that are fenced or have not arrived.
-    pub(super) fn unless_held_by_move(&self, machine: &TaskMachine, step: Step) -> Step {
+    /// Makes a task wait instead of mounting volumes that are fenced, have not arrived or may no longer be current.
+    pub(super) fn unless_volumes_are_held(&self, machine: &TaskMachine, step: Step) -> Step {
         let mounts = matches!(step, Step::Perform(Operation::CreateContainer | Operation::StartContainer));
-        if mounts && machine.task().is_some_and(|task| self.moves.holds(task)) { Step::Wait } else { step }
+        let is_held = || self.awaits_leader(machine) || machine.task().is_some_and(|task| self.moves.holds(task));
+        if mounts && is_held() { Step::Wait } else { step }
     }
 }
 

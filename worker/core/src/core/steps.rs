@@ -33,7 +33,7 @@ impl WorkerCore {
             lease: &self.lease,
             is_shutting_down: self.is_shutting_down,
         };
-        let step = self.unless_held_by_move(machine, decide(machine, &context));
+        let step = self.unless_volumes_are_held(machine, decide(machine, &context));
         self.apply_step(id, step, out)
     }
 

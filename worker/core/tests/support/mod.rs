@@ -84,6 +84,7 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
         local_network: if network.is_none() { LocalNetwork::Host } else { LocalNetwork::Bridge },
         per_host: Vec::new(),
         rollback_image: None,
+        has_standby: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

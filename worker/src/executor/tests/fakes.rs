@@ -34,6 +34,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
         local_network: if n % 2 == 1 { LocalNetwork::Host } else { LocalNetwork::Bridge },
         per_host: Vec::new(),
         rollback_image: None,
+        has_standby: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

@@ -75,6 +75,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
         local_network: LocalNetwork::Host,
         per_host: Vec::new(),
         rollback_image: None,
+        has_standby: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

@@ -13,6 +13,7 @@ use shoal_proto::model::{
 
 use crate::local_volumes::mounts::{is_mounted, local_mounts, wait_policy};
 use crate::local_volumes::{advice, records};
+use crate::protection::slot::{home_of_binds, is_being_renamed};
 use crate::reconcile::constraint::display_name;
 use crate::reconcile::new_task;
 use crate::reconcile::predicates::is_live;
@@ -51,6 +52,15 @@ pub(crate) fn waits_for_data(tables: &Tables, task: &Task) -> bool {
 /// reads unless other tasks use them too.
 pub(crate) fn volumes_to_move(tables: &Tables, next: &Task, source: &Node) -> Result<Vec<String>, String> {
     let node = display_name(source);
+    if let Some(switch) = tables.protection_of(&next.service_name, next.slot).and_then(|object| object.switch.as_ref())
+    {
+        return Err(format!("a {} of it is in progress", switch.activity()));
+    }
+    if home_of_binds(tables, next).is_some() {
+        return Err(
+            "a move does not copy its bind mounts: give it a standby copy, and use shoal service failover".to_owned()
+        );
+    }
     let mut volumes = BTreeSet::new();
     let mut obstacle = format!("it has no volume on {node}");
     for record in records::of_slot(tables, next).iter().filter(|record| record.is_current && record.node == source.id) {
@@ -85,6 +95,9 @@ pub(crate) fn check_target(tables: &Tables, next: &Task, volumes: &[String], tar
         if mounts.any(|mount| mount.name_on(tables, next, target.id) != *name) {
             return Err(format!("volume {name} would have another name on {node}: remove .Node from its template"));
         }
+    }
+    if let Some(name) = volumes.iter().find(|name| is_being_renamed(tables, target.id, name)) {
+        return Err(format!("{node} has yet to set its old volume {name} aside: try again in a moment"));
     }
     let taken = records::on_node(tables, target.id);
     for record in taken.iter().filter(|record| volumes.contains(&record.name)) {

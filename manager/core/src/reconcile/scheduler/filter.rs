@@ -112,7 +112,7 @@ fn platform<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<
 }
 
 fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
-    let required = required::for_placement(node.tables, &task.spec);
+    let required = required::for_placement(node.tables, task);
     (node.node.description.format_version < required).then_some(FilterReason::Outdated { required })
 }
 

@@ -21,6 +21,9 @@ use crate::local_volumes::advice;
 use crate::local_volumes::mounts::{has_local_volumes, is_mounted, local_mounts, wait_policy};
 use crate::local_volumes::records::{self, Records};
 use crate::local_volumes::reports::is_being_moved;
+use crate::protection;
+use crate::protection::labels::STANDBY;
+use crate::protection::slot::{home_of_binds, lacks_volume};
 use crate::reconcile::constraint::{display_name, satisfies_all};
 use crate::reconcile::predicates::{
     ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_live, is_stopped, may_start_first, node_name,
@@ -57,7 +60,11 @@ impl<'a> VolumeAffinity<'a> {
     pub(super) fn for_task(tables: &'a Tables, task: &Task) -> Self {
         let Some(service) = tables.service(task.service).filter(|_| task.slot > 0) else { return Self::Anywhere };
         let held_by = tables.move_holding(task).filter(|object| tables.node(object.home).is_some());
-        if held_by.is_none() && !has_local_volumes(&task.spec) {
+        let switch = tables.protection_of(&task.service_name, task.slot).and_then(|object| object.switch.as_ref());
+        if let Some(switch) = switch.filter(|switch| switch.stops_slot()) {
+            return *Self::blocked(format!("a {} is replacing its data", switch.activity()), "see shoal backup status");
+        }
+        if held_by.is_none() && !has_local_volumes(&task.spec) && home_of_binds(tables, task).is_none() {
             return Self::Anywhere;
         }
         let search = Search { tables, service, task, policy: wait_policy(tables, service, &task.spec) };
@@ -94,19 +101,45 @@ impl<'a> Search<'a, '_> {
         copies
     }
 
+    /// For a volume that was removed or forgotten: the standby copy may be all that is left of its data.
+    fn check_no_standby(&self) -> Result<(), Box<VolumeAffinity<'a>>> {
+        if self.service.spec.labels.contains_key(STANDBY)
+            && let Some(remedy) = protection::view::standby_remedy(self.tables, self.task)
+        {
+            let remedy =
+                format!("{remedy}; to lose the data and start with an empty volume, remove the label {STANDBY}");
+            return Err(VolumeAffinity::blocked("only its standby copy has its data".to_owned(), remedy));
+        }
+        Ok(())
+    }
+
     fn find_data(&self) -> Found<'a> {
         let own = self.awaited(records::needed_by(self.tables, self.task));
         if !own.is_empty() {
             self.check_together(&own)?;
+            if lacks_volume(self.tables, self.task) {
+                self.check_no_standby()?;
+            }
             let found = self.newest(own)?;
             let is_required = self.waits() || found.as_ref().is_some_and(|found| self.will_fit(found.node));
             return Ok(found.map(|found| DataNode { is_required, ..found }));
+        }
+        if let Some(home) = home_of_binds(self.tables, self.task) {
+            if lacks_volume(self.tables, self.task) {
+                self.check_no_standby()?;
+            }
+            let removed = || {
+                VolumeAffinity::blocked(format!("its bind mounts are on the removed node {home}"), self.give_up(&own))
+            };
+            let node = self.tables.node(home).ok_or_else(removed)?;
+            return Ok(Some(DataNode { node, is_required: true, is_takeover: false, copies: own, held_by: None }));
         }
         let unused = self.unused_copies();
         if !unused.is_empty() {
             self.check_unambiguous(&unused)?;
             return Ok(self.newest(unused)?.map(|found| DataNode { is_takeover: true, ..found }));
         }
+        self.check_no_standby()?;
         // Keep the slot's volumes on one node, in case a later spec mounts them together.
         let mut others = records::slot_data(self.tables, self.task);
         others.retain(|copy| self.tables.node(copy.node).is_some());
@@ -281,7 +314,8 @@ impl<'a> Search<'a, '_> {
     }
 
     fn give_up(&self, copies: &Records) -> String {
-        advice::give_up(self.tables, copies)
+        let copy = protection::view::remedy(self.tables, self.task);
+        copy.into_iter().chain([advice::give_up(self.tables, copies)]).collect::<Vec<_>>().join("; ")
     }
 
     fn forget_commands(&self, copies: &Records) -> String {
@@ -323,6 +357,7 @@ impl DataNode<'_> {
             None => "which cannot run it".to_owned(),
         };
         match locations(tables, &self.copies).as_str() {
+            "" if self.held_by.is_none() => format!("its bind mounts are on {}, {obstacle}", display_name(self.node)),
             "" => format!("a move keeps it on {}, {obstacle}", display_name(self.node)),
             locations => format!("{locations}, {obstacle}"),
         }
@@ -346,7 +381,13 @@ impl DataNode<'_> {
         let load = tables.load(self.node.id);
         let candidate = Candidate::new(tables, self.node, Some(&load));
         let move_it = format!("move the task with its data: shoal service move {} NODE", task_name(task));
-        match first_rejection(task, &candidate) {
+        let rejection = first_rejection(task, &candidate);
+        if matches!(rejection, Some(FilterReason::Down))
+            && let Some(remedy) = protection::view::remedy(tables, task)
+        {
+            return format!("wait for {host}; or, {remedy}");
+        }
+        match rejection {
             Some(FilterReason::Down) if is_assumed_lost(self.node) => {
                 format!("back up the data, or use shared storage; before planned work, {move_it}")
             }
@@ -368,8 +409,11 @@ impl DataNode<'_> {
 
 /// Returns whether a started task is on the node that has its data, and its replacement would have to wait for that node.
 pub(crate) fn is_pinned_by_data(tables: &Tables, service: &Service, task: &Task) -> bool {
+    let has_volumes_here = || {
+        has_local_volumes(&task.spec)
+            && wait_policy(tables, service, &task.spec) != WaitForVolumes::No
+            && records::needed_by(tables, task).iter().any(|copy| Some(copy.node) == task.node)
+    };
     matches!(task.status.state, TaskState::Starting | TaskState::Running)
-        && has_local_volumes(&task.spec)
-        && wait_policy(tables, service, &task.spec) != WaitForVolumes::No
-        && records::needed_by(tables, task).iter().any(|copy| Some(copy.node) == task.node)
+        && (has_volumes_here() || home_of_binds(tables, task).is_some_and(|home| Some(home) == task.node))
 }

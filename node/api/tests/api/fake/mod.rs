@@ -10,6 +10,7 @@ mod images;
 mod lifecycle;
 mod moves;
 mod plugins;
+mod protection;
 mod releases;
 mod remote;
 mod secrets;

@@ -7,6 +7,10 @@ use shoal_api::{ApiError, BackendParts, ReleaseBackend, RouteBackend, RunGuard};
 use super::Fake;
 
 impl BackendParts for Fake {
+    fn protection(&self) -> &dyn shoal_api::ProtectionBackend {
+        self
+    }
+
     fn http_routes(&self) -> &dyn RouteBackend {
         self
     }

@@ -1,0 +1,194 @@
+//! `shoal backup` and `shoal service failover`.
+
+mod list;
+mod watch;
+
+use clap::{Args, Subcommand};
+use shoal_api::types::Protection;
+use time::OffsetDateTime;
+
+use self::list::{ListFormat, age, utc};
+use self::watch::{WaitFlags, follow};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::flags::timestamp::unix_timestamp;
+use crate::output::console::{agrees, print_line};
+use crate::transport::Client;
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum BackupCommand {
+    /// Cancel the backup, verification, restore or failover that is in progress
+    Cancel(Subject),
+    /// Back up a service's volumes now
+    Create {
+        #[command(flatten)]
+        subject: Subject,
+        #[command(flatten)]
+        wait: WaitFlags,
+    },
+    /// List the backups in a service's repository, or in all repositories
+    #[command(visible_alias = "list")]
+    Ls {
+        #[command(flatten)]
+        subject: Subject,
+        #[command(flatten)]
+        format: ListFormat,
+    },
+    /// Replace a task's volumes with a backup, and keep the old ones
+    Restore(RestoreArgs),
+    /// Show the age and the problems of backups and standby copies
+    Status {
+        #[command(flatten)]
+        subject: Subject,
+        #[command(flatten)]
+        format: ListFormat,
+    },
+    /// Read all data in a service's repository, and check it
+    Verify {
+        #[command(flatten)]
+        subject: Subject,
+        #[command(flatten)]
+        wait: WaitFlags,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Subject {
+    /// A service, or one of its replicas
+    #[arg(value_name = "SERVICE[.SLOT]")]
+    service: Option<String>,
+    /// The swarm's own state instead of a service
+    #[arg(long, conflicts_with = "service")]
+    swarm: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RestoreArgs {
+    /// A service with one replica, or one of a service's replicas
+    #[arg(value_name = "SERVICE[.SLOT]")]
+    service: String,
+    /// Use the last backup up to this time, such as 2026-01-02T03:00:00Z or 36h for an age (default: the latest)
+    #[arg(long, value_name = "time")]
+    at: Option<String>,
+    /// The node for the restored data (default: the present one if it is up)
+    #[arg(long, value_name = "node")]
+    node: Option<String>,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct FailoverArgs {
+    /// A service with one replica, or one of a service's replicas
+    #[arg(value_name = "SERVICE[.SLOT]")]
+    service: String,
+    /// Do not ask: accept the loss of the latest writes, and confirm that an unreachable host is off
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+impl Subject {
+    fn path(&self) -> Option<String> {
+        if self.swarm { Some(SWARM_PATH.to_owned()) } else { self.service.as_deref().map(service_path) }
+    }
+
+    fn required_path(&self) -> Result<String, Error> {
+        self.path()
+            .ok_or_else(|| Error::usage("no service was given", "name one, or use --swarm for the swarm's own state"))
+    }
+}
+
+const SWARM_PATH: &str = "/shoal/swarm";
+
+fn service_path(service: &str) -> String {
+    format!("/shoal/services/{service}")
+}
+
+/// Without a path, it returns all slots.
+async fn fetch_status(client: &Client, path: Option<&str>) -> Result<Vec<Protection>, Error> {
+    client
+        .get(format!("{}/protection", path.unwrap_or("/shoal")), "read the state of backups and standby copies")
+        .fetch()
+        .await
+}
+
+impl BackupCommand {
+    pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
+        let outcome = match self {
+            Self::Cancel(subject) => {
+                client.post(format!("{}/backups/cancel", subject.required_path()?), "cancel the work").done().await
+            }
+            Self::Create { subject, wait } => {
+                let path = subject.required_path()?;
+                follow(client, client.post(format!("{path}/backups"), "create a backup"), &path, "backup", &wait).await
+            }
+            Self::Verify { subject, wait } => {
+                let path = subject.required_path()?;
+                follow(
+                    client,
+                    client.post(format!("{path}/backups/verify"), "verify the backups"),
+                    &path,
+                    "verify",
+                    &wait,
+                )
+                .await
+            }
+            Self::Restore(args) => {
+                let at = args.at.map(|at| unix_timestamp("at", &at, OffsetDateTime::now_utc())).transpose()?;
+                let path = service_path(&args.service);
+                if let [slot] = &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
+                    && !slot.fence_reason.is_empty()
+                {
+                    print_line(&format!(
+                        "WARNING: {}. Power it off, or its further writes will be set aside.",
+                        slot.fence_reason
+                    ))?;
+                }
+                let call = client
+                    .post(format!("{path}/backups/restore"), "restore a backup")
+                    .query_if("at", at)
+                    .query_if("node", args.node);
+                follow(client, call, &path, "restore", &args.wait).await
+            }
+            Self::Ls { subject, format } => list::backups(client, subject.path(), &format).await,
+            Self::Status { subject, format } => list::status(client, subject.path().as_deref(), &format).await,
+        };
+        outcome.map(|()| EXIT_SUCCESS).map_err(Error::or_unsupported)
+    }
+}
+
+pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, Error> {
+    let path = service_path(&args.service);
+    let mut is_forced = args.force;
+    // In the other cases, the managers say why they refuse.
+    if let [slot @ Protection { standby: Some(copy), .. }] =
+        &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
+    {
+        let Protection { subject, node, standby_node, .. } = slot;
+        let consequence = if slot.node_up {
+            format!("{node} is up, and sends its later writes first")
+        } else {
+            "Later writes will be lost".to_owned()
+        };
+        print_line(&format!(
+            "The standby copy of {subject} on {standby_node} is {} old, from {}. {consequence}.",
+            age(copy),
+            utc(copy.time)
+        ))?;
+        if !slot.node_up && !is_forced {
+            let question = match slot.fence_reason.as_str() {
+                "" => "Fail over?".to_owned(),
+                reason => format!("WARNING: {reason}.\nIs {node} powered off, and do you want to fail over?"),
+            };
+            if !agrees(&question)? {
+                return Err(Error::Activity {
+                    message: "the failover was not confirmed: answer y, or use --force".to_owned(),
+                });
+            }
+            is_forced = !slot.fence_reason.is_empty();
+        }
+    }
+    let call = client.post(format!("{path}/failover"), "fail over").query_if("force", is_forced.then_some("1"));
+    follow(client, call, &path, "failover", &args.wait).await.map(|()| EXIT_SUCCESS)
+}

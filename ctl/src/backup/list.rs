@@ -1,0 +1,122 @@
+//! `shoal backup ls` and `shoal backup status`.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use shoal_api::types::{Protection, RecoveryPoint, StoredBackup, Timestamp};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::{SWARM_PATH, fetch_status, service_path};
+use crate::error::Error;
+use crate::output::console::{note, print_formatted};
+use crate::output::human::age_unix;
+use crate::output::{Listing, Row, Style, escape};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct ListFormat {
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long, value_name = "string")]
+    format: Option<String>,
+    /// Only display the first column
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl ListFormat {
+    fn print(&self, listing: &Listing) -> Result<(), Error> {
+        print_formatted(&listing.render(&Style::new(self.format.as_deref(), self.quiet))?)
+    }
+}
+
+/// Formats a time as `--at` accepts it, rounded down to a second.
+pub(super) fn utc(time: Timestamp) -> String {
+    time.0.replace_nanosecond(0).unwrap_or(time.0).format(&Rfc3339).unwrap_or_default()
+}
+
+/// Unlike the ages in other lists, this one is never rounded down.
+pub(super) fn age(point: &RecoveryPoint) -> String {
+    match point.age_seconds {
+        seconds @ ..60 => format!("{seconds}s"),
+        seconds @ ..3600 => format!("{}m{}s", seconds / 60, seconds % 60),
+        seconds => format!("{}h{}m", seconds.div_ceil(60) / 60, seconds.div_ceil(60) % 60),
+    }
+}
+
+pub(super) async fn backups(client: &Client, path: Option<String>, format: &ListFormat) -> Result<(), Error> {
+    let mut paths = BTreeSet::from_iter(path);
+    if paths.is_empty() {
+        let slots = fetch_status(client, None).await?.into_iter().filter(|slot| !slot.repository.is_empty());
+        paths.extend(
+            slots.map(|slot| if slot.service.is_empty() { SWARM_PATH.to_owned() } else { service_path(&slot.service) }),
+        );
+    }
+    let mut found: Vec<StoredBackup> = Vec::new();
+    let mut errors = Vec::new();
+    for path in &paths {
+        match client.get(format!("{path}/backups"), "list the backups").fetch::<Vec<_>>().await {
+            Ok(listed) => found.extend(listed),
+            Err(error) if paths.len() == 1 => return Err(error),
+            Err(error) => errors.push(error),
+        }
+    }
+    let now = OffsetDateTime::now_utc();
+    let row = |backup: &StoredBackup| {
+        Row::default()
+            .with("ID", &backup.id)
+            .with("Name", &backup.subject)
+            .with("Time", utc(backup.time))
+            .with("CreatedSince", format!("{} ago", age_unix(backup.time.0.unix_timestamp(), now)))
+    };
+    let table = vec![("ID", "ID"), ("Name", "NAME"), ("Time", "TIME"), ("CreatedSince", "CREATED")];
+    format.print(&Listing {
+        table,
+        extra_columns: Vec::new(),
+        identifier: "ID",
+        rows: found.iter().map(row).collect(),
+    })?;
+    Error::all(errors)
+}
+
+pub(super) async fn status(client: &Client, path: Option<&str>, format: &ListFormat) -> Result<(), Error> {
+    let slots = fetch_status(client, path).await?;
+    format.print(&Listing {
+        table: vec![
+            ("Name", "NAME"),
+            ("Node", "NODE"),
+            ("BackupAge", "BACKUP AGE"),
+            ("Standby", "STANDBY"),
+            ("StandbyAge", "STANDBY AGE"),
+            ("Status", "STATUS"),
+        ],
+        extra_columns: vec![("Repository", "REPOSITORY"), ("Problem", "PROBLEM")],
+        identifier: "Name",
+        rows: slots.iter().map(status_row).collect(),
+    })?;
+    for slot in &slots {
+        slot.problems.iter().for_each(|problem| note(&escape::line(&format!("WARNING: {}: {problem}", slot.subject))));
+    }
+    Ok(())
+}
+
+fn status_row(slot: &Protection) -> Row {
+    let mut status: Vec<String> =
+        slot.running.iter().map(|(name, activity)| format!("{name}: {}", activity.status)).collect();
+    let switches = ["restore", "failover"].into_iter().filter_map(|name| Some((name, slot.last.get(name)?)));
+    if status.is_empty()
+        && let Some((name, last)) = switches.max_by_key(|(_, last)| last.time.0)
+    {
+        status.push(if last.failed { format!("{name} failed: {}", last.message) } else { last.message.clone() });
+    }
+    let age_of = |point: &Option<RecoveryPoint>| point.as_ref().map_or_else(|| "none".to_owned(), age);
+    Row::default()
+        .with("Name", &slot.subject)
+        .with("Node", &slot.node)
+        .with("BackupAge", age_of(&slot.backup))
+        .with("Standby", &slot.standby_node)
+        .with("StandbyAge", age_of(&slot.standby))
+        .with("Status", status.join("; "))
+        .with("Repository", &slot.repository)
+        .with("Problem", slot.problems.join("; "))
+}

@@ -1,0 +1,42 @@
+//! The limits of backups and standby copies.
+
+use std::time::Duration;
+
+/// The replicas that have backups or a standby copy. The leader examines each once in a `PROTECTION_POLL`.
+pub(crate) const PROTECTED_SLOTS_MAX: u64 = 1000;
+
+/// How late a snapshot or an automatic failover may begin.
+pub(crate) const PROTECTION_POLL: Duration = Duration::from_secs(1);
+
+/// The volumes and directories of one snapshot. Each job lists them.
+pub(crate) const SNAPSHOT_TREES_MAX: usize = 32;
+
+/// The jobs of one slot at which no further copy is begun. Those for a node that is down wait until it returns.
+pub(crate) const DATA_JOBS_MAX: usize = 32;
+
+/// The default limit of a freeze. Most clients of a database wait longer than this.
+pub(crate) const FREEZE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// Each snapshot for a standby copy causes two log entries.
+pub(crate) const STANDBY_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// How long a standby's node may be down before another gets a full copy. It covers a reboot.
+pub(crate) const STANDBY_PATIENCE: Duration = Duration::from_mins(2);
+
+/// A standby copy is late if it is older than two intervals and this time for the transfer.
+pub(crate) const STANDBY_SLACK: Duration = Duration::from_mins(1);
+
+/// A scheduled backup is late if it has not begun after this time.
+pub(crate) const BACKUP_SLACK: Duration = Duration::from_mins(10);
+
+/// The first delay before failed work is repeated. It doubles, because each attempt may freeze the service.
+pub(crate) const PROTECTION_RETRY: Duration = Duration::from_secs(2);
+
+/// The longest such delay for a scheduled backup.
+pub(crate) const BACKUP_RETRY_MAX: Duration = Duration::from_hours(1);
+
+/// The longest such delay for other work, unless the standby's interval is longer.
+pub(crate) const PROTECTION_RETRY_MAX: Duration = Duration::from_mins(1);
+
+/// The secret of a repository, which is part of each of its jobs.
+pub(crate) const BACKUP_SECRET_BYTES: usize = 16 << 10;

@@ -1,0 +1,55 @@
+//! Builds the data jobs in a worker's assignments. A node has a repository's credentials only during a job that needs them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository, SnapshotOptions,
+};
+
+use super::credentials;
+use super::labels::{BACKUP_SECRET, BACKUP_TO};
+use super::slot::Subject;
+use crate::store::Tables;
+
+pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
+    let issued = tables.node_data_jobs(node).filter(|(_, job)| job.issued_at.is_some());
+    issued.map(|(object, job)| (job.id, Arc::new(assignment(tables, object, job)))).collect()
+}
+
+fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAssignment {
+    let settings = Subject::new(tables, object).settings;
+    let mut commands = Vec::new();
+    if matches!(job.work, DataWork::Backup { .. }) {
+        commands.extend(settings.backup.and_then(|backup| backup.command));
+    }
+    commands.extend(settings.command);
+    let interval = settings.standby.map(|standby| standby.interval).unwrap_or_default();
+    let uses_repository = job.work.locks_repository() || matches!(job.work, DataWork::Restore { .. });
+    let receiver = job.nodes().nth(1).and_then(|node| tables.node(node));
+    DataJobAssignment {
+        job: job.clone(),
+        subject: object.subject(),
+        snapshot: SnapshotOptions { commands, max_freeze: settings.max_freeze, interval },
+        repository: if uses_repository { repository(tables, object).ok() } else { None },
+        address: receiver.and_then(|node| node.description.peer_address.clone()).unwrap_or_default(),
+    }
+}
+
+/// Returns a slot's repository with its credentials.
+///
+/// # Errors
+/// Returns a message for the user if it has none.
+pub fn repository(tables: &Tables, object: &Protection) -> Result<Repository, String> {
+    let Subject { settings, labels, .. } = Subject::new(tables, object);
+    let backup = settings
+        .backup
+        .ok_or_else(|| format!("it has no repository: set the labels {BACKUP_TO} and {BACKUP_SECRET}"))?;
+    let secret = labels.and_then(|labels| credentials::secret(tables, labels));
+    let secret = secret.ok_or_else(|| format!("its secret {} was not found: create it", backup.secret))?;
+    Ok(Repository {
+        environment: credentials::environment(&secret.spec, &backup.to)?,
+        location: backup.to,
+        keep: backup.keep,
+    })
+}

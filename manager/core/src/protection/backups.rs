@@ -1,0 +1,72 @@
+//! Decides when a slot's repository is checked and when it gets a backup.
+
+use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, RecoveryPoint, SwitchStage, Timestamp, Tree};
+
+use super::credentials;
+use super::draft::Draft;
+use crate::limits::{BACKUP_RETRY_MAX, PROTECTION_RETRY, PROTECTION_RETRY_MAX};
+
+/// Forgets what is known about a repository that the labels no longer name.
+pub(super) fn follow_labels(draft: &mut Draft<'_>) {
+    let secret = draft.subject.labels.and_then(|labels| credentials::secret(draft.tables, labels));
+    let wanted =
+        draft.subject.settings.backup.as_ref().zip(secret).map(|(backup, secret)| (backup.to.clone(), secret.id));
+    if wanted == draft.object.repository {
+        return;
+    }
+    draft.withdraw(Activity::Check);
+    draft.object.outcomes.remove(&Activity::Check);
+    if wanted.as_ref().map(|(to, _)| to) != draft.object.repository.as_ref().map(|(to, _)| to) {
+        draft.object.backup = None;
+        for activity in [Activity::Backup, Activity::Verify] {
+            draft.withdraw(activity);
+            draft.object.outcomes.remove(&activity);
+        }
+        if draft
+            .object
+            .switch
+            .as_ref()
+            .is_some_and(|it| it.activity() == Activity::Restore && it.stage < SwitchStage::Committed)
+        {
+            draft.fail(Activity::Restore, "the service's repository has changed".to_owned());
+        }
+    }
+    draft.object.repository = wanted;
+}
+
+pub(super) fn decide(draft: &mut Draft<'_>, wall: Timestamp) {
+    let schedule = draft.subject.settings.backup.as_ref().and_then(|backup| backup.schedule.as_ref());
+    let until = &mut draft.object.scheduled_until;
+    if schedule.is_none() || draft.object.home.is_none() {
+        *until = Timestamp::default();
+    } else if *until == Timestamp::default() || *until > wall {
+        *until = wall;
+    }
+    let is_due = schedule.and_then(|schedule| schedule.after(*until)).is_some_and(|due| due <= wall);
+    let (Ok(node), Some(_)) = (draft.snapshot_node(), &draft.object.repository) else { return };
+    // A missing restic or a wrong password shows at once, and not only when a backup is due.
+    let is_checked = draft.object.outcomes.get(&Activity::Check).is_some_and(|outcome| outcome.failures == 0);
+    if !is_checked && draft.may_begin(Activity::Check, PROTECTION_RETRY_MAX) {
+        draft.add_job(node, DataWork::Check, Vec::new());
+    }
+    // The pause lets a client see that the previous backup has ended.
+    let has_paused =
+        draft.object.outcomes.get(&Activity::Backup).is_none_or(|last| draft.now >= last.at + PROTECTION_RETRY);
+    if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_RETRY_MAX) {
+        let trees = draft.subject.trees_on(node);
+        // A directory, unlike a volume, gets a new identity when it is restored.
+        let may_begin_series =
+            draft.object.backup.is_some() && !trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
+        draft.add_job(node, DataWork::Backup { may_begin_series }, trees);
+    }
+}
+
+pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, details: DataJobSuccess, wall: Timestamp) {
+    let at = job.issued_at.unwrap_or_default();
+    draft.object.backup = Some(RecoveryPoint { at, trees: job.trees });
+    // Schedules go by the wall clock, which may be behind the swarm's time.
+    draft.object.scheduled_until = Timestamp(at.0 - (draft.now.0 - wall.0));
+    let id = details.backup.as_ref().map_or("", |(id, _)| id);
+    draft.succeed(Activity::Backup, format!("created backup {id}"), details);
+    draft.succeed(Activity::Check, String::new(), DataJobSuccess::default());
+}

@@ -1,0 +1,121 @@
+//! The change of one record that is being planned.
+
+use std::time::Duration;
+
+use shoal_proto::model::{
+    Activity, ActivityOutcome, DataJob, DataJobSuccess, DataWork, MovePhase, NodeId, Protection, ProtectionId,
+    StagedCopy, SwitchCause, Timestamp, Tree,
+};
+
+use super::slot::{Subject, check_node, lost_at};
+use crate::admission::truncate_middle;
+use crate::limits::PROTECTION_RETRY;
+use crate::random::Random;
+use crate::reconcile::{Step, execute};
+use crate::store::{PendingState, Tables};
+
+pub(super) struct Draft<'a> {
+    pub(super) tables: &'a Tables,
+    pub(super) subject: Subject<'a>,
+    pub(super) now: Timestamp,
+    pub(super) object: Protection,
+    /// The changes to tasks and volume records that go with it.
+    pub(super) steps: Vec<Step>,
+    random: &'a mut Random,
+}
+
+/// A finished draft.
+pub(super) struct Planned(Protection, Vec<Step>);
+
+impl Planned {
+    pub(super) fn apply(self, pending: &mut PendingState, random: &mut Random) {
+        pending.put(self.0);
+        self.1.into_iter().for_each(|step| execute(pending, random, step));
+    }
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(pending: &'a PendingState, random: &'a mut Random, id: ProtectionId) -> Option<Self> {
+        let tables = pending.tables();
+        let object = Protection::clone(tables.protection(id)?);
+        let subject = Subject::new(tables, &object);
+        let home = subject.home(&object);
+        let mut draft = Self { tables, subject, now: pending.now(), object, steps: Vec::new(), random };
+        if draft.object.home != home {
+            draft.set_home(home);
+        }
+        draft.object.lost_at = lost_at(tables, &draft.object, draft.now);
+        Some(draft)
+    }
+
+    pub(super) fn finish(self) -> Planned {
+        Planned(self.object, self.steps)
+    }
+
+    pub(super) fn set_home(&mut self, home: Option<NodeId>) {
+        self.object.home = home;
+        self.object.lost_at = None;
+        for activity in [Activity::Standby, Activity::Check] {
+            self.withdraw(activity);
+            self.object.outcomes.remove(&activity);
+        }
+    }
+
+    /// Returns the node on which a snapshot can be taken now.
+    pub(super) fn snapshot_node(&self) -> Result<NodeId, String> {
+        let home = self.object.home.ok_or("no task has created its data yet")?;
+        if let Some(switch) = &self.object.switch {
+            return Err(format!("a {} is in progress", switch.activity()));
+        }
+        if self.subject.move_phase() >= Some(MovePhase::Stopping) {
+            return Err("its volumes are being moved".to_owned());
+        }
+        self.subject.check_complete(&self.object)?;
+        check_node(self.tables, home).map(|node| node.id)
+    }
+
+    pub(super) fn new_copy(&mut self, node: NodeId) -> StagedCopy {
+        StagedCopy { id: self.random.id(), node }
+    }
+
+    /// Queues a job. The controller issues it.
+    pub(super) fn add_job(&mut self, node: NodeId, work: DataWork, trees: Vec<Tree>) {
+        self.object.jobs.push(DataJob { id: self.random.id(), node, work, trees, issued_at: None });
+    }
+
+    pub(super) fn withdraw(&mut self, activity: Activity) {
+        self.object.jobs.retain(|job| job.work.activity() != Some(activity));
+    }
+
+    pub(super) fn discard(&mut self, copy: StagedCopy) {
+        self.object.standby.take_if(|standby| standby.copy == copy);
+        self.object.next_standby.take_if(|next| *next == copy);
+        self.object.jobs.retain(|job| job.work != DataWork::Sync { to: copy });
+        self.add_job(copy.node, DataWork::Discard { copy: copy.id }, Vec::new());
+    }
+
+    pub(super) fn succeed(&mut self, activity: Activity, message: String, details: DataJobSuccess) {
+        self.object.outcomes.insert(activity, ActivityOutcome { at: self.now, failures: 0, message, details });
+    }
+
+    /// Records a failure. That of a switch ends it, so it must not have been committed.
+    pub(super) fn fail(&mut self, activity: Activity, reason: String) {
+        let failures = self.object.outcomes.get(&activity).map_or(0, |outcome| outcome.failures).saturating_add(1);
+        let outcome =
+            ActivityOutcome { at: self.now, failures, message: truncate_middle(reason), ..Default::default() };
+        self.object.outcomes.insert(activity, outcome);
+        if let Some(switch) = self.object.switch.take_if(|switch| switch.activity() == activity) {
+            self.withdraw(activity);
+            if switch.cause == SwitchCause::Restore {
+                self.discard(switch.to);
+            }
+        }
+    }
+
+    /// Returns whether an activity is neither running nor waiting after a failure, for at most `longest`.
+    pub(super) fn may_begin(&self, activity: Activity, longest: Duration) -> bool {
+        let failed = self.object.outcomes.get(&activity).filter(|outcome| outcome.failures > 0);
+        let retry_at = failed.map(|it| it.at + longest.min(PROTECTION_RETRY * (1 << (it.failures - 1).min(16))));
+        self.object.job(activity).is_none() && retry_at.is_none_or(|at| self.now >= at)
+    }
+}

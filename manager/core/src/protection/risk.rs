@@ -1,0 +1,49 @@
+//! Says what the loss of nodes would cost a volume.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{NodeId, RecoveryPoint, Timestamp, VolumeRecord};
+
+use super::slot::is_up;
+use crate::reconcile::predicates::node_name;
+use crate::store::Tables;
+
+/// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
+pub(crate) fn recovery(tables: &Tables, record: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
+    let covers = |point: &RecoveryPoint| point.trees.iter().any(|tree| tree.name() == record.name);
+    let sharing = tables.copy_records(record.node, &record.name).filter(|other| other.is_current);
+    let objects = sharing
+        .filter_map(|other| other.user.as_ref())
+        .filter_map(|user| tables.protection_of(&user.service_name, user.slot));
+    let mut copies = Vec::new();
+    for object in objects {
+        if let Some(standby) = &object.standby
+            && covers(&standby.point)
+            && !lost.contains(&standby.copy.node)
+            && is_up(tables, standby.copy.node)
+        {
+            copies.push((standby.point.at, format!("standby on {}", node_name(tables, standby.copy.node))));
+        }
+        if let (Some(point), Some((location, _))) = (&object.backup, &object.repository)
+            && covers(point)
+        {
+            let place = if location.starts_with('/') {
+                format!("backup, if {location} outlives the host")
+            } else {
+                "backup".to_owned()
+            };
+            copies.push((point.at, place));
+        }
+    }
+    copies.into_iter().max().map(|(at, place)| (at, format!("writes since {} ({place})", utc(at))))
+}
+
+/// Formats a time as in RFC 3339, rounded down to a second.
+pub(super) fn utc(time: Timestamp) -> String {
+    jiff::Timestamp::from_second(time.0.div_euclid(1_000_000_000)).unwrap_or_default().to_string()
+}
+
+/// Formats the time between two instants, rounded up to a second.
+pub(super) fn age(now: Timestamp, earlier: Timestamp) -> String {
+    format!("{:#}", jiff::SignedDuration::from_secs(now.since(earlier).as_secs_f64().ceil() as i64))
+}

@@ -1,0 +1,77 @@
+//! The records of backups and standby copies by ID, by slot, and by the nodes of their jobs.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{DataJob, Id, NodeId, Protection, ProtectionId};
+
+use super::cow_map::CowMap;
+use super::{Tables, fold_case};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Protections {
+    by_id: CowMap<ProtectionId, Arc<Protection>>,
+    by_slot: CowMap<(String, u64), Arc<Protection>>,
+    by_node: CowMap<(NodeId, ProtectionId), Arc<Protection>>,
+}
+
+impl Tables {
+    #[must_use]
+    pub fn protection(&self, id: ProtectionId) -> Option<&Arc<Protection>> {
+        self.protections.by_id.get(&id)
+    }
+
+    /// Returns all records, sorted by service and slot.
+    pub fn protections(&self) -> impl Iterator<Item = &Arc<Protection>> {
+        self.protections.by_slot.values()
+    }
+
+    #[must_use]
+    pub fn protection_of(&self, service: &str, slot: u64) -> Option<&Arc<Protection>> {
+        // This is called for every task, and most swarms have no record.
+        if self.protections.by_id.len() == 0 {
+            return None;
+        }
+        self.protections.by_slot.get(&(fold_case(service), slot))
+    }
+
+    pub(crate) fn service_protections<'a>(
+        &'a self,
+        service: &str,
+    ) -> impl Iterator<Item = &'a Arc<Protection>> + use<'a> {
+        let name = fold_case(service);
+        let from = self.protections.by_slot.iter_from((name.clone(), 0));
+        from.take_while(move |(key, _)| key.0 == name).map(|(_, object)| object)
+    }
+
+    /// Returns the jobs in which the node takes part, queued ones too.
+    pub(crate) fn node_data_jobs(&self, node: NodeId) -> impl Iterator<Item = (&Protection, &DataJob)> {
+        let from = self.protections.by_node.iter_from((node, ProtectionId::from_random(0)));
+        let objects = from.take_while(move |(key, _)| key.0 == node).map(|(_, object)| &**object);
+        let jobs = objects.flat_map(|object| object.jobs.iter().map(move |job| (object, job)));
+        jobs.filter(move |(_, job)| job.nodes().any(|its| its == node))
+    }
+
+    /// Sets or removes a record and returns the previous value.
+    pub(super) fn set_protection(
+        &mut self,
+        id: ProtectionId,
+        object: Option<Arc<Protection>>,
+    ) -> Option<Arc<Protection>> {
+        let Protections { by_id, by_slot, by_node } = &mut self.protections;
+        let before = by_id.remove(&id);
+        if let Some(before) = &before {
+            by_slot.remove(&(fold_case(&before.service), before.slot));
+            for node in before.jobs.iter().flat_map(DataJob::nodes) {
+                by_node.remove(&(node, id));
+            }
+        }
+        if let Some(object) = object {
+            by_slot.insert((fold_case(&object.service), object.slot), object.clone());
+            for node in object.jobs.iter().flat_map(DataJob::nodes) {
+                by_node.insert((node, id), object.clone());
+            }
+            by_id.insert(id, object);
+        }
+        before
+    }
+}

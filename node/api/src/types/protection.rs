@@ -1,0 +1,72 @@
+//! Responses of the routes for backups and standby copies.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{MoveProgress, Timestamp};
+
+/// The backups and the standby copy of one slot, or the backups of the swarm's state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Protection {
+    /// `SERVICE.SLOT` or `swarm`.
+    pub subject: String,
+    /// Empty for the swarm's state.
+    pub service: String,
+    /// The name of the node that has the current data.
+    pub node: String,
+    pub node_up: bool,
+    /// Why the managers cannot prove that the node has stopped writing. Usually empty.
+    pub fence_reason: String,
+    pub repository: String,
+    pub backup: Option<RecoveryPoint>,
+    pub standby_node: String,
+    pub standby: Option<RecoveryPoint>,
+    /// The keys are `check`, `backup`, `verify`, `standby`, `restore` and `failover`.
+    pub running: BTreeMap<String, RunningActivity>,
+    /// How each of them ended last.
+    pub last: BTreeMap<String, EndedActivity>,
+    pub problems: Vec<String>,
+}
+
+/// A copy has every write that was made before `time`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RecoveryPoint {
+    pub time: Timestamp,
+    /// By the leader's clock, rounded up.
+    pub age_seconds: u64,
+    /// The names of the volumes and bind mounts.
+    pub contents: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RunningActivity {
+    pub status: String,
+    pub progress: MoveProgress,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EndedActivity {
+    pub time: Timestamp,
+    pub failed: bool,
+    pub message: String,
+    pub warning: String,
+    pub frozen_seconds: f64,
+    /// What was sent to the standby, or added to the repository before compression.
+    pub sent_bytes: u64,
+}
+
+/// An entry of `GET /shoal/backups`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct StoredBackup {
+    /// restic's snapshot ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub subject: String,
+    pub time: Timestamp,
+}

@@ -1,0 +1,94 @@
+//! API backend for backups and standby copies. It also gives the worker this manager's state to back up.
+
+use async_trait::async_trait;
+use futures_util::FutureExt;
+use shoal_api::types::{Protection, StoredBackup};
+use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
+use shoal_manager::{ManagerHandle, backup, protection};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{ControlRequest, ProtectionRequest, Timestamp};
+use shoal_worker::{WorkerHandle, list_backups_on};
+
+use super::backup::SNAPSHOT_TIMEOUT;
+use super::control_of;
+use super::remote::NodeQueries;
+use crate::convert;
+use crate::swarm::now;
+
+#[derive(Debug, Clone)]
+pub(super) struct Protections {
+    nodes: NodeQueries,
+    worker: WorkerHandle,
+}
+
+impl Protections {
+    pub(super) fn new(nodes: NodeQueries, worker: WorkerHandle) -> Self {
+        // A handle would keep the swarm actor alive, which owns the worker.
+        let view = nodes.swarm.watch();
+        worker.swarm_state().0.get_or_init(|| Box::new(move || export_state(view.borrow().manager.clone()).boxed()));
+        Self { nodes, worker }
+    }
+}
+
+async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>), String> {
+    let manager = manager.ok_or("this node is not a manager")?;
+    let cluster =
+        manager.tables().await.and_then(|tables| Some(tables.cluster()?.id)).ok_or("this manager has no state yet")?;
+    let snapshot = manager.snapshot(SNAPSHOT_TIMEOUT).await.map_err(|error| error.to_string())?;
+    // restic encrypts it.
+    let written = tokio::task::spawn_blocking(move || backup::write(&snapshot, now(), None)).await;
+    Ok((cluster.to_string(), written.map_err(|error| error.to_string())?.map_err(|error| shoal_fs::chain(&error))?))
+}
+
+#[async_trait]
+impl ProtectionBackend for Protections {
+    async fn protections(&self, subject: Option<&str>) -> Result<Vec<Protection>, ApiError> {
+        let control = control_of(&self.nodes.swarm)?;
+        // The leader may be too old for the request.
+        if subject.is_none() && control.cluster().await?.format_version < FormatVersion::V9 {
+            return Ok(Vec::new());
+        }
+        let views =
+            control.protections(ControlRequest::ListProtections { reference: subject.map(str::to_owned) }).await?;
+        Ok(views.into_iter().map(convert::protection).collect())
+    }
+
+    async fn stored_backups(&self, subject: &str) -> Result<Vec<StoredBackup>, ApiError> {
+        let control = control_of(&self.nodes.swarm)?;
+        let views =
+            control.protections(ControlRequest::ListProtections { reference: Some(subject.to_owned()) }).await?;
+        let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else { return Ok(Vec::new()) };
+        let tables =
+            control.manager().tables().await.ok_or_else(|| ApiError::unavailable("this manager is stopping"))?;
+        let repository = protection::repository(&tables, &view.object).map_err(ApiError::invalid_parameter)?;
+        let subjects: Vec<String> = views.iter().map(|view| view.object.subject()).collect();
+        let home = view.object.home.filter(|home| view.is_home_up && *home != control.manager().node());
+        let listed = match home.and_then(|home| tables.node(home)) {
+            Some(node) => list_backups_on(&self.nodes.peers, node, repository, subjects)
+                .await
+                .map_err(|reason| format!("node {}: {reason}", view.home_name)),
+            None => self.worker.list_backups(repository, &subjects).await,
+        };
+        let entries = listed.map_err(ApiError::conflict)?.into_iter();
+        Ok(entries
+            .map(|entry| StoredBackup { id: entry.id, subject: entry.subject, time: convert::timestamp(entry.time) })
+            .collect())
+    }
+
+    async fn protect(&self, subject: &str, action: ProtectionAction) -> Result<Vec<Protection>, ApiError> {
+        let request = match action {
+            ProtectionAction::Backup => ProtectionRequest::Backup,
+            ProtectionAction::Verify => ProtectionRequest::Verify,
+            ProtectionAction::Cancel => ProtectionRequest::Cancel,
+            ProtectionAction::Failover { is_forced } => ProtectionRequest::Failover { is_forced },
+            ProtectionAction::Restore { at, node } => {
+                let at = at.map(|at| Timestamp(at.0.unix_timestamp().saturating_mul(1_000_000_000)));
+                ProtectionRequest::Restore { at, node }
+            }
+        };
+        let views = control_of(&self.nodes.swarm)?
+            .protections(ControlRequest::Protect { reference: subject.to_owned(), request })
+            .await?;
+        Ok(views.into_iter().map(convert::protection).collect())
+    }
+}

@@ -1,0 +1,50 @@
+//! Converts the records of backups and standby copies to their API form.
+
+use shoal_api::types;
+use shoal_proto::model::{ActivityOutcome, ActivityView, MoveProgress, ProtectionView, RecoveryPoint};
+
+use super::timestamp;
+
+#[must_use]
+pub fn protection(view: ProtectionView) -> types::Protection {
+    let ProtectionView { object, now, home_name, standby_name, is_home_up, fence_reason, running, problems } = view;
+    let point = |point: RecoveryPoint| types::RecoveryPoint {
+        time: timestamp(point.at),
+        age_seconds: now.since(point.at).as_secs_f64().ceil() as u64,
+        contents: point.trees.iter().map(|tree| tree.name().to_owned()).collect(),
+    };
+    types::Protection {
+        subject: object.subject(),
+        service: object.service,
+        node: home_name,
+        node_up: is_home_up,
+        fence_reason,
+        repository: object.repository.map(|(location, _)| location).unwrap_or_default(),
+        backup: object.backup.map(point),
+        standby_node: standby_name,
+        standby: object.standby.map(|standby| point(standby.point)),
+        running: running.into_iter().map(|(activity, view)| (activity.to_string(), running_activity(view))).collect(),
+        last: object
+            .outcomes
+            .into_iter()
+            .map(|(activity, outcome)| (activity.to_string(), ended_activity(outcome)))
+            .collect(),
+        problems: problems.into_iter().map(|(_, text)| text).collect(),
+    }
+}
+
+fn running_activity(view: ActivityView) -> types::RunningActivity {
+    let MoveProgress { total, done, sent } = view.progress;
+    types::RunningActivity { status: view.status, progress: types::MoveProgress { total, done, sent } }
+}
+
+fn ended_activity(outcome: ActivityOutcome) -> types::EndedActivity {
+    types::EndedActivity {
+        time: timestamp(outcome.at),
+        failed: outcome.failures > 0,
+        message: outcome.message,
+        warning: outcome.details.warning,
+        frozen_seconds: outcome.details.frozen.as_secs_f64(),
+        sent_bytes: outcome.details.sent,
+    }
+}

@@ -1,0 +1,60 @@
+//! The series of backups and standby copies. Only the leader serves them.
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use shoal_manager::{Tables, protection};
+use shoal_proto::model::{Activity, Timestamp};
+
+use super::family::Family;
+
+const RECOVERY_POINT: Family =
+    Family::new("shoal_data_copy_timestamp_seconds", "The time up to which a backup or a standby copy has all writes.");
+const PROBLEM: Family =
+    Family::new("shoal_data_copy_problem", "Whether a backup or a standby copy is late or has failed.");
+
+#[derive(Debug, Clone)]
+pub(super) struct ProtectionSeries(Vec<Sample>);
+
+#[derive(Debug, Clone)]
+struct Sample {
+    subject: String,
+    kind: String,
+    time: Option<Timestamp>,
+    has_problem: bool,
+}
+
+impl ProtectionSeries {
+    pub(super) fn new(tables: &Tables, now: Timestamp) -> Self {
+        let mut samples = Vec::new();
+        for object in tables.protections() {
+            let problems = protection::problems(tables, object, now);
+            let standby = object.standby.as_ref().map(|standby| &standby.point);
+            for (kind, point) in [(Activity::Backup, object.backup.as_ref()), (Activity::Standby, standby)] {
+                let has_problem = problems.iter().any(|(of, _)| *of == kind);
+                if has_problem || point.is_some() {
+                    samples.push(Sample {
+                        subject: object.subject(),
+                        kind: kind.to_string(),
+                        time: point.map(|point| point.at),
+                        has_problem,
+                    });
+                }
+            }
+        }
+        Self(samples)
+    }
+}
+
+impl Collector for ProtectionSeries {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let labelled =
+            || self.0.iter().map(|sample| ([("subject", sample.subject.as_str()), ("kind", &sample.kind)], sample));
+        RECOVERY_POINT.gauge(
+            &mut encoder,
+            labelled().filter_map(|(labels, sample)| Some((labels, sample.time?.0 / 1_000_000_000))),
+        )?;
+        PROBLEM.gauge(&mut encoder, labelled().map(|(labels, sample)| (labels, i64::from(sample.has_problem))))
+    }
+}

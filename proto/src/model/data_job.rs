@@ -1,0 +1,167 @@
+//! The work on a slot's data that the leader gives to nodes, and their reports on it.
+//!
+//! Every job can be repeated. A node performs it while it is assigned, and stores nothing about it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Activity, DataJobId, MoveProgress, NodeId, Sensitive, Timestamp};
+
+/// A directory tree that a snapshot holds.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Tree {
+    /// A volume in the data root.
+    Volume(String),
+    /// A directory of the host.
+    Directory {
+        /// The name of the volume that binds it, or `bind:` and its escaped path in the container.
+        name: String,
+        path: String,
+    },
+}
+
+impl Tree {
+    /// Returns the name of the tree's directory in a snapshot.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Volume(name) | Self::Directory { name, .. } => name,
+        }
+    }
+}
+
+/// A copy of a slot's trees that no container can see.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StagedCopy {
+    pub id: DataJobId,
+    pub node: NodeId,
+}
+
+/// A job in the state store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataJob {
+    pub id: DataJobId,
+    pub node: NodeId,
+    pub work: DataWork,
+    pub trees: Vec<Tree>,
+    /// When the leader released the job to its node, so no snapshot of it is older. `None` while it is queued.
+    pub issued_at: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataWork {
+    /// Open the repository, and create it if there is none.
+    Check,
+    Backup {
+        /// Back up even if the slot's earlier backups are of other volumes. Otherwise an empty database in a new swarm
+        /// would become the latest backup.
+        may_begin_series: bool,
+    },
+    /// Read all data in the repository.
+    Verify,
+    /// Send a snapshot. The copy's node gets the job too, and accepts the snapshot only while it has the job.
+    Sync { to: StagedCopy },
+    /// Write the last backup up to `at` into a new copy, and prepare that.
+    Restore { copy: DataJobId, at: Option<Timestamp> },
+    /// Check that the copy is complete and can be published.
+    Prepare { copy: DataJobId },
+    /// Replace the trees with the copy. Those that exist get the suffix.
+    Publish { copy: DataJobId, suffix: String },
+    /// Give the suffix to the volumes, which are no longer current.
+    SetAside { suffix: String },
+    /// Delete a copy.
+    Discard { copy: DataJobId },
+    /// Turn a copy into volumes that no task uses.
+    Release { copy: DataJobId },
+}
+
+impl DataWork {
+    /// Returns what the work is part of. `None` means that it follows a decision, and is retried until it succeeds.
+    #[must_use]
+    pub fn activity(&self) -> Option<Activity> {
+        match self {
+            Self::Check => Some(Activity::Check),
+            Self::Backup { .. } => Some(Activity::Backup),
+            Self::Verify => Some(Activity::Verify),
+            Self::Sync { .. } => Some(Activity::Standby),
+            Self::Restore { .. } => Some(Activity::Restore),
+            Self::Prepare { .. } => Some(Activity::Failover),
+            Self::Publish { .. } | Self::SetAside { .. } | Self::Discard { .. } | Self::Release { .. } => None,
+        }
+    }
+
+    #[must_use]
+    pub fn locks_repository(&self) -> bool {
+        matches!(self, Self::Check | Self::Backup { .. } | Self::Verify)
+    }
+
+    #[must_use]
+    pub fn renames_trees(&self) -> bool {
+        matches!(self, Self::Publish { .. } | Self::SetAside { .. })
+    }
+}
+
+impl DataJob {
+    /// Returns the nodes to which the job is assigned.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let receiver = if let DataWork::Sync { to } = self.work { Some(to.node) } else { None };
+        std::iter::once(self.node).chain(receiver)
+    }
+}
+
+/// A job as it is sent to a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataJobAssignment {
+    pub job: DataJob,
+    /// `SERVICE.SLOT`, or `swarm` for the swarm's own state.
+    pub subject: String,
+    pub snapshot: SnapshotOptions,
+    /// Only for work that uses it.
+    pub repository: Option<Repository>,
+    /// For `Sync`: host:port of the copy's node.
+    pub address: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotOptions {
+    /// Shell commands that run in the task first.
+    pub commands: Vec<String>,
+    pub max_freeze: Duration,
+    /// The time between two snapshots for the standby copy. Zero without one.
+    pub interval: Duration,
+}
+
+/// A restic repository. The managers have validated all of it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repository {
+    pub location: String,
+    pub environment: BTreeMap<String, Sensitive>,
+    /// Options of `restic forget`, each without `--keep-`, such as `daily=7`. If empty, every backup is kept.
+    pub keep: Vec<String>,
+}
+
+/// A node's reports on all of its jobs.
+pub type DataJobReports = BTreeMap<DataJobId, DataJobReport>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataJobReport {
+    /// `None` until the first attempt has ended. An error is a message for the user.
+    pub result: Option<Result<DataJobSuccess, String>>,
+    pub progress: MoveProgress,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataJobSuccess {
+    /// The short ID and the time of the backup that was created or restored.
+    pub backup: Option<(String, Timestamp)>,
+    /// How long the containers were frozen.
+    pub frozen: Duration,
+    /// The bytes that were sent to the standby, or added to the repository.
+    pub sent: u64,
+    /// Something failed that did not affect the result, such as the removal of old backups.
+    pub warning: String,
+}

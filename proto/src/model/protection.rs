@@ -1,0 +1,199 @@
+//! The managers' record of a slot's backups and standby copy. docs/internals/backups.md describes the protocol.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    DataJob, DataJobSuccess, Meta, MoveProgress, NodeId, ProtectionId, Reference, SecretOrConfigId, StagedCopy,
+    Timestamp, Tree,
+};
+
+/// Like a volume record, it names its service and may outlive it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Protection {
+    pub id: ProtectionId,
+    pub meta: Meta,
+    /// Empty for the swarm's own state.
+    pub service: String,
+    pub slot: u64,
+    /// The node that has the current data. It may have been removed.
+    pub home: Option<NodeId>,
+    /// When the home became unreachable, if it is.
+    pub lost_at: Option<Timestamp>,
+    pub standby: Option<Standby>,
+    /// The copy that becomes the standby once it has its first snapshot.
+    pub next_standby: Option<StagedCopy>,
+    /// The repository and the secret that the labels name.
+    pub repository: Option<(String, SecretOrConfigId)>,
+    /// The last backup that was created or restored.
+    pub backup: Option<RecoveryPoint>,
+    /// No scheduled backup up to this time is outstanding.
+    pub scheduled_until: Timestamp,
+    pub switch: Option<Switch>,
+    /// Oldest first.
+    pub jobs: Vec<DataJob>,
+
+    /// How each activity ended last.
+    pub outcomes: BTreeMap<Activity, ActivityOutcome>,
+}
+
+impl Protection {
+    /// The subject of the backups of the swarm's own state. The name of a slot always has a dot.
+    pub const SWARM: &str = "swarm";
+
+    /// Returns `SERVICE.SLOT` or [`Self::SWARM`].
+    #[must_use]
+    pub fn subject(&self) -> String {
+        if self.service.is_empty() { Self::SWARM.to_owned() } else { format!("{}.{}", self.service, self.slot) }
+    }
+
+    /// Returns the standby copy and its successor.
+    pub fn copies(&self) -> impl Iterator<Item = StagedCopy> {
+        self.standby.iter().map(|standby| standby.copy).chain(self.next_standby)
+    }
+
+    #[must_use]
+    pub fn job(&self, activity: Activity) -> Option<&DataJob> {
+        self.jobs.iter().find(|job| job.work.activity() == Some(activity))
+    }
+}
+
+/// A copy has every write to these trees that was made before this time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryPoint {
+    pub at: Timestamp,
+    pub trees: Vec<Tree>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standby {
+    pub copy: StagedCopy,
+    pub point: RecoveryPoint,
+}
+
+/// A restore or a failover in progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switch {
+    pub cause: SwitchCause,
+    pub stage: SwitchStage,
+    /// The home when the switch began.
+    pub from: Option<NodeId>,
+    pub to: StagedCopy,
+    /// What the copy holds. For a restore, the time is zero until it is prepared.
+    pub point: RecoveryPoint,
+    /// The copy got a snapshot after the slot's tasks had stopped.
+    pub is_lossless: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SwitchCause {
+    Restore,
+    /// With `is_forced`, the user accepts the loss of writes, and confirms that an unreachable host runs nothing.
+    Failover {
+        is_forced: bool,
+    },
+    AutomaticFailover,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SwitchStage {
+    /// For a failover from a node that is up: its tasks stop, and it sends a last snapshot.
+    LastSync,
+    /// The copy is downloaded or checked.
+    Preparing,
+    /// The slot's tasks stop, or their lease expires.
+    Stopping,
+    /// The copy is current, and its node publishes it.
+    Committed,
+}
+
+impl Switch {
+    #[must_use]
+    pub fn activity(&self) -> Activity {
+        if self.cause == SwitchCause::Restore { Activity::Restore } else { Activity::Failover }
+    }
+
+    /// Returns whether no task of the slot may run.
+    #[must_use]
+    pub fn stops_slot(&self) -> bool {
+        match self.stage {
+            SwitchStage::LastSync | SwitchStage::Stopping => true,
+            SwitchStage::Preparing => self.cause != SwitchCause::Restore,
+            SwitchStage::Committed => false,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Activity {
+    Check,
+    Backup,
+    Verify,
+    Standby,
+    Restore,
+    Failover,
+}
+
+/// The names are part of the API.
+impl fmt::Display for Activity {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Check => "check",
+            Self::Backup => "backup",
+            Self::Verify => "verify",
+            Self::Standby => "standby",
+            Self::Restore => "restore",
+            Self::Failover => "failover",
+        })
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActivityOutcome {
+    pub at: Timestamp,
+    /// The number of failures in a row, which is zero after a success.
+    pub failures: u32,
+    /// What was done, or why it failed.
+    pub message: String,
+    pub details: DataJobSuccess,
+}
+
+/// What a user asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProtectionRequest {
+    Backup,
+    Verify,
+    Restore {
+        at: Option<Timestamp>,
+        node: Option<Reference>,
+    },
+    Failover {
+        is_forced: bool,
+    },
+    /// Ends everything that has not been committed.
+    Cancel,
+}
+
+/// A record, with what follows from the rest of the swarm's state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProtectionView {
+    pub object: Protection,
+    /// The leader's time, from which ages follow.
+    pub now: Timestamp,
+    pub home_name: String,
+    pub standby_name: String,
+    pub is_home_up: bool,
+    /// Why a failover needs the user's word that the old host runs nothing. Empty if it does not.
+    pub fence_reason: String,
+    pub running: BTreeMap<Activity, ActivityView>,
+    /// Each has `Backup` or `Standby`, and a message.
+    pub problems: Vec<(Activity, String)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActivityView {
+    pub status: String,
+    pub progress: MoveProgress,
+}

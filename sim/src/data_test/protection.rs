@@ -1,0 +1,357 @@
+//! Backups, standby copies and failovers. The swarm checks that a task lacks only the writes that were reported as lost.
+
+use std::time::Duration;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Activity, Availability, ControlError, ControlReply, ControlRequest, DataWork, FAILOVER_AFTER, LEASE_EXPIRY,
+    MovePhase, Protection, ProtectionRequest, SecretOrConfigKind, SecretOrConfigSpec, ServiceMode, ServiceSpec,
+};
+
+use super::swarm::{Fault, HOSTS, MANAGERS, PER_SLOT, Swarm, forget, mount, service};
+use crate::network::HostId;
+use crate::rng::SimRng;
+
+const MANUAL: &[(&str, &str)] = &[("shoal.standby", "2s")];
+const AUTOMATIC: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
+const BACKUPS: &[(&str, &str)] = &[("shoal.backup.to", "rest:http://backups/db"), ("shoal.backup.secret", "keys")];
+const FAILOVER: ProtectionRequest = ProtectionRequest::Failover { is_forced: false };
+const FORCED: ProtectionRequest = ProtectionRequest::Failover { is_forced: true };
+const RESTORE: ProtectionRequest = ProtectionRequest::Restore { at: None, node: None };
+const FAULTS: [Fault; 3] = [Fault::Kill, Fault::Reboot, Fault::Partition];
+
+fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+fn labelled(labels: &[(&str, &str)]) -> ServiceSpec {
+    let mut spec = service("data");
+    spec.labels.extend(labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    spec
+}
+
+/// Starts the service, and waits for its standby copy if it has one.
+fn start(seed: u64, spec: ServiceSpec, case: &str) -> Swarm {
+    let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, case);
+    let secret = SecretOrConfigSpec {
+        name: "keys".to_owned(),
+        data: b"RESTIC_PASSWORD=x".to_vec().into(),
+        ..Default::default()
+    };
+    swarm
+        .request(ControlRequest::CreateSecretOrConfig { kind: SecretOrConfigKind::Secret, spec: Box::new(secret) })
+        .unwrap();
+    swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    settle(&mut swarm);
+    swarm
+}
+
+fn record(swarm: &Swarm) -> Option<&Protection> {
+    swarm.tables()?.protection_of("db", 1).map(AsRef::as_ref)
+}
+
+fn request(swarm: &mut Swarm, request: ProtectionRequest) -> Result<ControlReply, ControlError> {
+    swarm.request(ControlRequest::Protect { reference: "db".to_owned(), request })
+}
+
+/// Performs a request, and returns its outcome.
+fn perform(swarm: &mut Swarm, wanted: ProtectionRequest, activity: Activity) -> String {
+    request(swarm, wanted).unwrap();
+    swarm
+        .run_while("it ends", |swarm| record(swarm).is_none_or(|it| it.switch.is_some() || it.job(activity).is_some()));
+    record(swarm).unwrap().outcomes[&activity].message.clone()
+}
+
+fn standbys(swarm: &Swarm) -> Vec<HostId> {
+    swarm.world.hosts.iter().flat_map(|host| host.kernel.data.staged.keys().map(|_| host.id)).collect()
+}
+
+/// Waits until a task runs on the only current copy, and the only other copy is a fresh standby if the service has one.
+fn settle(swarm: &mut Swarm) {
+    let began = swarm.world.now();
+    swarm.run_while("the slot settles", |swarm| {
+        let Some(object) = record(swarm) else { return true };
+        let has_standby =
+            swarm.tables().unwrap().service_named("db").unwrap().spec.labels.contains_key("shoal.standby");
+        let is_fresh = object.standby.as_ref().is_some_and(|standby| standby.point.at > began);
+        let is_idle = object.jobs.is_empty() && object.switch.is_none() && object.home.is_some();
+        !(is_idle
+            && is_fresh == has_standby
+            && standbys(swarm).len() == usize::from(has_standby)
+            && swarm.writers().len() == 1
+            && swarm.writers() == swarm.copies())
+    });
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "expected {part:?} in {text:?}");
+}
+
+#[test]
+fn an_automatic_failover_waits_for_the_lease_and_the_old_node_sets_its_copy_aside() {
+    for fault in FAULTS {
+        let mut swarm = start(1, labelled(AUTOMATIC), &format!("{fault:?}"));
+        let [home, standby] = swarm.source_and_target();
+        swarm.begin_fault(home, fault);
+        swarm.expect_writers(&[standby]);
+        assert!(swarm.pause < LEASE_EXPIRY + seconds(3), "{fault:?}: {:?}", swarm.pause);
+        assert_eq!(swarm.records(), [format!("data h{} db.1", standby.0)]);
+        assert_has(&swarm.explain(), "there is no standby copy");
+        swarm.repair(home);
+        settle(&mut swarm);
+        assert_eq!((standbys(&swarm), swarm.world.hosts[home.0].kernel.data.set_aside.len()), (vec![home], 1));
+    }
+}
+
+#[test]
+fn a_copy_that_is_too_old_needs_a_manual_failover() {
+    let mut swarm = start(2, labelled(&[AUTOMATIC, &[("shoal.standby.max-age", "20s")]].concat()), "");
+    let [home, standby] = swarm.source_and_target();
+    swarm.begin_fault(standby, Fault::Reboot);
+    swarm.run_for(seconds(30));
+    assert_has(&swarm.explain(), "gets no snapshots");
+    swarm.begin_fault(home, Fault::Reboot);
+    swarm.repair(standby);
+    swarm.run_for(seconds(60));
+    assert_eq!(swarm.writers(), []);
+    assert_has(&swarm.explain(), "exceeds shoal.standby.max-age");
+    assert_has(&perform(&mut swarm, FAILOVER, Activity::Failover), "without the writes since");
+    swarm.expect_writers(&[standby]);
+}
+
+#[test]
+fn without_a_lease_the_task_outlives_the_quorum_and_a_failover_needs_the_users_word() {
+    // The label is added to a task that already runs.
+    let mut swarm = Swarm::new(3, Some(service("data")), "");
+    swarm.update(|spec| spec.labels = labelled(MANUAL).labels);
+    settle(&mut swarm);
+    let [home, standby] = swarm.source_and_target();
+    (0..MANAGERS).for_each(|host| swarm.begin_fault(HostId(host), Fault::Reboot));
+    swarm.run_for(seconds(60));
+    (0..MANAGERS).for_each(|host| swarm.repair(HostId(host)));
+    settle(&mut swarm);
+    swarm.begin_fault(home, Fault::Partition);
+    swarm.run_for(seconds(60));
+    assert_eq!((swarm.writers(), swarm.world.scenario.starts.len()), (vec![home], 1));
+    assert_has(&request(&mut swarm, FAILOVER).unwrap_err().message, "make sure that the host is off");
+    assert_has(&swarm.explain(), "shoal service failover db.1");
+
+    swarm.begin_fault(home, Fault::Reboot);
+    perform(&mut swarm, FORCED, Activity::Failover);
+    // The old host boots without a connection, and still has the task in its saved assignments.
+    swarm.world.boot(home);
+    swarm.run_for(seconds(30));
+    assert_eq!(swarm.writers(), [standby]);
+    swarm.repair(home);
+    settle(&mut swarm);
+}
+
+#[test]
+fn a_planned_failover_or_move_loses_nothing() {
+    let mut swarm = start(4, labelled(MANUAL), "");
+    let [home, standby] = swarm.source_and_target();
+    assert_has(&perform(&mut swarm, FAILOVER, Activity::Failover), "with all writes");
+    settle(&mut swarm);
+    assert_eq!((swarm.writers(), standbys(&swarm)), (vec![standby], vec![home]));
+    swarm.request(swarm.move_request(standby, home)).unwrap();
+    assert_has(&request(&mut swarm, FAILOVER).unwrap_err().message, "a move of its volumes");
+    swarm.settle();
+    settle(&mut swarm);
+    assert_eq!((swarm.writers(), standbys(&swarm), swarm.losses), (vec![home], vec![standby], 0));
+}
+
+#[test]
+fn the_standby_survives_a_source_that_is_lost_during_a_move() {
+    let mut swarm = start(5, labelled(AUTOMATIC), "");
+    let [home, standby] = swarm.source_and_target();
+    swarm.submit(swarm.move_request(home, standby));
+    swarm.run_to_phase(MovePhase::Stopping);
+    swarm.begin_fault(home, Fault::Reboot);
+    swarm.expect_writers(&[standby]);
+    swarm.repair(home);
+    settle(&mut swarm);
+}
+
+#[test]
+fn the_only_copy_outlives_its_service_and_its_homes_removal() {
+    let mut swarm = start(6, labelled(MANUAL), "");
+    let [home, standby] = swarm.source_and_target();
+    let remove = ControlRequest::RemoveService { reference: "db".to_owned() };
+    swarm.lose_and_remove(home);
+    swarm.request(remove.clone()).unwrap();
+    swarm.run_for(seconds(10));
+    swarm.request(ControlRequest::CreateService { spec: Box::new(labelled(MANUAL)) }).unwrap();
+    swarm.run_for(seconds(10));
+    assert_has(&swarm.explain(), "shoal service failover db.1");
+    swarm.request(forget("data", home)).unwrap();
+    swarm.run_for(seconds(10));
+    assert_has(&swarm.explain(), "only its standby copy has its data");
+    perform(&mut swarm, FORCED, Activity::Failover);
+    swarm.expect_writers(&[standby]);
+    swarm.request(remove).unwrap();
+    swarm.run_until("the record is deleted", |tables| tables.protections().next().is_none());
+    assert_eq!(standbys(&swarm), []);
+}
+
+#[test]
+fn the_standby_follows_failure_domains_and_drains_without_a_gap() {
+    let mut swarm = start(7, labelled(MANUAL), "");
+    swarm.update(|spec| spec.task.placement.constraints.clear());
+    for host in (0..HOSTS).rev() {
+        let node = swarm.tables().unwrap().node(swarm.world.hosts[host].node).unwrap().clone();
+        let mut spec = node.spec.clone();
+        spec.labels.insert("rack".to_owned(), (host == 1).to_string());
+        swarm.request(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec }).unwrap();
+    }
+    swarm.run_while("the standby is in the other rack", |swarm| standbys(swarm) != [HostId(1)]);
+    swarm.set_availability(HostId(1), Availability::Drain);
+    swarm.run_while("the standby has left", |swarm| standbys(swarm).contains(&HostId(1)));
+    assert_eq!(standbys(&swarm).len(), 1);
+    swarm.update(|spec| spec.labels.clear());
+    swarm.run_while("the copy is deleted", |swarm| !standbys(swarm).is_empty() || record(swarm).is_some());
+}
+
+#[test]
+fn survive_counts_on_an_automatic_failover_only() {
+    for (labels, survives) in [(AUTOMATIC, true), (MANUAL, false)] {
+        let mut swarm = start(8, labelled(labels), "");
+        let home = format!("h{}", swarm.copies()[0].0);
+        let Ok(ControlReply::FailuresAnalyzed(found)) = swarm.request(ControlRequest::Survive { by: String::new() })
+        else {
+            panic!()
+        };
+        let domain = found.domains.iter().find(|domain| domain.name == home).unwrap();
+        assert_eq!((domain.survives(), domain.volumes.len()), (survives, 0), "{domain:?}");
+        assert_has(&domain.recoverable[0], "data of db.1 loses the writes since");
+    }
+}
+
+#[test]
+fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
+    let mut spec = labelled(&[BACKUPS, &[("shoal.backup.schedule", "* * * * *")]].concat());
+    spec.task.container.mounts = vec![mount(PER_SLOT, "/data")];
+    let mut swarm = start(9, spec, "");
+    swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
+    let count = |swarm: &Swarm| swarm.world.hosts.iter().map(|host| host.kernel.data.backups.len()).sum::<usize>();
+    swarm.run_while("each has a backup", |swarm| {
+        assert!(
+            swarm.tables().unwrap().protections().flat_map(|it| &it.jobs).filter(|job| job.issued_at.is_some()).count()
+                <= 1
+        );
+        count(swarm) < 3
+    });
+    swarm.inject(swarm.world.leader().unwrap(), Fault::Reboot, seconds(140));
+    assert_eq!(count(&swarm), 9);
+    assert_has(&request(&mut swarm, RESTORE).unwrap_err().message, "name one, such as db.1");
+    let removal =
+        ControlRequest::RemoveSecretOrConfig { kind: SecretOrConfigKind::Secret, reference: "keys".to_owned() };
+    assert_has(&swarm.request(removal).unwrap_err().message, "in use by the backups of db");
+}
+
+#[test]
+fn a_failed_restore_changes_nothing_and_one_works_without_the_old_node() {
+    let mut swarm = start(10, labelled(BACKUPS), "");
+    let [home, other] = swarm.source_and_target();
+    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "no such backup");
+    assert_eq!(swarm.world.scenario.starts.len(), 1);
+    perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup);
+    swarm.lose_and_remove(home);
+    swarm.run_for(seconds(5));
+    assert_has(&swarm.explain(), "shoal backup restore db.1");
+    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup of");
+    swarm.expect_writers(&[other]);
+    assert_eq!(swarm.records(), [format!("data h{} db.1", other.0)]);
+}
+
+#[test]
+fn a_restore_keeps_the_standby_copy_of_a_lost_node() {
+    let mut swarm = start(12, labelled(&[MANUAL, BACKUPS].concat()), "");
+    perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup);
+    swarm.lose_and_remove(swarm.copies()[0]);
+    let copy = record(&swarm).unwrap().standby.as_ref().unwrap().copy.id;
+    request(&mut swarm, RESTORE).unwrap();
+    swarm.run_while("the copy is released", |swarm| {
+        record(swarm).unwrap().jobs.iter().all(|job| job.work != DataWork::Release { copy })
+    });
+}
+
+#[test]
+fn a_removed_home_does_not_make_the_copy_too_old() {
+    let labels = [MANUAL[0], (FAILOVER_AFTER, "1h"), ("shoal.standby.max-age", "20s")];
+    let mut swarm = start(13, labelled(&labels), "");
+    let [home, standby] = swarm.source_and_target();
+    swarm.begin_fault(home, Fault::Reboot);
+    swarm.run_for(seconds(60));
+    swarm.lose_and_remove(home);
+    swarm.expect_writers(&[standby]);
+}
+
+#[test]
+fn the_labels_are_refused_where_they_cannot_work() {
+    let mut swarm = start(11, labelled(MANUAL), "");
+    let mut refused =
+        |change: fn(&mut ServiceSpec), part| assert_has(&swarm.try_update(change).unwrap_err().message, part);
+    refused(|spec| spec.task.container.mounts.clear(), "no named local volume");
+    refused(|spec| spec.task.container.mounts.push(mount("on-{{.Node.ID}}", "/x")), "remove .Node");
+    refused(|spec| spec.labels.extend(labelled(&[("shoal.snapshot.binds", "/data")]).labels), "no bind mount");
+    refused(|spec| spec.labels.extend(labelled(&[("shoal.wait-for-volumes", "false")]).labels), "always waits");
+    refused(|spec| spec.labels = labelled(&[BACKUPS[0], ("shoal.backup.secret", "typo")]).labels, "was not found");
+    let mut old = Swarm::form(11, FormatVersion::V8, "");
+    assert_has(
+        &old.request(ControlRequest::CreateService { spec: Box::new(labelled(MANUAL)) }).unwrap_err().message,
+        "upgrade",
+    );
+}
+
+/// Injects faults into the nodes of the slot and into the leader, often in the middle of a request. Returns the number of
+/// starts that lacked writes.
+fn run(seed: u64) -> usize {
+    let mut rng = SimRng::new(!seed);
+    let mut spec = labelled(&[AUTOMATIC, BACKUPS].concat());
+    spec.task.container.mounts.push(mount("log", "/log"));
+    spec.task.placement.constraints.clear();
+    let mut swarm = start(seed, spec, "generated");
+    perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup);
+    for _ in 0..8 {
+        let other = HostId(rng.index(HOSTS));
+        let node = Some(format!("h{}", other.0));
+        let outcome = match rng.index(8) {
+            0 => request(&mut swarm, FAILOVER),
+            1 => request(&mut swarm, RESTORE),
+            2 => request(&mut swarm, ProtectionRequest::Restore { at: None, node }),
+            3 => request(&mut swarm, ProtectionRequest::Backup),
+            4 => swarm.request(swarm.move_request(other, other)),
+            5 => swarm.try_update(|spec| spec.task.force_update += 1),
+            _ => request(&mut swarm, ProtectionRequest::Cancel),
+        };
+        let mut victims = Vec::new();
+        for longest in [2000, 16_000].into_iter().take(1 + rng.index(2)) {
+            swarm.run_for(rng.millis(0..longest));
+            let involved =
+                [swarm.copies(), standbys(&swarm), Vec::from_iter(swarm.world.leader()), vec![other]].concat();
+            let victim = involved[rng.index(involved.len())];
+            let fault = FAULTS[rng.index(FAULTS.len())];
+            println!(
+                "seed {seed} at {:?}: {fault:?} of {victim:?} after {:?}",
+                swarm.world.now(),
+                outcome.as_ref().err()
+            );
+            swarm.begin_fault(victim, fault);
+            victims.push(victim);
+        }
+        swarm.run_for(rng.millis(0..25_000));
+        victims.into_iter().for_each(|victim| swarm.repair(victim));
+        swarm.run_for(rng.millis(0..8000));
+    }
+    settle(&mut swarm);
+    swarm.losses
+}
+
+#[test]
+fn under_random_faults_one_task_writes_and_only_reported_writes_are_lost() {
+    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
+    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
+    let losses: usize = (first.parse().unwrap()..end.parse().unwrap()).map(run).sum();
+    assert!(losses > 0, "no failover or restore has happened");
+}

@@ -1,0 +1,110 @@
+//! Simulates data jobs. A snapshot is taken when its job begins, and arrives when it ends.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{DataJob, DataJobAssignment, DataJobId, DataJobSuccess, DataWork};
+use shoal_worker_core::{Action, DataJobInput, Input};
+
+use super::World;
+use crate::host::Host;
+use crate::host::moves::Copies;
+use crate::network::HostId;
+use crate::scenario::Scenario;
+
+impl<S: Scenario> World<S> {
+    pub(super) fn begin_data_job(&mut self, host: HostId, assignment: Arc<DataJobAssignment>) {
+        let Host { agent: Some(agent), kernel, .. } = &mut self.hosts[host.0] else { return };
+        let read = |name: &str| Some((name.to_owned(), kernel.data.copies.get(name)?.clone()));
+        agent.data_jobs.insert(assignment.job.id, assignment.job.trees.iter().map(|tree| read(tree.name())).collect());
+        self.begin_operation(host, Action::BeginDataJob(assignment));
+    }
+
+    pub(super) fn cancel_data_job(&mut self, host: HostId, id: DataJobId) {
+        if let Some(agent) = &mut self.hosts[host.0].agent {
+            agent.data_jobs.remove(&id);
+        }
+    }
+
+    /// Returns whether the action is a standby's wait for a snapshot, which lasts until it is cancelled.
+    pub(super) fn data_job_waits(&self, host: HostId, action: &Action) -> bool {
+        let host = &self.hosts[host.0];
+        matches!(action, Action::BeginDataJob(it) if it.job.node != host.node && has_job(host, it.job.id))
+    }
+
+    pub(super) fn end_data_job(&mut self, host: HostId, assignment: &DataJobAssignment) -> Input {
+        let id = assignment.job.id;
+        let snapshot =
+            self.hosts[host.0].agent.as_mut().and_then(|agent| agent.data_jobs.remove(&id)).ok_or("cancelled");
+        let result =
+            snapshot.and_then(|snapshot| self.perform_data_job(host, assignment, snapshot.ok_or("no such volume")));
+        Input::DataJob(id, DataJobInput::Done(result.map_err(str::to_owned)))
+    }
+
+    fn perform_data_job(
+        &mut self,
+        id: HostId,
+        assignment: &DataJobAssignment,
+        snapshot: Result<Copies, &'static str>,
+    ) -> Result<DataJobSuccess, &'static str> {
+        let DataJobAssignment { job, subject, .. } = assignment;
+        let host = &mut self.hosts[id.0];
+        match &job.work {
+            DataWork::Prepare { copy } if !host.kernel.data.staged.contains_key(copy) => {
+                return Err("the copy is missing");
+            }
+            DataWork::Check | DataWork::Verify | DataWork::Prepare { .. } => {}
+            DataWork::Backup { .. } => {
+                host.kernel.data.backups.push((subject.clone(), job.issued_at.unwrap_or_default(), snapshot?))
+            }
+            DataWork::Sync { to } => {
+                let accepts = |other: &&mut Host| {
+                    other.node == to.node && has_job(other, job.id) && self.network.connects(id, other.id)
+                };
+                self.hosts
+                    .iter_mut()
+                    .find(accepts)
+                    .ok_or("the standby is unreachable")?
+                    .kernel
+                    .data
+                    .staged
+                    .insert(to.id, snapshot?);
+            }
+            DataWork::Restore { copy, at } => {
+                let all = self.hosts.iter().flat_map(|host| &host.kernel.data.backups);
+                let matching = all.filter(|(of, time, _)| of == subject && at.is_none_or(|at| *time <= at));
+                let (_, time, volumes) = matching.max().cloned().ok_or("no such backup")?;
+                self.hosts[id.0].kernel.data.staged.insert(*copy, volumes);
+                return Ok(DataJobSuccess { backup: Some((String::new(), time)), ..Default::default() });
+            }
+
+            DataWork::Publish { copy, .. } => {
+                let volumes = host.kernel.data.staged.get(copy).cloned().ok_or("the copy is missing")?;
+                if !volumes.is_empty() {
+                    set_aside(host, job)?;
+                    host.kernel.data.copies.extend(volumes);
+                    host.kernel.data.staged.insert(*copy, Copies::new());
+                }
+            }
+            DataWork::SetAside { .. } => set_aside(host, job)?,
+            DataWork::Discard { copy } | DataWork::Release { copy } => drop(host.kernel.data.staged.remove(copy)),
+        }
+        Ok(DataJobSuccess::default())
+    }
+}
+
+fn has_job(host: &Host, id: DataJobId) -> bool {
+    host.agent.as_ref().is_some_and(|agent| agent.data_jobs.contains_key(&id))
+}
+
+fn set_aside(host: &mut Host, job: &DataJob) -> Result<(), &'static str> {
+    let data = &host.kernel.data;
+    let is_affected = |name: &String| job.trees.iter().any(|tree| tree.name() == name);
+    let is_mounted =
+        host.kernel.running().filter_map(|task| data.mounts.get(&task)).flatten().any(|mount| is_affected(&mount.name));
+    if is_mounted || data.records.values().flat_map(|stored| stored.record.subject.volumes()).any(is_affected) {
+        return Err("a container or a move uses the volume");
+    }
+    let data = &mut host.kernel.data;
+    data.set_aside.extend(job.trees.iter().filter_map(|tree| data.copies.remove_entry(tree.name())));
+    Ok(())
+}

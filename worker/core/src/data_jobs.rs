@@ -1,0 +1,111 @@
+//! This node's data jobs: when each begins, is cancelled or is retried, and what the leader is told.
+//!
+//! A job begins only once a quorum has confirmed the session's leader, because a deposed one may assign work that is
+//! obsolete. It continues without a session, so a change of leader does not interrupt a backup.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use shoal_proto::model::{
+    DataJobAssignment, DataJobId, DataJobReport, DataJobReports, DataJobSuccess, MoveProgress, Timestamp,
+};
+
+use crate::retry::Retry;
+use crate::{Action, CoreLimits};
+
+/// What the shell tells the core about a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataJobInput {
+    Progress(MoveProgress),
+    /// Answers each [`Action::BeginDataJob`], also after a cancellation.
+    Done(Result<DataJobSuccess, String>),
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DataJobs {
+    jobs: BTreeMap<DataJobId, Job>,
+    /// What the leader has been told in this session.
+    reported: DataJobReports,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Job {
+    /// `None` once the leader has withdrawn the job.
+    assignment: Option<Arc<DataJobAssignment>>,
+    state: State,
+    retry: Retry,
+    report: DataJobReport,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Waiting,
+    Running,
+    Cancelled,
+    Finished,
+}
+
+impl DataJobs {
+    pub(crate) fn assign(&mut self, is_full: bool, jobs: BTreeMap<DataJobId, Option<Arc<DataJobAssignment>>>) {
+        if is_full {
+            self.reported.clear();
+            self.jobs.values_mut().for_each(|job| job.assignment = None);
+        }
+        for (id, assignment) in jobs {
+            self.jobs.entry(id).or_default().assignment = assignment;
+        }
+    }
+
+    pub(crate) fn handle(&mut self, id: DataJobId, input: DataJobInput, now: Timestamp, limits: &CoreLimits) {
+        let Some(job) = self.jobs.get_mut(&id) else { return };
+        match input {
+            DataJobInput::Progress(progress) => job.report.progress = progress,
+            DataJobInput::Done(_) if job.state == State::Cancelled => job.state = State::Waiting,
+            DataJobInput::Done(result) => {
+                job.state = State::Finished;
+                if result.is_err() && job.assignment.as_ref().is_some_and(|it| it.job.work.activity().is_none()) {
+                    job.state = State::Waiting;
+                    job.retry.failed(now, limits);
+                }
+                job.report.result = Some(result);
+            }
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// Begins, cancels and reports jobs. The assignments must be those of a confirmed leader.
+    pub(crate) fn step(&mut self, now: Timestamp) -> Vec<Action> {
+        self.jobs.retain(|_, job| job.assignment.is_some() || matches!(job.state, State::Running | State::Cancelled));
+        let mut actions = Vec::new();
+        for (id, job) in &mut self.jobs {
+            match &job.assignment {
+                None if job.state == State::Running => {
+                    job.state = State::Cancelled;
+                    actions.insert(0, Action::CancelDataJob(*id));
+                }
+                Some(assignment) if job.state == State::Waiting && job.retry.wait(now).is_none() => {
+                    job.state = State::Running;
+                    actions.push(Action::BeginDataJob(Arc::clone(assignment)));
+                }
+                None | Some(_) => {}
+            }
+        }
+        let assigned = self.jobs.iter().filter(|(_, job)| job.assignment.is_some());
+        let reports: DataJobReports = assigned.map(|(id, job)| (*id, job.report.clone())).collect();
+        if !reports.is_empty() && reports != self.reported {
+            self.reported.clone_from(&reports);
+            actions.push(Action::ReportDataJobs(reports));
+        }
+        actions
+    }
+
+    /// Returns when a failed job is next retried.
+    pub(crate) fn wake(&self, now: Timestamp) -> Option<Timestamp> {
+        self.jobs.values().filter_map(|job| job.retry.wait(now)).min()
+    }
+}

@@ -1,0 +1,129 @@
+//! Performs the data jobs that the core begins: snapshots, backups, standby copies, and the switch to a copy.
+//!
+//! It makes no decisions. Each job runs on a thread of its own, and locks the directories that it uses, so it waits for a
+//! cancelled job that has yet to end. docs/internals/backups.md describes the files.
+
+mod backups;
+mod copies;
+mod job;
+mod peer_service;
+mod publish;
+mod restic;
+mod snapshot;
+mod standby;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use shoal_engine::Engine;
+use shoal_peer::Peers;
+use shoal_proto::model::{DataJobAssignment, DataJobId, DataJobSuccess, DataWork, MoveProgress, NodeId};
+use shoal_worker_core::{DataJobInput, Input};
+use tokio::sync::{Semaphore, mpsc, watch};
+
+pub(crate) use self::copies::Copies;
+pub use self::job::SwarmState;
+use self::job::{Host, Job};
+pub use self::peer_service::list_backups_on;
+pub(crate) use self::restic::Restic;
+pub use self::restic::{BackupEntry, has_restic};
+use crate::connection::{StepError, blocking};
+use crate::executor::DataJobs;
+use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, SNAPSHOTS_AT_ONCE};
+
+#[derive(Debug)]
+pub(crate) struct JobRunner {
+    node: NodeId,
+    host: Arc<Host>,
+    jobs: watch::Sender<BTreeMap<DataJobId, Arc<Job>>>,
+    senders: Arc<standby::Senders>,
+}
+
+impl JobRunner {
+    /// Starts to serve other nodes.
+    pub(crate) fn serve(node: NodeId, engine: Engine, copies: Copies, peers: Peers, swarm_state: SwarmState) -> Self {
+        let jobs = watch::Sender::default();
+        peers.serve(standby::SERVICE, Arc::new(standby::Receiver(jobs.subscribe())));
+        peers.serve(peer_service::SERVICE, Arc::new(peer_service::BackupLister(copies.clone())));
+        copies.remove_leftovers();
+        let host = Arc::new(Host { engine, copies, peers, swarm_state, snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE) });
+        Self { node, host, jobs, senders: Arc::default() }
+    }
+}
+
+impl DataJobs for JobRunner {
+    fn begin(&self, assignment: Arc<DataJobAssignment>, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>> {
+        let id = assignment.job.id;
+        let is_receiver = assignment.job.node != self.node;
+        let job = Arc::new(Job::new(Arc::clone(&self.host), assignment));
+        let jobs = self.jobs.clone();
+        jobs.send_modify(|jobs| drop(jobs.insert(id, Arc::clone(&job))));
+        let senders = Arc::clone(&self.senders);
+        async move {
+            let result = if is_receiver {
+                job.cancel.cancelled().await;
+                Ok(DataJobSuccess::default())
+            } else {
+                run(job, senders, &inputs).await
+            };
+            jobs.send_modify(|jobs| drop(jobs.remove(&id)));
+            vec![Input::DataJob(id, DataJobInput::Done(result))]
+        }
+        .boxed()
+    }
+
+    fn cancel(&self, id: DataJobId) {
+        if let Some(job) = self.jobs.borrow().get(&id) {
+            job.stop();
+        }
+    }
+}
+
+impl Drop for JobRunner {
+    fn drop(&mut self) {
+        self.jobs.send_replace(BTreeMap::new()).values().for_each(|job| job.stop());
+    }
+}
+
+async fn run(
+    job: Arc<Job>,
+    senders: Arc<standby::Senders>,
+    inputs: &mpsc::Sender<Input>,
+) -> Result<DataJobSuccess, String> {
+    let running = Arc::clone(&job);
+    let mut work = std::pin::pin!(blocking(move || perform(&running, &senders)));
+    let DataJobAssignment { job: assigned, subject, .. } = &*job.assignment;
+    loop {
+        if let Ok(result) = tokio::time::timeout(DATA_JOB_PROGRESS_INTERVAL, &mut work).await {
+            match (&result, &assigned.work) {
+                (Ok(_), DataWork::Sync { .. }) => {}
+                (Ok(_), work) => tracing::info!(subject, ?work, "completed a data job"),
+                (Err(StepError(reason)), work) => tracing::warn!(subject, ?work, ?reason, "a data job failed"),
+            }
+            return result.map_err(|StepError(reason)| reason);
+        }
+        let progress =
+            MoveProgress { total: job.progress.total(), done: job.progress.done(), sent: job.progress.sent() };
+        // If the queue is full, the next report replaces this one.
+        let _full = inputs.try_send(Input::DataJob(assigned.id, DataJobInput::Progress(progress)));
+    }
+}
+
+fn perform(job: &Job, senders: &Arc<standby::Senders>) -> Result<DataJobSuccess, StepError> {
+    job.check_names()?;
+    match &job.assignment.job.work {
+        DataWork::Backup { may_begin_series } => return backups::create(job, *may_begin_series),
+        DataWork::Restore { copy, at } => return backups::restore(job, *copy, *at),
+        DataWork::Sync { to } => return standby::send(job, senders, *to),
+        DataWork::Check => backups::check(job)?,
+        DataWork::Verify => backups::verify(job)?,
+        DataWork::Prepare { copy } => publish::prepare(job, &job.lock_copy(*copy)?)?,
+        DataWork::Publish { copy, suffix } => publish::publish(job, &job.lock_copy(*copy)?, suffix)?,
+        DataWork::SetAside { suffix } => publish::set_aside(job, suffix)?,
+        DataWork::Discard { copy } => job.lock_copy(*copy)?.remove()?,
+        DataWork::Release { copy } => job.host.copies.release_copy(&copy.to_string(), &job.cancel)?,
+    }
+    Ok(DataJobSuccess::default())
+}

@@ -1,0 +1,254 @@
+//! Creates, verifies and restores backups. restic sees only a snapshot or a new copy, never a live volume.
+//!
+//! A backup's series tags name the volumes that it was made from. Retention applies within a series, so the backups of a
+//! new, empty database never displace those of a lost one.
+
+use std::fs::{self, File};
+use std::io::{Seek, Write};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use serde::Deserialize;
+use shoal_proto::model::{DataJobId, DataJobSuccess, Protection, Timestamp, Tree};
+use shoal_transfer::{Receiver, Replica, Sink, Size, Snapshotter, check_space, measure};
+use time::OffsetDateTime;
+use tokio::process::Command;
+
+use super::copies::{LockedDirectory, Manifest};
+use super::job::Job;
+use super::publish;
+use super::restic::{BackupEntry, Restic, TAG};
+use super::snapshot::{Destination, Source, run_commands};
+use crate::connection::StepError;
+use crate::limits::{MANIFEST_BYTES_MAX, RESTIC_STALL};
+
+fn restic(job: &Job) -> Result<Restic, StepError> {
+    let repository =
+        job.assignment.repository.clone().ok_or_else(|| StepError("the job has no repository".to_owned()))?;
+    Ok(Restic { repository, cache: job.host.copies.restic_cache() })
+}
+
+fn list(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
+    job.wait(restic.list(std::slice::from_ref(&job.assignment.subject)))?
+}
+
+/// Like `list`, but creates a missing repository. restic refuses to create one over another.
+fn open(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
+    let is_missing = |reason: &str| {
+        reason.contains("unable to open config file")
+            && ["not exist", "no such file", "NotFound", "Not Found", "404", "doesn't exist"]
+                .iter()
+                .any(|text| reason.contains(text))
+    };
+    match list(job, restic) {
+        Err(StepError(reason)) if is_missing(&reason) => Ok(job.wait(restic.query(&["init"]))?.map(|_| Vec::new())?),
+        listed => listed,
+    }
+}
+
+pub(super) fn check(job: &Job) -> Result<(), StepError> {
+    open(job, &restic(job)?).map(drop)
+}
+
+pub(super) fn verify(job: &Job) -> Result<(), StepError> {
+    let restic = restic(job)?;
+    if list(job, &restic)?.is_empty() {
+        return Err(StepError(format!("the repository has no backup of {}", job.assignment.subject)));
+    }
+    // This fails for some damage, which the check then describes better.
+    job.progress.restart(stats(job, &restic, "--mode=raw-data").unwrap_or_default().bytes);
+    job.wait(restic.query(&["unlock"]))??;
+    job.wait(
+        restic.run(restic.command(&["check", "--read-data"]), RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)),
+    )??;
+    Ok(())
+}
+
+fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError> {
+    #[derive(Deserialize)]
+    struct Stats {
+        total_size: u64,
+        #[serde(default)]
+        total_file_count: u64,
+    }
+    let output =
+        job.wait(restic.run(restic.command(&["stats", "--json", "--no-lock", selection]), RESTIC_STALL, drop))??;
+    let stats: Stats = serde_json::from_str(&output)?;
+    Ok(Size { bytes: stats.total_size, entries: stats.total_file_count })
+}
+
+pub(super) fn create(job: &Job, may_begin_series: bool) -> Result<DataJobSuccess, StepError> {
+    let restic = restic(job)?;
+    let backup = Backup { job, earlier: open(job, &restic)?, restic, may_begin_series };
+    // This removes only the locks of processes that have died.
+    job.wait(backup.restic.query(&["unlock"]))??;
+    let subject = &job.assignment.subject;
+    let (series, mut success) = if subject == Protection::SWARM {
+        backup.of_swarm()?
+    } else {
+        job.with_workspace("backup", |workspace| backup.of_slot(workspace))?
+    };
+    let restic = &backup.restic;
+    if !restic.repository.keep.is_empty() {
+        let mut forget = restic.command(&["forget", "--prune", "--group-by", "host", "--host", subject]);
+        forget.arg(format!("--tag={TAG},{}", series.join(",")));
+        forget.args(restic.repository.keep.iter().map(|rule| format!("--keep-{rule}")));
+        if let Err(failure) = job.wait(restic.run(forget, RESTIC_STALL, drop))? {
+            success.warning = format!("old backups were not removed: {}", failure.reason);
+        }
+    }
+    Ok(success)
+}
+
+struct Backup<'a> {
+    job: &'a Job,
+    restic: Restic,
+    earlier: Vec<BackupEntry>,
+    may_begin_series: bool,
+}
+
+impl Destination for Vec<Receiver> {
+    fn sink(&mut self, tree: usize) -> Sink<'_> {
+        Sink::Local(&mut self[tree])
+    }
+}
+
+impl Backup<'_> {
+    fn of_swarm(&self) -> Result<(Vec<String>, DataJobSuccess), StepError> {
+        let export =
+            self.job.host.swarm_state.0.get().ok_or_else(|| StepError("the manager is starting".to_owned()))?;
+        let time = shoal_engine::events::now();
+        let (cluster, state) = self.job.wait(export())?.map_err(StepError)?;
+        let series = self.series([cluster])?;
+        // The keys must not reach the disk, and a pipe would make a truncated backup if the daemon died.
+        let mut file = File::from(memfd_create("swarm", MemfdFlags::CLOEXEC)?);
+        file.write_all(&state)?;
+        file.rewind()?;
+        let mut command = self.restic.command(&["backup", "--stdin", "--stdin-filename", "swarm.backup"]);
+        command.stdin(file);
+        let success = self.upload(command, &series, time)?;
+        Ok((series, success))
+    }
+
+    fn of_slot(&self, workspace: &LockedDirectory) -> Result<(Vec<String>, DataJobSuccess), StepError> {
+        let job = self.job;
+        let source = Source::find(job)?;
+        let origin = |tree: &Tree| format!("{:x}", source.manifest.origins[tree.name()]);
+        // A directory gets a new origin in a restore or a failover, so only volumes identify the data, if there are any.
+        let (identifying, others): (Vec<_>, Vec<_>) =
+            job.trees().iter().partition(|tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty());
+        let mut series = self.series(identifying.into_iter().map(origin))?;
+        series.extend(others.into_iter().map(|tree| format!("directory-{}", origin(tree))));
+        let (warning, commands) = run_commands(job)?;
+        let mut trees = source.snapshotters(&workspace.path)?;
+        check_space(&workspace.path, trees.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?)?;
+        let directory = workspace.path.join("snapshot");
+        let snapshot = Replica::open(directory.clone())?;
+        let mut receivers = job
+            .trees()
+            .iter()
+            .map(|tree| Receiver::with_margin(snapshot.tree(tree.name())))
+            .collect::<Result<Vec<_>, _>>()?;
+        let (taken, time) = source.take(job, &mut trees, &mut receivers)?;
+        drop((trees, commands));
+        fs::write(directory.join(Replica::MANIFEST), serde_json::to_vec_pretty(&source.manifest)?)?;
+        job.progress.restart(measure(&directory)?.bytes);
+        // Every file of a snapshot is new, so restic has nothing to gain from comparing times.
+        let mut command = self.restic.command(&["backup", "--force", "."]);
+        // With the lock, restic keeps the next daemon from deleting the snapshot while it reads it.
+        command.current_dir(&directory).stdin(workspace.lock.try_clone()?);
+        let success = DataJobSuccess { frozen: taken.frozen, warning, ..self.upload(command, &series, time)? };
+        Ok((series, success))
+    }
+
+    /// Returns the series tags. Fails if they would begin a series without the user's request.
+    fn series(&self, origins: impl IntoIterator<Item = String>) -> Result<Vec<String>, StepError> {
+        let tags: Vec<String> = origins.into_iter().map(|origin| format!("series-{origin}")).collect();
+        // Volumes may have been added or removed, but not replaced.
+        let is_continued = |earlier: &BackupEntry| {
+            tags.iter().all(|tag| earlier.tags.contains(tag))
+                || earlier.tags.iter().all(|tag| !tag.starts_with("series-") || tags.contains(tag))
+        };
+        if self.may_begin_series || self.earlier.is_empty() || self.earlier.iter().any(is_continued) {
+            return Ok(tags);
+        }
+        Err(StepError(format!(
+            "the repository's backups of {} are of other data: restore one, or run shoal backup create once to go on with this data",
+            self.job.assignment.subject
+        )))
+    }
+
+    fn upload(&self, mut command: Command, series: &[String], time: Timestamp) -> Result<DataJobSuccess, StepError> {
+        #[derive(Deserialize)]
+        struct Summary {
+            snapshot_id: String,
+            data_added: u64,
+        }
+        let Self { job, restic, .. } = self;
+        let utc = OffsetDateTime::from_unix_timestamp_nanos(time.0.into())?;
+        let text = format!("{} {:02}:{:02}:{:02}", utc.date(), utc.hour(), utc.minute(), utc.second());
+        command.args([
+            "--json",
+            "--cleanup-cache",
+            "--host",
+            &job.assignment.subject,
+            "--time",
+            &text,
+            "--tag",
+            TAG,
+            "--tag",
+            &series.join(","),
+        ]);
+        match job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))? {
+            Ok(output) => {
+                let Summary { snapshot_id, data_added } = serde_json::from_str(&output)?;
+                Ok(DataJobSuccess {
+                    backup: Some((format!("{snapshot_id:.8}"), time)),
+                    sent: data_added,
+                    ..Default::default()
+                })
+            }
+            Err(failure) => {
+                // restic saves a backup even if it could not read some files.
+                if let Ok(partial) = serde_json::from_str::<Summary>(&failure.output) {
+                    job.wait(restic.query(&["forget", &partial.snapshot_id]))??;
+                }
+                Err(failure.into())
+            }
+        }
+    }
+}
+
+pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Result<DataJobSuccess, StepError> {
+    publish::check_replaceable(job.trees())?;
+    let restic = restic(job)?;
+    let Some(backup) = list(job, &restic)?.into_iter().rfind(|backup| at.is_none_or(|at| backup.time <= at)) else {
+        let when = if at.is_some() { " from that time or earlier" } else { "" };
+        return Err(StepError(format!(
+            "the repository has no backup of {}{when}: see shoal backup ls",
+            job.assignment.subject
+        )));
+    };
+    let copy = job.lock_copy(copy)?;
+    copy.clear()?;
+    let size = stats(job, &restic, &backup.id)?;
+    check_space(&copy.path, size)?;
+    job.progress.restart(size.bytes);
+    let download = copy.path.join("download");
+    let mut command = restic.command(&["restore", "--no-lock", &backup.id, "--target"]);
+    command.arg(&download).stdin(copy.lock.try_clone()?);
+    job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.written)))??;
+    // Whoever has the password can put anything into a backup, such as symlinks in these two places.
+    let [data, manifest] = [Replica::DATA, Replica::MANIFEST].map(|name| download.join(name));
+    if !data.symlink_metadata().is_ok_and(|it| it.is_dir())
+        || !manifest.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() <= MANIFEST_BYTES_MAX)
+    {
+        return Err(StepError(format!("backup {} was not made by Shoal", backup.id)));
+    }
+    let mut described: Manifest = serde_json::from_slice(&fs::read(manifest)?)?;
+    described.trees.retain(|tree| job.trees().iter().any(|wanted| wanted.name() == tree.name()));
+    fs::rename(data, copy.path.join(Replica::DATA))?;
+    rustix::fs::syncfs(&copy.lock)?;
+    Replica::open(copy.path.clone())?.set_manifest(&serde_json::to_vec(&described)?)?;
+    publish::prepare(job, &copy)?;
+    Ok(DataJobSuccess { backup: Some((backup.id, backup.time)), ..Default::default() })
+}

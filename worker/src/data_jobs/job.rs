@@ -1,0 +1,103 @@
+//! What a running data job can use.
+
+use std::sync::{Arc, Mutex, OnceLock};
+use std::{fmt, io};
+
+use futures_util::future::BoxFuture;
+use shoal_engine::Engine;
+use shoal_peer::Peers;
+use shoal_proto::model::{DataJobAssignment, DataJobId, Tree};
+use shoal_transfer::Progress;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::copies::{Copies, LockedDirectory};
+use crate::connection::{StepError, unless_cancelled};
+
+/// Returns the swarm's ID and a backup file of its state.
+type ExportState = dyn Fn() -> BoxFuture<'static, Result<(String, Vec<u8>), String>> + Send + Sync;
+
+/// The worker's access to the state of the manager in the same daemon.
+#[derive(Clone, Default)]
+pub struct SwarmState(pub Arc<OnceLock<Box<ExportState>>>);
+
+impl fmt::Debug for SwarmState {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("SwarmState")
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Host {
+    pub(super) engine: Engine,
+    pub(super) copies: Copies,
+    pub(super) peers: Peers,
+    pub(super) swarm_state: SwarmState,
+    pub(super) snapshots: Semaphore,
+}
+
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) host: Arc<Host>,
+    pub(super) assignment: Arc<DataJobAssignment>,
+    pub(super) cancel: CancellationToken,
+    pub(super) progress: Progress,
+    /// On a standby's node: how the sender's connection ended. Locked while it lasts.
+    pub(super) received: Mutex<Option<String>>,
+}
+
+impl Job {
+    pub(super) fn new(host: Arc<Host>, assignment: Arc<DataJobAssignment>) -> Self {
+        Self {
+            host,
+            assignment,
+            cancel: CancellationToken::new(),
+            progress: Progress::default(),
+            received: Mutex::default(),
+        }
+    }
+
+    pub(super) fn stop(&self) {
+        self.cancel.cancel();
+        self.progress.cancel();
+    }
+
+    pub(super) fn trees(&self) -> &[Tree] {
+        &self.assignment.job.trees
+    }
+
+    /// Checks the names that become file names. A volume's name comes from a template, which the managers cannot check.
+    pub(super) fn check_names(&self) -> Result<(), StepError> {
+        let mut names = self.trees().iter().map(Tree::name).chain([self.assignment.subject.as_str()]);
+        match names.find(|name| name.is_empty() || name.starts_with('.') || name.contains('/')) {
+            Some(name) => Err(StepError(format!("invalid volume name {name:?}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Blocks until the future is ready or the job is cancelled.
+    pub(super) fn wait<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
+        Handle::current().block_on(unless_cancelled(&self.cancel, future))
+    }
+
+    pub(super) fn lock_copy(&self, copy: DataJobId) -> io::Result<LockedDirectory> {
+        self.host.copies.lock(&copy.to_string(), &self.cancel)
+    }
+
+    /// Runs `work` in an empty directory, and then deletes that. Its path depends only on the slot and the purpose.
+    pub(super) fn with_workspace<T>(
+        &self,
+        purpose: &str,
+        work: impl FnOnce(&LockedDirectory) -> Result<T, StepError>,
+    ) -> Result<T, StepError> {
+        let directory = self
+            .host
+            .copies
+            .lock(&format!("{}{purpose}-{}", Copies::WORKSPACE, self.assignment.subject), &self.cancel)?;
+        directory.clear()?;
+        let result = work(&directory);
+        let removed = directory.remove();
+        result.and_then(|value| Ok(removed.map(|()| value)?))
+    }
+}

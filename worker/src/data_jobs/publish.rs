@@ -1,0 +1,154 @@
+//! Turns a copy into a slot's current data, and sets the old data aside.
+//!
+//! `prepare` does all that can take long or fail, before the managers commit. `publish` then only renames.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use shoal_engine::{ContainerView, Owner};
+use shoal_fs::{mount_table, remove_tree, rename_aside, sync_parent};
+use shoal_proto::model::Tree;
+use shoal_transfer::{Replica, copy_tree};
+
+use super::copies::{LockedDirectory, Manifest, at};
+use super::job::Job;
+use super::snapshot::{reaches, resolve};
+use crate::connection::StepError;
+
+/// Fails for a directory that cannot be renamed, or that a symlink in the copy of another could redirect.
+pub(super) fn check_replaceable(trees: &[Tree]) -> Result<(), StepError> {
+    let paths =
+        || trees.iter().filter_map(|tree| if let Tree::Directory { path, .. } = tree { Some(path) } else { None });
+    for path in paths() {
+        let contains = |outer: &&String| {
+            Path::new(path).ancestors().any(|above| resolve(above).starts_with(resolve(Path::new(outer))))
+        };
+        if paths().filter(contains).count() > 1 {
+            return Err(StepError(format!(
+                "{path} is part of another directory of the snapshot: include only that one"
+            )));
+        }
+        if let Some(point) = mount_table::points_in(&resolve(Path::new(path)))?.first() {
+            return Err(StepError(format!(
+                "{path} cannot be replaced, because {} is a mount point: bind a directory below that",
+                point.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn prepare(job: &Job, copy: &LockedDirectory) -> Result<(), StepError> {
+    let replica = Replica::open(copy.path.clone())?;
+    let manifest = Manifest::of(&replica)?.ok_or_else(|| StepError("the copy is missing or incomplete".to_owned()))?;
+    check_replaceable(job.trees())?;
+    // The managers stop the tasks.
+    check_unused(job, |view| view.record.owner != Owner::Client && view.state.is_running())?;
+    for tree in job.trees() {
+        let name = tree.name();
+        let data = replica.tree(name);
+        if !data.symlink_metadata().is_ok_and(|it| it.is_dir())
+            || !manifest.trees.iter().any(|tree| tree.name() == name)
+        {
+            return Err(StepError(format!(
+                "the copy has no data for {name}: remove that mount first, or choose another backup"
+            )));
+        }
+        match tree {
+            Tree::Directory { path, .. } => stage(job, copy, &data, &resolve(Path::new(path)))?,
+            Tree::Volume(_)
+                if job.host.copies.volumes.definition(name).is_ok_and(|volume| !volume.has_local_data()) =>
+            {
+                return Err(StepError(format!("this node's volume {name} has a driver or options: remove it")));
+            }
+            Tree::Volume(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Copies a tree next to its destination, unless it can be renamed there.
+fn stage(job: &Job, copy: &LockedDirectory, data: &Path, destination: &Path) -> Result<(), StepError> {
+    let staging =
+        destination.with_added_extension(format!("shoal-{}", copy.path.file_name().unwrap_or_default().display()));
+    let link = copy.staged().join(data.file_name().unwrap_or_default());
+    let probe = copy.path.join("probe");
+    for directory in [destination.parent().unwrap_or(destination), &copy.staged(), &probe] {
+        fs::create_dir_all(directory).map_err(at(directory))?;
+    }
+    remove_tree(&link)?;
+    remove_tree(&staging)?;
+    match fs::rename(&probe, &staging) {
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+            std::os::unix::fs::symlink(&staging, &link)?;
+            link.ancestors().take(2).try_for_each(sync_parent)?;
+            Ok(copy_tree(data, &staging, &job.progress)?)
+        }
+        renamed => renamed.and_then(|()| fs::remove_dir(&staging)).map_err(at(&staging)),
+    }
+}
+
+pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result<(), StepError> {
+    let replica = Replica::open(copy.path.clone())?;
+    let manifest = Manifest::of(&replica)?;
+    for tree in job.trees() {
+        let data = copy.staged().join(tree.name()).read_link().unwrap_or_else(|_| replica.tree(tree.name()));
+        let (Some(manifest), true) = (&manifest, data.try_exists()?) else {
+            // An earlier attempt has published it.
+            root_of(job, tree)
+                .filter(|root| root.exists())
+                .ok_or_else(|| StepError(format!("the copy of {} is missing", tree.name())))?;
+            continue;
+        };
+        check_unused(job, holds_mounts)?;
+        match tree {
+            Tree::Volume(name) => {
+                let mut volume = manifest.volume(name).cloned().unwrap_or_default();
+                volume.name.clone_from(name);
+                job.host.copies.volumes.replace(&volume, &data, suffix)?;
+            }
+            Tree::Directory { path, .. } => {
+                let path = resolve(Path::new(path));
+                // After a crash between the two renames, a symlink to the directory dangles.
+                let path = path.read_link().map_or(path.clone(), |target| path.with_file_name("").join(target));
+                if path.exists() {
+                    rename_aside(&path, &path.with_added_extension(suffix)).map_err(at(&path))?;
+                }
+                fs::rename(&data, &path).and_then(|()| sync_parent(&path)).map_err(at(&path))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn set_aside(job: &Job, suffix: &str) -> Result<(), StepError> {
+    check_unused(job, holds_mounts)?;
+    job.trees().iter().try_for_each(|tree| Ok(job.host.copies.volumes.set_aside(tree.name(), suffix)?))
+}
+
+/// A task's container has its mounts from its creation.
+fn holds_mounts(view: &ContainerView) -> bool {
+    view.state.is_running() || (view.record.owner == Owner::Client && !view.state.is_finished())
+}
+
+fn check_unused(job: &Job, is_relevant: impl Fn(&ContainerView) -> bool) -> Result<(), StepError> {
+    let containers = job.host.engine.list();
+    for tree in job.trees() {
+        let Some(root) = root_of(job, tree) else { continue };
+        let uses = |view: &&ContainerView| {
+            view.record.mounts.iter().any(|mount| reaches(&job.host.copies.volumes, mount, &root, false))
+        };
+        if let Some(view) = containers.iter().filter(|view| is_relevant(view)).find(uses) {
+            return Err(StepError(format!("container {} uses {}, and must stop first", view.record.name, tree.name())));
+        }
+    }
+    Ok(())
+}
+
+fn root_of(job: &Job, tree: &Tree) -> Option<PathBuf> {
+    match tree {
+        Tree::Volume(name) => Some(resolve(&job.host.copies.volumes.inspect(name).ok()?.mountpoint)),
+        Tree::Directory { path, .. } => Some(resolve(Path::new(path))),
+    }
+}

@@ -1,0 +1,230 @@
+//! Runs the restic program, of version 0.14 or later.
+//!
+//! It gets only the repository's variables, and those that say how this host reaches the network. Its progress is read
+//! from the kernel's I/O counters, because its own reports differ between versions and commands.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use shoal_proto::model::{Repository, Timestamp};
+use time::OffsetDateTime;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tokio::process::Command;
+
+use crate::connection::StepError;
+use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, RESTIC_ACTIVITY_BYTES, RESTIC_LINE_BYTES_MAX, RESTIC_OPEN_STALL};
+
+/// Every backup has this tag. Others in the repository are never touched.
+pub(super) const TAG: &str = "shoal";
+
+const PROGRAM: &str = "restic";
+const INHERITED: [&str; 6] = ["PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
+
+/// The lines of its errors that are kept.
+const LINES_KEPT: usize = 4;
+
+/// One backup in a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupEntry {
+    /// restic's short ID.
+    pub id: String,
+    pub time: Timestamp,
+    /// `SERVICE.SLOT` or `swarm`, which restic calls the host.
+    pub subject: String,
+    pub tags: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Restic {
+    pub(crate) repository: Repository,
+    pub(crate) cache: PathBuf,
+}
+
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) reason: String,
+    /// The last line of its output.
+    pub(super) output: String,
+}
+
+impl From<Failure> for StepError {
+    fn from(failure: Failure) -> Self {
+        Self(failure.reason)
+    }
+}
+
+/// The bytes that a process has read and written.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Transferred {
+    pub(super) read: u64,
+    pub(super) written: u64,
+}
+
+#[must_use]
+pub fn has_restic() -> bool {
+    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
+        .any(|directory| directory.join(PROGRAM).is_file())
+}
+
+impl Restic {
+    pub(super) fn command(&self, args: &[&str]) -> Command {
+        let is_inherited =
+            |name: &std::ffi::OsStr| INHERITED.iter().any(|inherited| name.eq_ignore_ascii_case(inherited));
+        let mut command = Command::new(PROGRAM);
+        command.args(args).env_clear().envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
+        command.envs(self.repository.environment.iter().map(|(name, value)| (name, &value.0)));
+        command.env("RESTIC_REPOSITORY", self.location()).env("RESTIC_CACHE_DIR", &self.cache).env("TZ", "UTC");
+        // Its next status line then ends it with SIGPIPE if the daemon has died.
+        command.env("RESTIC_PROGRESS_FPS", "0.2");
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        command
+    }
+
+    /// Before version 0.16.1, restic takes the user of a REST server only from the URL.
+    fn location(&self) -> String {
+        let Repository { location, environment, .. } = &self.repository;
+        let encoded = |name: &str| {
+            Some(environment.get(name)?.0.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat())
+        };
+        match (location.starts_with("rest:"), encoded("RESTIC_REST_USERNAME"), encoded("RESTIC_REST_PASSWORD")) {
+            (true, Some(user), Some(password)) => location.replacen("://", &format!("://{user}:{password}@"), 1),
+            _ => location.clone(),
+        }
+    }
+
+    /// Runs a command until it exits or has transferred nothing for `stall`. Returns the last line of its output.
+    pub(super) async fn run(
+        &self,
+        mut command: Command,
+        stall: Duration,
+        report: impl Fn(Transferred),
+    ) -> Result<String, Failure> {
+        let mut child = command.spawn().map_err(|error| {
+            let is_missing = error.kind() == io::ErrorKind::NotFound;
+            let reason = if is_missing {
+                "restic is not installed: install it, such as with apt install restic".to_owned()
+            } else {
+                format!("failed to run restic: {error}")
+            };
+            Failure { reason, output: String::new() }
+        })?;
+        let mut output = VecDeque::new();
+        let mut errors = VecDeque::new();
+        let stdout = read_lines(child.stdout.take(), &mut output);
+        let stderr = read_lines(child.stderr.take(), &mut errors);
+        let stalled = watch_transfers(child.id().unwrap_or_default(), stall, report);
+
+        let outcome = tokio::select! {
+            exited = async { tokio::try_join!(child.wait(), stdout, stderr) } => match exited {
+                Ok((status, ..)) if status.success() => Ok(()),
+                Ok((status, ..)) => Err(format!("restic failed ({status})")),
+                Err(error) => Err(format!("failed to read the output of restic: {error}")),
+            },
+            () = stalled => Err(format!("repository {} did not respond for {} s", self.repository.location, stall.as_secs())),
+        };
+        let output = output.pop_back().unwrap_or_default();
+        match outcome {
+            Ok(()) => Ok(output),
+            Err(summary) => Err(Failure { reason: self.describe(summary, errors), output }),
+        }
+    }
+
+    fn describe(&self, summary: String, errors: VecDeque<String>) -> String {
+        let message = |line: String| {
+            serde_json::from_str::<serde_json::Value>(&line)
+                .ok()
+                .and_then(|it| Some(it["message"].as_str()?.to_owned()))
+                .unwrap_or(line)
+        };
+        let text = errors.into_iter().map(message).collect::<Vec<_>>().join(" ").replace(char::is_control, " ");
+        let mut text = match text.rsplit_once("Fatal: ") {
+            Some((_, fatal)) => format!("restic: {fatal}"),
+            None if text.is_empty() => summary,
+            None => format!("{summary}: {text}"),
+        };
+        text = text.replace(&self.location(), &self.repository.location);
+        let is_secret =
+            |name: &str| ["PASSWORD", "KEY", "SECRET", "TOKEN", "SAS"].iter().any(|end| name.ends_with(end));
+        // Replacing a short value would garble the message, and reveal the value.
+        for (_, value) in
+            self.repository.environment.iter().filter(|(name, value)| is_secret(name) && value.0.len() > 11)
+        {
+            text = text.replace(&value.0, "***");
+        }
+        text
+    }
+
+    /// Runs a command that transfers little.
+    pub(super) async fn query(&self, args: &[&str]) -> Result<String, Failure> {
+        self.run(self.command(args), RESTIC_OPEN_STALL, drop).await
+    }
+
+    /// Returns the backups of these slots, oldest first.
+    pub(crate) async fn list(&self, subjects: &[String]) -> Result<Vec<BackupEntry>, StepError> {
+        #[derive(Deserialize)]
+        struct Listed {
+            short_id: String,
+            #[serde(with = "time::serde::rfc3339")]
+            time: OffsetDateTime,
+            hostname: String,
+            tags: Vec<String>,
+        }
+        let mut args = vec!["snapshots", "--json", "--no-lock", "--tag", TAG];
+        args.extend(subjects.iter().flat_map(|subject| ["--host", subject]));
+        let listed: Vec<Listed> = serde_json::from_str(&self.query(&args).await?)?;
+        let entry = |it: Listed| BackupEntry {
+            id: it.short_id,
+            time: Timestamp(it.time.unix_timestamp_nanos() as i64),
+            subject: it.hostname,
+            tags: it.tags,
+        };
+        let mut entries: Vec<BackupEntry> = listed.into_iter().map(entry).collect();
+        entries.sort_by_key(|entry| entry.time);
+        Ok(entries)
+    }
+}
+
+/// Keeps the last lines, without those of a Go stack trace.
+async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque<String>) -> io::Result<()> {
+    let Some(mut stream) = stream.map(BufReader::new) else { return Ok(()) };
+    loop {
+        let mut line = Vec::new();
+        match (&mut stream).take(RESTIC_LINE_BYTES_MAX).read_until(b'\n', &mut line).await? as u64 {
+            0 => return Ok(()),
+            RESTIC_LINE_BYTES_MAX => {
+                return Err(io::Error::other("it lists too many backups: remove some with restic forget"));
+            }
+            _ if line.starts_with(b"\t") => drop(lines.pop_back()),
+            _ if line.trim_ascii().is_empty() || line.starts_with(br#"{"message_type":"status""#) => {}
+            _ => lines.push_back(String::from_utf8_lossy(line.trim_ascii()).into_owned()),
+        }
+        if lines.len() > LINES_KEPT {
+            lines.pop_front();
+        }
+    }
+}
+
+/// Reports what a process has transferred since the last report, and returns when it has stalled.
+async fn watch_transfers(pid: u32, stall: Duration, report: impl Fn(Transferred)) {
+    let mut last = Transferred::default();
+    let mut active_at = Instant::now();
+    let mut active_bytes = 0;
+    while active_at.elapsed() < stall {
+        tokio::time::sleep(DATA_JOB_PROGRESS_INTERVAL).await;
+        let text = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+        let (Some(read), Some(written)) = (field("rchar: "), field("wchar: ")) else {
+            return std::future::pending().await;
+        };
+        report(Transferred { read: read.saturating_sub(last.read), written: written.saturating_sub(last.written) });
+        last = Transferred { read, written };
+        if read + written >= active_bytes + RESTIC_ACTIVITY_BYTES {
+            active_bytes = read + written;
+            active_at = Instant::now();
+        }
+    }
+}

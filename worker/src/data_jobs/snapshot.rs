@@ -1,0 +1,190 @@
+//! Takes a snapshot of a slot's trees at one instant: runs its commands, and freezes the containers that write to them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Instant, UNIX_EPOCH};
+
+use shoal_engine::{MountPoint, Owner};
+use shoal_proto::model::{DataJobSuccess, Timestamp, Tree};
+use shoal_transfer::{LIVE_PASSES_MAX, Sink, Size, Snapshotter, TransferError, check_space};
+use shoal_volume::Volumes;
+
+use super::copies::{Copies, LockedDirectory, Manifest, at};
+use super::job::Job;
+use crate::connection::StepError;
+use crate::limits::SNAPSHOT_COMMAND_TIMEOUT;
+
+/// A slot's current data on this host.
+#[derive(Debug, PartialEq)]
+pub(super) struct Source {
+    pub(super) manifest: Manifest,
+    /// The directory of each tree.
+    pub(super) roots: Vec<PathBuf>,
+}
+
+/// Where the passes of each tree go.
+pub(super) trait Destination {
+    fn sink(&mut self, tree: usize) -> Sink<'_>;
+
+    /// Describes a failure of a pass.
+    fn explain(&mut self, error: TransferError) -> StepError {
+        error.into()
+    }
+}
+
+impl Source {
+    pub(super) fn find(job: &Job) -> Result<Self, StepError> {
+        let store = &job.host.copies.volumes;
+        let mut volumes = Vec::new();
+        let mut roots = Vec::new();
+        let mut origins = BTreeMap::new();
+        for tree in job.trees() {
+            let root = match tree {
+                Tree::Directory { path, .. } => PathBuf::from(path),
+                Tree::Volume(name) => {
+                    let volume = store.definition(name)?;
+                    if !volume.has_local_data() {
+                        return Err(StepError(format!(
+                            "volume {name} has a driver or options: add them to the service's mount"
+                        )));
+                    }
+                    origins.insert(name.clone(), volume.created_at.0);
+                    volumes.push(volume);
+                    store.inspect(name)?.mountpoint
+                }
+            };
+            let root = root.canonicalize().map_err(at(&root))?;
+            if !root.is_dir() || resolve(&store.copies_directory()).starts_with(&root) {
+                return Err(StepError(format!(
+                    "{} must be a directory that does not contain the data root",
+                    root.display()
+                )));
+            }
+            let created = root.metadata()?.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            origins.entry(tree.name().to_owned()).or_insert(created.unwrap_or_default().as_nanos() as i64);
+            roots.push(root);
+        }
+        let subject = job.assignment.subject.clone();
+        Ok(Self {
+            manifest: Manifest { subject, job: job.assignment.job.id, trees: job.trees().to_vec(), volumes, origins },
+            roots,
+        })
+    }
+
+    pub(super) fn snapshotters(&self, workspace: &Path) -> Result<Vec<Snapshotter>, StepError> {
+        check_space(workspace, Size::default())?;
+        let create =
+            |(index, root): (usize, &PathBuf)| Ok(Snapshotter::new(root.clone(), workspace.join(index.to_string()))?);
+        self.roots.iter().enumerate().map(create).collect()
+    }
+
+    /// Sends a snapshot, and also returns its time.
+    pub(super) fn take(
+        &self,
+        job: &Job,
+        trees: &mut [Snapshotter],
+        to: &mut impl Destination,
+    ) -> Result<(DataJobSuccess, Timestamp), StepError> {
+        let limit = job.assignment.snapshot.max_freeze;
+        let _permit = job.wait(job.host.snapshots.acquire())?;
+        check_space(&job.host.copies.volumes.copies_directory(), Size::default())?;
+        for _ in 0..LIVE_PASSES_MAX {
+            let began = Instant::now();
+            for (index, tree) in trees.iter_mut().enumerate() {
+                tree.live_pass(&mut to.sink(index), &job.progress).map_err(|error| to.explain(error))?;
+            }
+            // After a long pass, too much may have changed for the freeze.
+            if began.elapsed() < limit {
+                break;
+            }
+        }
+        trees.iter().try_for_each(Snapshotter::flush)?;
+        let roots = self.roots.clone();
+        let volumes = job.host.copies.volumes.clone();
+        let writes =
+            move |mount: &MountPoint| mount.writable && roots.iter().any(|root| reaches(&volumes, mount, root, true));
+        // This is not cancelled, because the containers would then stay frozen until the limit.
+        let runtime = tokio::runtime::Handle::current();
+        let frozen =
+            runtime.block_on(job.host.engine.freeze(move |record| record.mounts.iter().any(&writes), limit))?;
+        let time = shoal_engine::events::now();
+        let captured = trees.iter_mut().try_for_each(|tree| tree.capture(&job.progress));
+        let frozen = job.wait(frozen.thaw())??;
+        captured?;
+        if Self::find(job)? != *self {
+            return Err(StepError("a volume was replaced during the snapshot".to_owned()));
+        }
+        for (index, tree) in trees.iter_mut().enumerate() {
+            tree.finish(&mut to.sink(index), &job.progress).map_err(|error| to.explain(error))?;
+        }
+        Ok((DataJobSuccess { frozen, sent: job.progress.sent(), ..Default::default() }, time))
+    }
+}
+
+/// Keeps the commands of the slot's other snapshots from running. They would overwrite a dump before it is captured.
+#[derive(Debug)]
+pub(super) struct CommandLock(LockedDirectory);
+
+impl Drop for CommandLock {
+    fn drop(&mut self) {
+        let _reused_otherwise = std::fs::remove_dir(&self.0.path);
+    }
+}
+
+/// Runs the commands in the slot's task. Returns a warning if it is not running, and a lock to hold until the snapshot ends.
+pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>>), StepError> {
+    if job.assignment.snapshot.commands.is_empty() {
+        return Ok(Default::default());
+    }
+    let name = format!("{}commands-{}", Copies::WORKSPACE, job.assignment.subject);
+    let lock = Arc::new(CommandLock(job.host.copies.lock(&name, &job.cancel)?));
+    let prefix = format!("{}.", job.assignment.subject);
+    for command in &job.assignment.snapshot.commands {
+        // The oldest, because a one-off task has the same name.
+        let mut tasks = job.host.engine.list().into_iter().filter(|view| view.record.owner == Owner::Client);
+        let Some(task) = tasks.rfind(|view| view.state.is_running() && view.record.name.starts_with(&prefix)) else {
+            return Ok((
+                "the command before the last snapshot was skipped, because no task was running".to_owned(),
+                None,
+            ));
+        };
+        let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
+        let engine = job.host.engine.clone();
+        let id = task.record.id.clone();
+        let lock = Arc::clone(&lock);
+        // The command outlives a cancelled job, so it keeps its timeout and the lock.
+        let running = tokio::spawn(async move {
+            let _lock = lock;
+            engine.run_command(&id, args, SNAPSHOT_COMMAND_TIMEOUT).await
+        });
+        let (code, output) = job.wait(running)???;
+        if code != 0 {
+            return Err(StepError(format!(
+                "the command before the snapshot exited with code {code}: {:?}",
+                output.trim()
+            )));
+        }
+    }
+    Ok((String::new(), Some(lock)))
+}
+
+pub(super) fn resolve(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
+/// Returns whether a mount is inside the resolved directory `root`. With `from_above`, a mount that contains it counts too,
+/// except those of monitoring tools: `/`, and for a volume any that contains the data root.
+pub(super) fn reaches(volumes: &Volumes, mount: &MountPoint, root: &Path, from_above: bool) -> bool {
+    let options =
+        mount.name.as_ref().and_then(|name| volumes.inspect(name).ok()).map(|volume| volume.options.into_labels());
+    let source = options.as_ref().and_then(|options| options.get("device")).map_or(&*mount.source, Path::new);
+    if !source.is_absolute() || !mount.driver.is_empty() {
+        return false;
+    }
+    let source = resolve(source);
+    let copies = resolve(&volumes.copies_directory());
+    let is_exempt =
+        source == Path::new("/") || (copies.starts_with(&source) && root.starts_with(copies.with_file_name("")));
+    source.starts_with(root) || (from_above && root.starts_with(&source) && !is_exempt)
+}

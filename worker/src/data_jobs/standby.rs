@@ -1,0 +1,199 @@
+//! Sends snapshots to a standby copy, and receives them as the peer service `standby`.
+//!
+//! The sender opens with an [`Offer`]. The receiver replies whether its index follows, reads the passes, and replies again
+//! once they are on disk. It accepts one connection for each job, from the job's node. A second one learns why the first
+//! ended.
+
+use std::collections::BTreeMap;
+use std::io::{BufReader, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use shoal_peer::{Caller, Handler, Stream};
+use shoal_proto::model::{DataJobId, DataJobSuccess, DataWork, StagedCopy, Tree};
+use shoal_transfer::{Replica, Sink, Size, Snapshotter, TransferError, check_space, measure};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::copies::Manifest;
+use super::job::Job;
+use super::publish::check_replaceable;
+use super::snapshot::{Destination, Source, run_commands};
+use crate::connection::{BlockingStream, Connection, Reply, StepError};
+use crate::limits::{DATA_JOB_ARRIVAL, MOVE_REQUEST_TIMEOUT};
+
+pub(super) const SERVICE: &str = "standby";
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Offer {
+    manifest: Manifest,
+    /// The job of the last snapshot that the sender remembers having sent.
+    base: Option<DataJobId>,
+    bytes: u64,
+    entries: u64,
+}
+
+/// What this node has sent to each copy. Without it, both nodes read all of their data once.
+#[derive(Debug, Default)]
+pub(super) struct Senders(Mutex<BTreeMap<DataJobId, Sent>>);
+
+#[derive(Debug)]
+struct Sent {
+    manifest: Manifest,
+    roots: Vec<PathBuf>,
+    trees: Vec<Snapshotter>,
+}
+
+impl Senders {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<DataJobId, Sent>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn send(job: &Job, senders: &Arc<Senders>, to: StagedCopy) -> Result<DataJobSuccess, StepError> {
+    let earlier = senders.all().remove(&to.id);
+    let (sent, success) = job.with_workspace("standby", |workspace| upload(job, &workspace.path, earlier, to))?;
+    let id = sent.manifest.job;
+    senders.all().insert(to.id, sent);
+    let senders = Arc::clone(senders);
+    let kept = job.assignment.snapshot.interval * 2 + DATA_JOB_ARRIVAL;
+    tokio::spawn(async move {
+        tokio::time::sleep(kept).await;
+        senders.all().retain(|_, sent| sent.manifest.job != id);
+    });
+    Ok(success)
+}
+
+fn upload(
+    job: &Job,
+    workspace: &Path,
+    earlier: Option<Sent>,
+    to: StagedCopy,
+) -> Result<(Sent, DataJobSuccess), StepError> {
+    let source = Source::find(job)?;
+    let _commands = run_commands(job)?;
+    let (base, mut trees) =
+        match earlier.filter(|it| it.roots == source.roots && it.manifest.trees == source.manifest.trees) {
+            Some(earlier) => (Some(earlier.manifest.job), earlier.trees),
+            None => (None, source.snapshotters(workspace)?),
+        };
+    let size: Size = source.roots.iter().map(|root| measure(root)).sum::<Result<_, _>>()?;
+    let offer = Offer { manifest: source.manifest.clone(), base, bytes: size.bytes, entries: size.entries };
+    let (stream, has_index) = connect(job, to, &offer)?;
+    let mut upload = Upload { job, to, offer, stream: BufWriter::with_capacity(256 << 10, stream) };
+    if has_index {
+        let mut input = BufReader::new(upload.stream.get_mut());
+        trees.iter_mut().try_for_each(|tree| tree.read_index(&mut input)).map_err(|error| upload.explain(error))?;
+    }
+    let (success, _) = source.take(job, &mut trees, &mut upload)?;
+    let reply = upload.stream.flush().and_then(|()| upload.stream.get_mut().receive::<Reply<()>>());
+    reply.map_err(|error| upload.explain(TransferError::Connection(error)))?.map_err(refusal)?;
+    Ok((Sent { manifest: source.manifest, roots: source.roots, trees }, success))
+}
+
+fn connect(job: &Job, to: StagedCopy, offer: &Offer) -> Result<(BlockingStream, bool), StepError> {
+    let stream = job.wait(job.host.peers.connect(to.node, &job.assignment.address, SERVICE))??;
+    let mut stream = BlockingStream::new(Connection { stream, cancel: job.cancel.clone() });
+    stream.send(offer)?;
+    let has_index = stream.receive::<Reply<bool>>()?.map_err(refusal)?;
+    Ok((stream, has_index))
+}
+
+fn refusal(mut reason: String) -> StepError {
+    reason.insert_str(0, "on the standby's node: ");
+    StepError(reason)
+}
+
+struct Upload<'a> {
+    job: &'a Job,
+    to: StagedCopy,
+    offer: Offer,
+    stream: BufWriter<BlockingStream>,
+}
+
+impl Destination for Upload<'_> {
+    fn sink(&mut self, _: usize) -> Sink<'_> {
+        Sink::Stream(&mut self.stream)
+    }
+
+    fn explain(&mut self, error: TransferError) -> StepError {
+        if matches!(error, TransferError::Connection(_))
+            && let Err(reason) = connect(self.job, self.to, &self.offer)
+        {
+            return reason;
+        }
+        error.into()
+    }
+}
+
+/// The handler of the peer service, with this node's jobs.
+#[derive(Debug)]
+pub(super) struct Receiver(pub(super) watch::Receiver<BTreeMap<DataJobId, Arc<Job>>>);
+
+#[async_trait]
+impl Handler for Receiver {
+    async fn handle(&self, caller: Caller, mut stream: Stream) {
+        let Ok(Ok(offer)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Offer>()).await else { return };
+        let mut jobs = self.0.clone();
+        let _has_arrived =
+            timeout(DATA_JOB_ARRIVAL, jobs.wait_for(|jobs| jobs.contains_key(&offer.manifest.job))).await.is_ok();
+        let job = jobs.borrow().get(&offer.manifest.job).cloned();
+        let Some(job) = job.filter(|job| job.assignment.job.node == caller.node()) else {
+            let _gone =
+                stream.send(&Reply::<bool>::Err("the managers have not asked for this snapshot".to_owned())).await;
+            return;
+        };
+        let mut stream = BlockingStream::new(Connection { stream, cancel: job.cancel.clone() });
+        let _gone = tokio::task::spawn_blocking(move || {
+            let mut received = job.received.lock().unwrap_or_else(PoisonError::into_inner);
+            let result = match received.clone() {
+                Some(earlier) => Err(earlier),
+                None => receive(&job, &offer, &mut stream).map_err(|StepError(reason)| reason),
+            };
+            *received =
+                Some(result.clone().err().unwrap_or_else(|| "the snapshot has been received before".to_owned()));
+            stream.send(&result)
+        })
+        .await;
+    }
+}
+
+fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), StepError> {
+    let (DataWork::Sync { to }, true) = (&job.assignment.job.work, offer.manifest.trees == job.trees()) else {
+        return Err(StepError("the managers have asked for another snapshot".to_owned()));
+    };
+    job.check_names()?;
+    check_replaceable(job.trees())?;
+    let directory = job.lock_copy(to.id)?;
+    let replica = Replica::open(directory.path.clone())?;
+    let own = Manifest::of(&replica)?;
+    for (name, origin) in &offer.manifest.origins {
+        if own.as_ref().and_then(|own| own.origins.get(name)).is_some_and(|own| own != origin) {
+            return Err(StepError(format!(
+                "{name} was created again, and the standby copy keeps its earlier data: return to that with shoal service failover \
+                 --force, or discard it by removing and adding the label shoal.standby"
+            )));
+        }
+    }
+    let growth = replica.growth(Size { bytes: offer.bytes, entries: offer.entries })?;
+    check_space(&directory.path, growth)?;
+    let names: Vec<String> = job.trees().iter().map(Tree::name).map(str::to_owned).collect();
+    let has_index = own.is_none_or(|own| Some(own.job) != offer.base);
+    stream.send(&Reply::Ok(has_index))?;
+    if has_index {
+        for name in &names {
+            shoal_transfer::Receiver::resume(&replica.tree(name))?.send_index(stream)?;
+        }
+    }
+    Ok(replica.receive(stream, &names, &serde_json::to_vec(&offer.manifest)?, growth)?)
+}
+
+#[cfg(test)]
+mod formats {
+    #[test]
+    fn offer() {
+        shoal_format_tests::MessagePack.check_samples::<super::Offer>("standby-offer");
+    }
+}

@@ -1,0 +1,213 @@
+//! A copy of several trees that changes only from one complete snapshot to the next.
+//!
+//! `data/TREE` holds the trees, and `manifest.json` marks them as complete. A further snapshot is written to
+//! `journal.new/ROUND/TREE`, and committed by renaming that directory to `journal`. Each pass is then applied, synced and
+//! deleted in turn, so that after a crash at most one is applied twice.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use shoal_fs::state_file::{self, Durability};
+use shoal_fs::{remove_tree, sync_directory, sync_parent};
+
+use crate::error::AtPath;
+use crate::limits::{BUFFER_BYTES, LIVE_PASSES_MAX};
+use crate::listing::was_replaced;
+use crate::space::SpoolFile;
+use crate::{Pass, Progress, Receiver, Sink, Size, Summary, TransferError, check_space, measure, wire};
+
+const DATA: &str = "data";
+const MANIFEST: &str = "manifest.json";
+const JOURNAL: &str = "journal";
+const UNCOMMITTED: &str = "journal.new";
+
+/// The directory of a copy. The caller keeps others from using it, and validates the trees' names.
+#[derive(Debug)]
+pub struct Replica(PathBuf);
+
+impl Replica {
+    pub const MANIFEST: &str = MANIFEST;
+    pub const DATA: &str = DATA;
+
+    /// Creates the directory, or completes what a crash has interrupted in it.
+    pub fn open(directory: PathBuf) -> Result<Self, TransferError> {
+        fs::create_dir_all(directory.join(DATA))?;
+        remove_tree(&directory.join(UNCOMMITTED))?;
+        let replica = Self(directory);
+        replica.apply_journal()?;
+        Ok(replica)
+    }
+
+    #[must_use]
+    pub fn tree(&self, name: &str) -> PathBuf {
+        self.0.join(DATA).join(name)
+    }
+
+    /// Returns the caller's description of the snapshot, or `None` if the first one is incomplete.
+    pub fn manifest(&self) -> io::Result<Option<Vec<u8>>> {
+        match fs::read(self.0.join(MANIFEST)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    /// Marks the trees as complete.
+    pub fn set_manifest(&self, manifest: &[u8]) -> io::Result<()> {
+        // `state_file::replace` would wait for the lock that the caller may hold on the directory.
+        shoal_fs::write_atomic(
+            &self.0.join("manifest.new"),
+            &self.0.join(MANIFEST),
+            manifest,
+            0o600,
+            Durability::Synced,
+        )
+    }
+
+    /// Returns how much the copy must grow to reach this size.
+    pub fn growth(&self, size: Size) -> io::Result<Size> {
+        let own = measure(&self.0.join(DATA))?;
+        Ok(Size { bytes: size.bytes.saturating_sub(own.bytes), entries: size.entries.saturating_sub(own.entries) })
+    }
+
+    /// Receives a snapshot: rounds of one pass for each tree, of which the last is final. Returns once it is applied and
+    /// on disk.
+    pub fn receive(
+        &self,
+        stream: &mut impl Read,
+        trees: &[String],
+        manifest: &[u8],
+        growth: Size,
+    ) -> Result<(), TransferError> {
+        let mut input = BufReader::with_capacity(BUFFER_BYTES, stream);
+        if self.manifest()?.is_some() {
+            // Applying the journal must not run out of space.
+            let written =
+                self.write_journal(&mut input, trees, manifest).and_then(|()| Ok(check_space(&self.0, growth)?));
+            if written.is_err() {
+                remove_tree(&self.0.join(UNCOMMITTED))?;
+                return written;
+            }
+            self.commit()?;
+            self.apply_journal()?;
+        } else {
+            for_each_pass(trees, |_, tree| apply(&mut input, &mut Receiver::with_margin(self.tree(tree))?))?;
+            Receiver::resume(&self.0)?.sync_all()?;
+            self.set_manifest(manifest)?;
+        }
+        for path in children(&self.0.join(DATA))? {
+            if !trees.iter().any(|tree| path.ends_with(tree)) {
+                remove_tree(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn write_journal(
+        &self,
+        input: &mut impl Read,
+        trees: &[String],
+        manifest: &[u8],
+    ) -> Result<(), TransferError> {
+        let journal = self.0.join(UNCOMMITTED);
+        for_each_pass(trees, |round, tree| {
+            let directory = journal.join(round.to_string());
+            fs::create_dir_all(&directory)?;
+            let mut spool = SpoolFile::create(directory.join(tree))?;
+            let summary = wire::read_pass(input, &Progress::default(), |message, data| {
+                if let wire::Message::SetAttributes { path, attributes } = &message {
+                    try_attributes(&self.0.join("probe"), attributes).at(Path::new(OsStr::from_bytes(path)))?;
+                }
+                Sink::Spool(&mut spool).write(message, data)
+            })?;
+            spool.flush()?;
+            Ok(summary)
+        })?;
+        // Only now, because a connection that is not read for a long time is closed.
+        for round in children(&journal)? {
+            children(&round)?.iter().try_for_each(|pass| File::open(pass)?.sync_all())?;
+            sync_directory(&round)?;
+        }
+        Ok(state_file::replace(&journal.join(MANIFEST), manifest, Durability::Synced)?)
+    }
+
+    pub(crate) fn commit(&self) -> io::Result<()> {
+        fs::rename(self.0.join(UNCOMMITTED), self.0.join(JOURNAL))?;
+        sync_directory(&self.0)
+    }
+
+    fn apply_journal(&self) -> Result<(), TransferError> {
+        let journal = self.0.join(JOURNAL);
+        if !journal.join(MANIFEST).try_exists()? {
+            return Ok(remove_tree(&journal)?);
+        }
+        for round in children(&journal)?.iter().filter(|path| !path.ends_with(MANIFEST)) {
+            for pass in children(round)? {
+                let mut receiver = Receiver::resume(&self.0.join(DATA).join(pass.file_name().unwrap_or_default()))?;
+                let applied = apply(&mut BufReader::with_capacity(BUFFER_BYTES, File::open(&pass)?), &mut receiver);
+                if matches!(applied, Err(TransferError::Mismatch))
+                    || matches!(&applied, Err(TransferError::File { source, .. }) if was_replaced(source))
+                {
+                    // Something else has changed the copy. It is incomplete until the next snapshot has repaired it.
+                    remove_tree(&self.0.join(MANIFEST))?;
+                    shoal_fs::remove_directory(&journal)?;
+                }
+                applied?;
+                receiver.sync_changes()?;
+                sync_directory(&self.0.join(DATA))?;
+                fs::remove_file(&pass)?;
+                sync_parent(&pass)?;
+            }
+        }
+        fs::rename(journal.join(MANIFEST), self.0.join(MANIFEST))?;
+        sync_directory(&self.0)?;
+        Ok(remove_tree(&journal)?)
+    }
+}
+
+/// Fails if this file system cannot store the extended attributes. That must show before a journal is committed.
+fn try_attributes(probe: &Path, attributes: &wire::Attributes) -> io::Result<()> {
+    if attributes.extended.is_empty() {
+        return Ok(());
+    }
+    fs::create_dir_all(probe)?;
+    let tried =
+        attributes.extended.iter().try_for_each(|(name, value)| xattr::set(probe, OsStr::from_bytes(name), value));
+    fs::remove_dir(probe).and(tried)
+}
+
+pub(crate) fn apply(input: &mut impl Read, receiver: &mut Receiver) -> Result<Summary, TransferError> {
+    wire::read_pass(input, &Progress::default(), |message, data| {
+        let is_removal = matches!(message, wire::Message::Remove { .. });
+        match receiver.apply(message, data) {
+            // The entry's directory is gone too, because this pass was interrupted before.
+            Err(TransferError::File { source, .. }) if is_removal && was_replaced(&source) => Ok(()),
+            applied => applied,
+        }
+    })
+}
+
+fn for_each_pass(
+    trees: &[String],
+    mut read: impl FnMut(usize, &str) -> Result<Summary, TransferError>,
+) -> Result<(), TransferError> {
+    for round in 0..=LIVE_PASSES_MAX {
+        let mut is_final = true;
+        for tree in trees {
+            is_final &= read(round, tree)?.pass == Pass::Final;
+        }
+        if is_final {
+            return Ok(());
+        }
+    }
+    Err(TransferError::Protocol("a snapshot has too many passes"))
+}
+
+/// Returns a directory's entries, sorted by name.
+fn children(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.sort();
+    Ok(paths)
+}

@@ -1,0 +1,65 @@
+//! Replaces a volume with a restored or standby copy. The old data is never deleted: it becomes a volume of another name.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use shoal_fs::disk::reserve;
+use shoal_fs::{state_file, sync_directory, sync_parent};
+
+use super::store::{DATA, METADATA_FILE, VolumeMetadata};
+use super::{VolumeDefinition, VolumeError, Volumes};
+
+/// Leaves room for the suffix in a name of 255 bytes.
+const STEM_BYTES_MAX: usize = 220;
+
+impl Volumes {
+    /// Returns the directory for snapshots and copies. It is on the volumes' file system, and may not exist.
+    #[must_use]
+    pub fn copies_directory(&self) -> PathBuf {
+        self.root().join(".copies")
+    }
+
+    /// Renames a volume to `NAME.SUFFIX`, if it exists. The caller must check that no container runs with it.
+    pub fn set_aside(&self, name: &str, suffix: &str) -> Result<(), VolumeError> {
+        let _create_guard = self.lock_names();
+        self.rename_aside(name, suffix)
+    }
+
+    /// Makes the directory `data` a volume, and sets aside any volume of that name. After a crash, it can be repeated as
+    /// long as `data` exists.
+    pub fn replace(&self, volume: &VolumeDefinition, data: &Path, suffix: &str) -> Result<(), VolumeError> {
+        let _create_guard = self.lock_names();
+        self.rename_aside(&volume.name, suffix)?;
+        let directory = self.directory(&volume.name)?;
+        let metadata =
+            VolumeMetadata { labels: volume.labels.clone(), created_at: volume.created_at, ..Default::default() };
+        let create = || {
+            reserve::retry(|| DirBuilder::new().recursive(true).mode(0o701).create(&directory))?;
+            state_file::replace_essential(&directory.join(METADATA_FILE), &serde_json::to_vec(&metadata)?)?;
+            sync_parent(&directory)?;
+            fs::rename(data, directory.join(DATA))?;
+            self.notify(&volume.name, "create");
+            sync_directory(&directory)?;
+            sync_parent(data)
+        };
+        create().map_err(|error| VolumeError::file("create volume", &directory, error))
+    }
+
+    fn rename_aside(&self, name: &str, suffix: &str) -> Result<(), VolumeError> {
+        self.shared.locks.check_use(name, false)?;
+        if let Some(other) = self.shared.records.get(name)? {
+            return Err(VolumeError::OtherDriver { name: other.name, driver: other.driver });
+        }
+        let directory = self.directory(name)?;
+        if matches!(self.inspect(name), Err(VolumeError::NotFound(_))) {
+            return Ok(());
+        }
+        let wanted = self.directory(&format!("{name:.STEM_BYTES_MAX$}.{suffix}"))?;
+        let aside = shoal_fs::rename_aside(&directory, &wanted)
+            .map_err(|error| VolumeError::file("rename", &directory, error))?;
+        self.notify(name, "destroy");
+        self.notify(&aside.file_name().unwrap_or_default().to_string_lossy(), "create");
+        Ok(())
+    }
+}
