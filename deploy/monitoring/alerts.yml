@@ -158,6 +158,14 @@ groups:
             Run `shoal explain {{ $labels.service }}` to see how to return to the data. To give it up, run
             `shoal volume forget {{ $labels.volume }} --node {{ $labels.node_id }}`.
 
+      - alert: ShoalDataCopyProblem
+        expr: last_over_time(max by (subject, kind) (shoal_data_copy_problem)[1m:15s]) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The {{ $labels.kind }} of {{ $labels.subject }} is late or has failed.
+          description: Run `shoal backup status` to see the cause and the age of the last copy.
+
       # A new leader has to repeat the analysis, so the gap is longer. A swarm of one node is not meant to survive.
       - alert: ShoalServiceWouldNotSurviveNodeLoss
         expr: >-

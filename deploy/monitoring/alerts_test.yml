@@ -163,6 +163,24 @@ tests:
               summary: If one node fails, some tasks of service db may have nowhere to run.
               description: Run `shoal survive` to see which node, and why.
 
+  - name: a backup fails for a while, and a standby copy only once
+    interval: 15s
+    input_series:
+      - series: shoal_data_copy_problem{instance="a", subject="db.1", kind="backup"}
+        values: 0x4 1x12 0x8
+      - series: shoal_data_copy_problem{instance="a", subject="db.1", kind="standby"}
+        values: 0x14 1 0x10
+    alert_rule_test:
+      - {eval_time: 2m, alertname: ShoalDataCopyProblem}
+      - eval_time: 4m
+        alertname: ShoalDataCopyProblem
+        exp_alerts:
+          - exp_labels: {severity: critical, subject: db.1, kind: backup}
+            exp_annotations:
+              summary: The backup of db.1 is late or has failed.
+              description: Run `shoal backup status` to see the cause and the age of the last copy.
+      - {eval_time: 6m, alertname: ShoalDataCopyProblem}
+
   - name: a volume is left behind until it is forgotten
     interval: 15s
     input_series:

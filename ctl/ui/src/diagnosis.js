@@ -2,7 +2,7 @@
 // them the store's contents and the time.
 
 /** @import {JobFailure} from './jobs.js' */
-/** @import {Route, RouteList, Service, SwarmEvent, SwarmNode, Task, VolumeRecord} from './types.js' */
+/** @import {Protection, Route, RouteList, Service, SwarmEvent, SwarmNode, Task, VolumeRecord} from './types.js' */
 
 import { count, number, timestamp } from './format.js';
 import { groupBy } from './group-by.js';
@@ -19,7 +19,7 @@ const VOLUMES_NAMED_MAX = 10;
 
 /** @typedef {'good' | 'busy' | 'warning' | 'bad' | 'neutral'} Tone */
 /** @typedef {{tone: Tone, label: string}} Status */
-/** @typedef {Service | SwarmNode | VolumeRecord | Route} Subject */
+/** @typedef {Service | SwarmNode | VolumeRecord | Route | Protection} Subject */
 
 /**
  * @typedef {object} Problem
@@ -179,6 +179,21 @@ export function leftBehind(record) {
     title: `${record.User} left its volume ${record.Name} behind on ${record.Hostname}`,
     cause: record.Problem ?? '',
     fix: 'Decide which copy has the data that you need. The list of volumes shows the copies.',
+  };
+}
+
+/**
+ * Describes the backups or the standby copy of a slot that are late or have failed.
+ * @param {Protection} slot
+ * @returns {Problem}
+ */
+export function staleCopy(slot) {
+  return {
+    tone: 'bad',
+    subjects: [slot],
+    title: `The data of ${slot.Service ? slot.Subject : 'the swarm'} is at risk`,
+    cause: slot.Problems.join('; '),
+    fix: 'Shoal keeps trying. `shoal backup status` shows the age of each copy.',
   };
 }
 

@@ -3,10 +3,10 @@
 /** @import {Problem, Status} from './diagnosis.js' */
 /** @import {Service, SwarmEvent, SwarmNode, Task} from './types.js' */
 
-import { diagnoseNode, diagnoseRoutes, diagnoseService, groupProblems, leftBehind } from './diagnosis.js';
+import { diagnoseNode, diagnoseRoutes, diagnoseService, groupProblems, leftBehind, staleCopy } from './diagnosis.js';
 import { groupBy } from './group-by.js';
 import { hasFailed } from './jobs.js';
-import { routeList, volumeRecords } from './queries.js';
+import { protections, routeList, volumeRecords } from './queries.js';
 import { allNodes, allServices, liveAndEndedTasksOf, store } from './store.js';
 
 /**
@@ -83,11 +83,15 @@ export function nodeProblems(node) {
 }
 
 /**
- * Lists the copies of volumes that tasks have left behind.
+ * Lists the copies of volumes that tasks have left behind, and the problems of backups and standby copies.
  * @param {Service} [service] Selects those of one service.
  */
 export function volumeProblems(service) {
+  const stale = (protections().data ?? []).filter(
+    (slot) => slot.Problems.length > 0 && (!service || slot.Service === service.name),
+  );
   return (volumeRecords().data ?? [])
     .filter((record) => record.Problem && (!service || record.Service === service.name))
-    .map(leftBehind);
+    .map(leftBehind)
+    .concat(stale.map(staleCopy));
 }

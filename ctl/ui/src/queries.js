@@ -1,7 +1,7 @@
 // The requests that several screens share, each with the rule for when it is repeated.
 
 /** @import {Resource} from './resource.js' */
-/** @import {RouteList} from './types.js' */
+/** @import {Protection, RouteList} from './types.js' */
 /** @import {Explanation, Network, SecretOrConfig, Service, Survival, Task, VolumeRecord} from './types.js' */
 
 import { load } from './resource.js';
@@ -61,4 +61,9 @@ export function secretsOrConfigs(kind) {
 /** @param {string} type */
 export function lastEvent(type) {
   return store.events.findLast((event) => event.type === type)?.sequence;
+}
+
+/** @returns {Resource<Protection[]>} */
+export function protections() {
+  return load('/protection', { revision: lastEvent('volume'), every: 10_000, rest: 1000 });
 }

@@ -203,7 +203,7 @@
 /**
  * @typedef {{Name: string, Hosts: HostName[], Survives: boolean, LosesQuorum?: boolean, Whole: boolean,
  *   Losses?: {Name: string, Before: number, After: number, Reason: string, Remedy?: string}[], LeftOut?: number,
- *   Volumes?: string[], Images?: string[]}} Domain
+ *   Volumes?: string[], Images?: string[], Recoverable?: string[]}} Domain
  */
 
 /**
@@ -228,7 +228,12 @@
 /**
  * An entry of `GET /api/volume-records`, which is empty if a manager is too old to have records.
  * @typedef {{Name: string, NodeID: string, Hostname: string, NodeRemoved: boolean, User: string, Service: string,
- *   Current: boolean, Problem?: string}} VolumeRecord
+ *   Current: boolean, Problem?: string, AtRisk?: string, SafeUntil?: string}} VolumeRecord
+ */
+
+/**
+ * An entry of `GET /api/protection`. The swarm's own state has no service.
+ * @typedef {{Subject: string, Service: string, Problems: string[]}} Protection
  */
 
 /**

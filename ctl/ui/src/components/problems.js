@@ -38,7 +38,7 @@ function problemItem({ tone, subjects, title, cause, fix, explain }, isLinked) {
   const isGroup = subjects.length > 1;
   return h(
     'div.problem',
-    { key: href, class: tone },
+    { key: `${href} ${title}`, class: tone },
     icon('alert'),
     h(
       'div',
@@ -52,6 +52,7 @@ function problemItem({ tone, subjects, title, cause, fix, explain }, isLinked) {
 
 /** @param {Subject} subject */
 function subjectUrl(subject) {
+  if ('Subject' in subject) return subject.Service ? url('services', subject.Service) : url('nodes');
   if ('Host' in subject) return `${url('routes')}?q=${encodeURIComponent(subject.Host)}`;
   if ('Name' in subject) return `${url('volumes')}?q=${encodeURIComponent(subject.Name)}`;
   return 'hostname' in subject ? url('nodes', subject.id) : url('services', subject.name);
@@ -59,6 +60,7 @@ function subjectUrl(subject) {
 
 /** @param {Subject} subject */
 function subjectName(subject) {
+  if ('Subject' in subject) return subject.Subject;
   if ('Host' in subject) return subject.Host;
   if ('Name' in subject) return subject.Name;
   return 'hostname' in subject ? hostname(subject.id) : subject.name;

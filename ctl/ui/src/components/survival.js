@@ -51,7 +51,7 @@ function consequences(domain) {
 
 /** @param {Domain} domain */
 export function consequenceList(domain) {
-  const items = consequences(domain);
+  const items = [...consequences(domain), ...(domain.Recoverable ?? []).map((volume) => `The volume ${volume}.`)];
   if (items.length > 0)
     return h(
       'ul.consequences',

@@ -92,6 +92,7 @@ function nodeVolumes(nodes) {
           { title: 'Driver', cell: (volume) => volume.Driver, style: 'wide' },
           { title: 'Used by', cell: (volume) => users(volume.Name, volume.Records ?? []) },
           { title: 'Copy', cell: (volume) => copyStatus(volume.Records ?? []) },
+          { title: 'Lost with its node', cell: (volume) => atRisk(volume.Records ?? []) },
           { title: 'Containers', cell: (volume) => tags(volume.Containers ?? []), style: 'wide' },
         ]),
   ];
@@ -124,4 +125,13 @@ function copyStatus(records) {
   if (records.some((record) => record.Problem)) return statusText({ tone: 'bad', label: 'left behind' });
   if (records.some((record) => record.Current)) return statusText({ tone: 'good', label: 'current' });
   return records.some((record) => record.User) ? statusText({ tone: 'neutral', label: 'not current' }) : none();
+}
+
+/**
+ * @param {VolumeRecord[]} records
+ * @returns {Child}
+ */
+function atRisk(records) {
+  const record = records.find((record) => record.AtRisk);
+  return record?.AtRisk ? statusText({ tone: record.SafeUntil ? 'good' : 'warning', label: record.AtRisk }) : none();
 }
