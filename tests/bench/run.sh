@@ -5,6 +5,7 @@
 #   scale first-answer failover    beside docker.io
 #   image-fan-out                  five nodes start one image from a slow registry, beside docker.io
 #   move                           the pause of a container that moves with a 1 GB volume
+#   standby standby-memory         snapshots and a failover of PostgreSQL with 1 GB, and a standby of 200,000 files
 #   metrics                        the CPU time of a scrape with 1,000 tasks
 #   engine                         run, build, push, save and pull, beside docker.io
 #   oci-runtime                    run of /bin/true, beside crun and runc

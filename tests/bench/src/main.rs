@@ -17,6 +17,7 @@ mod moves;
 mod oci_runtime;
 mod proxy;
 mod releases;
+mod standby;
 mod table;
 
 use data_path::RunLength;

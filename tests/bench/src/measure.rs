@@ -25,6 +25,8 @@ pub(crate) const ALL: &[Measurement] = &[
     ENCRYPTION,
     IMAGE_FAN_OUT,
     MOVES,
+    Measurement { name: "standby", run: crate::standby::database },
+    Measurement { name: "standby-memory", run: crate::standby::memory },
     METRICS,
 ];
 

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::Lan;
-use crate::run::{CommandOutput, run, wait_for};
+use crate::run::{CommandOutput, run, run_ok, wait_for};
 
 /// The CLI used to talk to the daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,8 +95,7 @@ impl Host {
     #[must_use]
     pub fn proxies(&self) -> Vec<String> {
         let namespace = self.lan.namespace(self.number);
-        let pids =
-            crate::run::run_ok("ip", &["netns", "pids", &namespace.file_name().unwrap_or_default().to_string_lossy()]);
+        let pids = run_ok("ip", &["netns", "pids", &namespace.file_name().unwrap_or_default().to_string_lossy()]);
         let is_proxy = |pid: &&str| {
             std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.starts_with(b"/shoal-proxy"))
         };
@@ -357,8 +356,30 @@ impl Host {
     /// # Panics
     /// Panics if the daemon does not respond after the restart.
     pub fn power_cycle(&mut self) {
+        self.power_off();
+        self.power_on();
+    }
+
+    /// Kills all processes. A host with an XFS disk also leaves the network, and loses everything that has not been synced.
+    pub fn power_off(&mut self) {
+        let disk = self.directory.join("disk.xfs");
+        if disk.exists() {
+            self.partition();
+            crate::cleanup::kill_processes_of(&self.directory.to_string_lossy());
+            run_ok("xfs_io", &["-x", "-c", "shutdown", &self.data_root().to_string_lossy()]);
+        }
         self.clean_up();
-        crate::run::run_ok("rm", &["-r", "--one-file-system", &self.exec_root().to_string_lossy()]);
+        run_ok("rm", &["-r", "--one-file-system", &self.exec_root().to_string_lossy()]);
+    }
+
+    pub fn power_on(&mut self) {
+        let disk = self.directory.join("disk.xfs");
+        if disk.exists() {
+            // Another mount namespace may still hold the file system that was shut down.
+            let script = r#"cp "$0" "$0.new" && mv "$0.new" "$0" && mount -o loop,nouuid "$0" "$1""#;
+            run_ok("sh", &["-c", script, &disk.to_string_lossy(), &self.data_root().to_string_lossy()]);
+            self.heal();
+        }
         self.start_daemon();
     }
 

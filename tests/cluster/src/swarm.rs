@@ -120,6 +120,19 @@ impl Swarm {
         Self::form_swarm(swarm, managers, workers)
     }
 
+    /// Creates a swarm with one manager, whose workers have their data roots on a loop device with ext4, XFS or btrfs.
+    #[must_use]
+    pub fn on_file_system(kind: &str, size: &str, workers: usize) -> Self {
+        let directory = tempfile::tempdir().expect("failed to create a temporary directory");
+        // With direct I/O, the data is not cached a second time.
+        let script = r#"set -e; mkdir -p "$0/data"; cd "$0"; truncate -s "$2" "disk.$1"; "mkfs.$1" -q "disk.$1"
+            mount -o loop "disk.$1" data; losetup --direct-io=on "$(findmnt -no SOURCE data)" || true"#;
+        for number in 2..=workers + 1 {
+            run_ok("sh", &["-c", script, &directory.path().join(number.to_string()).to_string_lossy(), kind, size]);
+        }
+        Self::form_swarm(Self::start_hosts_in(directory, Engine::Shoal, Client::Docker, workers + 1, &[]), 1, workers)
+    }
+
     /// Starts hosts that have not joined a swarm, plus a spare host for a registry.
     #[must_use]
     pub fn unjoined(hosts: usize) -> Self {

@@ -10,9 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, CommandOutput, Swarm, hold_for, run, wait_for, wait_until_eq};
-
-use super::moves::postgresql_programs;
+use shoal_cluster_tests::{Client, CommandOutput, Swarm, hold_for, postgresql_programs, run, wait_for, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -123,6 +123,11 @@ fn start_workloads(swarm: &Swarm, shell: &str, web: &str) {
         swarm.cli(0, &[&["service", "create", "-d", "--name", name], &job[..], &[shell, program]].concat()).ok();
         swarm.cli_ok(&format!("service update -d --force {name}"));
     }
+    let copied = "--init --mount src={{.Service.Name}},dst=/data --label shoal.standby=1h";
+    swarm.cli_ok(&format!("service create -d --name copied {copied} {shell} sleep 1000"));
+    swarm.cli_ok(&format!(
+        "service create -d --name alone {copied} --constraint node.hostname==host1 {shell} sleep 1000"
+    ));
     // A task that no longer fits on its node leaves its volume behind.
     let db = "--name db --init --mount src=data,dst=/data --constraint node.hostname==host1";
     swarm.cli_ok(&format!("service create -d {db} {shell} sleep 1000"));
@@ -160,6 +165,9 @@ fn check_services(prometheus: &Prometheus) {
     prometheus.expect(&firing("ShoalScheduledJobFailed", r#"service="bad""#), 1);
     prometheus.expect(&firing("ShoalReplicasShort", r#"service="shop_big""#), 1);
     prometheus.expect(&firing("ShoalVolumeLeftBehind", r#"service="db", volume="data", node="host1""#), 1);
+    prometheus
+        .expect_true(r#"abs(time() - shoal_data_copy_timestamp_seconds{subject="copied.1", kind="standby"}) < 3600"#);
+    prometheus.expect(&firing("ShoalDataCopyProblem", r#"subject="alone.1", kind="standby""#), 1);
     prometheus.expect(r#"shoal_service_survives_node_loss{service="shop_web"}"#, 1);
     prometheus.expect(r#"shoal_service_survives_node_loss{service="monitoring_prometheus"}"#, 0);
 }

@@ -11,7 +11,9 @@ use std::sync::mpsc::{self, TryRecvError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, CommandOutput, Host, Swarm, hold_for, run, run_ok, wait_for, wait_until_eq};
+use shoal_cluster_tests::{
+    Client, CommandOutput, Host, Swarm, hold_for, postgresql_programs, run, run_ok, wait_for, wait_until_eq,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -333,11 +335,6 @@ fn postgresql_loses_no_committed_row() {
     let rows: BTreeSet<u32> = rows.lines().map(|row| row.parse().expect("a row is a number")).collect();
     let lost: Vec<_> = committed.difference(&rows).collect();
     assert!(lost.is_empty(), "lost {lost:?} of {} committed rows", committed.len());
-}
-
-pub(super) fn postgresql_programs() -> PathBuf {
-    let versions = fs::read_dir("/usr/lib/postgresql").expect("Debian's postgresql package is not installed");
-    versions.flatten().map(|version| version.path().join("bin")).max().expect("PostgreSQL has no programs")
 }
 
 /// Returns a function that runs a `shoal` command on the manager. The managers learn a moment after the nodes that the

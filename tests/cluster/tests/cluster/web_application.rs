@@ -4,9 +4,8 @@
 use std::fs;
 use std::path::Path;
 
-use shoal_cluster_tests::{Client, HttpPoller, Swarm, binary, run, run_ok, sized, wait_until_eq};
+use shoal_cluster_tests::{Client, HttpPoller, Swarm, binary, postgresql_programs, run, run_ok, sized, wait_until_eq};
 
-use super::moves::postgresql_programs;
 use super::releases::{Project, TIMEOUT, assert_has};
 
 /// Replaces the images from Docker Hub. Debian's `redis-check-rdb` is the server under another name.

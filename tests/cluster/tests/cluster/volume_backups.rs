@@ -1,0 +1,141 @@
+//! Backups of volumes and bind mounts: retention, restores, and failures that must damage nothing.
+
+use std::fs;
+use std::time::Duration;
+
+use shoal_cluster_tests::{Client, Swarm, run_ok, wait_until_eq};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Starts the service `app` on the second host, with the volume `data` and a repository in a directory.
+fn start(swarm: &Swarm, options: &str) -> String {
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    swarm.cli(1, &["pull", &image]).ok();
+    swarm.hosts[0].create_secret("keys", "RESTIC_PASSWORD=password");
+    let labels = format!("-l shoal.backup.to={}/repository -l shoal.backup.secret=keys", swarm.directory().display());
+    swarm.cli_ok("node update --availability pause host1");
+    for (name, options) in [("app", format!("{labels} {options}")), ("worker", String::new())] {
+        swarm.cli_ok(&format!(
+            "service create -d --name {name} --init --mount src=data,dst=/data {options} {image} sleep 1000"
+        ));
+        swarm.wait_running(0, name, 1, &[]);
+    }
+    swarm.cli_ok("node update --availability active host1");
+    image
+}
+
+#[track_caller]
+pub(super) fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "expected {part:?} in {text:?}");
+}
+
+#[test]
+fn a_restore_takes_a_shared_volume_and_a_bind_mount_to_another_node() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    let manager = &swarm.hosts[0];
+    // The bind mount is on another file system than the data roots.
+    let disk = manager.log().with_file_name("disk").display().to_string();
+    run_ok("sh", &["-c", "mkdir $0 && mount -t tmpfs none $0 && mkdir $0/files", &disk]);
+    let labels =
+        "-l shoal.snapshot.binds=/files -l shoal.backup.keep=1 -l shoal.backup.command=cat</data/rows>/files/dump";
+    start(&swarm, &format!("--mount type=bind,src={disk}/files,dst=/files {labels}"));
+    let risks = || manager.shoal_line("volume ls --swarm --format {{.Name}}@{{.Node}}={{.AtRisk}}").ok().to_owned();
+    assert_eq!(risks(), "data@host2=everything");
+    assert_has(
+        &manager.shoal_line("backup create app").expect_failure(),
+        "the command before the snapshot exited with code 1",
+    );
+    for rows in ["one", "two"] {
+        swarm
+            .exec_in_task(
+                "app",
+                1,
+                &format!("echo {rows} > /data/rows; chown 7:8 /data; ln -sf /etc/passwd /data/link"),
+            )
+            .ok();
+        assert_has(manager.shoal_line("backup create app").ok(), "app.1: created backup");
+    }
+    assert_eq!(manager.shoal_line("backup ls -q app").ok().lines().count(), 1);
+    assert_has(&risks(), "data@host2=writes since 20");
+    assert_has(&manager.shoal_line("survive").out, "volume data of worker.1 loses the writes since");
+    swarm.exec_in_task("app", 1, "echo three | tee /data/rows /files/dump").ok();
+
+    assert_has(manager.shoal_line("backup restore app --node host1").ok(), "restored the backup of");
+    for service in ["app", "worker"] {
+        swarm.wait_running(0, service, 1, &[1]);
+        assert_eq!(
+            swarm.exec_in_task(service, 0, "cat /data/rows; stat -c %u:%g /data; readlink /data/link").ok(),
+            "two\n7:8\n/etc/passwd"
+        );
+    }
+    assert_eq!(swarm.exec_in_task("app", 0, "cat /files/dump").ok(), "two");
+    wait_until_eq("the old volume is set aside", TIMEOUT, &true, || risks().contains("data.set-aside-"));
+    let old =
+        format!("cat {}/volumes/data.set-aside-*/_data/rows {disk}/files.*/dump", swarm.hosts[1].data_root().display());
+    assert_eq!(run_ok("sh", &["-c", &old]), "three\nthree");
+    assert_has(&manager.shoal_line("service move app host2").expect_failure(), "does not copy its bind mounts");
+}
+
+#[test]
+fn retention_keeps_the_backups_of_a_volume_that_was_lost() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    let manager = &swarm.hosts[0];
+    start(&swarm, "--mount src=lost,dst=/lost -l shoal.backup.keep=1");
+    manager.shoal_line("backup create app").ok();
+    swarm.cli_ok("service scale -d app=0");
+    wait_until_eq("the container is gone", TIMEOUT, &0, || swarm.cli(1, &["ps", "-aqf", "name=app"]).ok().len());
+    swarm.cli(1, &["volume", "rm", "lost"]).ok();
+    swarm.cli_ok("service scale -d app=1");
+    swarm.wait_running(0, "app", 1, &[]);
+    manager.shoal_line("backup create app").ok();
+    assert_eq!(manager.shoal_line("backup ls -q app").ok().lines().count(), 2);
+}
+
+#[test]
+fn failures_are_explained_and_damage_nothing() {
+    let swarm = Swarm::with_small_disk(1, 1, 1, 160);
+    let image = start(&swarm, "");
+    let manager = &swarm.hosts[0];
+    let refused = |line: &str, reason: &str| assert_has(&manager.shoal_line(line).expect_failure(), reason);
+    let label = |label: &str| swarm.cli_ok(&format!("service update -d --label-add {label} app"));
+    let container = swarm.exec_in_task("app", 1, "head -c 20000000 /dev/zero > /data/rows; hostname").ok().to_owned();
+    manager.shoal_line("backup create app").ok();
+    manager.shoal_line("backup verify app").ok();
+    refused("backup restore app --at 2001-01-01", "no backup of app.1 from that time");
+    refused("backup create worker", "set the label shoal.backup.to");
+    swarm.hosts[1].shoal_line(&format!("run -d --name reader -v data:/data {image} sleep 1000")).ok();
+    refused("backup restore app", "container reader uses data");
+    swarm.hosts[1].shoal_line("rm -f reader").ok();
+
+    label("shoal.snapshot.max-freeze=1ms");
+    refused("backup create app", "the freeze reached its limit");
+    label("shoal.snapshot.max-freeze=10s");
+    let fill = swarm.hosts[1].data_root().join("fill");
+    fs::write(&fill, vec![0; 70 << 20]).unwrap();
+    refused("backup create app", "not enough disk space");
+    refused("backup restore app", "not enough disk space");
+    fs::remove_file(fill).unwrap();
+
+    run_ok(
+        "sh",
+        &[
+            "-c",
+            "for pack in $0/repository/data/*/*; do echo damage | dd of=$pack conv=notrunc; done",
+            &swarm.directory().to_string_lossy(),
+        ],
+    );
+    refused("backup verify app", "repository contains errors");
+    manager.create_secret("wrong", "RESTIC_PASSWORD=other");
+    label("shoal.backup.secret=wrong");
+    manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("wrong password"));
+    assert_has(
+        &manager.shoal_line("explain app").out,
+        "app.1: backups are not possible: node host2: restic: wrong password",
+    );
+    label(&format!("shoal.backup.to=rest:http://{}:9/", manager.address()));
+    refused("backup ls app", "connection refused");
+
+    assert_eq!(swarm.exec_in_task("app", 1, "stat -c %s /data/rows; hostname").ok(), format!("20000000\n{container}"));
+    assert_eq!(run_ok("ls", &[&swarm.hosts[1].data_root().join("volumes/.copies").to_string_lossy()]), "restic-cache");
+}
