@@ -69,11 +69,11 @@ fn the_swarm_s_list_has_a_row_per_copy_and_measures_only_for_a_size() {
     assert_eq!((code, err.as_str()), (Some(0), "WARNING: the list is incomplete for host2: node host2 is down\n"));
     let rows: Vec<String> = out.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     let expected = [
-        "VOLUME NAME NODE SIZE USED BY CURRENT STATUS",
-        "data host1 2kB db.1 yes",
+        "VOLUME NAME NODE SIZE USED BY CURRENT STATUS LOST WITH ITS NODE",
+        "data host1 2kB db.1 yes everything",
         "data host3 N/A db.1 no left behind, node removed",
         "old host2 N/A unknown unused, not listed by node",
-        "scratch host1 0B tool N/A",
+        "scratch host1 0B tool N/A everything",
     ];
     assert_eq!(rows, expected);
     assert_eq!(targets(&fake), ["/shoal/volumes?records=1&size=1"]);
