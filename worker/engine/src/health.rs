@@ -172,6 +172,10 @@ impl Monitor {
             }
             let freezes = checks.containers.freezes(&self.record.id);
             let result = self.probe(&checks.execs).await;
+            if result.exit_code != 0 {
+                // A pause in progress makes the check fail before it is recorded.
+                drop(checks.containers.lock(&self.record.id).await);
+            }
             if self.state.borrow().is_finished() {
                 return;
             }
