@@ -7,10 +7,11 @@ use clap::{Args, Subcommand};
 use shoal_api::types::Protection;
 use time::OffsetDateTime;
 
-use self::list::{ListFormat, age, utc};
+use self::list::{age, utc};
 use self::watch::{WaitFlags, follow};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::timestamp::unix_timestamp;
+use crate::output::ListFormat;
 use crate::output::console::{agrees, print_line};
 use crate::transport::Client;
 

@@ -7,6 +7,7 @@ mod reference;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::audit::{AuditArgs, audit};
 use crate::backup::BackupCommand;
 use crate::container::{ContainerCommand, ContainerShortcut, ExecArgs, ListArgs, LogsArgs};
 use crate::doctor::doctor;
@@ -18,6 +19,7 @@ use crate::login::{LoginArgs, LogoutArgs, login, logout};
 use crate::moves::MoveCommand;
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
+use crate::output::ListFormat;
 use crate::output::console::print;
 use crate::plugin::PluginCommand;
 use crate::route::RouteCommand;
@@ -31,6 +33,7 @@ use crate::transport::select::ConnectionFlags;
 use crate::transport::{Client, Endpoint};
 use crate::ui::{UiArgs, ui};
 use crate::usage::{docker_error, unknown_command};
+use crate::user::{UserCommand, whoami};
 use crate::volume::VolumeCommand;
 use generate::{CompletionArgs, ManArgs};
 
@@ -73,6 +76,13 @@ pub(crate) enum Command {
     /// Back up and restore the volumes of services
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// Manage users and their roles
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Show the current user and its roles
+    Whoami(ListFormat),
+    /// Show who changed what, from the logs of all nodes
+    Audit(AuditArgs),
     /// Manage swarm secrets
     #[command(subcommand)]
     Secret(SecretCommand),
@@ -140,7 +150,7 @@ pub(crate) enum Command {
     Images(ImageListArgs),
     /// Remove one or more images
     Rmi(ImageRemoveArgs),
-    /// Authenticate to a registry
+    /// Authenticate to a registry, or to the swarm with an OIDC token
     Login(LoginArgs),
     /// Log out from a registry
     Logout(LogoutArgs),
@@ -159,6 +169,20 @@ pub(crate) enum Command {
 }
 
 impl Arguments {
+    pub(crate) async fn run(self) -> Result<u8, Error> {
+        match self.command {
+            // These commands need no daemon, so do not resolve an endpoint for them.
+            Command::Simulate(args) => simulate(*args),
+            Command::Stack { command: StackCommand::Config(args), .. } => crate::stack::config(&args),
+            Command::Completion(args) => completion(&args),
+            Command::Man(args) => man(args),
+            Command::Help { command } => help(&command),
+            Command::Logout(args) => logout(&args, &self.connection.config_dir()),
+            Command::Login(args) if args.oidc => crate::login::with_oidc(args, &self.connection).await,
+            command => command.run(self.connection.endpoint()?).await,
+        }
+    }
+
     /// Parses the process's arguments. Exits the process after printing help or the version.
     pub(crate) fn read() -> Result<Self, Error> {
         let mut definition = definition();
@@ -208,6 +232,9 @@ impl Command {
             Self::Service(command) => command.run(client).await,
             Self::Stack { command, .. } => command.run(client).await,
             Self::Backup(command) => command.run(client).await,
+            Self::User(command) => command.run(client).await,
+            Self::Whoami(format) => whoami(format, client).await,
+            Self::Audit(args) => audit(args, client).await,
             Self::Route(command) => command.run(client).await,
             Self::Secret(command) => command.run(client).await,
             Self::Config(command) => command.run(client).await,

@@ -4,14 +4,16 @@ use std::io;
 use std::path::Path;
 
 use clap::Args;
-use shoal_api::types::{AuthConfig, AuthStatus};
+use shoal_api::types::{AuthConfig, AuthStatus, LoginRequest, UserCredentials};
+use shoal_fs::{Durability, write_atomic};
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::input::{read_hidden, read_text};
-use crate::limits::KEY_BYTES_MAX;
+use crate::limits::{CLIENT_FILE_BYTES_MAX, KEY_BYTES_MAX};
 use crate::output::console::{note, print_error_bytes, print_line};
 use crate::terminal::stdin_is_terminal;
 use crate::transport::registry_auth::{for_registry, key_for_server};
+use crate::transport::select::ConnectionFlags;
 use crate::transport::{Client, ConfigDir, credential_store};
 
 #[derive(Args, Debug)]
@@ -25,6 +27,9 @@ pub(crate) struct LoginArgs {
     /// Username
     #[arg(short, long, value_name = "string")]
     username: Option<String>,
+    /// Exchange the OIDC token in SHOAL_OIDC_TOKEN or on STDIN for a 15-minute certificate of a swarm's user
+    #[arg(long, requires = "username", conflicts_with_all = ["password", "server"])]
+    pub(crate) oidc: bool,
     /// The registry (default Docker Hub)
     #[arg(value_name = "SERVER")]
     server: Option<String>,
@@ -65,6 +70,43 @@ pub(crate) async fn login(args: LoginArgs, client: &Client) -> Result<u8, Error>
     }
     print_line(&status.status).map(|()| EXIT_SUCCESS)
 }
+
+/// Stores the certificate where both clients look for that of the selected daemon.
+pub(crate) async fn with_oidc(args: LoginArgs, connection: &ConnectionFlags) -> Result<u8, Error> {
+    let (endpoint, [certificate, key]) = connection.anonymous_endpoint()?;
+    let token = match std::env::var("SHOAL_OIDC_TOKEN") {
+        Ok(token) if !args.password_stdin => token,
+        _ if stdin_is_terminal() => String::new(),
+        _ => read_text(Path::new("-"), CLIENT_FILE_BYTES_MAX)?,
+    };
+    if token.trim().is_empty() {
+        return Err(Error::usage("no token was given", "set SHOAL_OIDC_TOKEN, or pass it on STDIN"));
+    }
+    if std::fs::read_to_string(&key).is_ok_and(|text| !text.starts_with(TEMPORARY)) {
+        return Err(Error::usage(
+            format!("{} holds another key", key.display()),
+            "select the context of the user with OIDC",
+        ));
+    }
+    let request = LoginRequest { user: args.username.unwrap_or_default(), token };
+    let client = Client::connect(endpoint).await?;
+    let issued: UserCredentials =
+        client.post("/shoal/login", "log in").json(&request).fetch().await.map_err(Error::or_unsupported)?;
+    for (path, pem) in [(key, issued.key), (certificate, issued.certificate)] {
+        write_atomic(
+            &path.with_added_extension("partial"),
+            &path,
+            format!("{TEMPORARY}{pem}").as_bytes(),
+            0o600,
+            Durability::Synced,
+        )
+        .map_err(|source| Error::Local { action: format!("write {}", path.display()), source })?;
+    }
+    print_line("Login Succeeded").map(|()| EXIT_SUCCESS)
+}
+
+/// Marks the files that the next sign-in may replace.
+const TEMPORARY: &str = "Written by shoal login --oidc\n";
 
 pub(crate) fn logout(args: &LogoutArgs, config: &ConfigDir) -> Result<u8, Error> {
     let registry = key_for_server(args.server.as_deref().unwrap_or_default());

@@ -4,6 +4,7 @@
 //! results, `transport` connects to the daemon, and `error` defines errors and exit codes.
 
 mod archive;
+mod audit;
 mod backup;
 mod command;
 mod compose;
@@ -35,14 +36,13 @@ mod terminal;
 mod transport;
 mod ui;
 mod usage;
+mod user;
 mod volume;
 
 use std::process::ExitCode;
 
-use command::{Arguments, Command, completion, help, man};
+use command::Arguments;
 use error::Error;
-use simulate::simulate;
-use stack::{StackCommand, config};
 
 fn main() -> ExitCode {
     let arguments = match Arguments::read() {
@@ -53,24 +53,10 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(source) => return report(&Error::Signals { source }),
     };
-    let outcome = runtime.block_on(run(arguments));
+    let outcome = runtime.block_on(arguments.run());
     // A pending terminal read must not keep the process alive.
     runtime.shutdown_background();
     outcome.map_or_else(|error| report(&error), ExitCode::from)
-}
-
-async fn run(arguments: Arguments) -> Result<u8, Error> {
-    match arguments.command {
-        // These commands need no daemon, so do not resolve an endpoint for them.
-        Command::Simulate(args) => return simulate(*args),
-        Command::Stack { command: StackCommand::Config(args), .. } => return config(&args),
-        Command::Completion(args) => return completion(&args),
-        Command::Man(args) => return man(args),
-        Command::Help { command } => return help(&command),
-        Command::Logout(args) => return login::logout(&args, &arguments.connection.config_dir()),
-        _ => {}
-    }
-    arguments.command.run(arguments.connection.endpoint()?).await
 }
 
 fn report(error: &Error) -> ExitCode {

@@ -5,6 +5,7 @@ pub(crate) mod console;
 pub(crate) mod escape;
 pub(crate) mod human;
 pub(crate) mod inspection;
+mod list_format;
 pub(crate) mod listing;
 pub(crate) mod order;
 pub(crate) mod port;
@@ -15,4 +16,5 @@ pub(crate) mod template;
 pub(crate) mod usage_figures;
 
 pub(crate) use inspection::Inspection;
+pub(crate) use list_format::ListFormat;
 pub(crate) use listing::{Listing, Row, Style};

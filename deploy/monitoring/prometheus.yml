@@ -10,7 +10,7 @@ scrape_configs:
     scrape_interval: 15s
     # While the swarm has no quorum, the request fails and Prometheus keeps the nodes that it knows.
     dockerswarm_sd_configs:
-      - host: unix:///var/run/shoal.sock
+      - host: unix:///var/run/docker.sock
         role: nodes
         port: 9323
         refresh_interval: 30s

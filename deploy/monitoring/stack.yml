@@ -2,17 +2,17 @@
 services:
   prometheus:
     image: prom/prometheus:v3.5.0
-    # Prometheus reads the list of nodes from a manager's API socket. Root can open the socket on every manager, whereas
-    # the ID of the socket's group differs between hosts. Whoever can use the socket controls the swarm, whatever the
-    # user, and a read-only mount does not change that. Prometheus has no sign-in, so its port is not published.
+    # The files in an existing volume belong to root.
     user: root
+    # Prometheus reads the list of nodes from the read-only API socket, which this label provides on any node.
+    # Prometheus has no sign-in, so its port is not published.
+    labels: {shoal.api: read-only}
     command:
       - --config.file=/etc/prometheus/prometheus.yml
       - --storage.tsdb.path=/prometheus
       - --storage.tsdb.retention.time=15d
       - --storage.tsdb.retention.size=5GB
     volumes:
-      - /var/run/shoal.sock:/var/run/shoal.sock
       - prometheus:/prometheus
     configs:
       - {source: prometheus, target: /etc/prometheus/prometheus.yml}
@@ -20,8 +20,6 @@ services:
     deploy:
       # Alerts must continue if the node fails, even without the history.
       labels: {shoal.wait-for-volumes: "false"}
-      placement:
-        constraints: [node.role==manager]
 
   grafana:
     image: grafana/grafana:12.3.1

@@ -13,10 +13,11 @@ use rustls::client::ResolvesClientCert;
 use shoal_manager_core::store::{StoreSnapshot, Tables};
 use shoal_manager_core::{Answer, ChangeSet, Leadership, Member, removal_reply};
 use shoal_proto::codec::encode;
+use shoal_proto::format::FormatVersion;
 use shoal_proto::grpc::{LeaveRequest, LogsWanted, LogsWantedOfNode};
 use shoal_proto::model::{
-    ClusterId, ControlError, ControlErrorKind, ControlReply, ControlRequest, LogOptions, LogRequest, LogTarget, Node,
-    NodeId, Reachability, ServiceId,
+    Actor, ActorKind, ClusterId, ControlError, ControlErrorKind, ControlReply, ControlRequest, LogOptions, LogRequest,
+    LogTarget, Node, NodeId, Reachability, ServiceId,
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::{sleep, timeout};
@@ -83,13 +84,30 @@ impl ManagerHandle {
     /// Fails with the leader's error, or with `Unavailable` if there is no leader or it did not reply within ten
     /// seconds.
     pub async fn call(&self, request: ControlRequest) -> Result<(ControlReply, u64), ControlError> {
+        self.call_as(None, request).await
+    }
+
+    /// Like [`Self::call`], with a client's rights and in its name.
+    ///
+    /// # Errors
+    /// Also fails with `Forbidden` if the client lacks a right.
+    pub async fn call_as(
+        &self,
+        actor: Option<&Actor>,
+        request: ControlRequest,
+    ) -> Result<(ControlReply, u64), ControlError> {
+        let is_enforced =
+            || self.0.view.borrow().cluster.as_ref().is_some_and(|it| it.format_version >= FormatVersion::V10);
+        if actor.is_some_and(|actor| actor.kind != ActorKind::Host) && !is_enforced() {
+            return Err(unavailable("the leader may be too old to limit a client's rights: upgrade all managers"));
+        }
         let delete_reply = self.reply_if_deleting(&request).await;
         let result = self.retry_on_leader(|leader, remaining| {
             let request = &request;
             async move {
                 match leader {
-                    None => local_attempt(self.call_locally(request.clone()).await),
-                    Some(address) => forwarded_attempt(self.0.leader.call(&address, request, remaining).await),
+                    None => local_attempt(self.call_locally(request.clone(), actor.cloned()).await),
+                    Some(address) => forwarded_attempt(self.0.leader.call(&address, request, actor, remaining).await),
                 }
             }
         });
@@ -377,8 +395,12 @@ impl ManagerHandle {
     }
 
     /// Sends a request to the local control plane, which serves it only if this manager is the leader.
-    pub(crate) async fn call_locally(&self, request: ControlRequest) -> Result<(ControlReply, u64), ControlError> {
-        match self.0.mailbox.request(PlaneRequest::Control(request)).await? {
+    pub(crate) async fn call_locally(
+        &self,
+        request: ControlRequest,
+        actor: Option<Actor>,
+    ) -> Result<(ControlReply, u64), ControlError> {
+        match self.0.mailbox.request(PlaneRequest::Control(request, actor)).await? {
             (Answer::Control(reply), index) => Ok((reply, index)),
             _ => Err(ControlError::new(ControlErrorKind::Internal, "unexpected reply type")),
         }

@@ -14,7 +14,7 @@ use shoal_proto::grpc::raft_client::RaftClient;
 use shoal_proto::grpc::{
     ControlCall, IssueReply, IssueRequest, JoinReply, JoinRequest, LeaveReply, LeaveRequest, LogsWantedOfNode,
 };
-use shoal_proto::model::{ControlError, ControlReply, ControlRequest};
+use shoal_proto::model::{Actor, ControlError, ControlReply, ControlRequest};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -68,9 +68,11 @@ impl LeaderClient {
         &self,
         address: &str,
         request: &ControlRequest,
+        actor: Option<&Actor>,
         deadline: Duration,
     ) -> Result<Result<(ControlReply, u64), ControlError>, ForwardError> {
-        let call = ControlCall { request: encode(request)?.into(), forwarded: true };
+        let actor = actor.map(encode).transpose()?.unwrap_or_default().into();
+        let call = ControlCall { request: encode(request)?.into(), forwarded: true, actor };
         let mut client = ControlClient::new(self.channel(address).await?)
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES);

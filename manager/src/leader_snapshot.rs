@@ -27,7 +27,8 @@ impl ManagerHandle {
         if !self.view().is_leader() {
             return None;
         }
-        let (ControlReply::Services(services), index) = self.call_locally(ControlRequest::ListServices).await.ok()?
+        let (ControlReply::Services(services), index) =
+            self.call_locally(ControlRequest::ListServices, None).await.ok()?
         else {
             return None;
         };

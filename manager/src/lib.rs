@@ -37,6 +37,7 @@ mod priority;
 pub mod signing;
 pub mod tls;
 mod transport;
+pub mod users;
 pub mod wal;
 
 pub use config::{InitParameters, ManagerConfig, RestoreParameters};
@@ -49,7 +50,7 @@ pub use manager::{Manager, ManagerExit};
 pub use member_file::MemberFileError;
 pub use shoal_manager_core::store::Tables;
 pub use shoal_manager_core::{
-    Change, ChangeSet, Difference, Leadership, Member, check_request_version, needs_version_check, protection,
+    Change, ChangeSet, Difference, Leadership, Member, access, check_request_version, needs_version_check, protection,
     route_backends, routes, version_skew, watch_interval,
 };
 

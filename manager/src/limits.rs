@@ -265,3 +265,18 @@ pub(crate) const ACME_PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The lifetimes of the swarm's CA for routes, and of its certificates.
 pub(crate) const ROUTE_CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 pub(crate) const ROUTE_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// Of the CA for users, and of the certificates of the port that serves them.
+pub(crate) const USER_CA_LIFETIME: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
+/// An OIDC issuer's keys are fetched at most this often, whatever tokens arrive.
+pub(crate) const OIDC_REFRESH_MIN: Duration = Duration::from_secs(10);
+
+/// A key that its issuer has withdrawn is accepted for at most this long.
+pub(crate) const OIDC_KEYS_LIFETIME: Duration = Duration::from_secs(600);
+
+pub(crate) const OIDC_FETCH_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const OIDC_RESPONSE_BYTES_MAX: usize = 256 << 10;
+
+/// How far an issuer's clock may differ, in seconds.
+pub(crate) const OIDC_CLOCK_SKEW: f64 = 30.0;

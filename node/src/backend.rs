@@ -3,6 +3,9 @@
 //! This module holds only handles and has no state of its own. Each API area has its own file, and `control` is the
 //! client for the managers. This is the only place in the daemon where errors are converted to API errors.
 
+mod access;
+mod audit;
+mod audit_notes;
 mod backup;
 mod build;
 mod buildkit;
@@ -34,30 +37,40 @@ mod swarm_usage;
 mod system;
 mod unreadable;
 mod usage;
+mod user_port;
+mod users;
 mod volumes;
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use shoal_api::{ApiError, BackendParts, ProtectionBackend, ReleaseBackend, RouteBackend};
+use shoal_api::{
+    AccessBackend, ApiError, AuditBackend, BackendParts, ProtectionBackend, ReleaseBackend, RouteBackend, UserBackend,
+};
 use shoal_build::Builder;
 use shoal_build::buildkit::BuildKit;
 use shoal_image::ImageStore;
 use shoal_peer::Peers;
 use shoal_worker::WorkerHandle;
 
+use crate::audit::AuditFiles;
 use crate::events::EventBus;
 use crate::image_checks::ImageChecks;
 use crate::plugins::ManagedPlugins;
 use crate::settings::Settings;
 use crate::swarm::{LOCKED, Membership, SwarmHandle};
+use access::Access;
+use audit::Audit;
 use control::ControlClient;
+pub(crate) use peer_service::serve_nodes;
 use protection::Protections;
 use releases::Releases;
 use remote::NodeQueries;
 use routes::Routes;
+pub(crate) use user_port::serve_users;
+use users::Users;
 
 /// The backend of the API.
 #[derive(Debug, Clone)]
@@ -76,6 +89,9 @@ pub struct Daemon {
     protections: Protections,
     routes: Routes,
     nodes: NodeQueries,
+    access: Access,
+    audit: Audit,
+    users: Users,
 }
 
 /// The running parts of the daemon that the backend calls.
@@ -101,6 +117,12 @@ impl Daemon {
         let buildkit = BuildKit::new(builder.clone());
         let nodes = NodeQueries { swarm: swarm.clone(), peers: peers.clone() };
         Self {
+            access: Access { nodes: nodes.clone(), worker: worker.clone(), is_current: Default::default() },
+            audit: Audit {
+                nodes: nodes.clone(),
+                files: Arc::new(Mutex::new(AuditFiles::new(settings.data_root.join("audit")))),
+            },
+            users: Users { swarm: swarm.clone(), issuers: Default::default(), port_failure: Default::default() },
             protections: Protections::new(nodes.clone(), worker.clone()),
             routes: Routes { nodes: nodes.clone(), proxy: worker.proxy().clone() },
             nodes,
@@ -139,6 +161,18 @@ impl Daemon {
 }
 
 impl BackendParts for Daemon {
+    fn access(&self) -> &dyn AccessBackend {
+        &self.access
+    }
+
+    fn audit(&self) -> &dyn AuditBackend {
+        &self.audit
+    }
+
+    fn users(&self) -> &dyn UserBackend {
+        &self.users
+    }
+
     fn releases(&self) -> &dyn ReleaseBackend {
         &self.releases
     }

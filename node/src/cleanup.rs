@@ -20,6 +20,7 @@ use crate::settings::Settings;
 
 /// What Shoal creates in the exec root. Anything else there is left alone.
 const EXEC_ROOT_DIRECTORIES: &[&str] = &[
+    "api",
     "bpf",
     "container",
     "csi",

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use clap::ArgMatches;
 use sd_notify::NotifyState;
-use shoal_api::{ListenAccess, Listener, ServerTls};
+use shoal_api::{Caller, ListenAccess, Listener, ServerTls};
 use shoal_network::{gateway_bridge_capacity, host_routes};
 use shoal_plugin::{Directories, Plugins};
 use shoal_proto::model::NodeDescription;
@@ -17,7 +17,7 @@ use shoal_worker::{Worker, WorkerConfig, WorkerError, WorkerHandle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::backend::{Daemon, DaemonParts};
+use crate::backend::{Daemon, DaemonParts, serve_nodes, serve_users};
 use crate::events::SwarmEvents;
 use crate::host::HostFacts;
 use crate::limits::DRAIN_TIMEOUT;
@@ -187,13 +187,17 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let parts = DaemonParts { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events, peers };
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), parts));
     let stopping = CancellationToken::new();
-    let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));
+    let itself = Arc::new(Caller::host("(shoal)"));
+    let images = tokio::spawn(
+        stopping.clone().run_until_cancelled_owned(itself.clone().scope(Arc::clone(&backend).watch_images())),
+    );
     let volumes =
         Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone(), worker.plugins().clone()));
-    let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
+    let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(itself.scope(volumes)));
     let clients = serve_clients(listeners, Arc::clone(&backend), swarm.clone(), notifier.clone(), stopping.clone());
     let api = requests.spawn(clients);
-    requests.spawn(Arc::clone(&backend).serve_managers(stopping.clone()));
+    requests.spawn(serve_nodes(Arc::clone(&backend), stopping.clone()));
+    requests.spawn(stopping.clone().run_until_cancelled_owned(serve_users(Arc::clone(&backend))));
     requests.spawn(stopping.clone().run_until_cancelled_owned(routes::maintain_certificates(swarm.clone())));
     let metrics = metrics::serve(Arc::clone(&settings), swarm.clone(), worker.clone(), backend.image_checks.clone());
     requests.spawn(stopping.clone().run_until_cancelled_owned(metrics));

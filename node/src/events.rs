@@ -3,25 +3,31 @@
 //! [`SwarmEvents`] follows whichever manager this node is currently running. It appends events to files and broadcasts
 //! them. Every manager applies the same Raft log and so produces the same events, except for those about leadership and
 //! reachability. A worker has none. Task events have separate files, because there are many and they must not displace
-//! the others.
+//! the others. The files are under the exec root and disappear on reboot, because a locked manager's disk must not reveal them.
 //!
 //! Invariant: no log entry is published twice, even though a restarted manager replays the most recent entries.
-
-mod archive;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
+use serde::{Deserialize, Serialize};
 use shoal_api::types::EventMessage;
 use shoal_manager::{LocalStatus, ManagerHandle};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
+use crate::archive::{Archive, History};
 use crate::convert::{TASK_EVENT, manager_event, swarm_events};
 use crate::limits::{EVENT_AHEAD_NANOS_MAX, EVENT_LAG_MAX, SWARM_EVENT_BYTES, TASK_EVENT_BYTES};
 use crate::swarm::{SwarmHandle, now};
-use archive::{Archive, History, Record};
+
+/// An event and the index of the Raft log entry that caused it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Record {
+    index: u64,
+    event: EventMessage,
+}
 
 /// Distributes swarm events to subscribers. Clones share the same bus.
 #[derive(Debug, Clone)]
@@ -178,7 +184,7 @@ impl SwarmEventFeed {
     /// Blocks on file I/O.
     #[must_use]
     pub fn since(self, since_nanos: i64) -> (Vec<EventMessage>, broadcast::Receiver<Box<EventMessage>>) {
-        let events = self.past.into_iter().flat_map(History::records).map(|record| record.event);
+        let events = self.past.into_iter().flat_map(History::records::<Record>).map(|record| record.event);
         (events.filter(|event| event.time_nano >= since_nanos).collect(), self.live)
     }
 }
@@ -193,7 +199,7 @@ impl Archives {
         let objects = Archive::open(&member_directory.join("objects"), SWARM_EVENT_BYTES)?;
         let tasks = Archive::open(&member_directory.join("tasks"), TASK_EVENT_BYTES)?;
         let (mut last_index, mut last_time) = (0, 0);
-        for record in objects.history()?.records().chain(tasks.history()?.records()) {
+        for record in objects.history()?.records::<Record>().chain(tasks.history()?.records()) {
             (last_index, last_time) = (last_index.max(record.index), last_time.max(record.event.time_nano));
         }
         Ok(Self { objects, tasks, last_index, last_time })

@@ -8,6 +8,8 @@
 compile_error!("shoald needs panic = \"unwind\", so that a panic in one API request does not end the daemon");
 
 mod allocator;
+mod archive;
+mod audit;
 pub mod backend;
 pub mod cleanup;
 pub mod convert;

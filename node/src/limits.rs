@@ -180,3 +180,43 @@ pub(crate) const ACCESS_LOG_ENTRIES_MAX: usize = 100_000;
 
 /// A certificate from a secret is reported as expiring this long before it does.
 pub(crate) const CERTIFICATE_EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// The size at which each of the audit log's files is rotated. One earlier file is kept.
+pub(crate) const AUDIT_FILE_BYTES: u64 = 16 << 20;
+
+/// The longest text in an audit entry, and the total length of its field names. A longer one is cut, with a mark.
+pub(crate) const AUDIT_TEXT_BYTES: usize = 1024;
+
+/// The time between the recorded requests of one user or task, and how many may come at once.
+pub(crate) const AUDIT_PACE: (Duration, u32) = (Duration::from_millis(100), 1000);
+
+/// Each further part of this size in an entry counts as another request.
+pub(crate) const AUDIT_ENTRY_BYTES: usize = 512;
+
+/// The pace of one address without a valid certificate, which bounds its failed sign-ins.
+pub(crate) const ANONYMOUS_PACE: (Duration, u32) = (Duration::from_secs(1), 30);
+
+/// A request that would have to wait longer for its turn fails.
+pub(crate) const PACE_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The most callers whose pace is tracked. Further anonymous ones fail.
+pub(crate) const PACED_CALLERS_MAX: usize = 10_000;
+
+pub(crate) const NODE_AUDIT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a connection without a valid certificate stays open.
+pub(crate) const ANONYMOUS_CONNECTION_LIFETIME: Duration = Duration::from_secs(20);
+
+/// A manager that has had no leader for this long stops serving users, because it would not learn of a revocation.
+pub(crate) const LEADERLESS_USERS_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) const USER_PORT_RETRY: Duration = Duration::from_secs(2);
+
+/// The default and the longest lifetime of a user's certificate.
+pub(crate) const USER_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
+pub(crate) const USER_CERTIFICATE_LIFETIME_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
+
+pub(crate) const OIDC_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(15 * 60);
+
+/// How long a worker waits for a manager before it also asks the next one.
+pub(crate) const NEXT_MANAGER_DELAY: Duration = Duration::from_millis(250);

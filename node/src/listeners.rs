@@ -4,7 +4,9 @@
 //! mounts, and the next daemon serves that socket instead of binding a new one. The file of an activated or held socket
 //! is never removed.
 
+use std::fs;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::PathBuf;
 
 use shoal_api::{ListenAccess, ListenAddress, ListenError, Listener};
@@ -111,8 +113,33 @@ impl Activation {
             }
             sockets.listeners.push(listener);
         }
+        if let Err(error) = listen_for_tasks(settings, &mut sockets).await {
+            tracing::warn!(
+                error = shoal_fs::chain(&*error),
+                "failed to open the read-only socket; tasks with the label shoal.api cannot start"
+            );
+        }
         Ok(sockets)
     }
+}
+
+/// Any user of a container may connect. The directory keeps the host's users out.
+async fn listen_for_tasks(settings: &Settings, sockets: &mut ApiSockets) -> Result<(), Box<dyn std::error::Error>> {
+    let path = shoal_worker::task_socket(&settings.exec_root);
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path.with_file_name(""))?;
+    let host = ListenAddress::Unix(path.clone());
+    let access = ListenAccess { tls: None, group: None };
+    let listener = match held_socket(settings, &host) {
+        Some(socket) => host.adopt(socket, &access)?,
+        None => host.bind(&access).await?,
+    };
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o666))?;
+    sockets.mountable.push((path, listener.duplicate()?));
+    sockets.own.push(host);
+    if let Listener::Unix(listener) = listener {
+        sockets.listeners.push(Listener::Tasks(listener));
+    }
+    Ok(())
 }
 
 /// Removes the files of a stopped daemon's own sockets, except those that containers mount.

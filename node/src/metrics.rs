@@ -28,6 +28,7 @@ use shoal_manager::LeaderSnapshot;
 use shoal_network::PortTraffic;
 use shoal_proto::model::Role;
 use shoal_proxy::control::Request;
+use shoal_syntax::access::{Rights, UserRole, WHOLE_SWARM};
 use shoal_worker::WorkerHandle;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -155,7 +156,7 @@ impl Sources {
             let left_behind = LeftBehindSeries::new(tables.volume_records().map(|record| &**record));
             Some((
                 left_behind,
-                RouteSeries(convert::route_list(&tables, "", "").routes),
+                RouteSeries(convert::route_list(&tables, &Rights::of(UserRole::Viewer, WHOLE_SWARM), "", "").routes),
                 ProtectionSeries::new(&tables, crate::swarm::now()),
             ))
         };

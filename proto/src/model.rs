@@ -4,6 +4,7 @@
 //! [`Network`], [`SecretOrConfig`], [`Cluster`]), and each object's spec is the user's desired state. [`AssignmentSet`]
 //! is what the leader sends to a worker. [`ControlRequest`] is what the API and the CLI send to the leader.
 
+mod access;
 mod assignment;
 mod attachment;
 mod certificate;
@@ -42,6 +43,7 @@ mod verification;
 mod volume;
 mod volume_record;
 
+pub use access::{AccessRequest, Actor, ActorKind, CONFINED, Confinement, StackPolicy, User, UserKey, UserPort};
 pub use assignment::{
     AssignmentDiff, AssignmentSet, AttachmentDiff, Drained, HostAttachment, NetworkAssignment, NetworkService,
     NetworkTask, PeerEndpoints, Revision, SecretOrConfigAssignment, ServiceBackend, ServiceEndpoints, ServiceSet,
@@ -77,7 +79,8 @@ pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
 pub use id::{
     AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, Id, IdError, MoveId, NetworkId, NodeId,
-    ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId, ServiceId, TaskId, VolumeId, VolumeRecordId,
+    ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId, ServiceId, StackPolicyId, TaskId, UserId, VolumeId,
+    VolumeRecordId,
 };
 pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,

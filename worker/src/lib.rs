@@ -9,6 +9,7 @@
 //! is reachable, the last assignments stay in force.
 
 pub mod config;
+mod confinement;
 mod connection;
 pub mod csi;
 mod data_jobs;
@@ -28,6 +29,7 @@ mod testing;
 mod worker;
 
 pub use config::WorkerConfig;
+pub use confinement::{check_volume, task_socket};
 pub use data_jobs::{BackupEntry, SwarmState, has_restic, list_backups_on};
 pub use error::WorkerError;
 pub use executor::process_problems;

@@ -187,8 +187,13 @@ impl Membership {
             self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.may_run(id));
         let endpoints = SwarmEndpoints::new(networks);
         let mover = self.serve_moves(images.clone());
-        let containers =
-            Arc::new(TaskContainers { engine: self.parts.containers.clone(), archive: self.parts.archive.clone() });
+        let containers = Arc::new(TaskContainers {
+            engine: self.parts.containers.clone(),
+            archive: self.parts.archive.clone(),
+            volumes: self.parts.volumes.clone(),
+            data_root: self.config.data_root.clone(),
+            exec_root: self.config.exec_root.clone(),
+        });
         let runner = ActionRunner::new(
             Arc::new(images),
             Arc::new(endpoints.clone()),

@@ -2,33 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use clap::Args;
 use shoal_api::types::{Protection, RecoveryPoint, StoredBackup, Timestamp};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{SWARM_PATH, fetch_status, service_path};
 use crate::error::Error;
-use crate::output::console::{note, print_formatted};
+use crate::output::console::note;
 use crate::output::human::age_unix;
-use crate::output::{Listing, Row, Style, escape};
+use crate::output::{ListFormat, Listing, Row, escape};
 use crate::transport::Client;
-
-#[derive(Args, Debug)]
-pub(crate) struct ListFormat {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long, value_name = "string")]
-    format: Option<String>,
-    /// Only display the first column
-    #[arg(short, long)]
-    quiet: bool,
-}
-
-impl ListFormat {
-    fn print(&self, listing: &Listing) -> Result<(), Error> {
-        print_formatted(&listing.render(&Style::new(self.format.as_deref(), self.quiet))?)
-    }
-}
 
 /// Formats a time as `--at` accepts it, rounded down to a second.
 pub(super) fn utc(time: Timestamp) -> String {

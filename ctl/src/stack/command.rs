@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 
+use super::allow::{self, AllowArgs};
 use super::deploy::{DeployArgs, deploy};
 use super::history::{HistoryArgs, RollbackArgs, history, rollback};
 use super::list::{ServicesArgs, TasksArgs, list, services, tasks};
@@ -30,6 +31,10 @@ pub(crate) enum StackCommand {
     Rm(RemoveArgs),
     /// Return a stack to an earlier revision
     Rollback(RollbackArgs),
+    /// Let a stack's deployers use something outside it, and list what they may use
+    Allow(AllowArgs),
+    /// Undo `stack allow` for later changes
+    Disallow(AllowArgs),
     /// List the services in the stack
     Services(ServicesArgs),
 }
@@ -40,6 +45,8 @@ impl StackCommand {
             Self::Config(args) => config(&args),
             Self::Deploy(args) => deploy(args, client).await,
             Self::History(args) => history(args, client).await,
+            Self::Allow(args) => allow::change("allow", args, client).await,
+            Self::Disallow(args) => allow::change("disallow", args, client).await,
             Self::Rollback(args) => rollback(args, client).await,
             Self::Ls(flags) => list(&flags, client).await,
             Self::Ps(args) => tasks(args, client).await,

@@ -53,6 +53,7 @@ pub(super) async fn history(args: HistoryArgs, client: &Client) -> Result<u8, Er
         table: vec![
             ("Revision", "REVISION"),
             ("CreatedAt", "CREATED"),
+            ("Author", "AUTHOR"),
             ("Origin", "ORIGIN"),
             ("Result", "RESULT"),
             ("Changes", "CHANGES"),
@@ -85,6 +86,7 @@ fn row(revision: &Revision) -> Row {
         .with("Revision", revision.number.to_string())
         .with("CreatedAt", timestamp_unix(revision.created_at.0.unix_timestamp()))
         .with("Origin", &revision.origin)
+        .with("Author", &revision.author)
         .with("Result", state_name(revision.state))
         .with("Changes", revision.services.iter().map(summary).collect::<Vec<_>>().join(", "))
         .with(

@@ -56,6 +56,26 @@ impl ConnectionFlags {
 
     /// Selects the daemon and loads its TLS files. Does not connect.
     pub(crate) fn endpoint(&self) -> Result<Endpoint, Error> {
+        self.endpoint_with(|_| ())
+    }
+
+    /// Like [`Self::endpoint`], without the client's certificate, which may have expired. Also returns the paths of that and its key.
+    pub(crate) fn anonymous_endpoint(&self) -> Result<(Endpoint, [PathBuf; 2]), Error> {
+        let mut paths = None;
+        let endpoint = self.endpoint_with(|tls| {
+            let beside_ca = |ca: &PathBuf| ["cert.pem", "key.pem"].map(|name| ca.with_file_name(name));
+            paths =
+                tls.identity.take().map(Into::into).or_else(|| tls.ca.as_ref().map(beside_ca)).filter(|_| tls.verify);
+        })?;
+        Ok((
+            endpoint,
+            paths.ok_or_else(|| {
+                usage_error("a token is sent only over verified TLS", "select the context that shoal user create wrote")
+            })?,
+        ))
+    }
+
+    fn endpoint_with(&self, adjust: impl FnOnce(&mut TlsSettings)) -> Result<Endpoint, Error> {
         let config = self.config_dir();
         let (origin, address, tls) = match self.selected_context(&config)? {
             Some((name, selected_by)) if name != DEFAULT_CONTEXT => {
@@ -85,7 +105,13 @@ impl ConnectionFlags {
             }
         };
         let host = Host::parse(&address).map_err(|source| invalid_address(&address, &origin, source))?;
-        let tls = tls.filter(|_| matches!(host, Host::Tcp(..))).map(|settings| settings.load()).transpose()?;
+        let tls = tls
+            .filter(|_| matches!(host, Host::Tcp(..)))
+            .map(|mut settings| {
+                adjust(&mut settings);
+                settings.load()
+            })
+            .transpose()?;
         Ok(Endpoint { host, origin, tls, config })
     }
 

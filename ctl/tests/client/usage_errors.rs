@@ -34,7 +34,7 @@ fn errors_match_dockers_messages_and_exit_codes() {
 #[test]
 fn the_closest_command_is_suggested_first() {
     let stderr = text(&FakeDaemon::start(respond).shoal(&["servce"]).stderr);
-    assert!(stderr.contains("hint: did you mean service, secret, survive?"), "{stderr}");
+    assert!(stderr.contains("hint: did you mean service, secret, user, survive?"), "{stderr}");
 }
 
 fn respond(request: &Request) -> FakeResponse {

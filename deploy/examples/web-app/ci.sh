@@ -1,5 +1,5 @@
 #!/bin/sh
-# Releases the project from a CI job. Set DOCKER_HOST, such as ssh://deploy@manager, and DB_PASSWORD.
+# Releases the project from a CI job. Select the context of the job's user, and set DB_PASSWORD.
 # Arguments go to `shoal up`. The script fails if the release was reverted.
 set -eu
 cd "$(dirname "$0")"

@@ -3,6 +3,8 @@
 //! A check collects every problem before it returns. Messages name the field, the value and the fix. Where users and
 //! tools depend on a swarm mode message, ours starts with the same text.
 
+mod allow_list;
+mod allowances;
 mod cluster;
 mod control_characters;
 mod dependencies;
@@ -22,6 +24,8 @@ mod task;
 mod templates;
 mod volume;
 
+pub(crate) use allow_list::AllowList;
+pub(crate) use allowances::{check_allowances, confine, confine_for_author, confinement, is_allowed, owns_name};
 pub(crate) use cluster::check_cluster;
 pub use control_characters::check_node_description;
 pub(crate) use dependencies::check_dependencies;

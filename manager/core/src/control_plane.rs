@@ -219,15 +219,15 @@ impl ControlPlane {
     fn commit(&mut self, entry: &Committed) {
         let index = entry.index;
         let proposed = self.leader.as_mut().and_then(|leader_state| leader_state.committed(index, entry.term));
-        let changes = if let Some(changes) = proposed {
+        let (authors, changes) = if let Some(ChangeSet { changes, authors, .. }) = proposed {
             self.tables.install(index, &changes);
-            changes
+            (authors, changes)
         } else {
             match entry.decode() {
-                Ok(Some(command)) => self.tables.apply(index, command),
+                Ok(Some(command)) => (command.authors.clone(), self.tables.apply(index, command)),
                 Ok(None) => {
                     self.tables.advance(index);
-                    Vec::new()
+                    Default::default()
                 }
                 Err(error) => return self.halt(&error),
             }
@@ -238,7 +238,7 @@ impl ControlPlane {
             self.outputs.extend(leader_state.take_committed_replies(&self.tables));
         }
         if !changes.is_empty() {
-            self.publish(ChangeSet { index, resynced: false, changes });
+            self.publish(ChangeSet { index, resynced: false, authors, changes });
         }
     }
 
@@ -360,5 +360,5 @@ impl ControlPlane {
 
 /// Returns a change set that creates every object.
 fn resynced(tables: &Tables) -> ChangeSet {
-    ChangeSet { index: tables.index(), resynced: true, changes: tables.creations() }
+    ChangeSet { index: tables.index(), resynced: true, authors: Vec::new(), changes: tables.creations() }
 }

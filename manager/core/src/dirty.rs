@@ -104,7 +104,11 @@ impl Dirty {
                 self.schedule |= placement(&object.before) != placement(&object.after);
             }
             // No reconciler is triggered by these.
-            Change::SecretOrConfig(_) | Change::RevisionEntry(_) | Change::Certificate(_) => {}
+            Change::SecretOrConfig(_)
+            | Change::RevisionEntry(_)
+            | Change::Certificate(_)
+            | Change::User(_)
+            | Change::StackPolicy(_) => {}
             Change::Cluster(cluster) => {
                 self.rebalance = true;
                 // The swarm's labels set whether tasks wait for their volumes.

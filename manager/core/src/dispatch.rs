@@ -190,7 +190,12 @@ impl Dispatcher {
             Change::Network(_) | Change::Cluster(_) => self.discovery.stale.networks = true,
             // The data is immutable, and an object that tasks refer to cannot be removed.
             Change::SecretOrConfig(_) => {}
-            Change::VolumeRecord(_) | Change::StackRevision(_) | Change::RevisionEntry(_) | Change::Certificate(_) => {}
+            Change::VolumeRecord(_)
+            | Change::StackRevision(_)
+            | Change::RevisionEntry(_)
+            | Change::Certificate(_)
+            | Change::User(_)
+            | Change::StackPolicy(_) => {}
             Change::Volume(volume) => self.on_volume_change(volume),
             Change::Protection(object) => self.on_protection_change(object, tables),
             Change::Move(object) => {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, DataJobReports,
+    Actor, AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, DataJobReports,
     Departure, ImageReport, JoinTokens, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults,
     ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp,
     Verification, VolumeReport,
@@ -63,6 +63,8 @@ pub enum Input {
     },
     /// A control API request. The reply is [`crate::Answer::Control`].
     Request { id: RequestId, request: ControlRequest },
+    /// Like `Request`, but with a client's rights and in its name.
+    ClientRequest { id: RequestId, request: ControlRequest, actor: Actor },
     /// Creates a new swarm with this node as its first. The reply is [`crate::Answer::Bootstrapped`], or an error if
     /// this node is already in a swarm.
     Bootstrap { id: RequestId, swarm: Box<NewSwarm> },

@@ -46,7 +46,6 @@ use dry_runs::DryRuns;
 use heartbeats::Heartbeats;
 use leases::Leases;
 use membership::PendingConfChange;
-use proposals::Inflight;
 use read_index::ReadIndex;
 use throttle::Throttle;
 
@@ -67,7 +66,7 @@ pub(crate) struct LeaderState {
     /// Commands that are prepared but not yet proposed, with the log indexes that they will get.
     prepared: VecDeque<(u64, PreparedCommand)>,
     /// Commands that are proposed but not yet committed, in log order.
-    inflight: VecDeque<Inflight>,
+    inflight: VecDeque<crate::ChangeSet>,
     /// Replies that wait for their log entry to commit, by index.
     pending: BTreeMap<u64, Vec<(RequestId, PendingReply)>>,
     /// Replies to committed changes that wait for every node to apply them.

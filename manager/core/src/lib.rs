@@ -8,7 +8,7 @@
 //! - `raft` wraps the Raft node and its in-memory log.
 //! - [`store`] holds the replicated state and the leader's pending state, which runs ahead of it.
 //! - `leader` holds all leader-only state in one value.
-//! - `control` and `admission` handle and validate control API requests.
+//! - `control`, [`access`] and `admission` handle, authorize and validate control API requests.
 //! - [`reconcile`] contains the reconcilers, and [`cron`] parses job schedules.
 //! - `local_volumes` knows which node has the data of each slot, and [`protection`] keeps backups and standby copies of it.
 //! - [`explain`] diagnoses services that do not converge, and [`dry_run`] predicts the effect of a change.
@@ -16,6 +16,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 mod address_book;
 mod admission;
 pub mod certificates;

@@ -1,5 +1,6 @@
 //! All limits and timing constants of this crate, each with its reason.
 
+mod access;
 mod certificates;
 mod distribution;
 mod moves;
@@ -9,6 +10,7 @@ mod volumes;
 
 use std::time::Duration;
 
+pub(crate) use access::*;
 pub(crate) use certificates::*;
 pub(crate) use distribution::*;
 pub(crate) use moves::*;

@@ -212,4 +212,6 @@ pub struct ChangeSet {
     /// been removed.
     pub resynced: bool,
     pub changes: Vec<Change>,
+    /// Who asked for the changes, sorted by object.
+    pub authors: Vec<(crate::ObjectKey, String)>,
 }

@@ -26,6 +26,7 @@ mod slot_status;
 mod snapshot;
 mod tables;
 mod task_snapshot;
+mod users;
 mod volume_records;
 mod volumes;
 
@@ -36,6 +37,7 @@ pub use index::Addresses;
 pub use kinds::{Object, ObjectId, ObjectKey};
 pub(crate) use node_usage::is_bridged;
 pub use node_usage::{NodeLoad, is_active, occupies};
+pub(crate) use pending_state::Author;
 pub use pending_state::{PendingState, PreparedCommand};
 pub(crate) use secrets::label_bytes;
 pub use slot::{Slot, SlotKey};

@@ -24,6 +24,7 @@ fn snapshot() -> StoreSnapshot {
         data_path_port: 4789,
         format_version: Default::default(),
         has_volume_records: false,
+        user_ca: None,
     });
     pending_state.prepare();
     StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new())

@@ -8,19 +8,18 @@ use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
 use hyper::header::{HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, StatusCode};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
+
 use shoal_manager_core::certificates::Failure;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 use super::job::JobError;
+use crate::http::https_connector;
 use crate::limits::{ACME_PAUSE, ACME_PAUSE_MAX, ACME_REQUEST_TIMEOUT, ACME_RESPONSE_BYTES_MAX};
 
 #[derive(Clone)]
@@ -31,18 +30,7 @@ pub(super) struct Http {
 
 impl Http {
     pub(super) async fn new(extra_roots: &str) -> Result<Self, JobError> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(
-            tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?.certs,
-        );
-        for root in CertificateDer::pem_slice_iter(extra_roots.as_bytes()) {
-            roots.add(root?)?;
-        }
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();
+        let connector = https_connector(extra_roots).await?;
         Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), pause: Arc::default() })
     }
 

@@ -8,7 +8,7 @@ use shoal_manager_core::{Answer, CloseReason, Input, Member, NewSwarm, RequestId
 use shoal_proto::format::FormatVersion;
 use shoal_proto::grpc::LogsWanted;
 use shoal_proto::model::{
-    AssignmentDiff, Availability, ControlError, ControlErrorKind, ControlRequest, ImagePlan, Node, NodeId, Role,
+    Actor, AssignmentDiff, Availability, ControlError, ControlErrorKind, ControlRequest, ImagePlan, Node, NodeId, Role,
     Timestamp,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -56,7 +56,7 @@ pub(crate) enum Message {
 /// A request to the control plane.
 #[derive(Debug)]
 pub(crate) enum PlaneRequest {
-    Control(ControlRequest),
+    Control(ControlRequest, Option<Actor>),
     Bootstrap(Box<NewSwarm>),
     Admit { node: NodeId, role: Role, availability: Availability },
     Join { node: NodeId, address: String, format_version: FormatVersion },
@@ -141,7 +141,7 @@ impl Mailbox {
     /// Sends a request to the local control plane and waits for the reply, with a timeout.
     pub(crate) async fn request(&self, plane_request: PlaneRequest) -> RequestResult {
         let (reply, answer) = oneshot::channel();
-        let is_bulk = matches!(&plane_request, PlaneRequest::Control(request) if WriteThrottle::applies_to(request));
+        let is_bulk = matches!(&plane_request, PlaneRequest::Control(request, _) if WriteThrottle::applies_to(request));
         let exchange = async {
             self.send(Message::Request { request: plane_request, reply }).await?;
             answer.await.map_err(|_| Stopped)
@@ -217,7 +217,8 @@ impl Inbox {
 impl PlaneRequest {
     pub(super) fn into_input(self, id: RequestId) -> Input {
         match self {
-            Self::Control(request) => Input::Request { id, request },
+            Self::Control(request, None) => Input::Request { id, request },
+            Self::Control(request, Some(actor)) => Input::ClientRequest { id, request, actor },
             Self::Bootstrap(swarm) => Input::Bootstrap { id, swarm },
             Self::Admit { node, role, availability } => Input::AdmitNode { id, node, role, availability },
             Self::Join { node, address, format_version } => Input::JoinMember { id, node, address, format_version },

@@ -21,19 +21,21 @@ impl Control for Services {
                 "cannot decode the request, which may be from a different Shoal version: {error}"
             ))
         })?;
+        let actor = (!call.actor.is_empty()).then(|| decode(&call.actor)).transpose();
+        let actor = actor.map_err(|error| Status::invalid_argument(format!("cannot decode the caller: {error}")))?;
         let outcome = if call.forwarded {
             let view = self.manager.view();
             if !view.is_leader() {
                 return Err(not_leader(view.leader_address()));
             }
-            let outcome = self.manager.call_locally(control_request).await;
+            let outcome = self.manager.call_locally(control_request, actor).await;
             if outcome.is_err() && self.manager.mailbox().has_stopped() {
                 // Another manager will soon be the leader, so the caller can retry.
                 return Err(Status::unavailable("this manager has stopped"));
             }
             outcome
         } else {
-            self.manager.call(control_request).await
+            self.manager.call_as(actor.as_ref(), control_request).await
         };
         let answer = encode_reply(outcome).map_err(|_| Status::internal("failed to encode the reply"))?;
         Ok(Response::new(answer))

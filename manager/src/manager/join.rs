@@ -74,7 +74,7 @@ pub(super) async fn request_removal(config: &ManagerConfig, remote: &str) -> Res
     let call = async {
         let channel = ManagerConnector::new(&config.tls.client).connect(remote).await;
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-        ControlClient::new(channel).call(ControlCall { request, forwarded: false }).await
+        ControlClient::new(channel).call(ControlCall { request, forwarded: false, ..Default::default() }).await
     };
     let response = timeout(REQUEST_TIMEOUT, call).await.map_err(|_| Status::deadline_exceeded("timed out"))??;
     match response.into_inner().outcome {

@@ -131,7 +131,11 @@ async fn forwarded_request_is_not_forwarded_again() {
     let hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     let channel = ManagerConnector::new(&hosts[leader].tls.client).connect(&hosts[followers[0]].address).await.unwrap();
-    let call = |forwarded| ControlCall { request: encode(&ControlRequest::GetCluster).unwrap().into(), forwarded };
+    let call = |forwarded| ControlCall {
+        request: encode(&ControlRequest::GetCluster).unwrap().into(),
+        forwarded,
+        ..Default::default()
+    };
     let mut client = ControlClient::new(channel);
     let error = client.call(call(true)).await.unwrap_err();
     assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
@@ -158,7 +162,11 @@ pub(crate) async fn control(tls: &NodeTls, address: &str) -> Result<(), Status> 
         .connect(address)
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
-    let call = ControlCall { request: encode(&ControlRequest::GetCluster).unwrap().into(), forwarded: false };
+    let call = ControlCall {
+        request: encode(&ControlRequest::GetCluster).unwrap().into(),
+        forwarded: false,
+        ..Default::default()
+    };
     with_deadline("a reply", ControlClient::new(channel).call(call)).await.map(|_| ())
 }
 

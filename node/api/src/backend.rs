@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
+use crate::access::{AccessBackend, AuditBackend, UserBackend};
 use crate::build::BuildBackend;
 use crate::buildkit::BuildKitBackend;
 use crate::error::ApiError;
@@ -42,6 +43,9 @@ use crate::usage::{PruneQuery, UsageBackend};
 
 /// The parts of a backend that are objects of their own.
 pub trait BackendParts {
+    fn access(&self) -> &dyn AccessBackend;
+    fn audit(&self) -> &dyn AuditBackend;
+    fn users(&self) -> &dyn UserBackend;
     fn releases(&self) -> &dyn ReleaseBackend;
     fn http_routes(&self) -> &dyn RouteBackend;
     fn protection(&self) -> &dyn ProtectionBackend;

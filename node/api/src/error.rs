@@ -17,7 +17,7 @@ pub enum ErrorKind {
     InvalidParameter,
     /// Credentials are missing or wrong: 401.
     Unauthorized,
-    /// Not allowed for any caller: 403.
+    /// Not allowed: 403.
     Forbidden,
     /// No such object: 404.
     NotFound,

@@ -8,6 +8,11 @@
 pub mod types;
 
 #[cfg(feature = "server")]
+mod access;
+#[cfg(feature = "server")]
+mod caller;
+
+#[cfg(feature = "server")]
 mod backend;
 #[cfg(feature = "server")]
 mod build;
@@ -49,6 +54,8 @@ mod swarm_usage;
 mod usage;
 
 #[cfg(feature = "server")]
+pub use access::{AccessBackend, AuditBackend, AuditQuery, Credential, Identity, UserBackend, UserChange};
+#[cfg(feature = "server")]
 pub use backend::{
     Backend, BackendParts, ContainerBackend, EventFeed, ImageBackend, LogFeed, LogRecord, NetworkBackend, OutputStream,
     SecretBackend, ServiceBackend, SwarmBackend, SwarmMembership, SystemBackend,
@@ -57,6 +64,8 @@ pub use backend::{
 pub use build::{BuildBackend, BuildClient, BuildQuery};
 #[cfg(feature = "server")]
 pub use buildkit::{BuildKitBackend, BuildSession, UpgradedConnection};
+#[cfg(feature = "server")]
+pub use caller::{Caller, CallerKind};
 #[cfg(feature = "server")]
 pub use error::{ApiError, ErrorKind};
 #[cfg(feature = "server")]
@@ -88,7 +97,7 @@ pub use remote::{RemoteBackend, RemoteContainer, RemoteNode};
 #[cfg(feature = "server")]
 pub use server::{
     ListenAccess, ListenAddress, ListenError, Listener, PeerServer, ServerTls, TlsError, TlsFiles, get_from_node,
-    serve, serve_with_idle_timeout,
+    route_table, serve, serve_with_idle_timeout,
 };
 #[cfg(feature = "server")]
 pub use swarm_usage::{SwarmUsageBackend, TaskStatsQuery};

@@ -106,3 +106,16 @@ pub(crate) const FORWARDED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(300)
 
 /// The most log lines in one HTTP chunk, for a client that asks for batches. With the longest lines, that is 16 MiB.
 pub(crate) const LOG_BATCH_LINES_MAX: usize = 64;
+
+/// The largest body that a client without a certificate may send.
+pub(crate) const ANONYMOUS_BODY_BYTES_MAX: usize = 32 << 10;
+
+/// How long a revoked connection stays open, so that users who renew their own certificate receive the new one.
+pub(crate) const REVOCATION_DELAY: Duration = Duration::from_millis(250);
+
+/// The default and the largest number of audit entries in a response.
+pub(crate) const AUDIT_ENTRIES: usize = 100;
+pub(crate) const AUDIT_ENTRIES_MAX: usize = 1000;
+
+/// The most connections of one address to the port for users, and of one task to the read-only socket.
+pub(crate) const CLIENT_CONNECTIONS_MAX: usize = 128;

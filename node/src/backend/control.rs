@@ -5,14 +5,16 @@ use std::sync::Arc;
 use std::collections::BTreeMap;
 
 use shoal_api::types::ErrorResponse;
-use shoal_api::{ApiError, ErrorKind};
-use shoal_manager::{LogLines, ManagerHandle, check_request_version, needs_version_check};
+use shoal_api::{ApiError, Caller, CallerKind, ErrorKind};
+use shoal_manager::{LogLines, ManagerHandle, Tables, check_request_version, needs_version_check};
 use shoal_proto::model::{
-    Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, Forecast, HostVerification,
-    LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, ProtectionView, RevisionView, SecretOrConfig,
-    SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Survival, Task, TaskEndpoint,
-    TaskExplanation, TaskFilter, Volume, VolumeOperation, VolumeRecordView, VolumeSpec, WhatIf,
+    Actor, ActorKind, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, Forecast,
+    HostVerification, Id, LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, ProtectionView, RevisionView,
+    SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Survival, Task,
+    TaskEndpoint, TaskExplanation, TaskFilter, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView, VolumeSpec,
+    WhatIf,
 };
+use shoal_syntax::access::Right;
 
 use crate::convert::{RootCas, ValidationError};
 
@@ -30,11 +32,23 @@ macro_rules! call {
 #[derive(Debug, Clone)]
 pub(super) struct ControlClient {
     manager: ManagerHandle,
+    caller: Arc<Caller>,
 }
 
 impl ControlClient {
+    /// The client has the rights of the current caller.
     pub(super) fn new(manager: ManagerHandle) -> Self {
-        Self { manager }
+        Self { manager, caller: Caller::current() }
+    }
+
+    /// For cleaning up after a caller who may have lost their rights.
+    pub(super) fn with_all_rights(self) -> Self {
+        Self { caller: Arc::new(Caller::host(&self.caller.name)), ..self }
+    }
+
+    /// Returns this manager's copy of the store, which is not filtered for the caller.
+    pub(super) async fn tables(&self) -> Result<Tables, ApiError> {
+        self.manager.tables().await.ok_or_else(|| ApiError::unavailable("this manager is stopping"))
     }
 
     /// Returns this node's manager.
@@ -43,6 +57,7 @@ impl ControlClient {
     }
 
     async fn call(&self, request: ControlRequest) -> Result<ControlReply, ApiError> {
+        super::audit_notes::note(&self.manager, &request).await;
         if needs_version_check(&request) {
             match self.send(ControlRequest::ListNodes).await? {
                 ControlReply::Nodes(nodes) => check_request_version(&nodes, &request).map_err(to_api_error)?,
@@ -53,7 +68,19 @@ impl ControlClient {
     }
 
     async fn send(&self, request: ControlRequest) -> Result<ControlReply, ApiError> {
-        self.manager.call(request).await.map(|(reply, _index)| reply).map_err(to_api_error)
+        let kind = match self.caller.kind {
+            CallerKind::Host => ActorKind::Host,
+            CallerKind::Task => ActorKind::Task,
+            CallerKind::User { id, serial } => ActorKind::User(UserKey { id: UserId::from_random(id), serial }),
+            CallerKind::Admitted { .. } | CallerKind::Anonymous { .. } => {
+                return Err(ApiError::forbidden(Right::View.refusal(&self.caller.name, "the swarm")));
+            }
+        };
+        self.manager
+            .call_as(Some(&Actor { name: self.caller.name.clone(), kind }), request)
+            .await
+            .map(|(reply, _index)| reply)
+            .map_err(to_api_error)
     }
 
     pub(super) async fn execute(&self, request: ControlRequest) -> Result<(), ApiError> {

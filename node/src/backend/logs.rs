@@ -2,9 +2,11 @@
 
 use futures_util::stream::{self, unfold};
 use futures_util::{StreamExt, TryStreamExt};
-use shoal_api::{ApiError, ErrorKind, LogFeed, LogRecord, LogsQuery, OutputStream};
+use shoal_api::{ApiError, Caller, ErrorKind, LogFeed, LogRecord, LogsQuery, OutputStream};
+use shoal_manager::access::may_see_named;
 use shoal_manager::{LogLine, LogStream};
-use shoal_proto::model::{Id, LogOptions, LogTarget, ServiceId, ServiceView, TaskSpec, Timestamp};
+use shoal_proto::model::{Id, Labels, LogOptions, LogTarget, STACK_LABEL, ServiceId, ServiceView, TaskSpec, Timestamp};
+use shoal_syntax::access::Right;
 
 use super::Daemon;
 use crate::convert;
@@ -13,6 +15,7 @@ impl Daemon {
     pub(super) async fn logs_of_service(&self, reference: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
         match self.control()?.service(reference).await {
             Ok(ServiceView { service, .. }) => {
+                require_logs(&service.spec.name, &service.spec.labels)?;
                 self.collect_logs(
                     LogTarget::Service(service.id),
                     service.id,
@@ -35,7 +38,10 @@ impl Daemon {
     pub(super) async fn logs_of_task(&self, reference: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
         let options = log_options(&query, "");
         match (self.control()?.task(reference).await, reference.parse()) {
-            (Ok(task), _) => self.collect_logs(LogTarget::Task(task.id), task.service, &task.spec, options).await,
+            (Ok(task), _) => {
+                require_logs(&task.service_name, &task.service_labels)?;
+                self.collect_logs(LogTarget::Task(task.id), task.service, &task.spec, options).await
+            }
             (Err(error), Ok(id)) => self.logs_of_removed(LogTarget::Task(id), options, error).await,
             (Err(error), Err(_)) => Err(error),
         }
@@ -56,9 +62,13 @@ impl Daemon {
         // Warnings about nodes may come first.
         let mut first = Vec::new();
         while let Some(record) = feed.records.try_next().await? {
-            let is_line = record.details.contains_key(convert::TASK_NAME_LABEL);
+            let service =
+                record.details.get(convert::TASK_NAME_LABEL).and_then(|task| task.split('.').next()).map(str::to_owned);
             first.push(Ok(record));
-            if is_line {
+            if let Some(service) = service {
+                if !may_see_named(&self.control()?.tables().await?, &Caller::current().rights, Right::Logs, &service) {
+                    require_logs(&service, &Labels::new())?;
+                }
                 return Ok(LogFeed { tty: false, records: stream::iter(first).chain(feed.records).boxed() });
             }
         }
@@ -86,6 +96,15 @@ impl Daemon {
             .try_flatten()
             .boxed();
         Ok(LogFeed { tty: spec.container.tty, records })
+    }
+}
+
+fn require_logs(service: &str, labels: &Labels) -> Result<(), ApiError> {
+    let caller = Caller::current();
+    if caller.rights.has(Right::Logs, labels.get(STACK_LABEL).map(String::as_str)) {
+        Ok(())
+    } else {
+        caller.require(Right::Logs, &format!("service {service}"))
     }
 }
 

@@ -7,11 +7,12 @@ use shoal_api::types::{
     EndpointResource, Filters, HostVerification, IpamConfig, NetworkCreateRequest, NetworkCreateResponse,
     NetworkPruneResponse, NetworkResource, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse,
 };
-use shoal_api::{ApiError, ErrorKind, NetworkBackend, NetworkInspectQuery, PruneQuery};
+use shoal_api::{ApiError, Caller, ErrorKind, NetworkBackend, NetworkInspectQuery, PruneQuery};
 use shoal_network::{HostNetworkError, NetworkError};
 use shoal_proto::model::{
     Cidr, ControlRequest, LocalDriver, Network, NetworkAssignment, NetworkId, TaskFilter, Version,
 };
+use shoal_syntax::access::Right;
 
 use super::Daemon;
 use super::control::{ControlClient, bad_request};
@@ -104,6 +105,7 @@ impl NetworkBackend for Daemon {
         }
         self.settings.network_defaults.apply(&mut request);
         if request.config_only || (is_local_driver && request.scope != "swarm") {
+            Caller::current().require(Right::Administer, "a network of one host")?;
             return self.create_local(request).await;
         }
         check_name_unused(&request.name, self.worker.networks().list().iter().map(|view| &view.record.spec.name))?;
@@ -118,6 +120,9 @@ impl NetworkBackend for Daemon {
     async fn remove_network(&self, id: &str) -> Result<(), ApiError> {
         if PREDEFINED.iter().any(|(name, _)| *name == id) {
             return Err(ApiError::forbidden(format!("{id} is a pre-defined network and cannot be removed")));
+        }
+        if !Caller::current().is_admin() {
+            return self.control()?.execute(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await;
         }
         self.check_config_network_unused(id)?;
         match self.worker.networks().remove(id).await {

@@ -1,44 +1,60 @@
-//! The peer service `api`, over which managers reach the containers of this node's tasks and read its usage.
+//! The peer service `api`, over which managers reach the containers of this node's tasks and read its usage, and
+//! `discovery`, over which workers forward the requests of their read-only sockets.
 //!
 //! The node first sends a [`Refusal`]. If there is none, the stream carries one request of the Engine API.
-//! Only current managers are served.
+//! Only current managers, and nodes that have a task with such a socket, are served.
 
 use std::io;
 use std::sync::Arc;
 
 use shoal_api::PeerServer;
 use shoal_peer::{Caller, Handler, PausableStream, Stream};
-use tokio::sync::mpsc;
+use shoal_proto::model::{NodeId, TaskState};
+use shoal_syntax::host_access::API;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::Daemon;
 use crate::limits::FORWARDED_STREAMS_MAX;
+use crate::swarm::SwarmView;
 
 pub(super) const SERVICE: &str = "api";
+pub(super) const DISCOVERY: &str = "discovery";
 
 /// The reason why the caller is not served, if any.
 pub(super) type Refusal = Option<String>;
 
-impl Daemon {
-    /// Serves managers on the current runtime until `stop` is cancelled, which aborts their streams.
-    pub async fn serve_managers(self: Arc<Self>, stop: CancellationToken) {
-        // The handler outlives the daemon, so it must not hold the backend.
-        let (queue, mut accepted) = mpsc::channel(FORWARDED_STREAMS_MAX);
-        self.peers.serve(SERVICE, Arc::new(Enqueue(queue)));
-        let server = PeerServer::new(self, stop.clone());
-        let mut streams = JoinSet::new();
-        while let Some(Some(mut stream)) = stop.run_until_cancelled(accepted.recv()).await {
-            while streams.try_join_next().is_some() {}
-            if streams.len() < FORWARDED_STREAMS_MAX {
-                streams.spawn(serve(server.clone(), stream));
-            } else {
-                let reason = format!(
-                    "it already serves {FORWARDED_STREAMS_MAX} streams; end some execs, followed logs or forwarded \
+/// Serves other nodes on the current runtime until `stop` is cancelled, which aborts their streams.
+pub(crate) async fn serve_nodes(daemon: Arc<Daemon>, stop: CancellationToken) {
+    // The handlers outlive the daemon, so they must not hold the backend.
+    let (queue, of_managers) = mpsc::channel(FORWARDED_STREAMS_MAX);
+    daemon.peers.serve(SERVICE, Arc::new(Enqueue(queue, None)));
+    let (queue, of_workers) = mpsc::channel(FORWARDED_STREAMS_MAX);
+    daemon.peers.serve(DISCOVERY, Arc::new(Enqueue(queue, Some(daemon.swarm.watch()))));
+    tokio::join!(
+        serve_all(|| PeerServer::new(daemon.clone(), stop.clone()), of_managers, &stop),
+        serve_all(|| PeerServer::for_workers(daemon.clone(), stop.clone()), of_workers, &stop)
+    );
+}
+
+async fn serve_all(
+    create: impl FnOnce() -> PeerServer,
+    mut accepted: mpsc::Receiver<Stream>,
+    stop: &CancellationToken,
+) {
+    let server = std::cell::LazyCell::new(create);
+    let mut streams = JoinSet::new();
+    while let Some(Some(mut stream)) = stop.run_until_cancelled(accepted.recv()).await {
+        while streams.try_join_next().is_some() {}
+        if streams.len() < FORWARDED_STREAMS_MAX {
+            streams.spawn(serve(server.clone(), stream));
+        } else {
+            let reason = format!(
+                "it already serves {FORWARDED_STREAMS_MAX} streams; end some execs, followed logs or forwarded \
                      connections on it"
-                );
-                refuse(&mut stream, &reason).await;
-            }
+            );
+            refuse(&mut stream, &reason).await;
         }
     }
 }
@@ -55,13 +71,26 @@ async fn refuse(stream: &mut Stream, reason: &str) {
     let _caller_gone = stream.send(&Some(reason)).await;
 }
 
-/// Passes streams to [`Daemon::serve_managers`]. Other callers are refused first, so that they cannot fill the queue.
-struct Enqueue(mpsc::Sender<Stream>);
+/// Passes streams to [`serve_nodes`]. Other callers are refused first, so that they cannot fill the queue.
+struct Enqueue(mpsc::Sender<Stream>, Option<watch::Receiver<Arc<SwarmView>>>);
+
+async fn require_socket(view: &watch::Receiver<Arc<SwarmView>>, node: NodeId) -> Result<(), &'static str> {
+    let manager = view.borrow().manager.clone().ok_or("it is not a manager")?;
+    let tables = manager.tables().await.ok_or("it is stopping")?;
+    let has_socket = tables
+        .node_tasks(node)
+        .any(|task| task.desired < TaskState::Shutdown && task.spec.container.labels.contains_key(API));
+    if has_socket && tables.node(node).is_some() { Ok(()) } else { Err("no task of this node has the label shoal.api") }
+}
 
 #[async_trait::async_trait]
 impl Handler for Enqueue {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
-        match caller.require_manager().await {
+        let checked = match &self.1 {
+            Some(view) => require_socket(view, caller.node()).await,
+            None => caller.require_manager().await,
+        };
+        match checked {
             Ok(()) => {
                 let _stopped = self.0.send(stream).await;
             }

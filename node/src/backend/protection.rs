@@ -58,8 +58,7 @@ impl ProtectionBackend for Protections {
         let views =
             control.protections(ControlRequest::ListProtections { reference: Some(subject.to_owned()) }).await?;
         let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else { return Ok(Vec::new()) };
-        let tables =
-            control.manager().tables().await.ok_or_else(|| ApiError::unavailable("this manager is stopping"))?;
+        let tables = control.tables().await?;
         let repository = protection::repository(&tables, &view.object).map_err(ApiError::invalid_parameter)?;
         let subjects: Vec<String> = views.iter().map(|view| view.object.subject()).collect();
         let home = view.object.home.filter(|home| view.is_home_up && *home != control.manager().node());

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use shoal_api::types::{
     NetworkCreateRequest, OneOffSpec, ReleaseOptions, ReleaseRequest, ReleaseService, Revision, RollbackRequest,
 };
-use shoal_api::{ApiError, ErrorKind, ReleaseBackend, RunGuard};
+use shoal_api::{ApiError, Caller, ErrorKind, ReleaseBackend, RunGuard};
 use shoal_proto::model::{
     ControlRequest, Id, NetworkSpec, OneOff, Release, ReleaseTarget, RevisionId, SecretOrConfigId, SecretOrConfigKind,
     ServiceSpec, StackSpecs,
@@ -18,7 +18,7 @@ use super::control::bad_request;
 use super::control_of;
 use super::networks::check_name_unused;
 use super::plugins::check_log_plugin;
-use super::services::credentials;
+use super::services::{credentials, kept_credentials};
 use crate::settings::Settings;
 use crate::swarm::SwarmHandle;
 use crate::{convert, labels};
@@ -93,7 +93,7 @@ impl ReleaseBackend for Releases {
         let job = id.clone();
         tokio::spawn(async move {
             let _closed = dropped.await;
-            if let Err(error) = control.remove_service(&job).await
+            if let Err(error) = control.with_all_rights().remove_service(&job).await
                 && error.kind != ErrorKind::NotFound
             {
                 tracing::warn!(job, %error, "failed to remove a one-off job; it stays until its task has ended");
@@ -130,7 +130,20 @@ impl Releases {
             .await?
             .pop()
             .ok_or_else(|| ApiError::system("the leader returned no revision"))?;
-        Ok(convert::api_revision(view, true))
+        let revision = convert::api_revision(view, true);
+        Caller::note(|entry| {
+            entry.detail = if options.dry_run { "dry run".to_owned() } else { format!("revision {}", revision.number) };
+            for service in &revision.services {
+                match service.action.as_str() {
+                    "update" => entry
+                        .fields
+                        .extend(service.changes.iter().map(|change| format!("{}.{}", service.name, change.field))),
+                    action => entry.fields.push(format!("{} ({action})", service.name)),
+                }
+            }
+            entry.fields.extend_from_slice(&revision.actions);
+        });
+        Ok(revision)
     }
 
     fn stack_network(&self, mut request: NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
@@ -168,7 +181,7 @@ impl Releases {
         )
         .await?;
         spec.task.container.pull_credentials =
-            registry_auth.as_ref().map(credentials).or_else(|| current?.task.container.pull_credentials.clone());
+            registry_auth.as_ref().map(credentials).or_else(|| kept_credentials(current?, &spec));
         Ok((spec, pre_start.into_iter().map(convert::one_off).collect()))
     }
 }

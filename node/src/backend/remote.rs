@@ -7,19 +7,22 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, stream};
 use serde::de::DeserializeOwned;
-use shoal_api::{ApiError, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection, types};
+use shoal_api::{ApiError, Caller, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection, types};
 use shoal_engine::{ContainerError, Owner};
-use shoal_peer::{PausableStream, PeerError, Peers};
-use shoal_proto::model::{Network, Node, NodeId, NodeState, SHORT_ID, Task, TaskId, Volume, container_id};
+use shoal_manager::Tables;
+use shoal_peer::{PausableStream, PeerError, Peers, Stream};
+use shoal_proto::model::{Network, Node, NodeId, NodeState, SHORT_ID, STACK_LABEL, Task, TaskId, Volume, container_id};
+use shoal_syntax::access::Right;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Daemon;
-use super::peer_service::{Refusal, SERVICE};
+use super::peer_service::{DISCOVERY, Refusal, SERVICE};
 use super::port_forward;
 use crate::convert;
-use crate::limits::{AUTHORIZATION_TIMEOUT, NODES_ASKED_AT_ONCE};
+use crate::limits::{AUTHORIZATION_TIMEOUT, NEXT_MANAGER_DELAY, NODES_ASKED_AT_ONCE};
 use crate::swarm::SwarmHandle;
 
 #[async_trait]
@@ -31,15 +34,14 @@ impl RemoteBackend for Daemon {
             return Ok(None);
         }
         let Some(tables) = manager.tables().await else { return Ok(None) };
-        let task = match wanted {
-            Reference::Name(id) => tables.task(id).filter(|task| task.name() == reference),
-            Reference::IdPrefix => tables.tasks().find(|task| has_container_prefix(task, reference)),
-        };
+        let task = task_of_container(&tables, reference);
         let node = task.and_then(|task| tables.node(task.node?)).filter(|node| node.id != manager.node());
         let (Some(task), Some(node)) = (task, node) else { return Ok(None) };
         let peer = PeerNode::new(&self.peers, node);
         if node.status.state != NodeState::Down {
-            let named_task = matches!(wanted, Reference::Name(_)).then(|| {
+            let sees_spec =
+                Caller::current().rights.has(Right::Logs, task.service_labels.get(STACK_LABEL).map(String::as_str));
+            let named_task = (sees_spec && matches!(wanted, Reference::Name(_))).then(|| {
                 let networks = task.attachments.iter().filter_map(|attachment| tables.network(attachment.network));
                 let networks = networks.map(|network| (network.id, Network::clone(network))).collect();
                 let volumes: Vec<_> = tables.task_volumes(task).map(|volume| Volume::clone(volume)).collect();
@@ -66,6 +68,48 @@ impl RemoteBackend for Daemon {
 
     async fn connect_to_port(&self, container: &str, port: u16) -> Result<Box<dyn UpgradedConnection>, ApiError> {
         Ok(Box::new(port_forward::connect(self.worker.containers(), container, port).await?))
+    }
+}
+
+pub(super) fn task_of_container<'a>(tables: &'a Tables, reference: &str) -> Option<&'a Arc<Task>> {
+    match Reference::parse(reference)? {
+        Reference::Name(id) => tables.task(id).filter(|task| task.name() == reference),
+        Reference::IdPrefix => tables.tasks().find(|task| has_container_prefix(task, reference)),
+    }
+}
+
+/// For a worker: the first manager that answers.
+#[derive(Debug)]
+pub(super) struct AnyManager {
+    pub(super) peers: Peers,
+    pub(super) addresses: Vec<String>,
+}
+
+#[async_trait]
+impl RemoteNode for AnyManager {
+    fn name(&self) -> &str {
+        "(a manager)"
+    }
+
+    async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError> {
+        let mut attempts = FuturesUnordered::new();
+        for (delay, address) in (0..).map(|index| NEXT_MANAGER_DELAY * index).zip(&self.addresses) {
+            attempts.push(async move {
+                tokio::time::sleep(delay).await;
+                await_consent(
+                    self.peers.connect_to_manager(address, DISCOVERY).await.map_err(|error| error.to_string())?,
+                )
+                .await
+            });
+        }
+        let mut cause = "none is known".to_owned();
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Ok(stream) => return Ok(Box::new(stream)),
+                Err(error) => cause = error,
+            }
+        }
+        Err(ApiError::unavailable(format!("failed to reach a manager: {cause}")))
     }
 }
 
@@ -157,7 +201,7 @@ impl PeerNode {
         let address = self.address.as_deref().ok_or(
             "it does not listen for other nodes; upgrade shoald there, or look in its log for a port that is in use",
         )?;
-        let mut stream = self.peers.connect(self.id, address, SERVICE).await.map_err(|error| match error {
+        let stream = self.peers.connect(self.id, address, SERVICE).await.map_err(|error| match error {
             PeerError::Refused { .. } => "its version of shoald lacks this feature; upgrade it".to_owned(),
             PeerError::Unreachable { source, .. } => format!(
                 "{source}; check that it is running, and that firewalls allow TCP to {} from this manager",
@@ -165,11 +209,15 @@ impl PeerNode {
             ),
             PeerError::NotInSwarm => error.to_string(),
         })?;
-        let response = timeout(AUTHORIZATION_TIMEOUT, stream.receive::<Refusal>()).await;
-        match response.map_err(|_| "it did not respond in time")?.map_err(|error| error.to_string())? {
-            Some(reason) => Err(format!("it refused the request: {}", reason.escape_debug())),
-            None => PausableStream::opened(stream).map_err(|error| error.to_string()),
-        }
+        await_consent(stream).await
+    }
+}
+
+async fn await_consent(mut stream: Stream) -> Result<PausableStream, String> {
+    let response = timeout(AUTHORIZATION_TIMEOUT, stream.receive::<Refusal>()).await;
+    match response.map_err(|_| "it did not respond in time")?.map_err(|error| error.to_string())? {
+        Some(reason) => Err(format!("it refused the request: {}", reason.escape_debug())),
+        None => PausableStream::opened(stream).map_err(|error| error.to_string()),
     }
 }
 

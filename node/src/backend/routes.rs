@@ -2,11 +2,13 @@
 
 use async_trait::async_trait;
 use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList};
-use shoal_api::{ApiError, RouteBackend};
+use shoal_api::{ApiError, Caller, RouteBackend};
+use shoal_manager::access::may_see_named;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
 use shoal_manager::{Tables, certificates};
 use shoal_proto::model::{Node, NodeId, Route};
 use shoal_proxy::control::{LogEntry, Request};
+use shoal_syntax::access::Right;
 use shoal_worker::ProxyHandle;
 
 use super::control_of;
@@ -24,7 +26,7 @@ pub(super) struct Routes {
 impl RouteBackend for Routes {
     async fn routes(&self, host: &str, path: &str, asks_nodes: bool) -> Result<RouteList, ApiError> {
         let tables = self.tables().await?;
-        let mut list = convert::route_list(&tables, host, path);
+        let mut list = convert::route_list(&tables, &Caller::current().rights, host, path);
         if asks_nodes {
             let results = self
                 .nodes
@@ -76,9 +78,13 @@ impl RouteBackend for Routes {
             self.node_access_log(filter, after, tail)
         };
         let results = self.nodes.ask(nodes, path, local, NODE_STATS_TIMEOUT).await;
+        let caller = Caller::current();
         Ok(results
             .into_iter()
-            .map(|(node, result)| {
+            .map(|(node, mut result)| {
+                if let Ok(log) = &mut result {
+                    log.entries.retain(|entry| may_see_named(&tables, &caller.rights, Right::Logs, &entry.service));
+                }
                 let node = proxy_node(node, &result);
                 ProxyNode { log: result.ok(), ..node }
             })
@@ -104,11 +110,7 @@ impl RouteBackend for Routes {
 
 impl Routes {
     async fn tables(&self) -> Result<Tables, ApiError> {
-        control_of(&self.nodes.swarm)?
-            .manager()
-            .tables()
-            .await
-            .ok_or_else(|| ApiError::unavailable("this manager is stopping"))
+        control_of(&self.nodes.swarm)?.tables().await
     }
 }
 

@@ -9,13 +9,14 @@ use shoal_api::types::{
     ServiceExplanation, ServiceSpec, ServiceUpdateResponse, Survival, Task, TaskEndpoint, TaskExplanation,
 };
 use shoal_api::{
-    ApiError, ImageBackend, LogFeed, LogsQuery, RegistryAuthFrom, ServiceBackend, ServiceCreateQuery, ServiceListQuery,
-    ServiceUpdateQuery,
+    ApiError, Caller, ImageBackend, LogFeed, LogsQuery, RegistryAuthFrom, ServiceBackend, ServiceCreateQuery,
+    ServiceListQuery, ServiceUpdateQuery,
 };
 use shoal_proto::model::{
     self, ControlRequest, Network, NetworkId, PullCredentials, Rollback, Sensitive, ServiceMode, ServiceView,
     TaskFilter, TaskState, Version,
 };
+use shoal_syntax::access::Right;
 
 use super::Daemon;
 use super::control::{ControlClient, bad_request};
@@ -76,6 +77,7 @@ impl ServiceBackend for Daemon {
     ) -> Result<ServiceUpdateResponse, ApiError> {
         let control = self.control()?;
         let current = control.service(id).await?.service;
+        let may_deploy = Caller::current().rights.has(Right::Deploy, current.spec.stack());
         let rollback_warnings = current.previous_spec.as_deref().map(labels::service_warnings).unwrap_or_default();
         let (image, force_update) = (current.spec.task.container.image.clone(), current.spec.task.force_update);
         convert::keep_bindings(&mut spec, &current.spec.endpoint);
@@ -96,14 +98,18 @@ impl ServiceBackend for Daemon {
         };
         spec.task.container.pull_credentials = match (&query.registry_auth, query.registry_auth_from) {
             (Some(auth), _) => Some(credentials(auth)),
-            (None, RegistryAuthFrom::Spec) => current.spec.task.container.pull_credentials,
+            (None, RegistryAuthFrom::Spec) => kept_credentials(&current.spec, &spec),
             (None, RegistryAuthFrom::PreviousSpec) => {
-                current.previous_spec.and_then(|previous| previous.task.container.pull_credentials)
+                current.previous_spec.as_ref().and_then(|previous| kept_credentials(previous, &spec))
             }
         };
-        if query.resolve_image && !spec.task.container.image.contains('@') {
+        if may_deploy && query.resolve_image && !spec.task.container.image.contains('@') {
             self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
-        } else if !query.rollback && spec.task.force_update != force_update && spec.task.container.image == image {
+        } else if may_deploy
+            && !query.rollback
+            && spec.task.force_update != force_update
+            && spec.task.container.image == image
+        {
             // A forced update picks up a rebuild of an image that is in no registry.
             let auth = spec.task.container.pull_credentials.as_ref().map(auth_config).unwrap_or_default();
             if self.is_pinned_locally(&image, auth.clone()).await {
@@ -111,6 +117,13 @@ impl ServiceBackend for Daemon {
             }
         }
         let label_warnings = if query.rollback { rollback_warnings } else { labels::service_warnings(&spec) };
+        Caller::note(|entry| {
+            entry.object.clone_from(&current.spec.name);
+            entry.fields = convert::changed_service_fields(
+                &current.spec,
+                current.previous_spec.as_deref().filter(|_| query.rollback).unwrap_or(&spec),
+            );
+        });
         let rollback = if query.rollback { Rollback::Previous } else { Rollback::No };
         let request = ControlRequest::UpdateService {
             service: current.id,
@@ -280,6 +293,20 @@ pub(super) fn credentials(auth: &AuthConfig) -> PullCredentials {
     let json = serde_json::to_vec(auth).unwrap_or_default();
     let encoded = base64::engine::general_purpose::URL_SAFE.encode(json);
     PullCredentials { registry_auth: Sensitive(encoded) }
+}
+
+/// Returns the stored credentials for a new spec. They may be another user's, so only an administrator can send them to
+/// another registry.
+pub(super) fn kept_credentials(stored: &model::ServiceSpec, new: &model::ServiceSpec) -> Option<PullCredentials> {
+    let registry = |spec: &model::ServiceSpec| {
+        shoal_image::Reference::parse(&spec.task.container.image).ok().map(|image| image.registry().to_owned())
+    };
+    stored
+        .task
+        .container
+        .pull_credentials
+        .clone()
+        .filter(|_| Caller::current().is_admin() || registry(stored) == registry(new))
 }
 
 /// The inverse of [`credentials`].

@@ -11,10 +11,11 @@ use nix::sys::statvfs::statvfs;
 use shoal_api::types::{
     NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, VolumeForgetResponse, VolumeRecord,
 };
-use shoal_api::{ApiError, SwarmUsageBackend, TaskStatsQuery};
+use shoal_api::{ApiError, Caller, SwarmUsageBackend, TaskStatsQuery};
 use shoal_engine::events::now;
 use shoal_engine::{ContainerRecord, HostCpu, HostMemory, Owner};
 use shoal_proto::model::{Node, NodeState, TaskFilter, TaskState};
+use shoal_syntax::access::Right;
 use shoal_volume::Volume;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
@@ -45,7 +46,13 @@ impl SwarmUsageBackend for Daemon {
             hostname: node.description.hostname,
             ..result.unwrap_or_else(|error| NodeStats { error, ..NodeStats::default() })
         });
-        Ok(SwarmStats { nodes: nodes.collect() })
+        let mut nodes: Vec<NodeStats> = nodes.collect();
+        if tasks.listed && !Caller::current().rights.has(Right::View, None) {
+            let visible: BTreeSet<String> =
+                control.services().await?.iter().map(|view| view.service.id.to_string()).collect();
+            nodes.iter_mut().for_each(|node| node.tasks.retain(|task| visible.contains(&task.service_id)));
+        }
+        Ok(SwarmStats { nodes })
     }
 
     async fn node_stats(&self, TaskStatsQuery { services, listed }: TaskStatsQuery) -> Result<NodeStats, ApiError> {

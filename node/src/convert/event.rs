@@ -16,6 +16,8 @@ use shoal_proto::model::{
 /// The type of task events, which are sent only to clients that filter for it.
 pub const TASK_EVENT: &str = "task";
 
+const AUTHOR: &str = "shoal.author";
+
 /// Converts a change set into events, using `now` as the time of removals. Returns none if the store was restored from
 /// a snapshot, which describes state rather than changes.
 #[must_use]
@@ -44,12 +46,25 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
             Some(event(object.kind.as_str(), difference, now, (secret_or_config_info, |_, _| ()), |_, _, _| ()))
         }
         Change::Volume(difference) => Some(event("volume", difference, now, (volume_info, |_, _| ()), |_, _, _| ())),
-        Change::StackRevision(_) | Change::RevisionEntry(_) | Change::Certificate(_) => None,
+        Change::StackRevision(_)
+        | Change::RevisionEntry(_)
+        | Change::Certificate(_)
+        | Change::User(_)
+        | Change::StackPolicy(_) => None,
         Change::Protection(difference) => protection_event(difference),
         Change::VolumeRecord(difference) => left_behind_event(difference, now),
         Change::Cluster(_) | Change::Move(_) => None,
     };
-    set.changes.iter().filter_map(event).collect()
+    let with_author = |change: &Change| {
+        let mut event = event(change)?;
+        // A label must not pass for it.
+        event.actor.attributes.remove(AUTHOR);
+        if let Ok(index) = set.authors.binary_search_by_key(&change.key(), |(key, _)| *key) {
+            event.actor.attributes.insert(AUTHOR.to_owned(), set.authors[index].1.clone());
+        }
+        Some(event)
+    };
+    set.changes.iter().filter_map(with_author).collect()
 }
 
 /// Returns the event for a manager whose leadership or reachability from this node changed. Neither is recorded in the

@@ -56,6 +56,7 @@ pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
     types::Revision {
         stack: revision.stack,
         number: revision.number,
+        author: revision.author,
         created_at: timestamp(revision.meta.created_at),
         origin: match revision.origin {
             RevisionOrigin::Deploy => "deploy".to_owned(),
@@ -101,6 +102,22 @@ fn changes(before: Option<&ServiceSpec>, after: &ServiceSpec, networks: &BTreeMa
         }
     };
     names.into_iter().filter(|name| old.get(*name) != new.get(*name)).map(change).collect()
+}
+
+/// Returns the names of the fields in which two specs differ.
+pub(crate) fn changed_service_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    changes(Some(before), after, &BTreeMap::new()).into_iter().map(|change| change.field).collect()
+}
+
+/// Like [`changed_service_fields`], for any other spec.
+pub(crate) fn changed_fields<T: serde::Serialize>(before: &T, after: &T) -> Vec<String> {
+    let [old, new] = [before, after].map(|spec| {
+        let mut fields = BTreeMap::new();
+        flatten("", serde_json::to_value(spec).unwrap_or_default(), &mut fields);
+        fields
+    });
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    names.into_iter().filter(|name| old.get(*name) != new.get(*name)).cloned().collect()
 }
 
 const CREDENTIALS: &str = "RegistryAuth";

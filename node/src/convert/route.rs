@@ -10,12 +10,13 @@ use shoal_manager::{Tables, route_backends};
 use shoal_proto::model::{CertificateSubject, Route, SecretOrConfigId, Timestamp, normalize_path};
 use shoal_proxy::LATENCY_BOUNDS_MS;
 use shoal_proxy::control::{LogEntry, Reply};
+use shoal_syntax::access::{Right, Rights};
 
 use super::validation::timestamp;
 use crate::limits::CERTIFICATE_EXPIRY_NOTICE;
 
 /// With a host, it lists only the route that would get a request for that host and path.
-pub(crate) fn route_list(tables: &Tables, host: &str, path: &str) -> RouteList {
+pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &str) -> RouteList {
     let [http_port, https_port] = settings(tables).ports();
     let mut list =
         RouteList { http_port, https_port, latency_bounds: LATENCY_BOUNDS_MS.into(), ..RouteList::default() };
@@ -24,7 +25,7 @@ pub(crate) fn route_list(tables: &Tables, host: &str, path: &str) -> RouteList {
     for (service, spec) in tables.routed_services() {
         let routes: Vec<&Route> =
             spec.routes.iter().filter(|route| host.is_empty() || selected == Some(route)).collect();
-        if routes.is_empty() {
+        if routes.is_empty() || !rights.has(Right::View, service.spec.stack()) {
             continue;
         }
         let name = &service.spec.name;

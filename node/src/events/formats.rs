@@ -2,7 +2,7 @@
 
 use shoal_format_tests::{Host, Json};
 
-use super::archive::Record;
+use super::Record;
 
 #[test]
 fn event_history() {

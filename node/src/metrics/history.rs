@@ -115,7 +115,7 @@ mod tests {
     }
 
     fn set(changes: Vec<Change>) -> ChangeSet {
-        ChangeSet { index: 1, resynced: false, changes }
+        ChangeSet { index: 1, resynced: false, authors: Vec::new(), changes }
     }
 
     fn failure() -> ChangeSet {

@@ -37,6 +37,9 @@ pub struct Cluster {
     /// The volume records have been built from the tasks of earlier format versions, and are kept up to date.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_volume_records: bool,
+    /// Signs the certificates of users and of the port that serves them, and never that of a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_ca: Option<Box<super::Issued>>,
 }
 
 /// Swarm settings. Zero values in an update request are stored as zero, not replaced by defaults.

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Availability, Certificate, CertificateId, Cluster, ClusterSpec, CronStatus, CsiVolume, Forecast, HostVerification,
-    MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff, ProtectionRequest,
-    ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId,
+    AccessRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec, CronStatus, CsiVolume, Forecast,
+    HostVerification, MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff,
+    ProtectionRequest, ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId,
     SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Survival, Task,
     TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome,
     VolumeRecordView, VolumeSpec, WhatIf,
@@ -146,6 +146,8 @@ pub enum ControlRequest {
     ListProtections { reference: Option<Reference> },
     /// Reply: `Protections`, with the slots that are affected.
     Protect { reference: Reference, request: ProtectionRequest },
+    /// Reply: `Done`.
+    Access { request: Box<AccessRequest> },
 }
 
 /// Selects the spec that an update applies.
@@ -289,7 +291,7 @@ pub enum ControlErrorKind {
     Conflict,
     /// The swarm's current state does not allow the request.
     FailedPrecondition,
-    /// The operation is not allowed for any caller.
+    /// The operation is not allowed.
     Forbidden,
     /// Managers do not implement the operation.
     Unimplemented,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Activity, DataJobId, MoveProgress, NodeId, Sensitive, Timestamp};
+use super::{Activity, Confinement, DataJobId, MoveProgress, NodeId, Sensitive, Timestamp};
 
 /// A directory tree that a snapshot holds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -122,6 +122,8 @@ pub struct DataJobAssignment {
     pub repository: Option<Repository>,
     /// For `Sync`: host:port of the copy's node.
     pub address: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confinement: Option<Confinement>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -165,6 +165,10 @@ identifiers! {
     ProtectionId,
     /// Identifies a data job, or a copy that data jobs create. Never reused.
     DataJobId,
+    /// Identifies a user. Certificates name it, so a new user with the same name does not revive them.
+    UserId,
+    /// Identifies the allowances of a stack.
+    StackPolicyId,
     /// Identifies the certificate of a route.
     CertificateId,
     /// Identifies a revision of a stack.

@@ -31,6 +31,9 @@ pub struct StackRevision {
     /// Counts from 1 in each stack.
     pub number: u64,
     pub origin: RevisionOrigin,
+    /// Empty if it is not known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub author: String,
     pub policy: ReleasePolicy,
     pub state: RevisionState,
     /// When `state` began.

@@ -1,4 +1,4 @@
-//! The container labels through which a service asks for privileged mode, devices and the size of `/dev/shm`.
+//! The container labels through which a service asks for privileged mode, devices, the API and the size of `/dev/shm`.
 //!
 //! Docker's service spec has no fields for these. Labels survive a round trip through Docker's clients, and changing
 //! one replaces the service's tasks. This module checks only the syntax; a node checks that its devices exist.
@@ -14,6 +14,8 @@ pub const PRIVILEGED: &str = "shoal.privileged";
 pub const DEVICES: &str = "shoal.devices";
 /// A number of bytes, optionally with the unit `k`, `m`, `g` or `t`.
 pub const SHM_SIZE: &str = "shoal.shm-size";
+/// `read-only`, for a socket that serves discovery.
+pub const API: &str = "shoal.api";
 
 /// What a service's container labels ask of the host. The default asks for nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,6 +24,7 @@ pub struct HostAccess {
     pub devices: Vec<Device>,
     /// In bytes.
     pub shm_size: Option<u64>,
+    pub has_api: bool,
 }
 
 /// A device in the syntax of `docker run --device`.
@@ -38,6 +41,8 @@ pub enum Device {
 pub enum HostAccessError {
     #[error("invalid value {0:?}: use true or false")]
     Boolean(String),
+    #[error("invalid value {0:?}: use read-only")]
+    Api(String),
     #[error(
         "invalid device specification: {0:?}: write HOST_PATH[:CONTAINER_PATH][:rwm] with absolute paths and no comma, \
          or a CDI name such as nvidia.com/gpu=0"
@@ -77,6 +82,9 @@ impl HostAccess {
             privileged: read(labels, PRIVILEGED, boolean)?,
             devices: read(labels, DEVICES, devices)?,
             shm_size: read(labels, SHM_SIZE, size)?,
+            has_api: read(labels, API, |text| {
+                (text == "read-only").then_some(true).ok_or_else(|| HostAccessError::Api(text.to_owned()))
+            })?,
         })
     }
 
@@ -196,7 +204,7 @@ mod tests {
         let given = [(PRIVILEGED, "true"), (DEVICES, "/dev/a:/dev/b:r, nvidia.com/gpu=0:1"), (SHM_SIZE, "256M")];
         let path = Device::Path { host: "/dev/a".into(), container: "/dev/b".into(), permissions: "r".into() };
         let devices = vec![path, Device::Cdi("nvidia.com/gpu=0:1".into())];
-        let expected = HostAccess { privileged: true, devices, shm_size: Some(256 << 20) };
+        let expected = HostAccess { privileged: true, devices, shm_size: Some(256 << 20), has_api: false };
         assert_eq!(HostAccess::from_labels(&labels(&given)), Ok(expected));
         assert!(given.iter().all(|pair| HostAccess::is_requested(&labels(&[*pair]))));
         assert!(!HostAccess::is_requested(&labels(&[(PRIVILEGED, "false"), (DEVICES, ""), (SHM_SIZE, "0")])));

@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod dockerignore;
 pub mod duration;
 pub mod go_json;

@@ -1,7 +1,7 @@
 //! Benchmarks Shoal against Debian's docker.io in swarm mode by running the same Docker CLI commands against both in
-//! one run. Also compares Shoal's data path with direct connections and HAProxy. See docs/performance.md for the
-//! results.
+//! one run. Also compares Shoal's data path with direct connections and HAProxy. Results: docs/performance.md.
 
+mod access;
 mod against;
 mod data_path;
 mod encryption;

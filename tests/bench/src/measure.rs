@@ -28,6 +28,7 @@ pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "standby", run: crate::standby::database },
     Measurement { name: "standby-memory", run: crate::standby::memory },
     METRICS,
+    Measurement { name: "access", run: crate::access::measure },
 ];
 
 const SCALE_UP: Row = Row { name: "scale 100 -> 200, one host, host network", unit: "s", target: "30 times faster" };

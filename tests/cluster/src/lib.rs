@@ -7,6 +7,7 @@
 
 #![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
 
+mod api;
 mod cleanup;
 pub mod clients;
 pub mod follow;
@@ -19,7 +20,9 @@ pub mod registry;
 pub mod run;
 pub mod storage;
 pub mod swarm;
+mod users;
 
+pub use api::{Api, Response};
 pub use clients::{EchoConnection, HttpPoller, PollResult, http_get, resolve, resolve_server};
 pub use follow::Follower;
 pub use host::{Client, Engine, Host, binary};
@@ -30,3 +33,4 @@ pub use registry::Registry;
 pub use run::{CommandOutput, hold_for, poll_closely, run, run_ok, sized, wait_for, wait_until_eq};
 pub use storage::Storage;
 pub use swarm::Swarm;
+pub use users::UserShell;

@@ -133,23 +133,27 @@ impl Peers {
     /// Fails within four seconds if the address is unreachable or belongs to another node, or the node refuses.
     pub async fn connect(&self, node: NodeId, address: &str, service: &str) -> Result<Stream, PeerError> {
         let credentials = self.state().credentials.clone().ok_or(PeerError::NotInSwarm)?;
-        let opening = async {
-            let mut stream = dial(&*credentials, node, address).await?;
-            stream.send(service).await?;
-            let refusal: Refusal = stream.receive().await?;
-            Ok((stream, refusal))
-        };
-        match timeout(OPEN_TIMEOUT, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+        match open(&*credentials, Some(node), address, service).await {
             Ok((stream, None)) => Ok(stream),
             Ok((_, Some(reason))) => Err(PeerError::Refused { node, reason }),
             Err(source) => Err(PeerError::Unreachable { node, address: address.to_owned(), source }),
         }
     }
 
+    /// Like [`Self::connect`], to whichever manager is at `address`.
+    ///
+    /// # Errors
+    /// Fails in the same cases.
+    pub async fn connect_to_manager(&self, address: &str, service: &str) -> io::Result<Stream> {
+        let credentials = self.state().credentials.clone().ok_or_else(|| io::Error::other(PeerError::NotInSwarm))?;
+        let (stream, refusal) = open(&*credentials, None, address, service).await?;
+        refusal.map_or(Ok(stream), |reason| Err(io::Error::other(reason)))
+    }
+
     /// Returns, within four seconds, whether `node` is listening at `address` (host:port).
     pub(crate) async fn is_at(&self, node: NodeId, address: &str) -> bool {
         let Some(credentials) = self.state().credentials.clone() else { return false };
-        matches!(timeout(OPEN_TIMEOUT, dial(&*credentials, node, address)).await, Ok(Ok(_)))
+        matches!(timeout(OPEN_TIMEOUT, dial(&*credentials, Some(node), address)).await, Ok(Ok(_)))
     }
 
     /// Serves, in a new task, a connection whose handshake selected [`PROTOCOL`]. A caller that is not a node of this
@@ -182,18 +186,35 @@ impl Peers {
     }
 }
 
-async fn dial(credentials: &dyn Credentials, node: NodeId, address: &str) -> io::Result<Stream> {
+async fn open(
+    credentials: &dyn Credentials,
+    node: Option<NodeId>,
+    address: &str,
+    service: &str,
+) -> io::Result<(Stream, Refusal)> {
+    let opening = async {
+        let mut stream = dial(credentials, node, address).await?;
+        stream.send(service).await?;
+        let refusal = stream.receive().await?;
+        Ok((stream, refusal))
+    };
+    timeout(OPEN_TIMEOUT, opening).await?
+}
+
+/// Without a node, it accepts any manager.
+async fn dial(credentials: &dyn Credentials, node: Option<NodeId>, address: &str) -> io::Result<Stream> {
     let mut tls = ClientConfig::clone(&credentials.client());
     tls.alpn_protocols = vec![PROTOCOL.to_vec()];
     // A resumed session would keep its original certificate, whose role may be stale.
     tls.resumption = Resumption::disabled();
-    // Every node certificate has the node's ID as a DNS name.
-    let name = ServerName::try_from(node.to_string()).map_err(io::Error::other)?;
+    // Every node certificate has the node's ID and its role as DNS names.
+    let name = ServerName::try_from(node.map_or_else(|| "swarm-manager".to_owned(), |node| node.to_string()))
+        .map_err(io::Error::other)?;
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
     let stream = Stream::new(TlsConnector::from(Arc::new(tls)).connect(name, socket).await?)?;
     match stream.certificate().and_then(|der| credentials.identify(der)) {
-        Some(holder) if holder.node == node => Ok(stream),
+        Some(holder) if node.map_or(holder.role == Role::Manager, |node| holder.node == node) => Ok(stream),
         _ => Err(io::Error::other("the address belongs to another node or swarm")),
     }
 }

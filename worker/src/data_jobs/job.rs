@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::copies::{Copies, LockedDirectory};
+use crate::confinement::{check_path, check_volume};
 use crate::connection::{StepError, unless_cancelled};
 
 /// Returns the swarm's ID and a backup file of its state.
@@ -67,8 +68,17 @@ impl Job {
         &self.assignment.job.trees
     }
 
-    /// Checks the names that become file names. A volume's name comes from a template, which the managers cannot check.
+    /// Checks what the managers cannot: who owns the volumes, and that the expanded names can be file names.
     pub(super) fn check_names(&self) -> Result<(), StepError> {
+        if let Some(confinement) =
+            self.assignment.confinement.as_ref().filter(|_| self.assignment.job.work.activity().is_some())
+        {
+            let check = |tree: &Tree| match tree {
+                Tree::Volume(name) => check_volume(&self.host.copies.volumes, confinement, name),
+                Tree::Directory { path, .. } => check_path(path),
+            };
+            self.trees().iter().try_for_each(check).map_err(StepError)?;
+        }
         let mut names = self.trees().iter().map(Tree::name).chain([self.assignment.subject.as_str()]);
         match names.find(|name| name.is_empty() || name.starts_with('.') || name.contains('/')) {
             Some(name) => Err(StepError(format!("invalid volume name {name:?}"))),

@@ -8,7 +8,7 @@ use shoal_engine::events::LocalEventKind;
 use shoal_engine::{
     ContainerError, ContainerRecord, Engine, ExitInfo, HealthStatus, LogQuery, Notification, Owner, RunState,
 };
-use shoal_proto::model::{LogTarget, TaskExit, TaskId, container_id};
+use shoal_proto::model::{Confinement, LogTarget, TaskExit, TaskId, container_id};
 use shoal_worker_core::{AdoptedState, ContainerExit, Failure, Input};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use super::failure::{fatal, temporary};
 use super::task_spec::{SERVICE_LABEL, container_spec, task_of};
 use super::traits::{Containers, CreateRequest, ExistingContainer, Started};
+use crate::confinement::{confine, mount_socket};
 use crate::log_archive::LogArchive;
 use crate::session::{Lines, LogSource};
 
@@ -23,6 +24,9 @@ use crate::session::{Lines, LogSource};
 pub(crate) struct TaskContainers {
     pub(crate) engine: Engine,
     pub(crate) archive: LogArchive,
+    pub(crate) volumes: shoal_volume::Volumes,
+    pub(crate) data_root: std::path::PathBuf,
+    pub(crate) exec_root: std::path::PathBuf,
 }
 
 #[async_trait]
@@ -62,7 +66,13 @@ impl Containers for TaskContainers {
     }
 
     async fn create(&self, request: CreateRequest) -> Result<(), Failure> {
-        let spec = container_spec(request).map_err(|error| fatal(&error))?;
+        let confinement = Confinement::from_labels(&request.task.service_labels);
+        let mut spec = container_spec(request).map_err(|error| fatal(&error))?;
+        mount_socket(&mut spec, &self.exec_root);
+        if let Some(confinement) = confinement {
+            confine(&mut spec, &self.volumes, &confinement, [&self.data_root, &self.exec_root])
+                .map_err(|reason| fatal(&ContainerError::InvalidRequest(reason)))?;
+        }
         self.engine.create(spec).await.map(drop).map_err(failure)
     }
 

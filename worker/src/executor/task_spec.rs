@@ -63,7 +63,7 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
 
 /// Applies the service's container labels. The engine adds the image's labels later, so those grant nothing.
 fn grant_host_access(spec: &mut ContainerSpec) -> Result<(), LabelError> {
-    let HostAccess { privileged, devices, shm_size } = HostAccess::from_labels(&spec.labels)?;
+    let HostAccess { privileged, devices, shm_size, has_api: _ } = HostAccess::from_labels(&spec.labels)?;
     (spec.privileged, spec.shm_size) = (privileged, shm_size);
     for device in devices {
         match device {

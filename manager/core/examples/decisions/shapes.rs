@@ -165,6 +165,7 @@ fn cluster() -> Cluster {
         data_path_port: 4789,
         format_version: Default::default(),
         has_volume_records: false,
+        user_ca: None,
         unlock_key: None,
     }
 }

@@ -106,7 +106,7 @@ pub(crate) fn find_task_in_slot<'a>(tables: &'a Tables, reference: &str) -> Resu
 }
 
 /// Also matches the name of a container, a service or a slot, and then selects its newest move.
-pub(super) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Move>, ControlError> {
+pub(crate) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Move>, ControlError> {
     let is_named = |object: &&Arc<Move>| match &object.subject {
         MoveSubject::Container { name, .. } => name == reference,
         MoveSubject::Task { service_name, slot, .. } => {

@@ -132,7 +132,7 @@ fn start_obstacle(tables: &Tables, object: &Move) -> Option<String> {
 }
 
 /// Resolves a service with one slot, or a task, to its slot.
-fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service>, u64), ControlError> {
+pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service>, u64), ControlError> {
     let service = match find_service(tables, reference) {
         Ok(service) => service,
         Err(unknown) => {

@@ -70,6 +70,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ForgetVolume { .. }
         | Request::CreateMove { .. }
         | Request::Protect { .. }
+        | Request::Access { .. }
         | Request::Release { .. }
         | Request::RemoveRevisions { .. }
         | Request::PutCertificate { .. }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{
-    ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint, Meta, Rollback,
-    Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
+    CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint, Meta,
+    Rollback, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
 
 use super::conflict_diff;
 use super::objects::{check_version, not_found, unused_id, with_fields};
 use crate::ObjectKey;
-use crate::admission::{check_service, check_service_change};
+use crate::admission::{check_service, check_service_change, confine_for_author};
 use crate::cron::SCHEDULE;
 use crate::local_volumes::advice;
 use crate::random::Random;
@@ -135,6 +135,17 @@ pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &Conta
     keep(&mut requested.ulimits, &current.ulimits, |ulimit| &ulimit.name);
 }
 
+/// Returns whether an update changes at most the number of replicas and the counter that restarts the tasks.
+pub(crate) fn only_scales_or_restarts(tables: &Tables, current: &ServiceSpec, requested: &ServiceSpec) -> bool {
+    let mut spec = requested.clone();
+    resolve_network_names(tables, &mut spec);
+    preserve_list_order(&mut spec.task.container, &current.task.container);
+    spec.task.force_update = current.task.force_update;
+    // Admission refuses another kind of mode.
+    spec.mode = current.mode.clone();
+    spec == *current
+}
+
 /// Returns whether an update is in progress and `spec` changes only the replica count (and possibly labels).
 fn is_scaling_during_update(service: &Service, spec: &ServiceSpec) -> bool {
     let current = &service.spec;
@@ -168,13 +179,14 @@ fn needs_acknowledgement(service: &Service) -> bool {
 }
 
 fn roll_back(service: &mut Service, pending_state: &PendingState) -> Result<(), ControlError> {
-    let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version) else {
+    let (Some(mut spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version) else {
         let text = format!(
             "service {} does not have a previous spec: it was not updated, or was rolled back since",
             service.spec.name
         );
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     };
+    confine_for_author(pending_state, &mut spec);
     // Another service may have taken the previous spec's ports in the meantime.
     check_service(pending_state.tables(), Some(service), &spec)?;
     let abandoned_image = service.spec.task.container.image.clone();
@@ -188,9 +200,11 @@ fn roll_back(service: &mut Service, pending_state: &PendingState) -> Result<(), 
     Ok(())
 }
 
-/// The Docker CLI drops `depends_on`, so a stack that both clients deploy gains and loses the label.
+/// The Docker CLI drops `depends_on`, so a stack that both clients deploy gains and loses the label. The same
+/// holds for the mark of confinement if a deployer and an administrator take turns.
 fn changes_only_order(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     let mut before = before.clone();
     let mut after = after.clone();
-    before.labels.remove(DEPENDS_ON) != after.labels.remove(DEPENDS_ON) && before == after
+    let differs = [DEPENDS_ON, CONFINED].map(|label| before.labels.remove(label) != after.labels.remove(label));
+    differs.contains(&true) && before == after
 }

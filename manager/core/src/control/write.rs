@@ -2,14 +2,14 @@
 
 use shoal_proto::model::{
     Certificate, Cluster, ClusterSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Node, NodeId,
-    NodeSpec, Role, Rotation, Version,
+    NodeSpec, Role, Rotation, UserPort, Version,
 };
 
 use super::lookup::find_node_strictly;
 use super::networks::create_network;
 use super::objects::{check_version, not_found, unused_id, with_fields};
 use super::releases::{admit, direct, history, one_off};
-use super::{conflict_diff, find_network, find_service, moves, secrets, volume_records, volumes};
+use super::{conflict_diff, find_network, find_service, moves, secrets, users, volume_records, volumes};
 use crate::ObjectKey;
 use crate::admission::{
     check_at_most_one_tasks, check_cluster, check_network_removal, check_node_removal, check_node_update,
@@ -88,6 +88,7 @@ fn apply(
         ControlRequest::CancelMove { reference, force } => moves::cancel(pending_state, random, &reference, force),
         ControlRequest::ForgetVolume { name, node } => volume_records::forget(pending_state, random, &name, &node),
         ControlRequest::Protect { reference, request } => requests::apply(pending_state, random, &reference, &request),
+        ControlRequest::Access { request } => users::apply(pending_state, random, *request),
         ControlRequest::Release { release } => admit::release(pending_state, random, &release),
         ControlRequest::RunTask { reference, suffix, one_off } => {
             let parent = find_service(pending_state.tables(), &reference)?.clone();
@@ -135,6 +136,7 @@ fn update_cluster(
     check_cluster(&spec)?;
     check_proxy_settings(pending_state.tables(), &spec.labels)?;
     check_swarm_backups(pending_state.tables(), &spec.labels)?;
+    UserPort::from_labels(&spec.labels).map_err(|text| ControlError::new(ControlErrorKind::Invalid, text))?;
     cluster.spec = spec;
     if let Some(token) = rotation.worker {
         cluster.join_tokens.worker = token;

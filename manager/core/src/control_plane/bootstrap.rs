@@ -68,6 +68,7 @@ impl ControlPlane {
             data_path_port: swarm.data_path_port,
             format_version: FormatVersion::V1,
             has_volume_records: false,
+            user_ca: None,
         });
         let mut node: Node = new_node(self.config.node, Role::Manager, swarm.availability, self.now);
         node.description = swarm.description;

@@ -61,6 +61,7 @@ impl ControlPlane {
                 }
             }
             input @ (Input::Request { .. }
+            | Input::ClientRequest { .. }
             | Input::AdmitNode { .. }
             | Input::JoinMember { .. }
             | Input::LeaveMember { .. }) => self.route_request(input),
@@ -80,7 +81,10 @@ impl ControlPlane {
             return;
         };
         let output = match input {
-            Input::Request { id, request } => leader_state.request((id, request), &self.tables, &members),
+            Input::Request { id, request } => leader_state.request((id, request), None, &self.tables, &members),
+            Input::ClientRequest { id, request, actor } => {
+                leader_state.request((id, request), Some(actor), &self.tables, &members)
+            }
             Input::AdmitNode { id, node, role, availability } => {
                 leader_state.admit_node(id, (node, role, availability), &self.tables);
                 None
@@ -149,6 +153,7 @@ impl ControlPlane {
 fn request_id(input: &Input) -> Option<RequestId> {
     match input {
         Input::Request { id, .. }
+        | Input::ClientRequest { id, .. }
         | Input::AdmitNode { id, .. }
         | Input::JoinMember { id, .. }
         | Input::LeaveMember { id, .. } => Some(*id),

@@ -2,13 +2,14 @@
 //! other work. One that finishes in its first step is answered at once.
 
 use shoal_proto::model::{ControlError, ControlErrorKind, ControlReply, ControlRequest, Timestamp};
+use shoal_syntax::access::Rights;
 
 use super::LeaderState;
 use crate::dry_run::{Budget, FailureAnalysis, PlanRun, Sandbox, SandboxInit};
 use crate::limits::{DRY_RUN_TASKS_MAX, DRY_RUN_TIMEOUT, DRY_RUN_WORK_PER_TICK, DRY_RUNS_MAX};
 use crate::reconcile::membership::MembersView;
 use crate::store::Tables;
-use crate::{Answer, Output, RequestId};
+use crate::{Answer, Output, RequestId, access};
 
 /// The dry runs in progress.
 #[derive(Debug, Default)]
@@ -23,6 +24,7 @@ struct DryRun {
     id: RequestId,
     deadline: Timestamp,
     kind: DryRunKind,
+    rights: Option<Rights>,
 }
 
 #[derive(Debug)]
@@ -48,6 +50,7 @@ impl LeaderState {
         &mut self,
         id: RequestId,
         request: &ControlRequest,
+        rights: Option<&Rights>,
         members: &MembersView,
     ) -> Option<Result<(), ControlError>> {
         let started = match request {
@@ -61,7 +64,12 @@ impl LeaderState {
             _ => return None,
         };
         Some(started.map(|kind| {
-            self.dry_runs.in_progress.push(DryRun { id, deadline: self.now + DRY_RUN_TIMEOUT, kind });
+            self.dry_runs.in_progress.push(DryRun {
+                id,
+                deadline: self.now + DRY_RUN_TIMEOUT,
+                kind,
+                rights: rights.cloned(),
+            });
             self.dry_runs.are_due = true;
         }))
     }
@@ -107,7 +115,7 @@ impl LeaderState {
                     ControlReply::FailuresAnalyzed(Box::new(survival))
                 }
             };
-            let outcome = Ok(Answer::Control(reply));
+            let outcome = Ok(Answer::Control(access::filter(tables, run.rights.as_ref(), reply)));
             outputs.push(Output::Reply { id: run.id, outcome, index: tables.index() });
         }
         outputs

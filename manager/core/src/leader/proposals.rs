@@ -8,13 +8,12 @@ use crate::limits::BATCH_WEIGHT;
 use crate::raft::{Committed, MembershipChange, RaftNode};
 use crate::store::{Change, Difference, PreparedCommand, Tables};
 use crate::versions::check_managers;
-use crate::{Answer, Output, RequestId, RestoreError};
+use crate::{Answer, ChangeSet, Output, RequestId, RestoreError};
 
-/// A proposal that has not been committed yet.
-#[derive(Debug)]
-pub(super) struct Inflight {
-    index: u64,
-    changes: Vec<Change>,
+/// Describes a proposal that has not been committed yet.
+fn inflight(index: u64, prepared: Option<PreparedCommand>) -> ChangeSet {
+    let (changes, authors) = prepared.map(|it| (it.changes, it.command.authors)).unwrap_or_default();
+    ChangeSet { index, resynced: false, changes, authors }
 }
 
 /// Applies a log entry that is not yet applied to a copy of the store.
@@ -48,7 +47,7 @@ impl LeaderState {
             if found != index {
                 return Err(LeadershipLost);
             }
-            self.inflight.push_back(Inflight { index, changes: prepared.changes });
+            self.inflight.push_back(inflight(index, Some(prepared)));
         }
         Ok(())
     }
@@ -73,8 +72,7 @@ impl LeaderState {
         if prepared.is_none() {
             self.pending_state.skip_to(index + 1);
         }
-        self.inflight
-            .push_back(Inflight { index, changes: prepared.map(|prepared| prepared.changes).unwrap_or_default() });
+        self.inflight.push_back(inflight(index, prepared));
         Ok(index)
     }
 
@@ -91,9 +89,9 @@ impl LeaderState {
     }
 
     /// Returns the changes of a committed entry if this leader proposed it in this term.
-    pub(crate) fn committed(&mut self, index: u64, term: u64) -> Option<Vec<Change>> {
+    pub(crate) fn committed(&mut self, index: u64, term: u64) -> Option<ChangeSet> {
         let own = term == self.term && self.inflight.front().is_some_and(|first| first.index == index);
-        if own { self.inflight.pop_front().map(|first| first.changes) } else { None }
+        if own { self.inflight.pop_front() } else { None }
     }
 
     /// Queues a reply until the current pending writes are committed.

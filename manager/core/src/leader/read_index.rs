@@ -5,7 +5,7 @@
 //! never logged; and lease renewals, because a new leader may consider the lease expired. One quorum check serves all
 //! requests that arrived before it.
 
-use shoal_proto::model::{ControlRequest, NodeId};
+use shoal_proto::model::{Actor, ControlRequest, NodeId};
 
 use super::LeaderState;
 use crate::control::Reader;
@@ -13,7 +13,7 @@ use crate::limits::READ_INDEX_RETRY_TICKS;
 use crate::raft::RaftNode;
 use crate::reconcile::membership::MembersView;
 use crate::store::Tables;
-use crate::{Answer, Output, RequestId, SessionId};
+use crate::{Answer, Output, RequestId, SessionId, access};
 
 /// The requests waiting for a quorum check, and the check in flight.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ struct Waiting {
 #[derive(Debug)]
 pub(super) enum PendingRead {
     /// A read to evaluate once leadership is confirmed.
-    Read(ControlRequest),
+    Read(ControlRequest, Option<Actor>),
     Ready(Answer),
 }
 
@@ -107,7 +107,8 @@ impl LeaderState {
             Reader { tables, members, moves: &self.cache.moves, data_jobs: &self.protection.reports, now: self.now };
         let answer = |(id, pending)| {
             let outcome = match pending {
-                PendingRead::Read(request) => reader.read(&request).map(Answer::Control),
+                PendingRead::Read(mut request, actor) => access::authorize(tables, actor.as_ref(), &mut request)
+                    .and_then(|rights| Ok(Answer::Control(access::filter(tables, rights, reader.read(&request)?)))),
                 PendingRead::Ready(answer) => Ok(answer),
             };
             Output::Reply { id, outcome, index: tables.index() }

@@ -1,25 +1,27 @@
 //! Handles requests to the leader from the control API, the CA and other managers.
 
 use shoal_proto::model::{
-    Availability, ControlError, ControlErrorKind, ControlRequest, Meta, Node, NodeDescription, NodeId, NodeSpec,
+    Actor, Availability, ControlError, ControlErrorKind, ControlRequest, Meta, Node, NodeDescription, NodeId, NodeSpec,
     NodeState, NodeStatus, Role,
 };
 
 use super::barrier::AwaitedChange;
 use super::read_index::PendingRead;
 use super::{LeaderState, PendingReply};
+use crate::access;
 use crate::control::{self, is_read};
 use crate::limits::REQUESTS_PENDING;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::reconcile::membership::MembersView;
-use crate::store::Tables;
+use crate::store::{Author, Tables};
 use crate::{Answer, Output, RequestId};
 
 impl LeaderState {
     /// Handles a control API request. `tables` is the committed state.
     pub(crate) fn request(
         &mut self,
-        (id, request): (RequestId, ControlRequest),
+        (id, mut request): (RequestId, ControlRequest),
+        actor: Option<Actor>,
         tables: &Tables,
         members: &MembersView,
     ) -> Option<Output> {
@@ -29,10 +31,14 @@ impl LeaderState {
         }
         self.throttle.on_request(self.now);
         if is_read(&request) {
-            self.read_index.queue_reply(id, PendingRead::Read(request));
+            self.read_index.queue_reply(id, PendingRead::Read(request, actor));
             return None;
         }
-        if let Some(started) = self.start_dry_run(id, &request, members) {
+        let rights = match access::authorize(self.pending_state.tables(), actor.as_ref(), &mut request) {
+            Ok(rights) => rights.cloned(),
+            Err(error) => return Some(Output::Reply { id, outcome: Err(error), index }),
+        };
+        if let Some(started) = self.start_dry_run(id, &request, rights.as_ref(), members) {
             return started.err().map(|rejection| Output::Reply { id, outcome: Err(rejection), index });
         }
         match &request {
@@ -52,7 +58,10 @@ impl LeaderState {
             _ => {}
         }
         let awaited = AwaitedChange::for_request(&request, self.pending_state.tables());
-        match control::write(&mut self.pending_state, &mut self.random, members, request) {
+        self.pending_state.author = actor.map(|actor| Author { name: actor.name, is_admin: rights.is_none() });
+        let written = control::write(&mut self.pending_state, &mut self.random, members, request);
+        self.pending_state.author = None;
+        match written {
             Ok(reply) => {
                 if let Some((service, change)) = awaited.filter(|_| !self.pending_state.is_clean()) {
                     self.reply_when_committed(id, PendingReply::AfterBarrier { service, change });

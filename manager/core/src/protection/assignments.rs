@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository, SnapshotOptions,
+    Confinement, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository, SnapshotOptions,
 };
 
 use super::credentials;
@@ -18,7 +18,7 @@ pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Ar
 }
 
 fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAssignment {
-    let settings = Subject::new(tables, object).settings;
+    let Subject { settings, labels, .. } = Subject::new(tables, object);
     let mut commands = Vec::new();
     if matches!(job.work, DataWork::Backup { .. }) {
         commands.extend(settings.backup.and_then(|backup| backup.command));
@@ -29,6 +29,7 @@ fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAss
     let receiver = job.nodes().nth(1).and_then(|node| tables.node(node));
     DataJobAssignment {
         job: job.clone(),
+        confinement: labels.and_then(Confinement::from_labels),
         subject: object.subject(),
         snapshot: SnapshotOptions { commands, max_freeze: settings.max_freeze, interval },
         repository: if uses_repository { repository(tables, object).ok() } else { None },

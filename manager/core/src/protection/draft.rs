@@ -7,7 +7,7 @@ use shoal_proto::model::{
     StagedCopy, SwitchCause, Timestamp, Tree,
 };
 
-use super::slot::{Subject, check_node, lost_at};
+use super::slot::{Subject, lost_at};
 use crate::admission::truncate_middle;
 use crate::limits::PROTECTION_RETRY;
 use crate::random::Random;
@@ -71,7 +71,7 @@ impl<'a> Draft<'a> {
             return Err("its volumes are being moved".to_owned());
         }
         self.subject.check_complete(&self.object)?;
-        check_node(self.tables, home).map(|node| node.id)
+        self.subject.check_node(home).map(|node| node.id)
     }
 
     pub(super) fn new_copy(&mut self, node: NodeId) -> StagedCopy {

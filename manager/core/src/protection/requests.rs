@@ -32,6 +32,12 @@ pub(crate) fn list(
     Ok(ControlReply::Protections(objects.into_iter().map(|object| view::view(tables, reports, object, now)).collect()))
 }
 
+/// Splits `SERVICE[.SLOT]`.
+pub(crate) fn split_slot(reference: &str) -> (&str, Option<u64>) {
+    let numbered = reference.rsplit_once('.').and_then(|(name, slot)| Some((name, Some(slot.parse().ok()?))));
+    numbered.unwrap_or((reference, None))
+}
+
 /// A service stands for its slots that have a task, or for all of them if none has.
 fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protection>>, ControlError> {
     let missing = |text: String| ControlError::new(ControlErrorKind::NotFound, truncate_middle(text));
@@ -39,8 +45,7 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protectio
         let text = "the swarm's state has no backups: set them up with shoal swarm update --backup-to";
         return Ok(vec![tables.protection_of("", 0).ok_or_else(|| missing(text.to_owned()))?]);
     }
-    let numbered = reference.rsplit_once('.').and_then(|(name, slot)| Some((name, Some(slot.parse::<u64>().ok()?))));
-    let (name, slot) = numbered.unwrap_or((reference, None));
+    let (name, slot) = split_slot(reference);
     let name = &find_service(tables, name)?.spec.name;
     let all: Vec<_> = tables.service_protections(name).collect();
     if all.is_empty() {

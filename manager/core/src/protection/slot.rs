@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Labels, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, NodeState, Protection, Service, Task,
+    CONFINED, Labels, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, NodeState, Protection, Service, Task,
     TaskState, Timestamp, Tree, VolumeRecord, WaitForVolumes,
 };
 
@@ -123,6 +123,17 @@ impl<'a> Subject<'a> {
         let trees = self.trees();
         let may_run = |task: &Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
         self.tables.node_tasks(node).filter(|task| may_run(task) && mounts(self.tables, task, &trees, true)).collect()
+    }
+
+    /// Like [`check_node`]. An older node would not check who owns a deployer's volumes.
+    pub(super) fn check_node(&self, id: NodeId) -> Result<&'a Arc<Node>, String> {
+        let node = check_node(self.tables, id)?;
+        if node.description.format_version < FormatVersion::V10
+            && self.labels.is_some_and(|labels| labels.contains_key(CONFINED))
+        {
+            return Err(format!("node {} is too old for a deployer's service: upgrade it", display_name(node)));
+        }
+        Ok(node)
     }
 
     fn is_used_by_other(&self, record: &VolumeRecord) -> bool {

@@ -13,7 +13,7 @@ use shoal_proto::model::{
 use super::draft::Draft;
 use super::labels::MAX_AGE;
 use super::risk::{age, utc};
-use super::slot::{self, Subject, check_node, is_up, uses};
+use super::slot::{self, Subject, is_up, uses};
 use super::standby::check_fit;
 use crate::limits::PROTECTION_RETRY_MAX;
 use crate::local_volumes::mounts::local_mounts;
@@ -87,7 +87,7 @@ pub(super) fn check(subject: &Subject<'_>, object: &Protection, switch: &Switch)
     let tables = subject.tables;
     let trees = &switch.point.trees;
     subject.service.ok_or("the service was removed")?;
-    let target = check_node(tables, switch.to.node)?;
+    let target = subject.check_node(switch.to.node)?;
     let is_busy = |it: &Move| !it.phase.is_outcome() || it.awaits(target.id);
     let is_affected = |it: &Move| trees.iter().any(|tree| it.subject.volumes().iter().any(|name| name == tree.name()));
     if tables.moves().any(|it| is_busy(it) && is_affected(it)) {
@@ -119,7 +119,7 @@ fn check_source(subject: &Subject<'_>, object: &Protection, switch: &Switch, is_
         return Ok(());
     }
     if switch.stage == SwitchStage::LastSync {
-        return check_node(tables, home).and(subject.check_complete(object));
+        return subject.check_node(home).and(subject.check_complete(object));
     }
     let is_host_alive = tables.node(home).is_some_and(|node| node.status.state == NodeState::Disconnected);
     match fence_reason(subject, object) {

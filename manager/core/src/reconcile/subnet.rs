@@ -150,6 +150,7 @@ mod tests {
             data_path_port: 4789,
             format_version: Default::default(),
             has_volume_records: false,
+            user_ca: None,
         });
         for (number, subnet) in (1..).zip(taken) {
             pending_state.put(Network {

@@ -21,6 +21,9 @@ pub struct Command {
     pub at: Timestamp,
     /// In application order: removals first, then objects before those that depend on them.
     pub writes: Vec<Write>,
+    /// Who asked for the changes. An older manager ignores it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub authors: Vec<(ObjectKey, String)>,
 }
 
 macro_rules! define_write {

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     fn set(index: u64) -> ChangeSet {
-        ChangeSet { index, resynced: false, changes: Vec::new() }
+        ChangeSet { index, resynced: false, authors: Vec::new(), changes: Vec::new() }
     }
 
     #[test]

@@ -65,6 +65,14 @@ macro_rules! with_kinds {
                 list: "protections", get: protection, all: protections, set: set_protection,
                 weight: SERVICE_WEIGHT, order: 5
             }
+            User(UserId) {
+                list: "users", get: user, all: users, set: set_user,
+                weight: SERVICE_WEIGHT, order: 5
+            }
+            StackPolicy(StackPolicyId) {
+                list: "stack_policies", get: stack_policy, all: stack_policies, set: set_stack_policy,
+                weight: SERVICE_WEIGHT, order: 5
+            }
         }
     };
 }

@@ -28,6 +28,15 @@ pub struct PendingState {
     /// The changes since the last `take_changes`.
     new_changes: Vec<Change>,
     weight: usize,
+    /// Set while a client's request is applied.
+    pub(crate) author: Option<Author>,
+    authors: BTreeMap<ObjectKey, String>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Author {
+    pub(crate) name: String,
+    pub(crate) is_admin: bool,
 }
 
 /// A finished command and the changes that it makes.
@@ -43,7 +52,16 @@ impl PendingState {
     /// Starts from `tables`, which must reflect all entries before index `next`.
     #[must_use]
     pub fn new(tables: Tables, next: u64, now: Timestamp) -> Self {
-        Self { tables, index: next, now, touched: BTreeMap::new(), new_changes: Vec::new(), weight: 0 }
+        Self {
+            tables,
+            index: next,
+            now,
+            touched: BTreeMap::new(),
+            new_changes: Vec::new(),
+            weight: 0,
+            author: None,
+            authors: BTreeMap::new(),
+        }
     }
 
     /// Returns a copy on which changes can be tried.
@@ -148,6 +166,7 @@ impl PendingState {
         let mut changes: Vec<Change> =
             touched.values().filter_map(|first| first.difference().until(&self.tables)).collect();
         if changes.is_empty() {
+            self.authors.clear();
             return None;
         }
         changes.sort_by_key(Change::rank);
@@ -160,7 +179,8 @@ impl PendingState {
         }
         self.tables.index = self.index;
         self.index += 1;
-        Some(PreparedCommand { command: Command { at: self.now, writes }, changes })
+        let authors = std::mem::take(&mut self.authors).into_iter().collect();
+        Some(PreparedCommand { command: Command { at: self.now, writes, authors }, changes })
     }
 
     /// Discards the open command and restores the state from before it.
@@ -169,6 +189,7 @@ impl PendingState {
             first.difference().undo(&mut self.tables);
         }
         self.new_changes.clear();
+        self.authors.clear();
         self.weight = 0;
     }
 
@@ -183,6 +204,9 @@ impl PendingState {
         if let Entry::Vacant(untouched) = self.touched.entry(change.key()) {
             self.weight += change.difference().weight();
             untouched.insert(change.clone());
+        }
+        if let Some(author) = &self.author {
+            self.authors.insert(change.key(), author.name.clone());
         }
         self.new_changes.push(change);
     }

@@ -17,6 +17,7 @@ use super::revisions::Revisions;
 use super::routes::Routes;
 use super::secrets::SecretsAndConfigs;
 use super::services::Services;
+use super::users::Users;
 use super::volume_records::VolumeRecords;
 use super::volumes::Volumes;
 use super::{NodeLoad, ObjectKey, Slot, SlotKey};
@@ -33,6 +34,7 @@ pub struct Tables {
     pub(super) volumes: Volumes,
     pub(super) moves: Moves,
     pub(super) protections: Protections,
+    pub(super) users: Users,
     pub(super) revisions: Revisions,
     pub(super) routes: Routes,
     pub(super) volume_records: VolumeRecords,

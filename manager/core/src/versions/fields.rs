@@ -15,7 +15,7 @@ checked_fields! {
     // The cluster
     Cluster {
         id, meta, spec, root_ca, join_tokens, unlock_key, default_address_pool, subnet_size, data_path_port,
-        format_version, has_volume_records
+        format_version, has_volume_records, user_ca
     }
     RaftConfig { snapshot_interval, keep_old_snapshots, log_entries_for_slow_followers, election_tick, heartbeat_tick }
     CaConfig { node_certificate_expiry, force_rotate, external }
@@ -105,7 +105,7 @@ checked_fields! {
     Move { id, meta, subject, source, target, home, phase, error, source_done, target_done, holds_slot, stopped }
     VolumeRecord { id, meta, name, node, hostname, user, is_written, is_current, device }
     VolumeUser { service, service_name, slot }
-    StackRevision { id, meta, stack, number, origin, policy, state, since, failure }
+    StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure }
     RevisionEntry { id, meta, revision, name, before, after, hooks, stage }
     ReleasePolicy { is_atomic, monitor, timeout }
     ReleaseFailure { service, task, reason }
@@ -117,6 +117,8 @@ checked_fields! {
     Protection {
         id, meta, service, slot, home, standby, lost_at, next_standby, repository, backup, scheduled_until, switch, jobs, outcomes
     }
+        User { id, meta, name, rights, serial, expires, oidc }
+    StackPolicy { id, meta, stack, allowed }
     Standby { copy, point }
     StagedCopy { id, node }
     RecoveryPoint { at, trees }

@@ -7,12 +7,12 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON, EndpointOptions, FAILOVER_AFTER, Labels,
-    MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, ROUTE, ReleaseTarget, Resources, SecretOrConfigRef,
-    SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec, TmpfsOptions, VolumeSpec,
-    WaitForVolumes,
+    AssignmentDiff, CONFINED, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON, EndpointOptions, FAILOVER_AFTER,
+    Labels, MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, ROUTE, ReleaseTarget, Resources,
+    SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec,
+    TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
 };
-use shoal_syntax::host_access::HostAccess;
+use shoal_syntax::host_access::{API, HostAccess};
 
 use crate::ObjectKey;
 use crate::admission::is_encrypted_by_yaml_boolean;
@@ -27,6 +27,7 @@ const V6: FormatVersion = FormatVersion::V6;
 const V7: FormatVersion = FormatVersion::V7;
 const V8: FormatVersion = FormatVersion::V8;
 const V9: FormatVersion = FormatVersion::V9;
+const V10: FormatVersion = FormatVersion::V10;
 
 fn has_route_settings(labels: &Labels) -> bool {
     labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(AcmeSettings::PREFIX))
@@ -34,13 +35,18 @@ fn has_route_settings(labels: &Labels) -> bool {
 
 /// Returns whether the request sets matching labels on a service or on the swarm.
 fn has_labels(request: &ControlRequest, of_service: fn(&Labels) -> bool, of_swarm: fn(&Labels) -> bool) -> bool {
+    has_service(request, |spec| of_service(&spec.labels))
+        || matches!(request, ControlRequest::UpdateCluster { spec, .. } if of_swarm(&spec.labels))
+}
+
+fn has_service(request: &ControlRequest, matches: impl Fn(&ServiceSpec) -> bool) -> bool {
     match request {
-        ControlRequest::CreateService { spec } | ControlRequest::UpdateService { spec, .. } => of_service(&spec.labels),
+        ControlRequest::CreateService { spec } | ControlRequest::UpdateService { spec, .. } => matches(spec),
         ControlRequest::Release { release } | ControlRequest::CheckRelease { release } => match &release.target {
-            ReleaseTarget::Specs(specs) => specs.services.iter().any(|(spec, _)| of_service(&spec.labels)),
+            ReleaseTarget::Specs(specs) => specs.services.iter().any(|(spec, _)| matches(spec)),
             ReleaseTarget::Revision(_) => false,
         },
-        ControlRequest::UpdateCluster { spec, .. } => of_swarm(&spec.labels),
+
         _ => false,
     }
 }
@@ -49,6 +55,10 @@ fn has_labels(request: &ControlRequest, of_service: fn(&Labels) -> bool, of_swar
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        // An older leader would treat every client as an administrator.
+        Request::Access { .. } => V10,
+        Request::UpdateCluster { spec, .. } if spec.labels.contains_key(UserPort::PORT) => V10,
+        _ if has_service(request, |spec| spec.task.container.labels.contains_key(API)) => V10,
         // An older leader would neither validate nor act on these labels.
         _ if has_labels(request, is_requested, is_requested) => V9,
         _ if has_labels(request, |labels| labels.contains_key(ROUTE), has_route_settings) => V8,
@@ -120,6 +130,8 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
 /// The version that a manager needs to apply a write.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
+        Write::User { .. } | Write::StackPolicy { .. } => V10,
+        Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
         Write::Cluster { object, .. } if object.has_volume_records => V6,
         Write::Node { object, .. } if object.has_recorded_volumes => V6,
         Write::VolumeRecord { .. } => V6,
@@ -148,6 +160,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             ObjectKey::VolumeRecord(_) => V6,
             ObjectKey::Certificate(_) => V8,
             ObjectKey::Protection(_) => V9,
+            ObjectKey::User(_) | ObjectKey::StackPolicy(_) => V10,
             ObjectKey::StackRevision(_) | ObjectKey::RevisionEntry(_) => V7,
         },
     }
@@ -170,6 +183,10 @@ pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
 
 /// The version that a worker needs to run a task and to create its networks.
 pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
+    // An older worker would not check its volumes, or give it no socket.
+    if task.service_labels.contains_key(CONFINED) || task.spec.container.labels.contains_key(API) {
+        return V10;
+    }
     // An older worker would run it without a lease.
     if task.service_labels.contains_key(FAILOVER_AFTER) {
         return V9;

@@ -69,6 +69,7 @@ impl Fixture {
             data_path_port: 4789,
             format_version: Default::default(),
             has_volume_records: false,
+            user_ca: None,
         });
         Self { pending_state, leader: LeaderView::default(), now, names: BTreeMap::new(), count: 0 }
     }

@@ -7,6 +7,7 @@ use tokio_util::task::TaskTracker;
 
 use super::deliveries::Deliveries;
 use super::remote_execs::RemoteExecs;
+use crate::Caller;
 use crate::backend::Backend;
 
 /// The state shared by all request handlers.
@@ -20,6 +21,16 @@ pub(super) struct App {
     pub(super) tasks: TaskTracker,
     pub(super) remote_execs: RemoteExecs,
     pub(super) deliveries: Deliveries,
+    pub(super) origin: Origin,
+}
+
+/// The sender of the requests. Those of other nodes are restricted, and are not forwarded again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Client,
+    Manager,
+    /// A worker that forwards the discovery requests of its tasks.
+    Worker,
 }
 
 impl App {
@@ -31,6 +42,7 @@ impl App {
             tasks: TaskTracker::new(),
             remote_execs: RemoteExecs::default(),
             deliveries: Deliveries::default(),
+            origin: Origin::Client,
         }
     }
 
@@ -41,6 +53,7 @@ impl App {
         work: impl Future<Output = T> + Send + 'static,
     ) -> tokio::task::JoinHandle<Option<T>> {
         let abort = self.abort.clone();
+        let work = Caller::current().scope(work);
         self.tasks.spawn(async move { abort.run_until_cancelled(work).await })
     }
 }

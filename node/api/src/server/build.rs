@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use axum::routing::post;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures_util::{StreamExt as _, stream};
@@ -21,11 +19,7 @@ use crate::build::{BuildClient, BuildQuery};
 use crate::error::ApiError;
 use crate::types::{HostConfig, ProgressMessage, decode};
 
-pub(super) fn routes() -> Router<App> {
-    Router::new().route("/build", post(build)).route("/build/cancel", post(cancel))
-}
-
-async fn cancel(State(app): State<App>, params: Params) -> Result<(), ApiError> {
+pub(super) async fn cancel(State(app): State<App>, params: Params) -> Result<(), ApiError> {
     let id = params.text("id");
     if id.is_empty() {
         return Err(ApiError::invalid_parameter("build ID not provided: add the parameter id"));
@@ -44,7 +38,7 @@ struct Output {
 
 /// Responds without waiting for the first message. A quiet build has none until it ends, and only a response that has
 /// begun is dropped when the client disconnects.
-async fn build(State(app): State<App>, params: Params, headers: HeaderMap, body: Body) -> HandlerResult {
+pub(super) async fn build(State(app): State<App>, params: Params, headers: HeaderMap, body: Body) -> HandlerResult {
     let context = upload(&app, body);
     let messages = app.backend.build_image(query(&params, &headers)?, context).await?;
     // Clients take a stream that ends without an error for a success.

@@ -1,10 +1,8 @@
 //! Handlers for `POST /grpc` and `POST /session`, which upgrade their connections to HTTP/2 for the backend.
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse as _;
-use axum::routing::post;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
@@ -16,16 +14,12 @@ use crate::error::ApiError;
 const SESSION_ID: &str = "X-Docker-Expose-Session-Uuid";
 const SESSION_SHARED_KEY: &str = "X-Docker-Expose-Session-Sharedkey";
 
-pub(super) fn routes() -> Router<App> {
-    Router::new().route("/grpc", post(grpc)).route("/session", post(session))
-}
-
-async fn grpc(State(app): State<App>, mut request: Request) -> HandlerResult {
+pub(super) async fn grpc(State(app): State<App>, mut request: Request) -> HandlerResult {
     let upgrade = take_upgrade(&mut request)?;
     hand_over(&app, upgrade, None)
 }
 
-async fn session(State(app): State<App>, mut request: Request) -> HandlerResult {
+pub(super) async fn session(State(app): State<App>, mut request: Request) -> HandlerResult {
     let upgrade = take_upgrade(&mut request)?;
     let session =
         BuildSession { id: header_text(&request, SESSION_ID), shared_key: header_text(&request, SESSION_SHARED_KEY) };

@@ -8,7 +8,8 @@ use super::logs;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
-use super::version_gates;
+use super::{version_gates, visible};
+use crate::Caller;
 use crate::query::ContainerListQuery;
 
 pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
@@ -23,7 +24,16 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResul
     query.filters.allow_values("status", STATUSES)?;
     query.filters.allow_values("health", &["starting", "healthy", "unhealthy", "none"])?;
     query.filters.allow_values("is-task", &["true", "false", "1", "0"])?;
-    response::json(&app.backend.list_containers(query).await?)
+    let caller = Caller::current();
+    let query = ContainerListQuery {
+        limit: limit.filter(|_| caller.is_admin()),
+        all: query.all || (limit.is_some() && !caller.is_admin()),
+        ..query
+    };
+    let mut containers = app.backend.list_containers(query).await?;
+    containers.retain(|container| caller.sees_container(&container.labels));
+    containers.truncate(limit.map_or(usize::MAX, |limit| limit as usize));
+    response::json(&containers)
 }
 
 pub(super) async fn inspect(
@@ -33,6 +43,7 @@ pub(super) async fn inspect(
     params: Params,
 ) -> HandlerResult {
     let mut container = app.backend.inspect_container(&id, params.flag("size")).await?;
+    visible::container(&mut container);
     version_gates::container_inspect(version, &mut container);
     response::json(&container)
 }

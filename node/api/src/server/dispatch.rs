@@ -1,25 +1,27 @@
-//! The steps common to every request: strip the API version from the path, read the body to its end, route the request,
+//! The steps common to every request: strip the API version from the path, route the request as its caller,
 //! and add the common response headers. The body is always drained, because a client whose body is left unread sees a
 //! broken pipe.
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::body::Body;
+use axum::extract::{RawPathParams, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt as _;
+use axum::routing::{MethodFilter, on};
+
 use hyper::body::Incoming;
-use shoal_syntax::human::byte_size;
+
 use tower::ServiceExt as _;
 
-use super::app::App;
-use super::forwarded_route::{ForwardedRoute, Target};
-use super::image_transfer::upload;
-use super::relay::Relay;
+use super::app::{App, Origin};
+use super::request_body::discard;
+use super::routes::ROUTES;
 use super::version::{self, ApiVersion};
-use super::{response, routes, unimplemented};
+use super::{guard, response};
+use crate::Caller;
 use crate::error::ApiError;
-use crate::limits::JSON_BODY_BYTES_MAX;
 
 /// Handles requests. Cheap to clone.
 #[derive(Clone)]
@@ -27,28 +29,18 @@ pub(super) struct Dispatcher {
     router: Router,
     app: App,
     headers: HeaderMap,
-    origin: Origin,
-}
-
-/// The sender of a dispatcher's requests.
-#[derive(Clone, Copy)]
-pub(super) enum Origin {
-    /// A client of this daemon. Its requests may be forwarded to other nodes.
-    Client,
-    /// A manager on another node. Its requests are restricted, and are not forwarded again.
-    Manager,
 }
 
 impl Dispatcher {
-    pub(super) fn new(app: App, origin: Origin) -> Self {
+    pub(super) fn new(app: App) -> Self {
         let headers = common_headers(&app.backend.server_version());
-        Self { router: routes::router(app.clone()), app, headers, origin }
+        Self { router: router(app.clone()), app, headers }
     }
 
     /// Handles one request. Errors become HTTP responses, so this never fails.
-    pub(super) async fn handle(self, request: Request<Incoming>) -> Response {
+    pub(super) async fn handle(self, caller: Arc<Caller>, request: Request<Incoming>) -> Response {
         let headers = self.headers.clone();
-        let mut response = self.route(request).await;
+        let mut response = caller.scope(self.route(request)).await;
         for (name, value) in &headers {
             response.headers_mut().insert(name, value.clone());
         }
@@ -56,7 +48,7 @@ impl Dispatcher {
     }
 
     async fn route(self, request: Request<Incoming>) -> Response {
-        let (mut parts, body) = request.into_parts();
+        let (mut parts, body) = request.map(Body::new).into_parts();
         let (version, path) = match version::split_version(parts.uri.path()) {
             Ok(found) => found,
             Err(rejection) => {
@@ -68,10 +60,6 @@ impl Dispatcher {
             discard(body).await;
             return StatusCode::OK.into_response();
         }
-        if let Some(rejection) = unimplemented::error_for(&parts.method, &path) {
-            discard(body).await;
-            return rejection.into_response();
-        }
         let uri = match with_path(&parts.uri, &path) {
             Ok(uri) => uri,
             Err(rejection) => return rejection.into_response(),
@@ -79,14 +67,6 @@ impl Dispatcher {
         parts.uri = uri;
         parts.extensions.insert::<ApiVersion>(version);
 
-        let body = if routes::streams_body(&parts.method, &path) {
-            Body::new(body)
-        } else {
-            match read_whole(body).await {
-                Ok(bytes) => Body::from(bytes),
-                Err(rejection) => return rejection.into_response(),
-            }
-        };
         self.call(Request::from_parts(parts, body)).await
     }
 
@@ -96,7 +76,7 @@ impl Dispatcher {
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
         let app = self.app.clone();
-        let routed = self.run_or_forward(request);
+        let routed = async { self.router.oneshot(request).await.into_response() };
         let response = if method == Method::GET || method == Method::HEAD {
             routed.await
         } else {
@@ -113,39 +93,26 @@ impl Dispatcher {
         tracing::debug!(%method, path, status = response.status().as_u16(), "request handled");
         response
     }
-
-    async fn run_or_forward(self, request: Request<Body>) -> Response {
-        let (method, uri) = (request.method().clone(), request.uri().clone());
-        let relay = match self.origin {
-            Origin::Client => Relay::find(&self.app, &method, uri.path()).await,
-            Origin::Manager => check_forwarded(&self.app, &method, uri.path()).await.map(|()| None),
-        };
-        match relay {
-            Ok(None) => self.router.oneshot(request).await.into_response(),
-            Ok(Some(relay)) => relay.run(&self.app, request).await.into_response(),
-            Err(rejection) => {
-                // Drains the body.
-                drop(upload(&self.app, request.into_body()));
-                rejection.into_response()
-            }
-        }
-    }
 }
 
-/// Refuses a manager's request unless it has a forwarded route and names this node, a task's container by its full ID,
-/// or an exec in such a container.
-async fn check_forwarded(app: &App, method: &Method, path: &str) -> Result<(), ApiError> {
-    let route = ForwardedRoute::parse(method, path)
-        .ok_or_else(|| ApiError::forbidden(format!("{method} {path} is not available to other nodes")))?;
-    match route.target {
-        Target::Container(id) if !app.backend.is_task_container(id) => {
-            Err(ApiError::not_found(format!("No such container: {id}")))
+/// As in Docker, a wrong method on a known path returns 404.
+fn router(app: App) -> Router {
+    let mut router = Router::new();
+    for route in ROUTES {
+        if let Ok(method) = MethodFilter::try_from(route.method.clone()) {
+            let guarded = move |State(app), path: RawPathParams, request| guard::run(route, app, path, request);
+            router = router.route(route.path, on(method, guarded));
         }
-        Target::Exec(id) => match app.backend.inspect_exec(id).await {
-            Ok(exec) if app.backend.is_task_container(&exec.container_id) => Ok(()),
-            _ => Err(ApiError::not_found(format!("No such exec instance: {id}"))),
-        },
-        Target::Container(_) | Target::Node => Ok(()),
+    }
+    router.fallback(page_not_found).method_not_allowed_fallback(page_not_found).with_state(app)
+}
+
+async fn page_not_found(State(app): State<App>, body: Body) -> ApiError {
+    discard(body).await;
+    if app.origin == Origin::Client {
+        ApiError::not_found("page not found")
+    } else {
+        ApiError::forbidden("this route is not available to other nodes")
     }
 }
 
@@ -167,36 +134,4 @@ fn with_path(uri: &Uri, path: &str) -> Result<Uri, ApiError> {
         None => path.to_owned(),
     };
     target.parse().map_err(|error| ApiError::invalid_parameter(format!("invalid path {path:?}: {error}")))
-}
-
-/// Reads a body into memory. A body over the limit is drained and then rejected.
-async fn read_whole(mut body: Incoming) -> Result<Bytes, ApiError> {
-    let mut read = BytesMut::new();
-    let mut length = 0_u64;
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| {
-            ApiError::invalid_parameter(format!(
-                "the request body was interrupted after {}: {error}",
-                byte_size(length)
-            ))
-        })?;
-        let Ok(data) = frame.into_data() else { continue };
-        length += data.len() as u64;
-        if length <= JSON_BODY_BYTES_MAX as u64 {
-            read.extend_from_slice(&data);
-        }
-    }
-    if length > JSON_BODY_BYTES_MAX as u64 {
-        return Err(ApiError::invalid_parameter(format!(
-            "the request body is {}, which exceeds the limit of {}",
-            byte_size(length),
-            byte_size(JSON_BODY_BYTES_MAX)
-        )));
-    }
-    Ok(read.freeze())
-}
-
-/// Drains and discards a body.
-async fn discard(mut body: Incoming) {
-    while let Some(Ok(_)) = body.frame().await {}
 }

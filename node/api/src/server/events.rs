@@ -1,18 +1,28 @@
 //! The event stream handler: past and live events, filtered and limited to the requested time range.
 
+use std::sync::Arc;
+
+use axum::body::Body;
 use axum::extract::State;
+use axum::http::{Request, Uri};
+use bytes::Bytes;
 use futures_util::future::Either;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use time::OffsetDateTime;
+use tokio_util::codec::{FramedRead, LinesCodec};
 
-use super::app::App;
+use super::app::{App, Origin};
 use super::params::Params;
+use super::relay::body_reader;
 use super::response::{self, HandlerResult};
+use super::{node_client, visible};
 use crate::error::ApiError;
+use crate::limits::NODE_RESPONSE_BYTES_MAX;
 use crate::types::{EventMessage, Filters, Timestamp};
+use crate::{Caller, CallerKind, RemoteNode};
 
-pub(super) async fn stream(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn stream(State(app): State<App>, params: Params, uri: Uri) -> HandlerResult {
     let filters = params.filters(FILTERS)?;
     let since = params.time("since")?;
     let until = params.time("until")?;
@@ -31,15 +41,48 @@ pub(super) async fn stream(State(app): State<App>, params: Params) -> HandlerRes
         None => Either::Left(feed.live),
         Some(until) => Either::Right(live_until(feed.live, until)),
     };
+    let caller = Caller::current();
+    let of_manager = match (caller.kind == CallerKind::Task && wants_swarm(&filters))
+        .then(|| app.backend.access().manager())
+        .flatten()
+    {
+        Some(manager) => manager_lines(manager, uri, until.is_none()).await?,
+        None => futures_util::stream::empty().boxed(),
+    };
+    let origin = app.origin;
     let lines = futures_util::stream::iter(past.into_iter().map(Ok)).chain(live).filter_map(move |event| {
-        let line = match event {
-            Ok(event) if matches(&filters, &event) => Some(response::json_line(&with_legacy_fields(event))),
+        let line = match event.map(|event| visible::event(&caller, event)) {
+            Ok(Some(event)) if matches(&filters, &event) && (origin == Origin::Client || event.scope == "swarm") => {
+                Some(response::json_line(&with_legacy_fields(event)))
+            }
             Ok(_) => None,
             Err(error) => Some(Err(error)),
         };
         std::future::ready(line)
     });
-    Ok(response::streaming("application/json", lines, &app.shutdown))
+    Ok(response::streaming("application/json", futures_util::stream::select(lines, of_manager), &app.shutdown))
+}
+
+fn wants_swarm(filters: &Filters) -> bool {
+    filters.matches_exact("scope", "swarm")
+        && ["service", "task", "node", "network"].iter().any(|kind| filters.matches_exact("type", kind))
+}
+
+/// Returns the swarm's events, which a worker does not have. An endless stream that ends is an error, so the client reconnects.
+async fn manager_lines(
+    manager: Arc<dyn RemoteNode>,
+    uri: Uri,
+    is_endless: bool,
+) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
+    let request = Request::get(uri).body(Body::empty()).map_err(|error| ApiError::from_source(&error))?;
+    let response = node_client::send(&*manager, request).await?;
+    let lost = node_client::connection_lost(&*manager);
+    if !response.status().is_success() {
+        return Err(lost);
+    }
+    let end = futures_util::stream::iter(is_endless.then(|| Err(lost.clone())));
+    let lines = FramedRead::new(body_reader(response), LinesCodec::new_with_max_length(NODE_RESPONSE_BYTES_MAX));
+    Ok(lines.map_ok(|line| Bytes::from(line + "\n")).map_err(move |_| lost.clone()).chain(end).boxed())
 }
 
 fn within(event: &EventMessage, since: Option<Timestamp>, until: Option<Timestamp>) -> bool {

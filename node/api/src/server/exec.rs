@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::{StreamExt as _, stream};
+use shoal_syntax::access::Right;
 
 use super::app::App;
 use super::detach_keys::{DETACH_KEYS_HINT, DetachKeys};
@@ -13,6 +14,7 @@ use super::params::Params;
 use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
 use super::session::Session;
+use crate::Caller;
 use crate::error::ApiError;
 use crate::process::{AttachTarget, ExecOutput, ExecStarted, ExecStreams};
 
@@ -23,6 +25,9 @@ pub(super) async fn create(
     Path(container): Path<String>,
     JsonBody(request): JsonBody<ExecCreateRequest>,
 ) -> HandlerResult {
+    if request.privileged {
+        Caller::current().require(Right::Administer, "a privileged exec")?;
+    }
     if request.cmd.is_empty() {
         return Err(ApiError::invalid_parameter("No exec command specified: Cmd is empty"));
     }

@@ -1,11 +1,9 @@
 //! Handlers for a container's files: the archive endpoints, changes, export and commit.
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
@@ -19,24 +17,21 @@ use crate::error::ApiError;
 use crate::files::{CommitRequest, ExtractQuery};
 use crate::types::{ContainerConfig, IdResponse, PathStat};
 
-pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/containers/{id}/archive", get(read).head(stat).put(extract))
-        .route("/containers/{id}/changes", get(changes))
-        .route("/containers/{id}/export", get(export))
-        .route("/commit", post(commit))
-}
-
-async fn stat(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn stat(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     with_stat(&app.backend.stat_path(&id, path(&params)?).await?, StatusCode::OK.into_response())
 }
 
-async fn read(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn read(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let (stat, archive) = app.backend.read_archive(&id, path(&params)?).await?;
     with_stat(&stat, tar(archive))
 }
 
-async fn extract(State(app): State<App>, Path(id): Path<String>, params: Params, body: Body) -> HandlerResult {
+pub(super) async fn extract(
+    State(app): State<App>,
+    Path(id): Path<String>,
+    params: Params,
+    body: Body,
+) -> HandlerResult {
     let archive = upload(&app, body);
     let query = ExtractQuery {
         path: path(&params)?.to_owned(),
@@ -47,17 +42,17 @@ async fn extract(State(app): State<App>, Path(id): Path<String>, params: Params,
     response::empty(StatusCode::OK)
 }
 
-async fn changes(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+pub(super) async fn changes(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     let changes = app.backend.container_changes(&id).await?;
     // Docker sends `null` for none.
     response::json(&Some(changes).filter(|changes| !changes.is_empty()))
 }
 
-async fn export(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+pub(super) async fn export(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     Ok(tar(app.backend.export_container(&id).await?))
 }
 
-async fn commit(
+pub(super) async fn commit(
     State(app): State<App>,
     params: Params,
     JsonBody(config): JsonBody<Option<ContainerConfig>>,

@@ -3,12 +3,13 @@
 //! A connection is idle while it has no request in progress. A streamed response, such as followed logs, is in progress
 //! until its body ends.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{CONNECTION_WARNING_INTERVAL, CONNECTIONS_MAX, IDLE_TIMEOUT_AT_LIMIT};
+use crate::limits::{CLIENT_CONNECTIONS_MAX, CONNECTION_WARNING_INTERVAL, CONNECTIONS_MAX, IDLE_TIMEOUT_AT_LIMIT};
 
 /// Admits at most [`CONNECTIONS_MAX`] connections.
 pub(super) struct ConnectionLimit {
@@ -38,6 +39,21 @@ impl ConnectionLimit {
         self.reached.send_if_modified(std::mem::take);
         let activity = ActivityReporter(watch::Sender::new(Activity::Unused));
         Some(Admission { activity, limit_reached: self.reached.subscribe(), _permit: permit })
+    }
+}
+
+/// Keeps one client that is not an administrator from taking all connections of a listener.
+#[derive(Clone, Default)]
+pub(super) struct ClientLimit(Arc<Mutex<HashMap<String, Weak<()>>>>);
+
+impl ClientLimit {
+    /// The connection counts until the result is dropped. Returns `None` at the limit.
+    pub(super) fn admit(&self, client: &str) -> Option<Arc<()>> {
+        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        clients.retain(|_, count| count.strong_count() > 0);
+        let count = clients.get(client).and_then(Weak::upgrade).unwrap_or_default();
+        clients.insert(client.to_owned(), Arc::downgrade(&count));
+        (Arc::strong_count(&count) <= CLIENT_CONNECTIONS_MAX).then_some(count)
     }
 }
 

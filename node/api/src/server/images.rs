@@ -1,30 +1,24 @@
 //! Handlers for images. Image names contain slashes, so the operation is taken from the end of the path.
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Extension, Router};
 
 use super::app::App;
 use super::params::{Params, RegistryAuth, parse_time};
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
-use super::{image_transfer, usage, version_gates};
+use super::{image_transfer, version_gates};
 use crate::error::ApiError;
 use crate::query::{ImageListQuery, ImageRemoveQuery, PullRequest};
 use crate::types::{Filters, Timestamp};
 
-pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/images/json", get(list))
-        .route("/images/create", post(create))
-        .route("/images/load", post(image_transfer::load))
-        .route("/images/prune", post(usage::prune_images))
-        .route("/images/{*rest}", get(read).post(tag_or_push).delete(remove))
-}
-
-async fn list(State(app): State<App>, Extension(version): Extension<ApiVersion>, params: Params) -> HandlerResult {
+pub(super) async fn list(
+    State(app): State<App>,
+    Extension(version): Extension<ApiVersion>,
+    params: Params,
+) -> HandlerResult {
     let mut filters = params.filters(&["before", "dangling", "label", "reference", "since", "until"])?;
     if version.before(25) && !filters.contains("reference") && !params.text("filter").is_empty() {
         filters.insert("reference", params.text("filter"));
@@ -62,7 +56,12 @@ async fn check_platform(app: &App, image: &str, params: &Params, key: &str) -> R
 }
 
 /// Handles pull and import.
-async fn create(State(app): State<App>, params: Params, RegistryAuth(auth): RegistryAuth, body: Body) -> HandlerResult {
+pub(super) async fn create(
+    State(app): State<App>,
+    params: Params,
+    RegistryAuth(auth): RegistryAuth,
+    body: Body,
+) -> HandlerResult {
     let body = image_transfer::upload(&app, body);
     if params.text("fromImage").is_empty() && !params.text("fromSrc").is_empty() {
         return image_transfer::import(&app, &params, body).await;
@@ -82,7 +81,7 @@ async fn create(State(app): State<App>, params: Params, RegistryAuth(auth): Regi
 
 /// Handles search, save, history, attestations and inspect. Search and save have no routes of their own, because those
 /// would hide the images named `search` and `get` from DELETE.
-async fn read(
+pub(super) async fn read(
     State(app): State<App>,
     Extension(version): Extension<ApiVersion>,
     Path(rest): Path<String>,
@@ -115,7 +114,7 @@ async fn read(
     }
 }
 
-async fn tag_or_push(
+pub(super) async fn tag_or_push(
     State(app): State<App>,
     Extension(version): Extension<ApiVersion>,
     Path(rest): Path<String>,
@@ -132,7 +131,7 @@ async fn tag_or_push(
     }
 }
 
-async fn remove(
+pub(super) async fn remove(
     State(app): State<App>,
     Extension(version): Extension<ApiVersion>,
     Path(name): Path<String>,

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::routing::{delete, get, post};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::app::App;
+use super::checked_body;
 use super::params::Params;
 use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
-use super::{attach, checked_body};
 use crate::error::ApiError;
 use crate::fields;
 use crate::lifecycle::{ContainerRemoveQuery, StopQuery, WaitCondition};
@@ -23,25 +21,7 @@ use crate::types::{
     NetworkDisconnectRequest,
 };
 
-pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/containers/{id}", delete(remove))
-        .route("/containers/{id}/{alias}", delete(remove_link))
-        .route("/containers/{id}/start", post(start))
-        .route("/containers/{id}/stop", post(stop))
-        .route("/containers/{id}/restart", post(restart))
-        .route("/containers/{id}/kill", post(kill))
-        .route("/containers/{id}/pause", post(pause))
-        .route("/containers/{id}/unpause", post(unpause))
-        .route("/containers/{id}/update", post(update))
-        .route("/containers/{id}/rename", post(rename))
-        .route("/containers/{id}/wait", post(wait))
-        .route("/containers/{id}/attach", post(attach::hijacked))
-        .route("/containers/{id}/attach/ws", get(attach::websocket))
-        .route("/containers/{id}/resize", post(resize))
-}
-
-async fn start(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn start(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     if !params.text("checkpoint").is_empty() {
         return Err(ApiError::not_implemented(
             "checkpoints are not supported by Shoal: start the container without one",
@@ -51,12 +31,12 @@ async fn start(State(app): State<App>, Path(id): Path<String>, params: Params) -
     response::empty(StatusCode::NO_CONTENT)
 }
 
-async fn stop(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn stop(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.stop_container(&id, stop_query(&params)?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-async fn restart(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn restart(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.restart_container(&id, stop_query(&params)?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
@@ -67,27 +47,40 @@ pub(super) async fn kill(State(app): State<App>, Path(id): Path<String>, params:
     response::empty(StatusCode::NO_CONTENT)
 }
 
-async fn pause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+/// Names the route, so that users do not mistake the error for a typo.
+pub(super) async fn checkpoints(method: axum::http::Method, body: axum::body::Body) -> ApiError {
+    super::request_body::discard(body).await;
+    let name = if method == "DELETE" { "/{}" } else { "" };
+    ApiError::not_implemented(format!(
+        "{method} /containers/{{}}/checkpoints{name} is not supported by Shoal: stop the container, and keep its state in a volume"
+    ))
+}
+
+pub(super) async fn pause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     app.backend.pause_container(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-async fn unpause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+pub(super) async fn unpause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     app.backend.unpause_container(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-async fn update(State(app): State<App>, Path(id): Path<String>, request: axum::extract::Request) -> HandlerResult {
+pub(super) async fn update(
+    State(app): State<App>,
+    Path(id): Path<String>,
+    request: axum::extract::Request,
+) -> HandlerResult {
     let update: HostConfig = checked_body::read(fields::CONTAINER_UPDATE, request).await?;
     response::json(&ContainerUpdateResponse { warnings: app.backend.update_container(&id, update).await? })
 }
 
-async fn rename(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn rename(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.rename_container(&id, params.text("name").trim_start_matches('/')).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     if params.flag("link") {
         return Err(ApiError::invalid_parameter(
             "Conflict, cannot remove the default link name of the container: name the link as CONTAINER/ALIAS",
@@ -98,7 +91,7 @@ async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) 
     response::empty(StatusCode::NO_CONTENT)
 }
 
-async fn remove_link(
+pub(super) async fn remove_link(
     State(app): State<App>,
     Path((id, alias)): Path<(String, String)>,
     params: Params,

@@ -39,6 +39,10 @@ pub struct ListenAccess {
 pub enum Listener {
     Unix(UnixListener),
     Tcp(TcpListener, Option<ServerTls>),
+    /// The read-only socket.
+    Tasks(UnixListener),
+    /// The swarm's port for users. The clients of `Unix` and `Tcp` are administrators.
+    Users(TcpListener, ServerTls),
 }
 
 /// An address is invalid or cannot be bound.
@@ -167,8 +171,8 @@ impl Listener {
     /// Fails if the process has too many open files.
     pub fn duplicate(&self) -> Result<OwnedFd, ListenError> {
         let socket = match self {
-            Self::Unix(listener) => listener.as_fd(),
-            Self::Tcp(listener, _) => listener.as_fd(),
+            Self::Unix(listener) | Self::Tasks(listener) => listener.as_fd(),
+            Self::Tcp(listener, _) | Self::Users(listener, _) => listener.as_fd(),
         };
         let failed = |source| ListenError::Io { step: "duplicate", address: "the API socket".to_owned(), source };
         socket.try_clone_to_owned().map_err(failed)

@@ -1,12 +1,13 @@
 //! The HTTP server, which turns requests on a listening socket into backend calls.
 //!
-//! [`serve`] accepts connections. `dispatch` strips the API version from the path, reads bodies and adds the common
-//! response headers. `routes` is the routing table. Each API area has a module of handlers. `unimplemented` lists the
-//! Docker endpoints that Shoal does not have and rejects them by name. On a manager, `relay` forwards requests for
+//! [`serve`] accepts connections. `dispatch` strips the API version from the path and adds the common response headers.
+//! `routes` is the routing table, and `guard` checks and records each request. Each API area has a module of handlers.
+//! On a manager, `relay` forwards requests for
 //! the containers of tasks to their nodes, where [`PeerServer`] serves them.
 
 mod app;
 mod attach;
+mod audit;
 mod backup;
 mod build;
 mod buildkit;
@@ -21,7 +22,7 @@ mod dry_run;
 mod events;
 mod exec;
 mod files;
-mod forwarded_route;
+mod guard;
 mod header_wait;
 mod hijack;
 mod http_routes;
@@ -47,6 +48,7 @@ mod remote_execs;
 mod request_body;
 mod request_line;
 mod response;
+mod route;
 mod routes;
 mod secrets;
 mod serve;
@@ -59,14 +61,16 @@ mod swarm_volumes;
 mod system;
 mod tasks;
 mod tls;
-mod unimplemented;
 mod usage;
+mod users;
 mod version;
 mod version_gates;
+mod visible;
 mod websocket;
 
 pub use listen::{ListenAccess, ListenAddress, ListenError, Listener};
 pub use node_client::get_from_node;
 pub use peer_server::PeerServer;
+pub use routes::route_table;
 pub use serve::{serve, serve_with_idle_timeout};
 pub use tls::{ServerTls, TlsError, TlsFiles};

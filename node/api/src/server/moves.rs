@@ -1,46 +1,34 @@
-//! Routes and handlers for moves.
+//! Handlers for moves.
 
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::{get, post};
 
 use super::app::App;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 
-pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/shoal/containers/{id}/move", post(move_container))
-        .route("/shoal/services/{id}/move", post(move_task))
-        .route("/shoal/nodes/{id}/move-volumes", post(drain))
-        .route("/shoal/moves", get(list))
-        .route("/shoal/moves/{id}", get(inspect))
-        .route("/shoal/moves/{id}/cancel", post(cancel))
-}
-
-async fn move_container(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn move_container(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     response::json_with(StatusCode::CREATED, &app.backend.move_container(&id, target(&params)?).await?)
 }
 
-async fn move_task(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn move_task(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     response::json_with(StatusCode::CREATED, &app.backend.move_task(&id, target(&params)?).await?)
 }
 
-async fn drain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+pub(super) async fn drain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     response::json(&app.backend.drain_with_volumes(&id).await?)
 }
 
-async fn list(State(app): State<App>) -> HandlerResult {
+pub(super) async fn list(State(app): State<App>) -> HandlerResult {
     response::json(&app.backend.list_moves().await?)
 }
 
-async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     response::json(&app.backend.inspect_move(&id).await?)
 }
 
-async fn cancel(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn cancel(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     response::json(&app.backend.cancel_move(&id, params.flag("force")).await?)
 }
 

@@ -2,23 +2,34 @@
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use shoal_syntax::access::Right;
 
 use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
+use super::visible;
+use crate::Caller;
 use crate::error::ApiError;
 use crate::query::NetworkInspectQuery;
 use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, VolumeUpdateRequest};
 
 pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     let filters = params.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
-    response::json(&app.backend.list_networks(filters).await?)
+    let caller = Caller::current();
+    let mut networks = app.backend.list_networks(filters).await?;
+    networks.retain_mut(|network| visible::network(&caller, network));
+    response::json(&networks)
 }
 
 pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let query = NetworkInspectQuery { verbose: params.flag("verbose"), scope: params.text("scope").to_owned() };
-    response::json(&app.backend.inspect_network(&id, query).await?)
+    let caller = Caller::current();
+    let mut network = app.backend.inspect_network(&id, query).await?;
+    if !visible::network(&caller, &mut network) {
+        caller.require(Right::View, "the networks of a host")?;
+    }
+    response::json(&network)
 }
 
 pub(super) async fn create(State(app): State<App>, JsonBody(request): JsonBody<NetworkCreateRequest>) -> HandlerResult {
@@ -39,7 +50,9 @@ pub(super) async fn prune(State(app): State<App>, params: Params) -> HandlerResu
 }
 
 pub(super) async fn list_volumes(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.list_volumes(params.filters(&["dangling", "driver", "label", "name"])?).await?)
+    response::json(&visible::volumes(
+        app.backend.list_volumes(params.filters(&["dangling", "driver", "label", "name"])?).await?,
+    ))
 }
 
 pub(super) async fn create_volume(
@@ -75,10 +88,13 @@ pub(super) async fn inspect_volume(State(app): State<App>, Path(name): Path<Stri
     local.insert("driver", "local");
     let mut messages = vec![format!("get {name}: no such volume")];
     for (filters, asks_plugins) in [(local, false), (Filters::default(), true)] {
-        if asks_plugins && let Some(volume) = app.backend.inspect_plugin_volume(&name).await? {
+        if asks_plugins
+            && Caller::current().is_admin()
+            && let Some(volume) = app.backend.inspect_plugin_volume(&name).await?
+        {
             return response::json(&volume);
         }
-        let listed = app.backend.list_volumes(filters).await?;
+        let listed = visible::volumes(app.backend.list_volumes(filters).await?);
         if let Some(volume) = listed.volumes.iter().find(is_match) {
             return response::json(volume);
         }

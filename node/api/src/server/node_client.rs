@@ -1,7 +1,7 @@
 //! Sends API requests to another node, each on its own connection.
 
 use axum::body::Body;
-use axum::http::{HeaderValue, Request, Response, header};
+use axum::http::{HeaderMap, HeaderValue, Request, Response, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -9,6 +9,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 
+use crate::Caller;
 use crate::error::ApiError;
 use crate::limits::NODE_RESPONSE_BYTES_MAX;
 use crate::remote::RemoteNode;
@@ -27,6 +28,21 @@ pub async fn get_from_node<T: DeserializeOwned>(node: &dyn RemoteNode, path_and_
     }
     let ErrorResponse { message } = decode(node, &document)?;
     Err(ApiError::unavailable(format!("node {} returned an error: {}", node.name(), message.escape_debug())))
+}
+
+const CALLER_HEADER: &str = "shoal-caller";
+
+pub(super) fn add_caller(headers: &mut HeaderMap) -> Result<(), ApiError> {
+    let encoded = serde_json::to_vec(&*Caller::current()).map_err(|error| ApiError::from_source(&error))?;
+    headers.insert(CALLER_HEADER, HeaderValue::from_bytes(&encoded).map_err(|error| ApiError::from_source(&error))?);
+    Ok(())
+}
+
+/// Returns the caller that a manager has named. Without one, the manager asks for itself, or has only administrators.
+pub(super) fn caller_in(headers: &HeaderMap) -> Caller {
+    let Some(encoded) = headers.get(CALLER_HEADER) else { return Caller::host("(manager)") };
+    serde_json::from_slice(encoded.as_bytes())
+        .unwrap_or_else(|_| Caller::anonymous("the container's node is too old: upgrade it"))
 }
 
 /// The connection closes when the response, or the stream that it was upgraded to, is dropped.

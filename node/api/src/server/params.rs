@@ -18,6 +18,10 @@ use crate::usage::PruneQuery;
 pub(super) struct Params(Vec<(String, String)>);
 
 impl Params {
+    pub(super) fn of(uri: &axum::http::Uri) -> Self {
+        Query::try_from_uri(uri).map(|Query(pairs)| Self(pairs)).unwrap_or_default()
+    }
+
     /// Returns the first value of a parameter, or an empty string if it is absent.
     pub(super) fn text(&self, name: &str) -> &str {
         self.get(name).unwrap_or_default()
@@ -114,7 +118,7 @@ impl<S: Sync> FromRequestParts<S> for Params {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Query::try_from_uri(&parts.uri).map(|Query(pairs)| Self(pairs)).unwrap_or_default())
+        Ok(Self::of(&parts.uri))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Serves the requests that managers forward to this node. The daemon authenticates and authorizes each connection, so
+//! Serves the requests that other nodes forward to this one. The daemon authenticates and authorizes each connection, so
 //! a connection carries only one request.
 
 use std::convert::Infallible;
@@ -13,9 +13,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio_util::sync::CancellationToken;
 
-use super::app::App;
-use super::dispatch::{Dispatcher, Origin};
+use super::app::{App, Origin};
+use super::dispatch::Dispatcher;
+use super::node_client::caller_in;
 use super::stdcopy::{FRAMED_HEADER, Framed};
+use crate::Caller;
 use crate::backend::Backend;
 use crate::buildkit::UpgradedConnection;
 use crate::limits::FORWARDED_REQUEST_TIMEOUT;
@@ -24,6 +26,7 @@ use crate::limits::FORWARDED_REQUEST_TIMEOUT;
 #[derive(Clone)]
 pub struct PeerServer {
     dispatcher: Dispatcher,
+    origin: Origin,
     stop: CancellationToken,
 }
 
@@ -31,17 +34,28 @@ impl PeerServer {
     /// `stop` aborts all connections at once. A stream that ended gracefully would look complete to its client.
     #[must_use]
     pub fn new(backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
-        let app = App::new(backend, CancellationToken::new(), stop.clone());
-        Self { dispatcher: Dispatcher::new(app, Origin::Manager), stop }
+        Self::for_origin(Origin::Manager, backend, stop)
+    }
+
+    /// Like [`Self::new`], but serves only the discovery requests of tasks on workers.
+    #[must_use]
+    pub fn for_workers(backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
+        Self::for_origin(Origin::Worker, backend, stop)
+    }
+
+    fn for_origin(origin: Origin, backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
+        let app = App { origin, ..App::new(backend, CancellationToken::new(), stop.clone()) };
+        Self { dispatcher: Dispatcher::new(app), origin, stop }
     }
 
     /// Serves one request. A connection that is upgraded stays in use after the future completes.
     pub fn serve(self, connection: Box<dyn UpgradedConnection>) -> BoxFuture<'static, ()> {
-        let Self { dispatcher, stop } = self;
-        let service = service_fn(move |request| {
+        let Self { dispatcher, origin, stop } = self;
+        let service = service_fn(move |request: hyper::Request<_>| {
+            let caller = if origin == Origin::Manager { caller_in(request.headers()) } else { Caller::task("remote") };
             let dispatcher = dispatcher.clone();
             async move {
-                let mut response = dispatcher.handle(request).await;
+                let mut response = dispatcher.handle(Arc::new(caller), request).await;
                 if response.extensions().get() == Some(&Framed(true)) {
                     response.headers_mut().insert(FRAMED_HEADER, HeaderValue::from_static("1"));
                 }

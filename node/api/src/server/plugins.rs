@@ -2,27 +2,20 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{FromRequest as _, Path, Request, State};
 use axum::http::{HeaderName, StatusCode};
-use axum::routing::get;
 
 use super::app::App;
 use super::image_transfer::{flag_filter, upload};
 use super::params::{Params, RegistryAuth};
-use super::request_body::JsonBody;
+use super::request_body::{JsonBody, read_whole};
 use super::response::{self, HandlerResult};
 use crate::error::ApiError;
+use crate::limits::JSON_BODY_BYTES_MAX;
 use crate::plugins::PluginPullRequest;
 use crate::types::{AuthConfig, PluginPrivilege};
 
-/// `privileges`, `pull` and `create` have no routes of their own, because those would hide the plugins with these names
-/// from DELETE.
-pub(super) fn routes() -> Router<App> {
-    Router::new().route("/plugins", get(list)).route("/plugins/{*rest}", get(read).post(change).delete(remove))
-}
-
-async fn list(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     let filters = params.filters(&["capability", "enabled"])?;
     let enabled = flag_filter(&filters, "enabled")?;
     let mut plugins = app.backend.list_plugins().await?;
@@ -33,7 +26,7 @@ async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     response::json(&plugins)
 }
 
-async fn read(
+pub(super) async fn read(
     State(app): State<App>,
     Path(rest): Path<String>,
     params: Params,
@@ -48,14 +41,17 @@ async fn read(
     }
 }
 
-async fn change(
+pub(super) async fn change(
     State(app): State<App>,
     Path(rest): Path<String>,
     params: Params,
     RegistryAuth(auth): RegistryAuth,
-    request: Request,
+    mut request: Request,
 ) -> HandlerResult {
     let auth = auth.unwrap_or_default();
+    if rest != "create" {
+        *request.body_mut() = read_whole(std::mem::take(request.body_mut()), JSON_BODY_BYTES_MAX).await?.into();
+    }
     match rest.rsplit_once('/') {
         None if rest == "create" => {
             app.backend.create_plugin(params.text("name"), upload(&app, request.into_body())).await?;
@@ -99,7 +95,7 @@ async fn pull(app: &App, upgraded: Option<&str>, params: &Params, auth: AuthConf
     Ok(response)
 }
 
-async fn remove(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn remove(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
     app.backend.remove_plugin(&name, params.flag("force")).await?;
     response::empty(StatusCode::OK)
 }

@@ -1,32 +1,12 @@
 //! Handlers for backups and standby copies.
 
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::{get, post};
 
 use super::app::App;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use crate::{ApiError, ProtectionAction};
-
-pub(super) fn routes() -> Router<App> {
-    let mut router = Router::new()
-        .route("/shoal/protection", get(list))
-        .route("/shoal/services/{id}/backups/restore", post(restore))
-        .route("/shoal/services/{id}/failover", post(failover));
-    for base in ["/shoal/services/{id}", "/shoal/swarm"] {
-        router = router
-            .route(&format!("{base}/protection"), get(inspect))
-            .route(
-                &format!("{base}/backups"),
-                get(backups).post(|app, subject| act(app, subject, ProtectionAction::Backup)),
-            )
-            .route(&format!("{base}/backups/verify"), post(|app, subject| act(app, subject, ProtectionAction::Verify)))
-            .route(&format!("{base}/backups/cancel"), post(|app, subject| act(app, subject, ProtectionAction::Cancel)));
-    }
-    router
-}
 
 /// `None` on the routes for the swarm's state.
 type Subject = Option<Path<String>>;
@@ -39,19 +19,19 @@ fn name(subject: Subject) -> Result<String, ApiError> {
     }
 }
 
-async fn list(State(app): State<App>) -> HandlerResult {
+pub(super) async fn list(State(app): State<App>) -> HandlerResult {
     response::json(&app.backend.protection().protections(None).await?)
 }
 
-async fn inspect(State(app): State<App>, subject: Subject) -> HandlerResult {
+pub(super) async fn inspect(State(app): State<App>, subject: Subject) -> HandlerResult {
     response::json(&app.backend.protection().protections(Some(&name(subject)?)).await?)
 }
 
-async fn backups(State(app): State<App>, subject: Subject) -> HandlerResult {
+pub(super) async fn backups(State(app): State<App>, subject: Subject) -> HandlerResult {
     response::json(&app.backend.protection().stored_backups(&name(subject)?).await?)
 }
 
-async fn restore(app: State<App>, subject: Subject, params: Params) -> HandlerResult {
+pub(super) async fn restore(app: State<App>, subject: Subject, params: Params) -> HandlerResult {
     let node = Some(params.text("node").to_owned()).filter(|node| !node.is_empty());
     let at = params.time("at")?;
     // For other routes, zero means no limit. Here that would restore the latest backup.
@@ -64,8 +44,20 @@ async fn restore(app: State<App>, subject: Subject, params: Params) -> HandlerRe
     act(app, subject, ProtectionAction::Restore { at, node }).await
 }
 
-async fn failover(app: State<App>, subject: Subject, params: Params) -> HandlerResult {
+pub(super) async fn failover(app: State<App>, subject: Subject, params: Params) -> HandlerResult {
     act(app, subject, ProtectionAction::Failover { is_forced: params.flag("force") }).await
+}
+
+pub(super) async fn back_up(app: State<App>, subject: Subject) -> HandlerResult {
+    act(app, subject, ProtectionAction::Backup).await
+}
+
+pub(super) async fn verify(app: State<App>, subject: Subject) -> HandlerResult {
+    act(app, subject, ProtectionAction::Verify).await
+}
+
+pub(super) async fn cancel(app: State<App>, subject: Subject) -> HandlerResult {
+    act(app, subject, ProtectionAction::Cancel).await
 }
 
 async fn act(State(app): State<App>, subject: Subject, action: ProtectionAction) -> HandlerResult {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
@@ -24,13 +24,13 @@ use tokio_util::codec::{BytesCodec, FramedRead};
 use tokio_util::io::StreamReader;
 
 use super::app::App;
-use super::forwarded_route::{Action, ForwardedRoute, Target};
 use super::hijack::Hijack;
 use super::image_transfer::upload;
 use super::logs;
 use super::node_client::{self, connection_lost};
 use super::remote_execs::RemoteExec;
 use super::response::{self, HandlerResult};
+use super::route::{Exchange, Route, Target};
 use super::session::Session;
 use super::stdcopy::{self, FRAMED_HEADER, FrameStream};
 use super::version::{self, ApiVersion};
@@ -43,9 +43,9 @@ use crate::types::{ExecInspect, IdResponse, PathStat, Task};
 /// A request that belongs to another node.
 pub(super) struct Relay {
     node: Arc<dyn RemoteNode>,
-    /// Names a container by its full ID.
-    path: String,
-    action: Action,
+    /// Replaces that of the request, to name a container by its full ID.
+    path: Option<String>,
+    action: Exchange,
     exec: Option<Arc<RemoteExec>>,
     /// The full ID of the container or exec.
     id: String,
@@ -55,39 +55,42 @@ pub(super) struct Relay {
 
 impl Relay {
     /// Returns `None` if the request is for this node.
-    pub(super) async fn find(app: &App, method: &Method, path: &str) -> Result<Option<Self>, ApiError> {
-        let Some(ForwardedRoute { target, action }) = ForwardedRoute::parse(method, path) else { return Ok(None) };
-        Ok(match target {
-            Target::Container(reference) => app.backend.locate_container(reference).await?.map(|container| {
-                let path = path.replacen(reference, &container.id, 1);
-                let task = container.named_task.filter(|_| action == Action::Inspect);
+    pub(super) async fn find(app: &App, route: &Route, reference: &str) -> Result<Option<Self>, ApiError> {
+        Ok(match route.target {
+            Target::Container(action) => app.backend.locate_container(reference).await?.map(|container| {
+                let path = Some(route.path.replace("{id}", &container.id));
+                let task = container.named_task.filter(|_| action == Exchange::Inspect);
                 let named_task = task.map(|task| (reference.to_owned(), task));
                 Self { node: container.node, path, action, exec: None, id: container.id, named_task }
             }),
-            Target::Exec(id) => app.remote_execs.get(id).map(|exec| Self {
+            Target::Exec(action) => app.remote_execs.get(reference).map(|exec| Self {
                 node: Arc::clone(&exec.node),
-                path: path.to_owned(),
+                path: None,
                 action,
                 exec: Some(exec),
-                id: id.to_owned(),
+                id: reference.to_owned(),
                 named_task: None,
             }),
-            Target::Node => None,
+            _ => None,
         })
+    }
+
+    pub(super) fn to_manager(node: Arc<dyn RemoteNode>) -> Self {
+        Self { node, path: None, action: Exchange::Plain, exec: None, id: String::new(), named_task: None }
     }
 
     pub(super) async fn run(self, app: &App, request: Request<Body>) -> HandlerResult {
         if self.exec.as_ref().is_some_and(|exec| exec.is_lost.load(Ordering::Relaxed)) {
             // The stream has reported the loss, and clients would print an error from here as well.
             return match self.action {
-                Action::InspectExec => {
+                Exchange::InspectExec => {
                     response::json(&ExecInspect { id: self.id, exit_code: Some(1), ..ExecInspect::default() })
                 }
                 _ => Err(connection_lost(&*self.node)),
             };
         }
         // The response to an upload follows its last byte, however slow the client is.
-        if self.action == Action::Upload {
+        if self.action == Exchange::Upload {
             return self.exchange(app, request).await;
         }
         let (node, name) = (Arc::clone(&self.node), self.named_task.as_ref().map(|(name, _)| name.clone()));
@@ -120,21 +123,23 @@ impl Relay {
         // Docker's client decodes the body of any response that is not an error.
         let is_error = status >= StatusCode::BAD_REQUEST;
         let mut relayed = match (action, status) {
-            (Action::PortForward, StatusCode::SWITCHING_PROTOCOLS) => hijack.tunnel(app, self.upgrade(response).await?),
-            (Action::Attach, StatusCode::SWITCHING_PROTOCOLS) => {
+            (Exchange::PortForward, StatusCode::SWITCHING_PROTOCOLS) => {
+                hijack.tunnel(app, self.upgrade(response).await?)
+            }
+            (Exchange::Attach, StatusCode::SWITCHING_PROTOCOLS) => {
                 let (output, stdin) = tokio::io::split(self.upgrade(response).await?);
                 hijack.respond(app, self.session(Some(Box::pin(stdin)), Box::pin(output), is_framed))
             }
             // Output without an upgrade. A detached exec has no content.
-            (Action::Attach, StatusCode::OK) if headers.contains_key(header::CONTENT_TYPE) => {
+            (Exchange::Attach, StatusCode::OK) if headers.contains_key(header::CONTENT_TYPE) => {
                 hijack.respond(app, self.session(None, body_reader(response), is_framed))
             }
-            (Action::Inspect, _) if !is_error => respond(self.inspect(response).await?.into()),
-            (Action::CreateExec, _) if !is_error => respond(self.record_exec(app, response).await?.into()),
-            (Action::Logs, StatusCode::OK) => {
+            (Exchange::Inspect, _) if !is_error => respond(self.inspect(response).await?.into()),
+            (Exchange::CreateExec, _) if !is_error => respond(self.record_exec(app, response).await?.into()),
+            (Exchange::Logs, StatusCode::OK) => {
                 respond(logs::body(self.output(body_reader(response), is_framed), is_framed, &app.shutdown))
             }
-            (Action::Stats, StatusCode::OK) => respond(response::body(response::until_shutdown(
+            (Exchange::Stats, StatusCode::OK) => respond(response::body(response::until_shutdown(
                 self.output(body_reader(response), false),
                 &app.shutdown,
             ))),
@@ -149,12 +154,17 @@ impl Relay {
         let (mut parts, body) = request.into_parts();
         let version = parts.extensions.get::<ApiVersion>().copied().unwrap_or(version::MAX);
         let hijack = Hijack::take(&mut parts);
-        let body = if self.action == Action::Upload { Body::from_stream(upload(app, body)) } else { body };
-        let uri = format!("/v{version}{}?{}", self.path, parts.uri.query().unwrap_or_default());
+        let body = if self.action == Exchange::Upload { Body::from_stream(upload(app, body)) } else { body };
+        let uri = format!(
+            "/v{version}{}?{}",
+            self.path.as_deref().unwrap_or(parts.uri.path()),
+            parts.uri.query().unwrap_or_default()
+        );
         let request = Request::builder().method(parts.method).uri(uri).body(body);
         let mut request = request.map_err(|error| ApiError::from_source(&error))?;
         copy_headers(&parts.headers, request.headers_mut(), &["content-type"]);
-        if hijack.is_upgrade() && matches!(self.action, Action::Attach | Action::PortForward) {
+        node_client::add_caller(request.headers_mut())?;
+        if hijack.is_upgrade() && matches!(self.action, Exchange::Attach | Exchange::PortForward) {
             request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
             request.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("tcp"));
         }
@@ -171,7 +181,7 @@ impl Relay {
         if id.len() != 64 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(node_client::invalid_response(&*self.node, "the exec ID is malformed"));
         }
-        app.remote_execs.insert(id.clone(), Arc::clone(&self.node));
+        app.remote_execs.insert(id.clone(), self.id.clone(), Arc::clone(&self.node));
         response::json_line(&IdResponse { id })
     }
 
@@ -236,7 +246,7 @@ impl Relay {
     }
 }
 
-fn body_reader(response: Response<Incoming>) -> ByteReader {
+pub(super) fn body_reader(response: Response<Incoming>) -> ByteReader {
     Box::pin(StreamReader::new(response.into_body().into_data_stream().map_err(io::Error::other)))
 }
 

@@ -11,6 +11,7 @@ use crate::remote::RemoteNode;
 #[derive(Debug)]
 pub(super) struct RemoteExec {
     id: String,
+    pub(super) container: String,
     pub(super) node: Arc<dyn RemoteNode>,
     /// Its stream was aborted. The process may still be running, which clients would take for exit code 0.
     pub(super) is_lost: AtomicBool,
@@ -22,13 +23,13 @@ pub(super) struct RemoteExecs(Arc<Mutex<VecDeque<Arc<RemoteExec>>>>);
 
 impl RemoteExecs {
     /// At the limit, forgets the oldest exec that no request is using.
-    pub(super) fn insert(&self, id: String, node: Arc<dyn RemoteNode>) {
+    pub(super) fn insert(&self, id: String, container: String, node: Arc<dyn RemoteNode>) {
         let mut execs = self.lock();
         if execs.len() >= REMOTE_EXECS_MAX {
             let unused = execs.iter().position(|exec| Arc::strong_count(exec) == 1);
             execs.remove(unused.unwrap_or_default());
         }
-        execs.push_back(Arc::new(RemoteExec { id, node, is_lost: AtomicBool::new(false) }));
+        execs.push_back(Arc::new(RemoteExec { id, container, node, is_lost: AtomicBool::new(false) }));
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<RemoteExec>> {
@@ -62,9 +63,9 @@ mod tests {
     #[test]
     fn the_oldest_unused_exec_is_forgotten() {
         let execs = RemoteExecs::default();
-        execs.insert("attached".to_owned(), Arc::new(Unreachable));
+        execs.insert("attached".to_owned(), String::new(), Arc::new(Unreachable));
         let _attached = execs.get("attached").unwrap();
-        (0..REMOTE_EXECS_MAX).for_each(|number| execs.insert(number.to_string(), Arc::new(Unreachable)));
+        (0..REMOTE_EXECS_MAX).for_each(|number| execs.insert(number.to_string(), String::new(), Arc::new(Unreachable)));
         assert_eq!(execs.lock().len(), REMOTE_EXECS_MAX);
         assert_eq!(["attached", "0", "1"].map(|id| execs.get(id).is_some()), [true, false, true]);
     }

@@ -3,8 +3,10 @@
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
 use axum::http::header;
+use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use serde::de::DeserializeOwned;
+use shoal_syntax::human::byte_size;
 
 use super::json_errors::describe;
 use crate::error::ApiError;
@@ -38,7 +40,39 @@ impl<T: DeserializeOwned + Default, S: Sync> FromRequest<S> for PartialBody<T> {
     }
 }
 
-/// Decodes a body whose size `dispatch` has already limited.
+/// Drains and discards a body.
+pub(super) async fn discard(mut body: Body) {
+    while let Some(Ok(_)) = body.frame().await {}
+}
+
+/// Reads a body into memory. A body over the limit is drained and then rejected.
+pub(super) async fn read_whole(mut body: Body, limit: usize) -> Result<Bytes, ApiError> {
+    let mut read = BytesMut::new();
+    let mut length = 0_u64;
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            ApiError::invalid_parameter(format!(
+                "the request body was interrupted after {}: {error}",
+                byte_size(length)
+            ))
+        })?;
+        let Ok(data) = frame.into_data() else { continue };
+        length += data.len() as u64;
+        if length <= limit as u64 {
+            read.extend_from_slice(&data);
+        }
+    }
+    if length > limit as u64 {
+        return Err(ApiError::invalid_parameter(format!(
+            "the request body is {}, which exceeds the limit of {}",
+            byte_size(length),
+            byte_size(limit)
+        )));
+    }
+    Ok(read.freeze())
+}
+
+/// Decodes a body whose size `guard` has already limited.
 async fn read<T: DeserializeOwned + Default>(
     content_type: Option<&header::HeaderValue>,
     body: Body,

@@ -111,8 +111,9 @@ impl IntoResponse for ApiError {
         if self.kind == ErrorKind::System {
             tracing::error!(error = %self, "request failed");
         }
-        match json_with(status, &ErrorResponse { message: self.message }) {
-            Ok(response) => response,
+        match json_with(status, &ErrorResponse { message: self.message.clone() }) {
+            // For the audit log.
+            Ok(response) => (axum::Extension(self), response).into_response(),
             Err(_) => status.into_response(),
         }
     }

@@ -1,139 +1,228 @@
-//! The routing table. As in Docker, a wrong method on a known path returns 404.
+//! The one table of routes, from which the router, the relay, the permission check and the audit log work.
+//!
+//! A row has the method, the path without the API version, the right that it needs, its target, the handler, and
+//! optionally a mode. A row without a right or a target does not compile.
 
-use axum::Router;
+use axum::handler::Handler;
 use axum::http::Method;
-use axum::routing::{get, post};
+use shoal_syntax::access::Right;
 
-use super::app::App;
+use super::route::{Exchange, Mode, Route, Target};
 use super::{
-    backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files, http_routes,
-    images, lifecycle, moves, networks, nodes, plugins, port_forward, protection, releases, secrets, services, swarm,
-    swarm_usage, swarm_volumes, system, tasks, usage,
+    attach, audit, backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files,
+    http_routes, image_transfer, images, lifecycle, moves, networks, nodes, plugins, port_forward, protection,
+    releases, secrets, services, swarm, swarm_usage, swarm_volumes, system, tasks, usage, users,
 };
-use crate::error::ApiError;
 
-/// Builds the router. Paths do not include the API version prefix.
-pub(super) fn router(app: App) -> Router {
-    Router::new()
-        .merge(system_routes())
-        .merge(swarm_routes())
-        .merge(images::routes())
-        .merge(build::routes())
-        .merge(buildkit::routes())
-        .merge(lifecycle::routes())
-        .merge(container_routes())
-        .merge(files::routes())
-        .merge(network_routes())
-        .merge(plugins::routes())
-        .merge(moves::routes())
-        .merge(releases::routes())
-        .merge(http_routes::routes())
-        .merge(protection::routes())
-        .merge(swarm_usage::routes())
-        .merge(swarm_volumes::routes())
-        .fallback(page_not_found)
-        .method_not_allowed_fallback(page_not_found)
-        .with_state(app)
+macro_rules! routes {
+    ($($method:ident $path:literal $right:ident $target:ident$(($exchange:ident))? => $handler:path $(, $mode:ident)?;)+) => {
+        pub(super) static ROUTES: &[Route] = &[$(Route {
+            method: Method::$method,
+            path: $path,
+            right: Right::$right,
+            target: Target::$target$((Exchange::$exchange))?,
+            mode: [$(Mode::$mode,)? Mode::Usual][0],
+            handler: |app, request| Handler::call($handler, request, app),
+        }),+];
+    };
 }
 
-/// Returns whether the handler streams the request body instead of receiving it buffered in memory.
-pub(super) fn streams_body(method: &Method, path: &str) -> bool {
-    match *method {
-        Method::POST => ["/build", "/images/create", "/images/load", "/plugins/create", SWARM_RESTORE].contains(&path),
-        Method::PUT => path.starts_with("/containers/") && path.ends_with("/archive"),
-        _ => false,
-    }
+routes! {
+    // The daemon
+    GET    "/_ping" View Public => system::ping, Discovery;
+    GET    "/version" View Local => system::version, Discovery;
+    GET    "/info" View Local => system::info, Discovery;
+    GET    "/events" View Events => events::stream, Discovery;
+    POST   "/auth" Deploy Local => system::authenticate;
+    GET    "/system/df" Administer Swarm => usage::disk_usage;
+    GET    "/shoal/doctor" Administer Swarm => system::doctor;
+    POST   "/shoal/shutdown" Administer Swarm => system::shut_down_host;
+
+    // Users
+    POST   "/shoal/login" View Public => users::sign_in, Audited;
+    GET    "/shoal/whoami" View Caller => users::whoami, Discovery;
+    GET    "/shoal/users" Grant Stacks => users::list;
+    POST   "/shoal/users" Administer Swarm => users::create;
+    DELETE "/shoal/users/{name}" Administer Swarm => users::remove;
+    POST   "/shoal/users/{name}/renew" Administer Swarm => users::renew;
+    POST   "/shoal/users/{name}/grant" Grant Stacks => users::grant;
+    POST   "/shoal/users/{name}/revoke" Grant Stacks => users::revoke;
+    GET    "/shoal/stacks/{name}/allowances" View Stacks => users::allowances;
+    POST   "/shoal/stacks/{name}/allow" Administer Swarm => users::allow;
+    POST   "/shoal/stacks/{name}/disallow" Administer Swarm => users::disallow;
+    GET    "/shoal/audit" Administer Swarm => audit::of_swarm;
+    GET    "/shoal/node/audit" Administer Node => audit::of_node;
+
+    // The swarm and its nodes
+    GET    "/swarm" Administer Swarm => swarm::inspect;
+    POST   "/swarm/init" Administer Swarm => swarm::init;
+    POST   "/swarm/join" Administer Swarm => swarm::join;
+    POST   "/swarm/leave" Administer Swarm => swarm::leave;
+    POST   "/swarm/update" Administer Swarm => swarm::update;
+    GET    "/swarm/unlockkey" Administer Swarm => swarm::unlock_key, Audited;
+    POST   "/swarm/unlock" Administer Swarm => swarm::unlock;
+    POST   "/shoal/swarm/backup" Administer Swarm => backup::backup;
+    POST   "/shoal/swarm/restore" Administer Swarm => backup::restore, Streamed;
+    GET    "/nodes" View Stacks => nodes::list, Discovery;
+    GET    "/nodes/{id}" View Stacks => nodes::inspect, Discovery;
+    DELETE "/nodes/{id}" Administer Swarm => nodes::remove;
+    POST   "/nodes/{id}/update" Administer Swarm => nodes::update;
+    GET    "/shoal/stats" View Stacks => swarm_usage::swarm_stats;
+    GET    "/shoal/node/stats" Administer Node => swarm_usage::node_stats;
+    POST   "/shoal/plan" View Stacks => dry_run::plan, Quiet;
+    GET    "/shoal/survive" View Swarm => dry_run::survive;
+
+    // Services and tasks
+    GET    "/services" View Stacks => services::list, Discovery;
+    POST   "/services/create" Deploy Stacks => services::create;
+    GET    "/services/{id}" View Stacks => services::inspect, Discovery;
+    DELETE "/services/{id}" Deploy Stacks => services::remove;
+    POST   "/services/{id}/update" Operate Stacks => services::update;
+    GET    "/services/{id}/logs" Logs Stacks => services::logs;
+    GET    "/shoal/services/{id}/explain" View Stacks => services::explain;
+    GET    "/shoal/services/{id}/endpoints" View Stacks => services::endpoints;
+    POST   "/shoal/services/{id}/run" Exec Stacks => releases::run;
+    POST   "/shoal/services/{id}/start" Exec Stacks => releases::start;
+    GET    "/tasks" View Stacks => tasks::list, Discovery;
+    GET    "/tasks/{id}" View Stacks => tasks::inspect, Discovery;
+    GET    "/tasks/{id}/logs" Logs Stacks => tasks::logs;
+    GET    "/shoal/tasks/{id}/explain" View Stacks => tasks::explain;
+
+    // Releases
+    GET    "/shoal/stacks/{name}/revisions" View Stacks => releases::list;
+    POST   "/shoal/stacks/{name}/revisions" Deploy Stacks => releases::release;
+    DELETE "/shoal/stacks/{name}/revisions" Deploy Stacks => releases::remove;
+    GET    "/shoal/stacks/{name}/revisions/{number}" View Stacks => releases::inspect;
+    POST   "/shoal/stacks/{name}/rollback" Deploy Stacks => releases::roll_back;
+
+    // Secrets and configs
+    GET    "/secrets" View Stacks => secrets::list_secrets;
+    POST   "/secrets/create" Deploy Stacks => secrets::create_secret;
+    GET    "/secrets/{id}" View Stacks => secrets::inspect_secret;
+    DELETE "/secrets/{id}" Deploy Stacks => secrets::remove_secret;
+    POST   "/secrets/{id}/update" Deploy Stacks => secrets::update_secret;
+    GET    "/configs" View Stacks => secrets::list_configs;
+    POST   "/configs/create" Deploy Stacks => secrets::create_config;
+    GET    "/configs/{id}" View Stacks => secrets::inspect_config;
+    DELETE "/configs/{id}" Deploy Stacks => secrets::remove_config;
+    POST   "/configs/{id}/update" Deploy Stacks => secrets::update_config;
+
+    // HTTP routes
+    GET    "/shoal/routes" View Stacks => http_routes::list;
+    POST   "/shoal/routes/ca" View Stacks => http_routes::ca, Quiet;
+    POST   "/shoal/routes/logs" Logs Stacks => http_routes::logs, Quiet;
+    GET    "/shoal/node/traffic" Administer Node => http_routes::node_traffic;
+    GET    "/shoal/node/access-log" Administer Node => http_routes::node_log;
+
+    // Backups, standby copies and moves
+    GET    "/shoal/protection" View Stacks => protection::list;
+    GET    "/shoal/services/{id}/protection" View Stacks => protection::inspect;
+    GET    "/shoal/services/{id}/backups" View Stacks => protection::backups;
+    POST   "/shoal/services/{id}/backups" Deploy Stacks => protection::back_up;
+    POST   "/shoal/services/{id}/backups/verify" Operate Stacks => protection::verify;
+    POST   "/shoal/services/{id}/backups/cancel" Deploy Stacks => protection::cancel;
+    POST   "/shoal/services/{id}/backups/restore" Deploy Stacks => protection::restore;
+    POST   "/shoal/services/{id}/failover" Deploy Stacks => protection::failover;
+    GET    "/shoal/swarm/protection" Administer Swarm => protection::inspect;
+    GET    "/shoal/swarm/backups" Administer Swarm => protection::backups;
+    POST   "/shoal/swarm/backups" Administer Swarm => protection::back_up;
+    POST   "/shoal/swarm/backups/verify" Administer Swarm => protection::verify;
+    POST   "/shoal/swarm/backups/cancel" Administer Swarm => protection::cancel;
+    POST   "/shoal/containers/{id}/move" Administer Swarm => moves::move_container;
+    POST   "/shoal/services/{id}/move" Deploy Stacks => moves::move_task;
+    POST   "/shoal/nodes/{id}/move-volumes" Administer Swarm => moves::drain;
+    GET    "/shoal/moves" View Stacks => moves::list;
+    GET    "/shoal/moves/{id}" View Stacks => moves::inspect;
+    POST   "/shoal/moves/{id}/cancel" Deploy Stacks => moves::cancel;
+
+    // The containers of tasks on any node, and this node's others
+    GET    "/containers/json" View Local => containers::list, Discovery;
+    GET    "/containers/{id}/json" View Container(Inspect) => containers::inspect, Discovery;
+    GET    "/containers/{id}/stats" View Container(Stats) => usage::stats;
+    GET    "/containers/{id}/logs" Logs Container(Logs) => containers::logs;
+    GET    "/containers/{id}/top" Exec Container(Plain) => usage::top;
+    GET    "/containers/{id}/archive" Exec Container(Plain) => files::read, Audited;
+    HEAD   "/containers/{id}/archive" Exec Container(Plain) => files::stat;
+    PUT    "/containers/{id}/archive" Exec Container(Upload) => files::extract, Streamed;
+    POST   "/containers/{id}/exec" Exec Container(CreateExec) => exec::create;
+    POST   "/exec/{id}/start" Exec Exec(Attach) => exec::start;
+    POST   "/exec/{id}/resize" Exec Exec(Plain) => exec::resize, Quiet;
+    GET    "/exec/{id}/json" Exec Exec(InspectExec) => exec::inspect;
+    POST   "/shoal/containers/{id}/forward" Exec Container(PortForward) => port_forward::connect;
+    POST   "/shoal/containers/{id}/attach" Exec Container(Attach) => attach::hijacked;
+    POST   "/shoal/containers/{id}/kill" Exec Container(Plain) => lifecycle::kill;
+    POST   "/shoal/containers/{id}/resize" Exec Container(Plain) => lifecycle::resize, Quiet;
+    POST   "/shoal/containers/{id}/wait" Exec Container(Plain) => lifecycle::wait, Quiet;
+
+    // Only this node's containers
+    POST   "/containers/create" Administer Swarm => container_create::create;
+    POST   "/containers/prune" Administer Swarm => usage::prune_containers;
+    DELETE "/containers/{id}" Administer Swarm => lifecycle::remove;
+    DELETE "/containers/{id}/{alias}" Administer Swarm => lifecycle::remove_link;
+    GET    "/containers/{id}/{alias}/json" Administer Swarm => containers::inspect_link;
+    POST   "/containers/{id}/start" Administer Swarm => lifecycle::start;
+    POST   "/containers/{id}/stop" Administer Swarm => lifecycle::stop;
+    POST   "/containers/{id}/restart" Administer Swarm => lifecycle::restart;
+    POST   "/containers/{id}/kill" Administer Swarm => lifecycle::kill;
+    POST   "/containers/{id}/pause" Administer Swarm => lifecycle::pause;
+    POST   "/containers/{id}/unpause" Administer Swarm => lifecycle::unpause;
+    POST   "/containers/{id}/update" Administer Swarm => lifecycle::update;
+    POST   "/containers/{id}/rename" Administer Swarm => lifecycle::rename;
+    POST   "/containers/{id}/wait" Administer Swarm => lifecycle::wait, Quiet;
+    POST   "/containers/{id}/resize" Administer Swarm => lifecycle::resize, Quiet;
+    POST   "/containers/{id}/attach" Administer Swarm => attach::hijacked;
+    GET    "/containers/{id}/attach/ws" Administer Swarm => attach::websocket, Audited;
+    GET    "/containers/{id}/changes" Administer Swarm => files::changes;
+    GET    "/containers/{id}/export" Administer Swarm => files::export, Audited;
+    POST   "/commit" Administer Swarm => files::commit;
+    GET    "/containers/{id}/checkpoints" Administer Swarm => lifecycle::checkpoints;
+    POST   "/containers/{id}/checkpoints" Administer Swarm => lifecycle::checkpoints, Streamed;
+    DELETE "/containers/{id}/checkpoints/{name}" Administer Swarm => lifecycle::checkpoints;
+
+    // Images, builds and plugins. Their names contain slashes, so the handlers read the end of the path.
+    GET    "/distribution/{*rest}" Deploy Local => distribution::inspect;
+    GET    "/images/json" Build Swarm => images::list;
+    POST   "/images/create" Administer Swarm => images::create, Streamed;
+    POST   "/images/load" Administer Swarm => image_transfer::load, Streamed;
+    POST   "/images/prune" Administer Swarm => usage::prune_images;
+    GET    "/images/{*rest}" Build Swarm => images::read;
+    POST   "/images/{*rest}" Build Swarm => images::tag_or_push;
+    DELETE "/images/{*rest}" Administer Swarm => images::remove;
+    POST   "/build" Build Swarm => build::build, Streamed;
+    POST   "/build/cancel" Build Swarm => build::cancel;
+    POST   "/build/prune" Administer Swarm => usage::prune_build_cache;
+    POST   "/grpc" Build Swarm => buildkit::grpc;
+    POST   "/session" Build Swarm => buildkit::session, Quiet;
+    GET    "/plugins" Administer Swarm => plugins::list;
+    GET    "/plugins/{*rest}" Administer Swarm => plugins::read;
+    POST   "/plugins/{*rest}" Administer Swarm => plugins::change, Streamed;
+    DELETE "/plugins/{*rest}" Administer Swarm => plugins::remove;
+
+    // Networks
+    GET    "/networks" View Stacks => networks::list, Discovery;
+    GET    "/networks/" View Stacks => networks::list, Discovery;
+    POST   "/networks/create" Deploy Stacks => networks::create;
+    POST   "/networks/prune" Administer Swarm => networks::prune;
+    GET    "/networks/{id}" View Stacks => networks::inspect, Discovery;
+    DELETE "/networks/{id}" Deploy Stacks => networks::remove;
+    POST   "/networks/{id}/connect" Administer Swarm => lifecycle::connect;
+    POST   "/networks/{id}/disconnect" Administer Swarm => lifecycle::disconnect;
+    GET    "/shoal/networks/verify" Administer Swarm => networks::verify;
+
+    // Volumes
+    GET    "/volumes" View Local => networks::list_volumes;
+    POST   "/volumes/create" Administer Swarm => networks::create_volume;
+    POST   "/volumes/prune" Administer Swarm => usage::prune_volumes;
+    GET    "/volumes/{name}" View Local => networks::inspect_volume;
+    PUT    "/volumes/{name}" Administer Swarm => networks::update_volume;
+    DELETE "/volumes/{name}" Administer Swarm => networks::remove_volume;
+    GET    "/shoal/volumes" View Stacks => swarm_volumes::swarm_volumes;
+    GET    "/shoal/node/volumes" Administer Node => swarm_volumes::node_volumes;
+    GET    "/shoal/volume-records" View Stacks => swarm_volumes::list_records;
+    DELETE "/shoal/volume-records/{name}" Administer Swarm => swarm_volumes::forget;
 }
 
-fn system_routes() -> Router<App> {
-    Router::new()
-        .route("/_ping", get(system::ping))
-        .route("/version", get(system::version))
-        .route("/info", get(system::info))
-        .route("/auth", post(system::authenticate))
-        .route("/distribution/{*rest}", get(distribution::inspect))
-        .route("/system/df", get(usage::disk_usage))
-        .route("/shoal/doctor", get(system::doctor))
-        .route("/shoal/shutdown", post(system::shut_down_host))
-        .route("/events", get(events::stream))
+/// Returns the method and the path of every route.
+pub fn route_table() -> impl Iterator<Item = (&'static str, &'static str)> {
+    ROUTES.iter().map(|route| (route.method.as_str(), route.path))
 }
-
-fn swarm_routes() -> Router<App> {
-    Router::new()
-        .route("/swarm", get(swarm::inspect))
-        .route("/swarm/init", post(swarm::init))
-        .route("/swarm/join", post(swarm::join))
-        .route("/swarm/leave", post(swarm::leave))
-        .route("/swarm/update", post(swarm::update))
-        .route("/swarm/unlockkey", get(swarm::unlock_key))
-        .route("/swarm/unlock", post(swarm::unlock))
-        .route("/shoal/swarm/backup", post(backup::backup))
-        .route(SWARM_RESTORE, post(backup::restore))
-        .route("/nodes", get(nodes::list))
-        .route("/nodes/{id}", get(nodes::inspect).delete(nodes::remove))
-        .route("/nodes/{id}/update", post(nodes::update))
-        .route("/services", get(services::list))
-        .route("/services/create", post(services::create))
-        .route("/services/{id}", get(services::inspect).delete(services::remove))
-        .route("/services/{id}/update", post(services::update))
-        .route("/services/{id}/logs", get(services::logs))
-        .route("/tasks", get(tasks::list))
-        .route("/tasks/{id}", get(tasks::inspect))
-        .route("/tasks/{id}/logs", get(tasks::logs))
-        .route("/shoal/tasks/{id}/explain", get(tasks::explain))
-        .route("/shoal/services/{id}/explain", get(services::explain))
-        .route("/shoal/services/{id}/endpoints", get(services::endpoints))
-        .route("/shoal/plan", post(dry_run::plan))
-        .route("/shoal/survive", get(dry_run::survive))
-        .route("/secrets", get(secrets::list_secrets))
-        .route("/secrets/create", post(secrets::create_secret))
-        .route("/secrets/{id}", get(secrets::inspect_secret).delete(secrets::remove_secret))
-        .route("/secrets/{id}/update", post(secrets::update_secret))
-        .route("/configs", get(secrets::list_configs))
-        .route("/configs/create", post(secrets::create_config))
-        .route("/configs/{id}", get(secrets::inspect_config).delete(secrets::remove_config))
-        .route("/configs/{id}/update", post(secrets::update_config))
-}
-
-fn container_routes() -> Router<App> {
-    Router::new()
-        .route("/containers/json", get(containers::list))
-        .route("/containers/create", post(container_create::create))
-        .route("/containers/{id}/json", get(containers::inspect))
-        .route("/containers/{id}/{alias}/json", get(containers::inspect_link))
-        .route("/containers/{id}/stats", get(usage::stats))
-        .route("/containers/{id}/top", get(usage::top))
-        .route("/containers/prune", post(usage::prune_containers))
-        .route("/containers/{id}/logs", get(containers::logs))
-        .route("/containers/{id}/exec", post(exec::create))
-        .route("/shoal/containers/{id}/forward", post(port_forward::connect))
-        .route("/exec/{id}/start", post(exec::start))
-        .route("/exec/{id}/resize", post(exec::resize))
-        .route("/exec/{id}/json", get(exec::inspect))
-}
-
-fn network_routes() -> Router<App> {
-    Router::new()
-        .route("/networks", get(networks::list))
-        .route("/networks/", get(networks::list))
-        .route("/networks/create", post(networks::create))
-        .route("/networks/prune", post(networks::prune))
-        .route("/networks/{id}", get(networks::inspect).delete(networks::remove))
-        .route("/networks/{id}/connect", post(lifecycle::connect))
-        .route("/networks/{id}/disconnect", post(lifecycle::disconnect))
-        .route("/shoal/networks/verify", get(networks::verify))
-        .route("/volumes", get(networks::list_volumes))
-        .route("/volumes/create", post(networks::create_volume))
-        .route("/volumes/prune", post(usage::prune_volumes))
-        .route("/build/prune", post(usage::prune_build_cache))
-        .route(
-            "/volumes/{name}",
-            get(networks::inspect_volume).put(networks::update_volume).delete(networks::remove_volume),
-        )
-}
-
-async fn page_not_found() -> ApiError {
-    ApiError::not_found("page not found")
-}
-
-const SWARM_RESTORE: &str = "/shoal/swarm/restore";

@@ -5,7 +5,7 @@
 //! disconnects.
 
 use std::io;
-use std::net::SocketAddr;
+
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +20,15 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
-use super::dispatch::{Dispatcher, Origin};
+use super::dispatch::Dispatcher;
 use super::header_wait::HeaderWait;
-use super::idle::{Activity, Admission, ConnectionLimit};
+use super::idle::{Activity, Admission, ClientLimit, ConnectionLimit};
 use super::listen::Listener;
 use super::request_line::LenientRequestLine;
 use super::tls::ServerTls;
 use crate::backend::Backend;
 use crate::limits::{ACCEPT_RETRY_PAUSE, DRAIN_DEADLINE, IDLE_TIMEOUT, TCP_KEEPALIVE_SECONDS};
+use crate::{AccessBackend, Caller, CallerKind, Credential, Identity};
 
 /// Serves `backend` on all `listeners` until `shutdown` is cancelled, then drains. Returns within a few seconds of
 /// that.
@@ -43,10 +44,11 @@ pub async fn serve_with_idle_timeout(
     idle_timeout: Duration,
 ) {
     let app = App::new(backend, shutdown, CancellationToken::new());
+    let dispatcher = Dispatcher::new(app.clone());
     for listener in listeners {
         let acceptor = Acceptor {
             listener,
-            dispatcher: Dispatcher::new(app.clone(), Origin::Client),
+            dispatcher: dispatcher.clone(),
             app: app.clone(),
             limit: ConnectionLimit::new(),
             idle_timeout,
@@ -77,18 +79,36 @@ impl Acceptor {
     }
 
     async fn accept_all(mut self) {
+        let clients = ClientLimit::default();
         loop {
             let Some(admission) = self.limit.admit().await else { return };
             match self.listener.accept().await {
                 Ok((accepted, header_wait)) => {
                     let (dispatcher, shutdown) = (self.dispatcher.clone(), self.app.shutdown.clone());
                     let idle_timeout = self.idle_timeout;
+                    let backend = Arc::clone(&self.app.backend);
+                    let of_address = match (&self.listener, &accepted) {
+                        (Listener::Users(..), Accepted::Tls(_, address, ..)) => clients.admit(address),
+                        _ => Some(Arc::default()),
+                    };
+                    let clients = clients.clone();
                     self.app.spawn(async move {
-                        if let Some(socket) = shutdown.run_until_cancelled(accepted.handshake()).await.flatten() {
-                            Connection { socket, header_wait, dispatcher, shutdown, idle_timeout }
-                                .run(&admission)
-                                .await;
+                        let _of_address = of_address?;
+                        let (socket, caller) =
+                            shutdown.run_until_cancelled(accepted.handshake(backend.access())).await??;
+                        let _of_task =
+                            if caller.kind == CallerKind::Task { Some(clients.admit(&caller.name)?) } else { None };
+                        Connection {
+                            socket,
+                            caller: Arc::new(caller),
+                            header_wait,
+                            dispatcher,
+                            shutdown,
+                            idle_timeout,
                         }
+                        .run(&admission)
+                        .await;
+                        Some(())
                     });
                 }
                 Err(error) => {
@@ -102,6 +122,7 @@ impl Acceptor {
 
 struct Connection {
     socket: Socket,
+    caller: Arc<Caller>,
     header_wait: HeaderWait,
     dispatcher: Dispatcher,
     shutdown: CancellationToken,
@@ -114,13 +135,14 @@ impl Connection {
         let service = service_fn(move |mut request: hyper::Request<_>| {
             request.extensions_mut().insert(self.header_wait);
             let (dispatcher, guard) = (dispatcher.clone(), activity.start_request());
+            let caller = Arc::clone(&self.caller);
             async move {
                 // The body owns the guard, because a request is in progress until its response has ended.
                 let keep_guard = move |error: axum::Error| {
                     let _guard = &guard;
                     error
                 };
-                let response = dispatcher.handle(request).await;
+                let response = dispatcher.handle(caller, request).await;
                 Ok::<_, std::convert::Infallible>(response.map(|body| body.map_err(keep_guard)))
             }
         });
@@ -154,20 +176,30 @@ impl Connection {
 impl Listener {
     async fn accept(&self) -> io::Result<(Accepted, HeaderWait)> {
         Ok(match self {
-            Self::Unix(listener) => {
+            Self::Unix(listener) | Self::Tasks(listener) => {
                 let (stream, _) = listener.accept().await?;
                 let header_wait = HeaderWait::Unix(stream.as_raw_fd());
-                (Accepted::Plain(Box::new(stream)), header_wait)
+                let peer = stream.peer_cred()?;
+                let credential = if matches!(self, Self::Unix(_)) {
+                    Credential::Unix(peer.uid())
+                } else {
+                    Credential::Task(peer.pid())
+                };
+                (Accepted::Plain(Box::new(stream), "local".to_owned(), credential), header_wait)
             }
-            Self::Tcp(listener, tls) => {
+            Self::Tcp(listener, _) | Self::Users(listener, _) => {
                 let (stream, peer) = listener.accept().await?;
                 stream.set_nodelay(true)?;
                 setsockopt(&stream, sockopt::KeepAlive, &true)?;
                 setsockopt(&stream, sockopt::TcpKeepIdle, &TCP_KEEPALIVE_SECONDS)?;
                 setsockopt(&stream, sockopt::TcpKeepInterval, &TCP_KEEPALIVE_SECONDS)?;
-                let accepted = match tls {
-                    Some(tls) => Accepted::Tls(stream, peer, tls.clone()),
-                    None => Accepted::Plain(Box::new(stream)),
+                let peer = peer.ip().to_canonical().to_string();
+                let accepted = match self {
+                    Self::Users(_, tls) => Accepted::Tls(stream, peer, tls.clone(), Credential::User),
+                    Self::Tcp(_, Some(tls)) => Accepted::Tls(stream, peer, tls.clone(), Credential::Tcp),
+                    Self::Tcp(_, None) | Self::Unix(_) | Self::Tasks(_) => {
+                        Accepted::Plain(Box::new(stream), peer, Credential::Tcp(None))
+                    }
                 };
                 (accepted, HeaderWait::Tcp)
             }
@@ -177,17 +209,28 @@ impl Listener {
 
 /// A new connection. Its handshake runs in its own task, so that a slow client does not block the listener.
 enum Accepted {
-    Plain(Socket),
-    Tls(TcpStream, SocketAddr, ServerTls),
+    Plain(Socket, String, Credential),
+    Tls(TcpStream, String, ServerTls, fn(Option<Vec<u8>>) -> Credential),
 }
 
 impl Accepted {
     /// Returns `None` if the client was rejected.
-    async fn handshake(self) -> Option<Socket> {
+    async fn handshake(self, access: &dyn AccessBackend) -> Option<(Socket, Caller)> {
         match self {
-            Self::Plain(socket) => Some(socket),
-            Self::Tls(stream, peer, tls) => match tls.accept(stream).await {
-                Ok(stream) => Some(Box::new(stream)),
+            Self::Plain(socket, address, credential) => {
+                Some((socket, Caller { address, ..access.identify(credential).await.caller }))
+            }
+            Self::Tls(stream, peer, tls, credential) => match tls.accept(stream).await {
+                Ok(mut stream) => {
+                    let Identity { caller, revoked } = access.identify(credential(stream.certificate())).await;
+                    revoked.map_or(Ok(()), |revoked| stream.close_when(revoked)).ok()?;
+                    Some((Box::new(stream), Caller { address: peer, ..caller }))
+                }
+                // Anyone may be able to reach the port for users, and must not fill the log.
+                Err(error) if credential(None) == Credential::User(None) => {
+                    tracing::debug!(%peer, %error, "TLS handshake with a user failed");
+                    None
+                }
                 Err(error) => {
                     tracing::warn!(%peer, %error, "TLS handshake with an API client failed");
                     None

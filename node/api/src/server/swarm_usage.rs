@@ -1,23 +1,17 @@
-//! Routes and handlers for the resource usage of all nodes of a swarm.
+//! Handlers for the resource usage of all nodes of a swarm.
 
-use axum::Router;
 use axum::extract::State;
-use axum::routing::get;
 
 use super::app::App;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use crate::swarm_usage::TaskStatsQuery;
 
-pub(super) fn routes() -> Router<App> {
-    Router::new().route("/shoal/stats", get(swarm_stats)).route("/shoal/node/stats", get(node_stats))
-}
-
-async fn swarm_stats(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn swarm_stats(State(app): State<App>, params: Params) -> HandlerResult {
     response::json(&app.backend.swarm_stats(references(&params, "node"), tasks(&params)).await?)
 }
 
-async fn node_stats(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn node_stats(State(app): State<App>, params: Params) -> HandlerResult {
     response::json(&app.backend.node_stats(tasks(&params)).await?)
 }
 

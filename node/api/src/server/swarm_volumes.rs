@@ -1,32 +1,33 @@
-//! Routes and handlers for the volumes that the nodes list, the managers' records of them, and the two combined.
+//! Handlers for the volumes that the nodes list, the managers' records of them, and the two combined.
 
 use std::collections::BTreeMap;
 
-use axum::Router;
 use axum::extract::{Path, State};
-use axum::routing::{delete, get};
+use shoal_syntax::access::Right;
 
 use super::app::App;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use super::swarm_usage::references;
+use crate::Caller;
 use crate::error::ApiError;
 use crate::types::{Filters, NodeVolume, NodeVolumes, VolumeRecord};
 
-pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/shoal/volumes", get(swarm_volumes))
-        .route("/shoal/node/volumes", get(node_volumes))
-        .route("/shoal/volume-records", get(list_records))
-        .route("/shoal/volume-records/{name}", delete(forget))
-}
-
-async fn swarm_volumes(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn swarm_volumes(State(app): State<App>, params: Params) -> HandlerResult {
     let filters = params.filters(&["dangling", "driver", "label", "name", "node"])?;
     filters.allow_values("dangling", &["true", "1", "false", "0"])?;
     let nodes = references(&params, "node");
     let has_all_nodes = nodes.is_empty();
     let mut list = app.backend.swarm_volumes(nodes, params.flag("size")).await?;
+    let caller = Caller::current();
+    if !caller.rights.has(Right::View, None) {
+        for node in &mut list.nodes {
+            node.volumes.retain(|volume| caller.has(Right::View, &volume.labels));
+            if !node.error.is_empty() {
+                node.error = format!("node {} did not list all of its volumes", node.hostname);
+            }
+        }
+    }
     if params.flag("records") {
         match app.backend.volume_records().await {
             Ok(records) => {
@@ -43,15 +44,15 @@ async fn swarm_volumes(State(app): State<App>, params: Params) -> HandlerResult 
     response::json(&list)
 }
 
-async fn node_volumes(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn node_volumes(State(app): State<App>, params: Params) -> HandlerResult {
     response::json(&app.backend.node_volumes(params.flag("size")).await?)
 }
 
-async fn list_records(State(app): State<App>) -> HandlerResult {
+pub(super) async fn list_records(State(app): State<App>) -> HandlerResult {
     response::json(&app.backend.volume_records().await?)
 }
 
-async fn forget(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
+pub(super) async fn forget(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
     match params.text("node") {
         "" => {
             Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the copy's node"))

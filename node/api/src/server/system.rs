@@ -8,6 +8,7 @@ use super::app::App;
 use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
 use super::version;
+use crate::Caller;
 use crate::backend::SwarmMembership;
 use crate::types::{AuthConfig, LocalNodeState};
 
@@ -37,7 +38,15 @@ pub(super) async fn version(State(app): State<App>) -> HandlerResult {
 }
 
 pub(super) async fn info(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.info().await?)
+    let mut info = app.backend.info().await?;
+    if !Caller::current().is_admin() {
+        // These may name other stacks' objects, or hold credentials.
+        info.warnings = None;
+        info.http_proxy.clear();
+        info.https_proxy.clear();
+        info.registry_config.mirrors = None;
+    }
+    response::json(&info)
 }
 
 pub(super) async fn doctor(State(app): State<App>) -> HandlerResult {

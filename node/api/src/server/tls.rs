@@ -4,21 +4,24 @@
 //! than it was asked for: a file that cannot be used is an error.
 
 use std::io;
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use futures_util::future::BoxFuture;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::limits::TLS_HANDSHAKE_TIMEOUT;
+use crate::limits::{REVOCATION_DELAY, TLS_HANDSHAKE_TIMEOUT};
 
 /// The PEM files that the server's TLS configuration is built from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +51,11 @@ pub struct ServerTls(Arc<ServerConfig>);
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 impl ServerTls {
+    #[must_use]
+    pub fn new(config: ServerConfig) -> Self {
+        Self(Arc::new(config))
+    }
+
     /// Reads and checks the files.
     ///
     /// # Errors
@@ -77,12 +85,29 @@ impl ServerTls {
     /// Performs the handshake, including the check of the client's certificate.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<TlsSocket> {
         let handshake = TlsAcceptor::from(Arc::clone(&self.0)).accept(stream);
-        tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await?.map(TlsSocket)
+        tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await?.map(|stream| TlsSocket(stream, JoinSet::new()))
     }
 }
 
 /// A TLS connection whose empty writes reach the TCP socket. They send nothing, and fail if the client has gone.
-pub(super) struct TlsSocket(TlsStream<TcpStream>);
+pub(super) struct TlsSocket(TlsStream<TcpStream>, JoinSet<io::Result<()>>);
+
+impl TlsSocket {
+    pub(super) fn certificate(&self) -> Option<Vec<u8>> {
+        Some(self.0.get_ref().1.peer_certificates()?.first()?.to_vec())
+    }
+
+    /// Shuts the TCP socket down when `revoked` resolves, which ends any stream, whichever task owns it by then.
+    pub(super) fn close_when(&mut self, revoked: BoxFuture<'static, ()>) -> io::Result<()> {
+        let socket = std::net::TcpStream::from(self.0.get_ref().0.as_fd().try_clone_to_owned()?);
+        self.1.spawn(async move {
+            revoked.await;
+            tokio::time::sleep(REVOCATION_DELAY).await;
+            socket.shutdown(std::net::Shutdown::Both)
+        });
+        Ok(())
+    }
+}
 
 impl AsyncRead for TlsSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

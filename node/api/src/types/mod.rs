@@ -5,6 +5,7 @@
 //! them with [`decode`], which treats `null` as unset, as Go does. Unless a field says otherwise, durations are in
 //! nanoseconds, sizes in bytes, and CPUs in billionths.
 
+mod access;
 mod auth;
 mod backup;
 mod base64_bytes;
@@ -49,6 +50,7 @@ mod usage;
 mod volume;
 mod volume_records;
 
+pub use access::{AuditEntry, AuditLog, LoginRequest, User, UserCredentials};
 pub use auth::{AuthConfig, AuthStatus};
 pub use backup::{BackupRequest, BackupSummary, RestoreQuery};
 pub use base64_bytes::Base64Bytes;

@@ -71,6 +71,9 @@ pub struct Revision {
     pub created_at: Timestamp,
     /// `deploy`, `rollback to N`, or `direct` for requests for single services.
     pub origin: String,
+    /// Empty if it is not known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub author: String,
     pub state: RevisionState,
     pub failure: Option<ReleaseFailure>,
     /// A job or a `pre_start` step was started, so data may have changed.

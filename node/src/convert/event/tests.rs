@@ -16,7 +16,7 @@ fn difference<T>(before: Option<T>, after: Option<T>) -> Difference<T> {
 }
 
 fn lines(changes: Vec<Change>, resynced: bool) -> Vec<String> {
-    let events = swarm_events(&ChangeSet { index: 1, resynced, changes }, NOW);
+    let events = swarm_events(&ChangeSet { index: 1, resynced, authors: Vec::new(), changes }, NOW);
     let line = |event: EventMessage| {
         assert_eq!((event.scope.as_str(), event.time_nano), ("swarm", event.time * 1_000_000_000));
         let attributes: Vec<String> =

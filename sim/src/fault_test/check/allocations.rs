@@ -157,6 +157,8 @@ impl CommittedState {
             | Change::StackRevision(_)
             | Change::RevisionEntry(_)
             | Change::Protection(_)
+            | Change::User(_)
+            | Change::StackPolicy(_)
             | Change::Certificate(_) => {}
             Change::Node(difference) => return self.node(difference, request_log),
             Change::Service(difference) => {
@@ -186,6 +188,8 @@ impl CommittedState {
             | Change::StackRevision(_)
             | Change::RevisionEntry(_)
             | Change::Protection(_)
+            | Change::User(_)
+            | Change::StackPolicy(_)
             | Change::Certificate(_)
             | Change::Move(_) => None,
         };

@@ -1,5 +1,6 @@
 //! Tests against swarms of real daemons. They mostly wait, so they share one binary to run in parallel.
 
+mod access_matrix;
 mod addresses;
 mod api_tls;
 mod at_most_one;
@@ -60,9 +61,11 @@ mod network_faults;
 mod network_objects;
 mod networks;
 mod node_grace;
+mod oidc;
 mod peer_images;
 mod port_ranges;
 mod project;
+mod read_only_socket;
 mod reboots;
 mod recovery;
 mod redeploys;
@@ -91,6 +94,7 @@ mod unreadable;
 mod updates;
 mod upgrade;
 mod userns_remap;
+mod users;
 mod volume_backups;
 mod volume_commands;
 mod volume_plugins;

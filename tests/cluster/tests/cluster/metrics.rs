@@ -71,23 +71,22 @@ fn deploy_monitoring(swarm: &Swarm, shell: &str) -> Prometheus {
     }
     // The program needs the host's C library and ELF loader.
     let mounts = ["/usr/bin/prometheus", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
-    let mounts: String = mounts.map(|path| format!(", '{path}:{path}:ro'")).collect();
-    let (socket, number) = (swarm.hosts[OBSERVER].socket(), OBSERVER + 1);
+    let mounts: Vec<String> = mounts.map(|path| format!("{path}:{path}:ro")).collect();
+    let number = OBSERVER + 1;
     let placement = format!("deploy: {{placement: {{constraints: [node.hostname==host{number}]}}}}");
     let overrides = format!(
         "services:
   prometheus:
     image: {shell}
     entrypoint: [/usr/bin/prometheus]
-    volumes: ['{}:/var/run/shoal.sock'{mounts}]
+    volumes: {mounts:?}
     {placement}
   grafana:
     image: {shell}
     entrypoint: [sleep, '1000']
     user: '472'
     {placement}
-",
-        socket.display()
+"
     );
     write("override.yml", overrides);
     write("password", "correct horse".to_owned());

@@ -1,4 +1,7 @@
-//! A real Traefik that discovers tasks through a mounted API socket. `tests/run.sh` installs it and runs this test.
+//! A real Traefik that discovers tasks through a manager's API socket, or through the read-only socket on a worker.
+//! `tests/run.sh` installs it and runs these tests.
+
+#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
 
 use std::time::Duration;
 
@@ -7,8 +10,21 @@ use shoal_cluster_tests::{Client, HttpPoller, Swarm, run, wait_for};
 #[test]
 #[ignore = "needs the path of Traefik in SHOAL_TRAEFIK"]
 fn keeps_routing_through_a_daemon_restart_and_a_rolling_update() {
+    let swarm = Swarm::new(Client::Docker, 1, 0);
+    let mount = format!("--mount type=bind,src={},dst=/var/run/docker.sock", swarm.hosts[0].socket().display());
+    check_routing(swarm, 0, &mount);
+}
+
+#[test]
+#[ignore = "needs the path of Traefik in SHOAL_TRAEFIK"]
+fn needs_only_the_read_only_socket_on_a_worker() {
+    let flags = "--container-label shoal.api=read-only --user guest --constraint node.role==worker";
+    check_routing(Swarm::new(Client::Docker, 1, 1), 1, flags);
+}
+
+/// `flags` give Traefik its socket and place it on `host`, whose daemon is restarted.
+fn check_routing(mut swarm: Swarm, host: usize, flags: &str) {
     let traefik = std::env::var("SHOAL_TRAEFIK").expect("SHOAL_TRAEFIK is not set");
-    let mut swarm = Swarm::new(Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     let [shell, first, second] =
         [registry.push_shell("shell", "1"), registry.push_web("web", "first"), registry.push_web("web", "second")];
@@ -22,11 +38,10 @@ fn keeps_routing_through_a_daemon_restart_and_a_rolling_update() {
     let libraries = ["/lib", "/lib64"].into_iter().filter(|path| std::path::Path::new(path).exists());
     let libraries: String = libraries.map(|path| format!(" --mount type=bind,src={path},dst={path},ro")).collect();
     swarm.cli_ok(&format!(
-        "service create -d --name traefik --network front -p 8080:80 --mount type=bind,src={traefik},dst=/traefik,ro \
-         --mount type=bind,src={},dst=/var/run/docker.sock {libraries} {shell} /traefik --entrypoints.web.address=:80 \
+        "service create -d --name traefik --network front -p 8080:8000 --mount type=bind,src={traefik},dst=/traefik,ro \
+         {flags} {libraries} {shell} /traefik --entrypoints.web.address=:8000 \
          --providers.swarm.refreshSeconds=1 --providers.providersThrottleDuration=100ms \
-         --global.checkNewVersion=false",
-        swarm.hosts[0].socket().display()
+         --global.checkNewVersion=false"
     ));
     let wait_for_version = |swarm: &Swarm, version: &str| {
         // Traefik alternates between the tasks, so these requests reach all that it knows.
@@ -46,7 +61,7 @@ fn keeps_routing_through_a_daemon_restart_and_a_rolling_update() {
     let proxy = swarm.wait_running(0, "traefik", 1, &[]);
 
     let poller = HttpPoller::start(swarm.external_namespace(), vec![swarm.hosts[0].port(8080)], 50);
-    swarm.hosts[0].restart_with_all([]);
+    swarm.hosts[host].restart_with_all([]);
     wait_for_version(&swarm, "first");
     for result in poller.finish() {
         assert!(result.response.as_ref().is_ok_and(|body| body.ends_with("first")), "{result:?}");

@@ -40,6 +40,19 @@ pub(in crate::control) fn check(
     Ok(ControlReply::Revisions(vec![try_out(copy, Random::new(Default::default()), release)?]))
 }
 
+/// Returns the store with the release's networks, secrets and configs, and the resolved spec of each service and step.
+pub(crate) fn preview_release(tables: &Tables, release: &Release) -> Result<(Tables, Vec<ServiceSpec>), ControlError> {
+    let mut copy = PendingState::new(tables.clone(), tables.index() + 1, Timestamp::default());
+    let target = target::resolve(&mut copy, &mut Random::new(Default::default()), release)?;
+    let mut specs = Vec::new();
+    for spec in target.services.into_values().flatten() {
+        let hooks = target.hooks.get(&spec.name).into_iter().flatten();
+        specs.extend(hooks.map(|hook| one_off::job_spec(&spec, spec.name.clone(), hook)));
+        specs.push(spec);
+    }
+    Ok((copy.tables().clone(), specs))
+}
+
 /// Applies the whole release to a copy.
 fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Result<RevisionView, ControlError> {
     let admitted = store(&mut copy, &mut random, release)?;

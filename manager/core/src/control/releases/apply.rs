@@ -10,7 +10,7 @@ use crate::ObjectKey;
 use crate::control::secrets::reinstate;
 use crate::control::services::{create_service, update_service};
 use crate::random::Random;
-use crate::store::PendingState;
+use crate::store::{Author, PendingState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
@@ -22,6 +22,24 @@ pub(super) enum Direction {
 }
 
 pub(super) fn write(
+    pending: &mut PendingState,
+    random: &mut Random,
+    revision: RevisionId,
+    spec: &ServiceSpec,
+    direction: Direction,
+) -> Result<(), ControlError> {
+    let author = pending
+        .tables()
+        .revision(revision)
+        .filter(|it| !it.author.is_empty())
+        .map(|it| Author { name: it.author.clone(), is_admin: false });
+    let outer = std::mem::replace(&mut pending.author, author);
+    let written = write_spec(pending, random, revision, spec, direction);
+    pending.author = outer;
+    written
+}
+
+fn write_spec(
     pending: &mut PendingState,
     random: &mut Random,
     revision: RevisionId,

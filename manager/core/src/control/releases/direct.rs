@@ -106,6 +106,7 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
     let tables = pending.tables();
     let is_open = |last: &Arc<StackRevision>| {
         last.origin == RevisionOrigin::Direct
+            && last.author == history::author(pending)
             && pending.now().since(last.since) < DIRECT_CHANGE_GAP
             && tables.entry_named(last.id, &spec.name).is_none()
             && tables.entries_of(last.id).len() < DIRECT_CHANGES_MAX

@@ -24,11 +24,16 @@ pub(super) fn next_revision(pending: &PendingState, id: RevisionId, stack: &str)
         stack: stack.to_owned(),
         number,
         origin: RevisionOrigin::Direct,
+        author: author(pending).to_owned(),
         policy: ReleasePolicy::default(),
         state: RevisionState::Recorded,
         since: pending.now(),
         failure: None,
     }
+}
+
+pub(super) fn author(pending: &PendingState) -> &str {
+    pending.author.as_ref().map_or("", |author| &author.name)
 }
 
 pub(super) fn new_entry(

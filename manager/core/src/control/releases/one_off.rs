@@ -5,13 +5,14 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    ControlError, ControlReply, EndpointMode, EndpointSpec, HealthCheck, Labels, LogDriver, ONE_OFF_OF, OneOff,
-    ResourceReservations, RestartCondition, RestartPolicy, Rollback, STACK_LABEL, Service, ServiceId, ServiceMode,
-    ServiceSpec, WAIT_FOR_VOLUMES,
+    CONFINED, ControlError, ControlReply, EndpointMode, EndpointSpec, HealthCheck, Labels, LogDriver, ONE_OFF_OF,
+    OneOff, ResourceReservations, RestartCondition, RestartPolicy, Rollback, STACK_LABEL, Service, ServiceId,
+    ServiceMode, ServiceSpec, WAIT_FOR_VOLUMES,
 };
 use shoal_syntax::host_access::PRIVILEGED;
 
 use super::apply;
+use crate::admission::confine_for_author;
 use crate::control::lookup::find_service;
 use crate::control::services::{create_service, update_service};
 use crate::limits::SERVICE_NAME_LENGTH;
@@ -29,6 +30,7 @@ pub(in crate::control) fn create_waiting(
     let mut spec = job_spec(parent, job_name(&parent.name, suffix), one_off);
     // The output goes only to the client. It may be a dump of a database.
     spec.task.log_driver = Some(LogDriver { name: "none".to_owned(), ..LogDriver::default() });
+    confine_for_author(pending, &mut spec);
     let name = spec.name.clone();
     // The request may be a repetition.
     if job_named(pending.tables(), &name).is_none() {
@@ -83,7 +85,7 @@ fn job_name(parent: &str, suffix: &str) -> String {
     name.chars().skip(excess).skip_while(|first| !first.is_ascii_alphanumeric()).collect()
 }
 
-fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> ServiceSpec {
+pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> ServiceSpec {
     let mut task = parent.task.clone();
     task.restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
     // It must fit beside the service's task on the node that has their volumes.
@@ -123,6 +125,7 @@ fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> ServiceSpec
         (ONE_OFF_OF.to_owned(), parent.name.clone()),
         (WAIT_FOR_VOLUMES.to_owned(), "always".to_owned()),
     ]);
+    labels.extend(parent.labels.get(CONFINED).map(|value| (CONFINED.to_owned(), value.clone())));
     labels.extend(parent.stack().map(|stack| (STACK_LABEL.to_owned(), stack.to_owned())));
     ServiceSpec {
         name,

@@ -9,6 +9,7 @@ use shoal_proto::model::{
 };
 
 use super::view;
+use crate::admission::confine_for_author;
 use crate::control::networks::create_network;
 use crate::control::secrets;
 use crate::control::services::{preserve_list_order, resolve_network_names};
@@ -39,6 +40,7 @@ pub(super) fn resolve(
         ReleaseTarget::Revision(number) => of_revision(pending.tables(), stack, *number)?,
     };
     for (name, spec) in &mut target.services {
+        spec.iter_mut().for_each(|spec| confine_for_author(pending, spec));
         let Some(current) = pending.tables().service_named(name) else { continue };
         if current.spec.stack() != Some(stack) || current.spec.is_one_off() {
             let text = format!(

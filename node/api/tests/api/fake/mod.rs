@@ -1,6 +1,7 @@
 //! An in-memory backend with one manager, services whose tasks run immediately, and a container whose execs are real
 //! processes. It records every call, so that tests can check how the server parsed a request.
 
+mod access;
 mod build;
 mod buildkit;
 mod containers;

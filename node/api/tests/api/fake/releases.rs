@@ -7,6 +7,18 @@ use shoal_api::{ApiError, BackendParts, ReleaseBackend, RouteBackend, RunGuard};
 use super::Fake;
 
 impl BackendParts for Fake {
+    fn access(&self) -> &dyn shoal_api::AccessBackend {
+        self
+    }
+
+    fn audit(&self) -> &dyn shoal_api::AuditBackend {
+        self
+    }
+
+    fn users(&self) -> &dyn shoal_api::UserBackend {
+        unreachable!("the cluster tests cover users")
+    }
+
     fn protection(&self) -> &dyn shoal_api::ProtectionBackend {
         self
     }

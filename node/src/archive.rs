@@ -1,26 +1,16 @@
-//! The event history: one JSON event per line, in a current file and one rotated file. It survives a daemon restart and
-//! is bounded in size.
-//!
-//! The files are under the exec root and disappear on reboot, because a locked manager's disk must not reveal them.
+//! A history of one JSON record per line, in a current file and one rotated file. It is bounded in size.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-use shoal_api::types::EventMessage;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-/// An event and the index of the Raft log entry that caused it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Record {
-    pub(super) index: u64,
-    pub(super) event: EventMessage,
-}
-
-/// A pair of history files. Events are appended to the current one.
+/// A pair of history files. Records are appended to the current one.
 #[derive(Debug)]
-pub(super) struct Archive {
+pub(crate) struct Archive {
     path: PathBuf,
     file: File,
     bytes: u64,
@@ -30,11 +20,11 @@ pub(super) struct Archive {
 
 /// The content of the files at one point in time.
 #[derive(Debug, Default)]
-pub(super) struct History(Vec<(PathBuf, io::Take<File>)>);
+pub(crate) struct History(Vec<(PathBuf, io::Take<File>)>);
 
 impl Archive {
     /// Opens the archive at `path` for appending.
-    pub(super) fn open(path: &Path, rotate_bytes: u64) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, rotate_bytes: u64) -> io::Result<Self> {
         let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
         // Terminate a line that a crash may have truncated.
         file.write_all(b"\n")?;
@@ -42,8 +32,8 @@ impl Archive {
         Ok(Self { path: path.to_owned(), file, bytes, rotate_bytes })
     }
 
-    /// Appends events in one write. If the disk fails, readers skip the partial line.
-    pub(super) fn append(&mut self, records: &[Record]) -> io::Result<()> {
+    /// Appends records in one write. If the disk fails, readers skip the partial line.
+    pub(crate) fn append(&mut self, records: &[impl Serialize]) -> io::Result<()> {
         let mut lines = Vec::new();
         for record in records {
             serde_json::to_writer(&mut lines, record)?;
@@ -57,10 +47,16 @@ impl Archive {
         self.file.write_all(&lines)
     }
 
-    /// Returns the events stored so far.
-    pub(super) fn history(&self) -> io::Result<History> {
+    /// Returns the records stored so far.
+    pub(crate) fn history(&self) -> io::Result<History> {
+        History::of(&self.path)
+    }
+}
+
+impl History {
+    pub(crate) fn of(path: &Path) -> io::Result<Self> {
         let mut files = Vec::new();
-        for path in [rotated_path(&self.path), self.path.clone()] {
+        for path in [rotated_path(path), path.to_owned()] {
             match File::open(&path) {
                 Ok(file) => {
                     let length = file.metadata()?.len();
@@ -70,13 +66,11 @@ impl Archive {
                 Err(error) => return Err(error),
             }
         }
-        Ok(History(files))
+        Ok(Self(files))
     }
-}
 
-impl History {
-    /// Returns the events, oldest first. Lines that cannot be parsed stay in the file and cause one warning per file.
-    pub(super) fn records(self) -> impl Iterator<Item = Record> {
+    /// Returns the records, oldest first. Lines that cannot be parsed stay in the file and cause one warning per file.
+    pub(crate) fn records<T: DeserializeOwned>(self) -> impl Iterator<Item = T> {
         self.0.into_iter().flat_map(|(path, file)| {
             let lines = BufReader::new(file).split(b'\n').map_while(Result::ok).filter(|line| !line.is_empty());
             let mut warned = false;
@@ -85,7 +79,7 @@ impl History {
                 if let Err(error) = &record
                     && !std::mem::replace(&mut warned, true)
                 {
-                    tracing::warn!(path = %path.display(), %error, "the event history has lines that cannot be parsed");
+                    tracing::warn!(path = %path.display(), %error, "a history has lines that cannot be parsed");
                 }
                 record.ok()
             })
@@ -101,12 +95,12 @@ fn rotated_path(path: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    fn record(index: u64) -> Record {
-        Record { index, event: EventMessage { kind: "node".to_owned(), ..EventMessage::default() } }
+    fn record(index: u64) -> (u64, String) {
+        (index, "x".repeat(100))
     }
 
     fn indices(archive: &Archive) -> Vec<u64> {
-        archive.history().unwrap().records().map(|record| record.index).collect()
+        archive.history().unwrap().records().map(|(index, _): (u64, String)| index).collect()
     }
 
     #[test]

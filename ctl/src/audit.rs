@@ -1,0 +1,94 @@
+//! `shoal audit`.
+
+use clap::Args;
+use shoal_api::types::{AuditEntry, AuditLog};
+use time::OffsetDateTime;
+
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::flags::timestamp::unix_timestamp;
+use crate::output::console::note;
+use crate::output::{ListFormat, Listing, Row, escape};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct AuditArgs {
+    /// Only the requests of this user
+    #[arg(long, value_name = "name")]
+    user: Option<String>,
+    /// Only objects whose name contains this
+    #[arg(long, value_name = "string")]
+    object: Option<String>,
+    /// Only actions that contain this, such as exec or DELETE
+    #[arg(long, value_name = "string")]
+    action: Option<String>,
+    /// Only this result ("ok", "failed", "refused")
+    #[arg(long, value_name = "string")]
+    result: Option<String>,
+    /// Only since this time, such as 2026-01-02T03:00:00Z or 24h for an age
+    #[arg(long, value_name = "time")]
+    since: Option<String>,
+    /// Only until this time
+    #[arg(long, value_name = "time")]
+    until: Option<String>,
+    /// Number of entries to show from the end
+    #[arg(short = 'n', long, value_name = "int", default_value_t = 100)]
+    limit: usize,
+    #[command(flatten)]
+    format: ListFormat,
+}
+
+pub(crate) async fn audit(args: AuditArgs, client: &Client) -> Result<u8, Error> {
+    let mut call = client.get("/shoal/audit", "read the audit log").query("limit", args.limit.to_string());
+    for (name, value) in
+        [("user", args.user), ("object", args.object), ("action", args.action), ("result", args.result)]
+    {
+        call = call.query_if(name, value);
+    }
+    for (name, time) in [("since", args.since), ("until", args.until)] {
+        call =
+            call.query_if(name, time.map(|time| unix_timestamp(name, &time, OffsetDateTime::now_utc())).transpose()?);
+    }
+    let log: AuditLog = call.fetch().await.map_err(Error::or_unsupported)?;
+    args.format.print(&Listing {
+        table: vec![
+            ("Time", "TIME"),
+            ("User", "USER"),
+            ("Address", "ADDRESS"),
+            ("Node", "NODE"),
+            ("Action", "ACTION"),
+            ("Object", "OBJECT"),
+            ("Result", "RESULT"),
+            ("Summary", "DETAILS"),
+        ],
+        extra_columns: vec![("Fields", "FIELDS"), ("Detail", "DETAIL"), ("Status", "STATUS")],
+        identifier: "Time",
+        rows: log.entries.iter().map(row).collect(),
+    })?;
+    if log.truncated {
+        note("There are earlier entries: use --limit or --until.");
+    }
+    log.errors.iter().for_each(|error| note(&escape::line(&format!("WARNING: entries are missing: {error}"))));
+    Ok(EXIT_SUCCESS)
+}
+
+fn row(entry: &AuditEntry) -> Row {
+    let fields = entry.fields.join(", ");
+    let summary = format!("{}; {fields}", entry.detail);
+    let time = shoal_api::types::Timestamp(
+        entry.time.0.replace_millisecond(entry.time.0.millisecond()).unwrap_or(entry.time.0),
+    );
+    let texts = [
+        ("User", entry.user.as_str()),
+        ("Address", &entry.address),
+        ("Node", &entry.node),
+        ("Action", &entry.action),
+        ("Object", &entry.object),
+        ("Result", &entry.result),
+        ("Fields", &fields),
+        ("Detail", &entry.detail),
+        ("Summary", summary.trim_start_matches("; ").trim_end_matches("; ")),
+    ];
+    let row = Row::default().with("Time", time.to_string()).with("Status", entry.status.to_string());
+    // A template would otherwise print another user's line breaks, which could pass for further entries.
+    texts.into_iter().fold(row, |row, (name, text)| row.with(name, &*escape::line(text)))
+}

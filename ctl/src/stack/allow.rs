@@ -1,0 +1,46 @@
+//! `shoal stack allow` and `shoal stack disallow`.
+
+use clap::Args;
+use shoal_syntax::access::{Allowance, Allowances};
+
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::output::console::print_line;
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct AllowArgs {
+    stack: String,
+    /// KIND is host, port, bind, network, alias, volume, secret, config, backup, api, capability, sysctl, ulimit, resource or log-driver
+    #[arg(value_name = "KIND=VALUE", value_parser = parse)]
+    allowances: Vec<(Allowance, String)>,
+}
+
+fn parse(text: &str) -> Result<(Allowance, String), String> {
+    let (kind, value) = text.split_once('=').ok_or("write KIND=VALUE, such as port=8080")?;
+    Ok((kind.parse::<Allowance>().map_err(|error| error.to_string())?, value.to_owned()))
+}
+
+/// `verb` is `allow` or `disallow`. It prints what is allowed afterwards.
+pub(super) async fn change(verb: &str, args: AllowArgs, client: &Client) -> Result<u8, Error> {
+    let path = format!("/shoal/stacks/{}", args.stack);
+    let mut given = Allowances::new();
+    for (kind, value) in args.allowances {
+        given.entry(kind).or_default().insert(value);
+    }
+    if !given.is_empty() {
+        client
+            .post(format!("{path}/{verb}"), "change the allowances")
+            .json(&given)
+            .done()
+            .await
+            .map_err(Error::or_unsupported)?;
+    } else if verb != "allow" {
+        return Err(Error::usage("no allowance was given", "name one, such as port=8080"));
+    }
+    let allowed: Allowances =
+        client.get(format!("{path}/allowances"), "list the allowances").fetch().await.map_err(Error::or_unsupported)?;
+    for (kind, values) in allowed {
+        values.iter().try_for_each(|value| print_line(&format!("{kind}={value}")))?;
+    }
+    Ok(EXIT_SUCCESS)
+}

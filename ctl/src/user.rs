@@ -1,0 +1,207 @@
+//! `shoal user` and `shoal whoami`.
+
+mod context;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand};
+use shoal_api::types::User;
+use shoal_syntax::access::{OidcTrust, Rights, UserRole, WHOLE_SWARM};
+
+use self::context::ContextFlags;
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::input::read_text;
+use crate::limits::CLIENT_FILE_BYTES_MAX;
+use crate::output::console::print_line;
+use crate::output::{ListFormat, Listing, Row};
+use crate::transport::Client;
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum UserCommand {
+    /// Create a user, and write a Docker context for it
+    Create {
+        name: String,
+        #[command(flatten)]
+        rights: RightFlags,
+        #[command(flatten)]
+        context: ContextFlags,
+        #[command(flatten)]
+        oidc: OidcFlags,
+    },
+    /// Set a user's role for stacks or for the whole swarm
+    Grant {
+        name: String,
+        #[command(flatten)]
+        rights: RightFlags,
+    },
+    /// List users
+    #[command(visible_alias = "list")]
+    Ls(ListFormat),
+    /// Write a new context for a user, and revoke its earlier certificates
+    Renew {
+        name: String,
+        #[command(flatten)]
+        context: ContextFlags,
+    },
+    /// Take roles from a user
+    #[command(group(ArgGroup::new("what").required(true).multiple(true).args(["stack", "swarm", "build"])))]
+    Revoke {
+        name: String,
+        /// The role for this stack
+        #[arg(long, value_name = "list", value_delimiter = ',')]
+        stack: Vec<String>,
+        /// The role for the whole swarm
+        #[arg(long)]
+        swarm: bool,
+        /// The right to build
+        #[arg(long)]
+        build: bool,
+    },
+    /// Remove users, and close their connections
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RightFlags {
+    /// The role ("viewer", "operator", "deployer", "admin")
+    #[arg(long, value_name = "string", required_unless_present = "build")]
+    role: Option<UserRole>,
+    /// The stacks for which the role counts (default: the whole swarm)
+    #[arg(long, value_name = "list", value_delimiter = ',', requires = "role")]
+    stack: Vec<String>,
+    /// Also allow builds, which can read and replace the images of every stack
+    #[arg(long)]
+    build: bool,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Sign-in with OIDC tokens instead of a stored key")]
+pub(crate) struct OidcFlags {
+    /// The URL of the tokens' issuer
+    #[arg(long = "oidc-issuer", value_name = "url", conflicts_with = "expiry")]
+    issuer: Option<String>,
+    /// A claim that a token must have, as NAME=VALUE
+    #[arg(long = "oidc-claim", value_name = "list", requires = "issuer")]
+    claims: Vec<String>,
+    /// The audience that a token must have (default "shoal")
+    #[arg(long = "oidc-audience", value_name = "string", requires = "issuer")]
+    audience: Option<String>,
+    /// PEM file with the CA of an issuer that the system does not trust
+    #[arg(long = "oidc-ca", value_name = "file", requires = "issuer")]
+    ca: Option<PathBuf>,
+}
+
+impl RightFlags {
+    fn into_rights(self) -> Rights {
+        let scopes = if self.stack.is_empty() { vec![WHOLE_SWARM.to_owned()] } else { self.stack };
+        Rights { roles: scopes.into_iter().filter_map(|scope| Some((scope, self.role?))).collect(), build: self.build }
+    }
+}
+
+impl OidcFlags {
+    fn into_trust(self) -> Result<Option<OidcTrust>, Error> {
+        let Some(issuer) = self.issuer else { return Ok(None) };
+        let mut claims = BTreeMap::new();
+        for text in &self.claims {
+            if text
+                .split_once('=')
+                .is_none_or(|(name, value)| claims.insert(name.to_owned(), value.to_owned()).is_some())
+            {
+                return Err(Error::usage(
+                    format!("invalid claim {text:?}"),
+                    "write NAME=VALUE, and give each name once",
+                ));
+            }
+        }
+        let roots = self.ca.map(|path| read_text(&path, CLIENT_FILE_BYTES_MAX)).transpose()?.unwrap_or_default();
+        Ok(Some(OidcTrust { issuer, audience: self.audience.unwrap_or_else(|| "shoal".to_owned()), claims, roots }))
+    }
+}
+
+impl UserCommand {
+    pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
+        self.perform(client).await.map(|()| EXIT_SUCCESS).map_err(Error::or_unsupported)
+    }
+
+    async fn perform(self, client: &Client) -> Result<(), Error> {
+        match self {
+            Self::Create { name, rights, context, oidc } => {
+                let user = User { name, rights: rights.into_rights(), oidc: oidc.into_trust()?, expires: None };
+                context.save(&user.name, client.post("/shoal/users", "create the user").json(&user)).await
+            }
+            Self::Renew { name, context } => {
+                context.save(&name, client.post(format!("/shoal/users/{name}/renew"), "renew the certificate")).await
+            }
+            Self::Grant { name, rights } => {
+                client
+                    .post(format!("/shoal/users/{name}/grant"), "grant the role")
+                    .json(&rights.into_rights())
+                    .done()
+                    .await?;
+                print_line(&name)
+            }
+            Self::Revoke { name, stack, swarm, build } => {
+                let call = client
+                    .post(format!("/shoal/users/{name}/revoke"), "revoke the role")
+                    .query_if("build", build.then_some("1"))
+                    .query_if("scope", swarm.then_some(WHOLE_SWARM));
+                stack.iter().fold(call, |call, stack| call.query("scope", stack)).done().await?;
+                print_line(&name)
+            }
+            Self::Ls(format) => {
+                let users: Vec<User> = client.get("/shoal/users", "list the users").fetch().await?;
+                format.print(&listing(&users, 3))
+            }
+            Self::Rm { names } => {
+                let mut errors = Vec::new();
+                for name in names {
+                    errors.extend(
+                        client
+                            .delete(format!("/shoal/users/{name}"), "remove the user")
+                            .done()
+                            .await
+                            .and_then(|()| print_line(&name))
+                            .err(),
+                    );
+                }
+                Error::all(errors)
+            }
+        }
+    }
+}
+
+pub(crate) async fn whoami(format: ListFormat, client: &Client) -> Result<u8, Error> {
+    let user = client.get("/shoal/whoami", "identify the user").fetch().await.map_err(Error::or_unsupported)?;
+    format.print(&listing(&[user], 2)).map(|()| EXIT_SUCCESS)
+}
+
+fn listing(users: &[User], columns: usize) -> Listing {
+    let row = |user: &User| {
+        let roles =
+            user.rights.roles.iter().map(|(scope, role)| {
+                if scope == WHOLE_SWARM { role.to_string() } else { format!("{role} of {scope}") }
+            });
+        let sign_in = match (&user.oidc, user.expires) {
+            (Some(trust), _) => {
+                trust.claims.iter().fold(trust.issuer.clone(), |text, (name, value)| format!("{text} {name}={value}"))
+            }
+            (None, Some(expires)) => format!("certificate until {}", expires.0.date()),
+            (None, None) => String::new(),
+        };
+        Row::default()
+            .with("Name", &user.name)
+            .with("Roles", roles.chain(user.rights.build.then(|| "build".to_owned())).collect::<Vec<_>>().join(", "))
+            .with("SignIn", sign_in)
+    };
+    Listing {
+        table: [("Name", "NAME"), ("Roles", "ROLES"), ("SignIn", "SIGN-IN")][..columns].to_vec(),
+        extra_columns: Vec::new(),
+        identifier: "Name",
+        rows: users.iter().map(row).collect(),
+    }
+}

@@ -1,0 +1,73 @@
+//! Writes a user's credentials in the format of `docker context export`.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use clap::Args;
+use shoal_api::types::UserCredentials;
+use shoal_fs::{AtomicFile, Durability};
+
+use crate::error::Error;
+use crate::flags::duration::PositiveNanoseconds;
+use crate::output::console::{note, print_line};
+use crate::transport::Call;
+
+#[derive(Args, Debug)]
+pub(crate) struct ContextFlags {
+    /// The new file for the context, or "-" for STDOUT (default: NAME.dockercontext)
+    #[arg(short, long, value_name = "file")]
+    output: Option<PathBuf>,
+    /// How long the certificate is valid, such as 720h (default: a year)
+    #[arg(long, value_name = "duration")]
+    expiry: Option<PositiveNanoseconds>,
+}
+
+impl ContextFlags {
+    /// The file is opened first, because the daemon does not keep the key.
+    pub(super) async fn save(self, user: &str, call: Call<'_>) -> Result<(), Error> {
+        let call = call.query_if("lifetime", self.expiry.map(|expiry| (expiry.0 / 1_000_000_000).to_string()));
+        let path = self.output.unwrap_or_else(|| format!("{user}.dockercontext").into());
+        let failed = |source| Error::Local { action: format!("write {}", path.display()), source };
+        if path.as_os_str() == "-" {
+            return write(io::stdout(), user, &call.fetch().await?).map_err(failed);
+        }
+        if path.symlink_metadata().is_ok() {
+            return Err(Error::usage(
+                format!("{} exists", path.display()),
+                "remove it, or choose another file with --output",
+            ));
+        }
+        let mut file = AtomicFile::create(&path.with_added_extension("partial"), &path, 0o600).map_err(failed)?;
+        let credentials: UserCredentials = call.fetch().await?;
+        write(&mut file, user, &credentials).and_then(|()| file.commit(Durability::Synced)).map_err(failed)?;
+        let content = if credentials.key.is_empty() { "no secret" } else { "the user's key" };
+        note(&format!(
+            "Wrote a context for {}, which holds {content}. To use it: docker context import NAME {}",
+            credentials.host,
+            path.display()
+        ));
+        print_line(user)
+    }
+}
+
+fn write(output: impl Write, user: &str, credentials: &UserCredentials) -> io::Result<()> {
+    let UserCredentials { host, ca, certificate, key } = credentials;
+    let meta = serde_json::json!({"Name": user, "Metadata": {"Description": format!("Shoal user {user}")}, "Endpoints": {"docker": {"Host": host, "SkipTLSVerify": false}}}).to_string();
+    let mut archive = tar::Builder::new(output);
+    for (path, content) in [
+        ("meta.json", &meta),
+        ("tls/docker/ca.pem", ca),
+        ("tls/docker/cert.pem", certificate),
+        ("tls/docker/key.pem", key),
+    ]
+    .into_iter()
+    .filter(|(_, content)| !content.is_empty())
+    {
+        let mut header = tar::Header::new_ustar();
+        header.set_entry_type(tar::EntryType::Regular);
+        header.set_mode(0o600);
+        header.set_size(content.len() as u64);
+        archive.append_data(&mut header, path, content.as_bytes())?;
+    }
+    archive.into_inner()?.flush()
+}

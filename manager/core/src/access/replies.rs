@@ -1,0 +1,168 @@
+//! Removes from a reply what its reader may not see.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Cluster, ControlReply, Labels, MountKind, Network, RootCa, STACK_LABEL, SecretOrConfig, SecretOrConfigKind,
+    Service, Task, TaskSpec,
+};
+use shoal_syntax::access::{Allowance, HIDDEN, Right, Rights, hide_values};
+
+use crate::admission::{is_allowed, owns_name};
+use crate::store::Tables;
+
+pub(super) fn stack_of(labels: &Labels) -> Option<&str> {
+    labels.get(STACK_LABEL).map(String::as_str)
+}
+
+/// Returns whether the user has a right for the service of this name, which may have been removed.
+#[must_use]
+pub fn may_see_named(tables: &Tables, rights: &Rights, right: Right, service: &str) -> bool {
+    match tables.service_named(service) {
+        Some(service) => rights.has(right, service.spec.stack()),
+        None => {
+            rights.has(right, None)
+                || rights.roles.keys().any(|stack| rights.has(right, Some(stack)) && owns_name(tables, stack, service))
+        }
+    }
+}
+
+fn may_see(tables: &Tables, rights: &Rights, kind: Allowance, name: &str, labels: &Labels) -> bool {
+    rights.has(Right::View, stack_of(labels)) || rights.roles.keys().any(|stack| is_allowed(tables, stack, kind, name))
+}
+
+pub(super) fn may_see_network(tables: &Tables, rights: &Rights, network: &Network) -> bool {
+    network.spec.ingress
+        || !network.is_user_defined()
+        || may_see(tables, rights, Allowance::Network, &network.spec.name, &network.spec.labels)
+}
+
+pub(super) fn may_see_secret_or_config(tables: &Tables, rights: &Rights, object: &SecretOrConfig) -> bool {
+    let kind = if object.kind == SecretOrConfigKind::Secret { Allowance::Secret } else { Allowance::Config };
+    may_see(tables, rights, kind, &object.spec.name, &object.spec.labels)
+}
+
+/// `rights` is `None` for an administrator.
+pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: ControlReply) -> ControlReply {
+    let Some(rights) = rights else { return reply };
+    let sees = |labels: &Labels| rights.has(Right::View, stack_of(labels));
+    let sees_named = |service: &str| !service.is_empty() && may_see_named(tables, rights, Right::View, service);
+    match &mut reply {
+        ControlReply::Cluster(cluster) => redact_cluster(cluster),
+        ControlReply::Service(view) => redact_service(rights, &mut view.service),
+        ControlReply::Services(views) => {
+            views.retain(|view| sees(&view.service.spec.labels));
+            views.iter_mut().for_each(|view| redact_service(rights, &mut view.service));
+        }
+        ControlReply::Task(task) if is_redacted(rights, task) => redact_spec(Arc::make_mut(&mut task.spec)),
+        ControlReply::Tasks(tasks) => {
+            tasks.retain(|task| sees(&task.service_labels));
+            tasks
+                .iter_mut()
+                .filter(|task| is_redacted(rights, task))
+                .for_each(|task| redact_spec(Arc::make_mut(&mut Arc::make_mut(task).spec)));
+        }
+        ControlReply::Networks(networks) => networks.retain(|network| may_see_network(tables, rights, network)),
+        ControlReply::SecretOrConfig(object) => redact_content(rights, object),
+        ControlReply::SecretsOrConfigs(objects) => {
+            objects.retain(|object| may_see_secret_or_config(tables, rights, object));
+            objects.iter_mut().for_each(|object| redact_content(rights, object));
+        }
+        ControlReply::Volumes(volumes) => {
+            volumes.retain(|it| may_see(tables, rights, Allowance::Volume, &it.spec.name, &it.spec.labels));
+            volumes.iter_mut().for_each(|volume| hide_options(&mut volume.spec.options));
+        }
+        ControlReply::VolumeRecords(views) => views.retain(|view| {
+            view.record.user.as_ref().map_or(rights.has(Right::View, None), |user| sees_named(&user.service_name))
+        }),
+        ControlReply::Moves(views) => views.retain(|view| {
+            view.object.subject.slot().and_then(|(id, _)| tables.service(id)).is_some_and(|it| sees(&it.spec.labels))
+        }),
+        ControlReply::Protections(views) => views.retain(|view| sees_named(&view.object.service)),
+        ControlReply::Planned(forecast) => forecast.services.retain(|service| sees_named(&service.name)),
+        // The API shows no values from the specs in revisions. The others are public, or their request was checked.
+        ControlReply::Revisions(_)
+        | ControlReply::Done
+        | ControlReply::Nodes(_)
+        | ControlReply::Node(_)
+        | ControlReply::Task(_)
+        | ControlReply::ServiceCreated { .. }
+        | ControlReply::ServiceRemoved { .. }
+        | ControlReply::Lagging { .. }
+        | ControlReply::TaskExplained(_)
+        | ControlReply::ServiceExplained(_)
+        | ControlReply::Endpoints(_)
+        | ControlReply::NetworkCreated { .. }
+        | ControlReply::Network(_)
+        | ControlReply::NetworksVerified(_)
+        | ControlReply::FailuresAnalyzed(_)
+        | ControlReply::SecretOrConfigCreated { .. }
+        | ControlReply::Volume(_)
+        | ControlReply::VolumeOperations(_)
+        | ControlReply::Move(_)
+        | ControlReply::VolumeForgotten { .. } => {}
+    }
+    reply
+}
+
+fn is_redacted(rights: &Rights, task: &Task) -> bool {
+    !rights.has(Right::Logs, stack_of(&task.service_labels))
+}
+
+fn redact_cluster(cluster: &mut Cluster) {
+    let Cluster {
+        spec,
+        root_ca,
+        join_tokens,
+        unlock_key,
+        user_ca,
+        id: _,
+        meta: _,
+        default_address_pool: _,
+        subnet_size: _,
+        data_path_port: _,
+        format_version: _,
+        has_volume_records: _,
+    } = cluster;
+    let RootCa { key_pem, next_root, certificate_pem: _, cross_signed_pem: _ } = root_ca;
+    for secret in [key_pem, &mut join_tokens.worker, &mut join_tokens.manager] {
+        secret.0.clear();
+    }
+    *next_root = None;
+    *unlock_key = None;
+    *user_ca = None;
+    spec.ca.external.clear();
+    spec.log_driver.iter_mut().for_each(|driver| hide_options(&mut driver.options));
+}
+
+/// An operator needs the whole spec, because clients scale by sending it back.
+fn redact_service(rights: &Rights, service: &mut Service) {
+    service.previous_spec.take_if(|previous| !rights.has(Right::View, previous.stack()));
+    for spec in service.previous_spec.as_deref_mut().into_iter().chain([&mut service.spec]) {
+        if !rights.has(Right::Logs, spec.stack()) {
+            redact_spec(&mut spec.task);
+        }
+    }
+}
+
+fn redact_spec(spec: &mut TaskSpec) {
+    hide_values(&mut spec.container.env);
+    spec.container.pull_credentials = None;
+    spec.log_driver.iter_mut().for_each(|driver| hide_options(&mut driver.options));
+    for mount in &mut spec.container.mounts {
+        if let MountKind::Volume { options, .. } = &mut mount.kind {
+            hide_options(&mut options.driver_options);
+        }
+    }
+}
+
+fn redact_content(rights: &Rights, object: &mut SecretOrConfig) {
+    if !rights.has(Right::Logs, stack_of(&object.spec.labels)) {
+        object.spec.data = Default::default();
+        object.spec.driver.iter_mut().for_each(|driver| hide_options(&mut driver.options));
+    }
+}
+
+fn hide_options(options: &mut Labels) {
+    options.values_mut().for_each(|value| HIDDEN.clone_into(value));
+}

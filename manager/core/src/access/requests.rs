@@ -1,0 +1,341 @@
+//! The right that each control request needs, and the stack in which it needs it.
+
+use std::sync::LazyLock;
+
+use shoal_proto::model::{
+    AccessRequest, Actor, ActorKind, CONFINED, Confinement, ControlError, ControlErrorKind, ControlRequest, Labels,
+    MoveRequest, ProtectionRequest, Release, ReleaseTarget, Rollback, STACK_LABEL, Service, ServiceSpec, StackSpecs,
+    Task, WhatIf,
+};
+use shoal_syntax::access::{DENIED, Right, Rights, UserRole, WHOLE_SWARM};
+
+use super::replies::{may_see_network, may_see_secret_or_config, stack_of};
+use crate::admission::{AllowList, confine, confinement, truncate_middle};
+use crate::control::{
+    find_move, find_network, find_secret_or_config, find_service, find_slot, find_task, find_task_in_slot, job_spec,
+    only_scales_or_restarts, preview_release,
+};
+use crate::protection::requests::split_slot;
+use crate::store::Tables;
+
+static OF_TASKS: LazyLock<Rights> = LazyLock::new(|| Rights::of(UserRole::Viewer, WHOLE_SWARM));
+
+type Checked = Result<(), ControlError>;
+
+/// Checks a request, and confines the specs in it. Returns the rights that limit its reply, or `None` for an administrator.
+pub(crate) fn authorize<'a>(
+    tables: &'a Tables,
+    actor: Option<&Actor>,
+    request: &mut ControlRequest,
+) -> Result<Option<&'a Rights>, ControlError> {
+    let Some(Actor { name, kind }) = actor else { return Ok(None) };
+    let rights = match kind {
+        ActorKind::Host => return Ok(None),
+        ActorKind::Task => &OF_TASKS,
+        ActorKind::User(key) => {
+            &tables
+                .user_with(*key)
+                .ok_or_else(|| forbidden(format!("{DENIED}the certificate of {name} was revoked")))?
+                .rights
+        }
+    };
+    if rights.is_admin() {
+        return Ok(None);
+    }
+    Check { tables, name, rights }.request(request).map(|()| Some(rights))
+}
+
+/// Checks a user's right for a task's container. For `Exec`, returns what the task's node has yet to check.
+///
+/// # Errors
+/// Fails with the refusal. `Exec` is refused for a task that the user could not have deployed.
+pub fn authorize_task(
+    tables: &Tables,
+    name: &str,
+    rights: &Rights,
+    right: Right,
+    task: &Task,
+) -> Result<Option<Confinement>, ControlError> {
+    let check = Check { tables, name, rights };
+    check.task(right, task)?;
+    if right != Right::Exec {
+        return Ok(None);
+    }
+    let stack = check.deployed_stack(&task.service_name, &task.service_labels)?;
+    check.allowed(stack, |list| list.task(&task.service_name, &task.spec))?;
+    Ok(Some(confinement(tables, stack, &task.spec)))
+}
+
+fn forbidden(text: String) -> ControlError {
+    ControlError::new(ControlErrorKind::Forbidden, truncate_middle(text))
+}
+
+struct Check<'a> {
+    tables: &'a Tables,
+    name: &'a str,
+    rights: &'a Rights,
+}
+
+impl Check<'_> {
+    #[expect(
+        clippy::too_many_lines,
+        reason = "one exhaustive match, so that a new request does not compile without a rule"
+    )]
+    fn request(&self, request: &mut ControlRequest) -> Checked {
+        use ControlRequest as Request;
+        let tables = self.tables;
+        match request {
+            // Their replies are filtered.
+            Request::GetCluster
+            | Request::ListNodes
+            | Request::GetNode { .. }
+            | Request::ListServices
+            | Request::ListTasks { .. }
+            | Request::ListNetworks
+            | Request::ListSecretsOrConfigs { .. }
+            | Request::ListVolumes
+            | Request::ListVolumeRecords
+            | Request::ListMoves
+            | Request::ListProtections { reference: None } => {
+                self.unless(self.rights.has_anywhere(Right::View), Right::View, "any stack", "")
+            }
+            Request::UpdateCluster { .. }
+            | Request::UpdateNode { .. }
+            | Request::RemoveNode { .. }
+            | Request::VerifyNetworks
+            | Request::CreateVolume { .. }
+            | Request::UpdateVolume { .. }
+            | Request::RemoveVolume { .. }
+            | Request::ListVolumeOperations
+            | Request::ReportVolume { .. }
+            | Request::ForgetVolume { .. }
+            | Request::DrainWithVolumes { .. }
+            | Request::CreateMove { subject: MoveRequest::Container { .. }, .. }
+            | Request::PutCertificate { .. }
+            | Request::RemoveCertificate { .. } => self.swarm(Right::Administer),
+            Request::Survive { .. } => self.swarm(Right::View),
+            Request::GetService { reference }
+            | Request::ExplainService { reference }
+            | Request::ListEndpoints { reference } => self.service(Right::View, find_service(tables, reference)?),
+            Request::GetTask { reference } => self.task(Right::View, find_task(tables, reference)?),
+            Request::ExplainTask { reference } => self.task(Right::View, find_task_in_slot(tables, reference)?),
+            Request::CreateService { spec } | Request::CheckService { spec } => self.new_spec(spec),
+            Request::UpdateService { service, spec, rollback, version: _ } => {
+                self.update(find_service(tables, &service.to_string())?, spec, *rollback)
+            }
+            Request::RemoveService { reference } | Request::StartTask { reference } => {
+                self.service(Right::Deploy, find_service(tables, reference)?)
+            }
+            Request::RunTask { reference, one_off, suffix: _ } => {
+                let parent = find_service(tables, reference)?;
+                self.service(Right::Exec, parent)?;
+                self.spec(&job_spec(&parent.spec, parent.spec.name.clone(), one_off))
+            }
+            Request::Plan { what_if } => self.plan(what_if),
+            Request::Release { release } | Request::CheckRelease { release } => self.release(release),
+            Request::ListRevisions { stack, .. } => self.stack(Right::View, stack),
+            Request::RemoveRevisions { stack } => self.stack(Right::Deploy, stack),
+            Request::CreateNetwork { spec } => {
+                self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.network(spec))
+            }
+            Request::GetNetwork { reference } => self.unless(
+                may_see_network(tables, self.rights, find_network(tables, reference)?),
+                Right::View,
+                "network",
+                reference,
+            ),
+            Request::RemoveNetwork { reference } => {
+                self.object(Right::Deploy, "network", reference, &find_network(tables, reference)?.spec.labels)
+            }
+            Request::CreateSecretOrConfig { kind, spec } => {
+                self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.secret_or_config(*kind, spec))
+            }
+            Request::UpdateSecretOrConfig { kind, reference, spec, version: _ } => {
+                let stored = &find_secret_or_config(tables, *kind, reference)?.spec;
+                self.object(Right::Deploy, kind.as_str(), reference, &stored.labels)?;
+                self.allowed(self.deployed_stack(reference, &stored.labels)?, |list| {
+                    [stored, spec].into_iter().for_each(|spec| list.secret_or_config(*kind, spec))
+                })
+            }
+            Request::RemoveSecretOrConfig { kind, reference } => self.object(
+                Right::Deploy,
+                kind.as_str(),
+                reference,
+                &find_secret_or_config(tables, *kind, reference)?.spec.labels,
+            ),
+            Request::GetSecretOrConfig { kind, reference } => {
+                let object = find_secret_or_config(tables, *kind, reference)?;
+                self.unless(
+                    may_see_secret_or_config(tables, self.rights, object),
+                    Right::View,
+                    kind.as_str(),
+                    reference,
+                )
+            }
+            Request::CreateMove { subject: MoveRequest::Task { reference }, target: _ } => {
+                self.data(Right::Deploy, Some(find_slot(tables, reference)?.0))
+            }
+            Request::GetMove { reference } => self.data(Right::View, self.moved(reference)?),
+            Request::CancelMove { reference, force: _ } => self.data(Right::Deploy, self.moved(reference)?),
+            Request::ListProtections { reference: Some(reference) } => {
+                self.data(Right::View, self.protected(reference)?)
+            }
+            Request::Protect { reference, request } => {
+                let right = match request {
+                    ProtectionRequest::Verify => Right::Operate,
+                    // New backups displace old ones.
+                    ProtectionRequest::Backup
+                    | ProtectionRequest::Restore { .. }
+                    | ProtectionRequest::Failover { .. }
+                    | ProtectionRequest::Cancel => Right::Deploy,
+                };
+                self.data(right, self.protected(reference)?)
+            }
+            Request::Access { request } => self.access(request),
+        }
+    }
+
+    fn unless(&self, is_allowed: bool, right: Right, kind: &str, name: &str) -> Checked {
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(forbidden(right.refusal(self.name, format!("{kind} {}", name.escape_debug()).trim_end())))
+        }
+    }
+
+    fn swarm(&self, right: Right) -> Checked {
+        self.unless(self.rights.has(right, None), right, "the whole swarm", "")
+    }
+
+    fn stack(&self, right: Right, stack: &str) -> Checked {
+        self.unless(self.rights.has(right, Some(stack)), right, "stack", stack)
+    }
+
+    /// Only administrators change what is in no stack.
+    fn object(&self, right: Right, kind: &str, name: &str, labels: &Labels) -> Checked {
+        let stack = stack_of(labels);
+        let right =
+            if stack.is_none() && matches!(right, Right::Deploy | Right::Exec) { Right::Administer } else { right };
+        self.unless(self.rights.has(right, stack), right, kind, name)
+    }
+
+    fn service(&self, right: Right, service: &Service) -> Checked {
+        self.object(right, "service", &service.spec.name, &service.spec.labels)
+    }
+
+    fn task(&self, right: Right, task: &Task) -> Checked {
+        // A task keeps its labels when an administrator moves its service to another stack.
+        self.tables.service(task.service).map_or(Ok(()), |service| self.service(right, service))?;
+        self.object(right, "service", &task.service_name, &task.service_labels)
+    }
+
+    /// Returns the stack in the labels, if the user may deploy to it.
+    fn deployed_stack<'l>(&self, name: &str, labels: &'l Labels) -> Result<&'l str, ControlError> {
+        let missing = || {
+            forbidden(format!(
+                "{DENIED}{} lacks the right 'administer' for {name:?}, which is in no stack: name it STACK_NAME, and give it the label {STACK_LABEL}=STACK",
+                self.name
+            ))
+        };
+        let stack = stack_of(labels).ok_or_else(missing)?;
+        self.stack(Right::Deploy, stack).map(|()| stack)
+    }
+
+    fn allowed<'s>(&'s self, stack: &'s str, visit: impl FnOnce(&mut AllowList<'s>)) -> Checked {
+        AllowList::check(self.tables, stack, visit)
+            .map_err(|problems| forbidden(format!("{DENIED}{} lacks the right 'administer' for {problems}", self.name)))
+    }
+
+    fn spec(&self, spec: &ServiceSpec) -> Checked {
+        self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.service(spec))
+    }
+
+    fn new_spec(&self, spec: &mut ServiceSpec) -> Checked {
+        self.spec(spec)?;
+        confine(self.tables, spec);
+        Ok(())
+    }
+
+    fn update(&self, current: &Service, spec: &mut ServiceSpec, rollback: Rollback) -> Checked {
+        // This comes first, so that the refusal does not tell a viewer whether it has guessed the spec.
+        self.service(Right::Operate, current)?;
+        self.unless(!current.spec.is_one_off(), Right::Administer, "the one-off job", &current.spec.name)?;
+        if rollback == Rollback::No && only_scales_or_restarts(self.tables, &current.spec, spec) {
+            // The allowed volumes may have changed.
+            if spec.labels.contains_key(CONFINED) {
+                confine(self.tables, spec);
+            }
+            return Ok(());
+        }
+        self.service(Right::Deploy, current)?;
+        match rollback {
+            Rollback::No => self.new_spec(spec),
+            Rollback::Previous => current.previous_spec.iter().try_for_each(|previous| self.spec(previous)),
+        }
+    }
+
+    fn plan(&self, what_if: &mut WhatIf) -> Checked {
+        let WhatIf { spec, drain, lose, activate } = what_if;
+        if spec.is_none() || [drain, lose, activate].iter().any(|nodes| !nodes.is_empty()) {
+            self.swarm(Right::View)?;
+        }
+        let Some(spec) = spec else { return Ok(()) };
+        match self.tables.service_named(&spec.name) {
+            Some(current) => self.update(current, spec, Rollback::No),
+            None => self.new_spec(spec),
+        }
+    }
+
+    fn release(&self, release: &mut Release) -> Checked {
+        let Release { stack, target, id: _, policy: _ } = release;
+        self.stack(Right::Deploy, stack)?;
+        if let ReleaseTarget::Specs(StackSpecs { networks, secrets_and_configs, services, prune: _ }) = target {
+            self.allowed(stack, |list| {
+                networks.iter().for_each(|spec| list.network(spec));
+                secrets_and_configs.iter().for_each(|(kind, spec)| list.secret_or_config(*kind, spec));
+            })?;
+            for (spec, _) in services {
+                spec.labels.insert(STACK_LABEL.to_owned(), stack.clone());
+                confine(self.tables, spec);
+            }
+        }
+        let (tables, specs) = preview_release(self.tables, release)?;
+        Check { tables: &tables, ..*self }
+            .allowed(&release.stack, |list| specs.iter().for_each(|spec| list.service(spec)))
+    }
+
+    /// Checks access to a service's data. Whoever replaces or moves that must be able to deploy the service.
+    fn data(&self, right: Right, service: Option<&Service>) -> Checked {
+        let Some(service) = service else { return self.swarm(Right::Administer) };
+        self.service(right, service)?;
+        if right == Right::Deploy { self.spec(&service.spec) } else { Ok(()) }
+    }
+
+    fn moved(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
+        let slot = find_move(self.tables, reference)?.subject.slot();
+        Ok(slot.and_then(|(service, _)| self.tables.service(service)).map(AsRef::as_ref))
+    }
+
+    fn protected(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
+        if reference.is_empty() { Ok(None) } else { Ok(Some(find_service(self.tables, split_slot(reference).0)?)) }
+    }
+
+    fn access(&self, request: &AccessRequest) -> Checked {
+        match request {
+            AccessRequest::Grant { name: _, rights: Rights { roles, build: false } } => {
+                roles.keys().try_for_each(|scope| self.stack(Right::Grant, scope))
+            }
+            AccessRequest::Revoke { name: _, scopes, build: false } => {
+                scopes.iter().try_for_each(|scope| self.stack(Right::Grant, scope))
+            }
+            AccessRequest::Grant { .. }
+            | AccessRequest::Revoke { .. }
+            | AccessRequest::CreateCa(_)
+            | AccessRequest::CreateUser(_)
+            | AccessRequest::RemoveUser { .. }
+            | AccessRequest::Renew { .. }
+            | AccessRequest::Allow { .. }
+            | AccessRequest::Disallow { .. } => self.swarm(Right::Administer),
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! Tries every dangerous field as a deployer, on every path by which a spec can take effect.
+
+use shoal_proto::model::*;
+use shoal_syntax::access::{DENIED, Right, Rights, UserRole};
+
+use super::{authorize, authorize_task};
+use crate::control::write;
+use crate::random::Random;
+use crate::reconcile::moves::next_task;
+use crate::store::PendingState;
+
+type Edit = fn(&mut ServiceSpec);
+
+struct Swarm(PendingState, Random);
+
+fn in_stack(stack: &str) -> Labels {
+    [(STACK_LABEL.to_owned(), stack.to_owned())].into()
+}
+
+fn web(edit: impl FnOnce(&mut ServiceSpec)) -> ServiceSpec {
+    let mut spec = ServiceSpec { name: "shop_web".to_owned(), labels: in_stack("shop"), ..Default::default() };
+    spec.task.container.image = "web".to_owned();
+    edit(&mut spec);
+    spec
+}
+
+fn release(target: ReleaseTarget) -> ControlRequest {
+    ControlRequest::Release {
+        release: Box::new(Release {
+            id: RevisionId::from_random(1),
+            stack: "shop".to_owned(),
+            policy: Default::default(),
+            target,
+        }),
+    }
+}
+
+impl Swarm {
+    /// Has a user for each role in the stack `shop`, and objects of the stacks `bank` and `shop_eu`.
+    fn new() -> Self {
+        let mut pending = PendingState::new(Default::default(), 1, Timestamp::default());
+        for (id, role) in (1..).zip([UserRole::Viewer, UserRole::Operator, UserRole::Deployer, UserRole::Admin]) {
+            pending.put(User {
+                id: UserId::from_random(id),
+                meta: Meta::default(),
+                name: role.to_string(),
+                rights: Rights::of(role, "shop"),
+                serial: 0,
+                expires: None,
+                oidc: None,
+            });
+        }
+        for (id, name, driver) in [(1, "host", NetworkDriver::Host), (2, "bank_net", NetworkDriver::Overlay)] {
+            let spec = NetworkSpec { name: name.to_owned(), driver, ..Default::default() };
+            pending.put(Network {
+                id: NetworkId::from_random(id),
+                meta: Meta::default(),
+                spec,
+                subnet: None,
+                extra_subnets: Vec::new(),
+                vni: None,
+            });
+        }
+        for (id, kind) in [(1, SecretOrConfigKind::Secret), (2, SecretOrConfigKind::Config)] {
+            let spec =
+                SecretOrConfigSpec { name: "bank_key".to_owned(), labels: in_stack("bank"), ..Default::default() };
+            pending.put(SecretOrConfig { id: SecretOrConfigId::from_random(id), meta: Meta::default(), kind, spec });
+        }
+        let mut swarm = Self(pending, Random::new([1; 4]));
+        for stack in ["shop", "bank", "shop_eu"] {
+            let spec = ServiceSpec { name: format!("{stack}_web"), labels: in_stack(stack), ..web(|_| ()) };
+            swarm.apply(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        }
+        swarm
+    }
+
+    fn apply(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
+        write(&mut self.0, &mut self.1, &Default::default(), request)
+    }
+
+    fn allow(&mut self, text: &str) -> Result<ControlReply, ControlError> {
+        let allowances = text
+            .split(' ')
+            .filter_map(|it| it.split_once('='))
+            .map(|(kind, value)| (kind.parse().unwrap(), [value.to_owned()].into()))
+            .collect();
+        self.apply(ControlRequest::Access {
+            request: Box::new(AccessRequest::Allow { stack: "shop".to_owned(), allowances }),
+        })
+    }
+
+    fn service(&self) -> ServiceId {
+        self.0.tables().service_named("shop_web").unwrap().id
+    }
+
+    /// Returns the request as the leader would apply it, or `None` if it is refused.
+    fn check(&self, user: &str, mut request: ControlRequest) -> Option<ControlRequest> {
+        let key = UserKey { id: self.0.tables().user_named(user).unwrap().id, serial: 0 };
+        let checked = authorize(
+            self.0.tables(),
+            Some(&Actor { name: user.to_owned(), kind: ActorKind::User(key) }),
+            &mut request,
+        );
+        checked.inspect_err(|error| assert!(error.message.starts_with(DENIED), "{error}")).ok().map(|_| request)
+    }
+
+    fn update(&self, spec: ServiceSpec, rollback: Rollback) -> ControlRequest {
+        ControlRequest::UpdateService { service: self.service(), version: Version(1), spec: Box::new(spec), rollback }
+    }
+
+    /// Returns on which paths the spec is accepted, for a deployer and for the stack's administrator.
+    fn accepts(&mut self, spec: &ServiceSpec) -> Vec<bool> {
+        self.0.change(self.service(), |service| service.previous_spec = Some(Box::new(spec.clone())));
+        let revision = self.0.tables().stack_revisions("shop")[0].id;
+        self.0.change(self.0.tables().entries_of(revision)[0].id, |entry| entry.after = Some(spec.clone().into()));
+        let requests = [
+            ControlRequest::CreateService {
+                spec: Box::new(ServiceSpec { name: "shop_new".to_owned(), ..spec.clone() }),
+            },
+            self.update(spec.clone(), Rollback::No),
+            self.update(web(|_| ()), Rollback::Previous),
+            release(ReleaseTarget::Specs(StackSpecs {
+                services: vec![(spec.clone(), Vec::new())],
+                ..Default::default()
+            })),
+            release(ReleaseTarget::Revision(Some(1))),
+            ControlRequest::Plan {
+                what_if: Box::new(WhatIf { spec: Some(Box::new(spec.clone())), ..Default::default() }),
+            },
+        ];
+        let both = |swarm: &Self, request: ControlRequest| {
+            ["deployer", "admin"].map(|user| swarm.check(user, request.clone()).is_some())
+        };
+        let mut accepted: Vec<bool> = requests.into_iter().flat_map(|request| both(self, request)).collect();
+
+        // An administrator has deployed it.
+        self.0.change(self.service(), |service| service.spec = spec.clone());
+        let reference = || "shop_web".to_owned();
+        accepted.extend(both(
+            self,
+            ControlRequest::Protect {
+                reference: reference(),
+                request: ProtectionRequest::Restore { at: None, node: None },
+            },
+        ));
+        accepted.extend(both(
+            self,
+            ControlRequest::CreateMove { subject: MoveRequest::Task { reference: reference() }, target: String::new() },
+        ));
+        if spec.task != web(|_| ()).task {
+            accepted.extend(both(
+                self,
+                ControlRequest::RunTask { reference: reference(), suffix: "run".to_owned(), one_off: Box::default() },
+            ));
+            let task = next_task(self.0.tables(), self.service(), "shop_web", 1);
+            accepted.push(
+                authorize_task(self.0.tables(), "ci", &Rights::of(UserRole::Deployer, "shop"), Right::Exec, &task)
+                    .is_ok(),
+            );
+        }
+        self.0.change(self.service(), |service| service.spec = web(|_| ()));
+        accepted
+    }
+}
+
+fn label(labels: &mut Labels, text: &str) {
+    labels.extend(text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())));
+}
+
+fn mount(spec: &mut ServiceSpec, kind: MountKind, read_only: bool) {
+    spec.task.container.mounts.push(Mount { read_only, ..Mount::new(kind, "/m") });
+}
+
+fn bind(spec: &mut ServiceSpec, source: &str, read_only: bool) {
+    mount(spec, MountKind::Bind { source: source.to_owned(), options: Default::default() }, read_only);
+}
+
+fn volume(spec: &mut ServiceSpec, source: &str, driver: &str, option: &str) {
+    let mut options = VolumeOptions { driver: driver.to_owned(), ..Default::default() };
+    label(&mut options.driver_options, option);
+    mount(spec, MountKind::Volume { source: source.to_owned(), options }, false);
+}
+
+fn attach(spec: &mut ServiceSpec, target: impl ToString) {
+    spec.task.networks.push(NetworkAttachmentSpec {
+        target: target.to_string(),
+        aliases: Vec::new(),
+        driver_options: Labels::new(),
+    });
+}
+
+fn publish(spec: &mut ServiceSpec, published_port: u16) {
+    spec.endpoint.ports.push(PortConfig {
+        name: String::new(),
+        protocol: PortProtocol::Tcp,
+        target_port: 80,
+        published_port,
+        mode: PublishMode::Host,
+        host_address: None,
+    });
+}
+
+fn refer(spec: &mut ServiceSpec, kind: SecretOrConfigKind, id: u128) {
+    spec.task.container.secrets_and_configs.push(SecretOrConfigRef {
+        kind,
+        id: SecretOrConfigId::from_random(id),
+        name: "bank_key".to_owned(),
+        target: SecretOrConfigTarget::Runtime,
+    });
+}
+
+/// Each has allowances that must not be enough, and those that are. Nothing allows it if the latter are empty.
+#[rustfmt::skip]
+const DANGEROUS: &[(Edit, &str, &str)] = &[
+    (|it| bind(it, "/etc", true), "bind=/et", "bind=/etc:ro"),
+    (|it| bind(it, "/etc", false), "bind=/etc:ro", "bind=/etc"),
+    (|it| bind(it, "/etc:ro", false), "bind=/etc:ro", ""),
+    (|it| bind(it, "/srv/link", false), "bind=/srv", ""),
+    (|it| bind(it, "/srv/../etc", true), "bind=/srv", ""),
+    (|it| bind(it, "/var/run/docker.sock", true), "api=read-only", ""),
+    (|it| volume(it, "shop_data", "", "o=bind"), "", ""),
+    (|it| volume(it, "", "local", "device=/dev/sda"), "", ""),
+    (|it| volume(it, "shop_data", "plugin", ""), "", ""),
+    (|it| volume(it, "bank_data", "", ""), "volume=bank", "volume=bank_data"),
+    (|it| volume(it, "shop_eu_data", "", ""), "", "volume=shop_eu_data"),
+    (|it| volume(it, "shop_{{.Node.Hostname}}_data", "", ""), "", ""),
+    (|it| volume(it, "shop_{{index .Service.Labels \"x\"}}", "", ""), "", ""),
+    (|it| mount(it, MountKind::Cluster { source: "shop_disk".into() }, false), "", "volume=shop_disk"),
+    (|it| it.task.container.capability_add.push("CAP_SYS_ADMIN".into()), "capability=NET_RAW", ""),
+    (|it| it.task.container.capability_add.push("net_raw".into()), "", "capability=NET_RAW"),
+    (|it| it.task.container.privileges.seccomp_unconfined = true, "", ""),
+    (|it| it.task.container.privileges.seccomp_profile = Some("{}".into()), "", ""),
+    (|it| it.task.container.privileges.apparmor_unconfined = true, "", ""),
+    (|it| it.task.container.oom_score_adj = -1, "", ""),
+    (|it| it.task.container.ulimits.push(Ulimit { name: "rtprio".into(), soft: 9, hard: 9 }), "", "ulimit=rtprio"),
+    (|it| label(&mut it.task.container.sysctls, "net.core.somaxconn=9"), "", "sysctl=net.core.somaxconn"),
+    (|it| label(&mut it.task.container.labels, "shoal.privileged= true"), "", ""),
+    (|it| label(&mut it.task.container.labels, "shoal.devices=/dev/sda"), "", ""),
+    (|it| label(&mut it.task.container.labels, "shoal.api=read-only"), "", "api=read-only"),
+    (|it| label(&mut it.task.container.labels, "com.docker.stack.namespace=bank"), "", ""),
+    (|it| it.task.resources.generic.extend([("gpu".into(), 1)]), "", "resource=gpu"),
+    (|it| it.task.log_driver = Some(LogDriver { name: "syslog".into(), ..Default::default() }), "", "log-driver=syslog"),
+    (|it| attach(it, "host"), "network=bank_net", ""),
+    (|it| attach(it, NetworkId::from_random(1)), "", ""),
+    (|it| attach(it, NetworkId::from_random(2)), "", "network=bank_net"),
+    (|it| { attach(it, "bank_net"); it.task.container.hostname = Some("db".into()) }, "network=bank_net", "alias=db"),
+    (|it| refer(it, SecretOrConfigKind::Secret, 1), "config=bank_key", "secret=bank_key"),
+    (|it| refer(it, SecretOrConfigKind::Config, 2), "secret=bank_key", "config=bank_key"),
+    (|it| publish(it, 22), "port=23-99", "port=20-22"),
+    (|it| label(&mut it.labels, "shoal.route=A.bank.com:80"), "host=*.ank.com", "host=*.bank.com"),
+    (|it| label(&mut it.labels, "shoal.route.certificate=bank_key"), "", "secret=bank_key"),
+    (|it| label(&mut it.labels, "shoal.route.basic-auth=bank_key"), "", "secret=bank_key"),
+    (|it| label(&mut it.labels, "shoal.backup.secret=bank_key"), "", "secret=bank_key"),
+    (|it| label(&mut it.labels, "shoal.backup.to=/mnt/shop"), "backup=/mnt", "backup=/mnt/shop"),
+    (|it| label(&mut it.labels, "shoal.unclassified=1"), "", ""),
+];
+
+#[test]
+fn each_dangerous_field_is_refused_on_every_path_until_it_is_allowed() {
+    for (index, (edit, too_little, enough)) in DANGEROUS.iter().enumerate() {
+        let mut swarm = Swarm::new();
+        swarm.allow(too_little).unwrap();
+        let accepted = swarm.accepts(&web(edit));
+        assert!(!accepted.contains(&true), "case {index}: {accepted:?}");
+        if !enough.is_empty() {
+            swarm.allow(enough).unwrap();
+            let accepted = swarm.accepts(&web(edit));
+            assert!(!accepted.contains(&false), "case {index} with {enough}: {accepted:?}");
+        }
+    }
+}
+
+#[test]
+fn a_stacks_own_volumes_need_no_allowance_and_the_leader_confines_them() {
+    let mut swarm = Swarm::new();
+    for source in ["", "shop_db_data", "shop_data_{{.Task.Slot}}", "{{ .Service.Name }}-data"] {
+        assert!(!swarm.accepts(&web(|it| volume(it, source, "", ""))).contains(&false), "{source}");
+    }
+    let forged = swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true,shop_root")), Rollback::No);
+    assert_eq!(
+        swarm.check("deployer", forged),
+        Some(swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true")), Rollback::No))
+    );
+}
+
+#[test]
+fn nothing_leaves_its_stack_or_takes_anothers_name() {
+    let swarm = Swarm::new();
+    let network = |edit: fn(&mut NetworkSpec)| {
+        let mut spec = NetworkSpec { name: "shop_net".to_owned(), labels: in_stack("shop"), ..Default::default() };
+        edit(&mut spec);
+        [
+            ControlRequest::CreateNetwork { spec: Box::new(spec.clone()) },
+            release(ReleaseTarget::Specs(StackSpecs { networks: vec![spec], ..Default::default() })),
+        ]
+    };
+    let secret = |name: &str, driver| {
+        let spec = SecretOrConfigSpec { name: name.to_owned(), labels: in_stack("shop"), driver, ..Default::default() };
+        let kind = SecretOrConfigKind::Secret;
+        [
+            ControlRequest::CreateSecretOrConfig { kind, spec: Box::new(spec.clone()) },
+            release(ReleaseTarget::Specs(StackSpecs { secrets_and_configs: vec![(kind, spec)], ..Default::default() })),
+        ]
+    };
+    let service = |edit: Edit| {
+        [ControlRequest::CreateService { spec: Box::new(web(edit)) }, swarm.update(web(edit), Rollback::No)]
+    };
+    let step = OneOff { privileged: true, ..Default::default() };
+    let requests = [
+        network(|it| it.name = "bank_net".to_owned()),
+        network(|it| it.ingress = true),
+        network(|it| it.labels = in_stack("bank")),
+        network(|it| it.per_host = Some(PerHost { driver: LocalDriver::Macvlan, configuration: String::new() })),
+        network(|it| label(&mut it.driver_options, "com.docker.network.driver.overlay.vxlanid_list=4097")),
+        secret("bank_key", None),
+        secret("shop_eu_key", None),
+        secret("shop_key", Some(SecretDriver { name: "vault".to_owned(), options: Labels::new() })),
+        service(|it| it.labels.clear()),
+        service(|it| it.labels = in_stack("bank")),
+        service(|it| it.name = "shop_EU_db".to_owned()),
+        [
+            ControlRequest::RunTask {
+                reference: "shop_web".to_owned(),
+                suffix: String::new(),
+                one_off: Box::new(step.clone()),
+            },
+            release(ReleaseTarget::Specs(StackSpecs {
+                services: vec![(web(|_| ()), vec![step])],
+                ..Default::default()
+            })),
+        ],
+    ];
+    for request in requests.concat() {
+        assert_eq!(swarm.check("deployer", request), None);
+    }
+}
+
+#[test]
+fn an_operator_only_scales_and_restarts_even_a_privileged_service() {
+    let mut swarm = Swarm::new();
+    let privileged = |edit: Edit| {
+        web(|it| {
+            bind(it, "/", false);
+            edit(it)
+        })
+    };
+    swarm.0.change(swarm.service(), |service| service.spec = privileged(|_| ()));
+    let cases: [(Edit, bool); 3] = [
+        (|it| it.mode = ServiceMode::Replicated { replicas: 9 }, true),
+        (|it| it.task.force_update = 1, true),
+        (|it| it.task.container.args.push("sh".to_owned()), false),
+    ];
+    for (edit, is_allowed) in cases {
+        let accepted = ["viewer", "operator", "deployer"]
+            .map(|user| swarm.check(user, swarm.update(privileged(edit), Rollback::No)).is_some());
+        assert_eq!(accepted, [false, is_allowed, is_allowed]);
+    }
+}
+
+#[test]
+fn invalid_and_nested_allowances_are_refused() {
+    let mut swarm = Swarm::new();
+    swarm.allow("bind=/srv/shop").unwrap();
+    for text in [
+        "bind=/srv/shop/inner:ro",
+        "bind=/srv",
+        "bind=srv",
+        "port=9-1",
+        "host=*",
+        "host=Shop.com",
+        "api=all",
+        "volume=a,b",
+    ] {
+        assert_eq!(swarm.allow(text).unwrap_err().kind, ControlErrorKind::Invalid, "{text}");
+    }
+}

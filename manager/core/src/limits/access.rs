@@ -1,0 +1,12 @@
+//! Limits of users and of the allowances of stacks.
+
+/// The most users, and the most stacks with allowances.
+pub(crate) const USERS_MAX: usize = 10_000;
+
+/// The encoded size of one user or of one stack's allowances.
+pub(crate) const ACCESS_OBJECT_BYTES: usize = 64 << 10;
+
+pub(crate) const USER_NAME_LENGTH: usize = 64;
+
+/// The name of a longer service would lose its stack's prefix in the names of its one-off jobs.
+pub(crate) const CONFINED_SERVICE_NAME_LENGTH: usize = 50;

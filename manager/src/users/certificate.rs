@@ -1,0 +1,113 @@
+//! The CA for users. A certificate holds only an identity; its rights are in the store.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{RootCertStore, ServerConfig};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use shoal_proto::model::{ClusterId, Issued, Sensitive, Timestamp, UserKey};
+use time::OffsetDateTime;
+
+use crate::limits::USER_CA_LIFETIME;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// # Errors
+/// Fails if no key can be generated.
+pub fn create_ca(cluster: ClusterId) -> Result<Issued, Failure> {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    sign(params, &format!("Shoal users {cluster}"), USER_CA_LIFETIME, None)
+}
+
+/// Creates a user's certificate and its key.
+///
+/// # Errors
+/// Fails if the CA is damaged.
+pub fn issue(ca: &Issued, name: &str, key: UserKey, lifetime: Duration) -> Result<Issued, Failure> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{}.{}", key.id, key.serial));
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    sign(params, name, lifetime, Some(ca))
+}
+
+/// Returns the TLS configuration of the port for users. It admits clients without a certificate, so that they can sign in.
+///
+/// # Errors
+/// Fails if the CA is damaged or a name is invalid.
+pub fn server_config(ca: &Issued, names: Vec<String>) -> Result<ServerConfig, Failure> {
+    let mut params = CertificateParams::new(names)?;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let own = sign(params, "Shoal manager", USER_CA_LIFETIME, Some(ca))?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca.public.as_bytes())?)?;
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())
+        .allow_unauthenticated()
+        .build()?;
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(
+            vec![CertificateDer::from_pem_slice(own.public.as_bytes())?],
+            PrivateKeyDer::from_pem_slice(own.private.0.as_bytes())?,
+        )?;
+    // A resumed session would outlive its certificate.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    Ok(config)
+}
+
+fn sign(mut params: CertificateParams, name: &str, lifetime: Duration, ca: Option<&Issued>) -> Result<Issued, Failure> {
+    let now = OffsetDateTime::now_utc();
+    params.distinguished_name.push(DnType::CommonName, name);
+    // For hosts whose clocks are behind.
+    params.not_before = now - Duration::from_secs(3600);
+    params.not_after = now + lifetime;
+    params.use_authority_key_identifier_extension = ca.is_some();
+    let key = KeyPair::generate()?;
+    let certificate = match ca {
+        Some(ca) => {
+            params.signed_by(&key, &Issuer::from_ca_cert_pem(&ca.public, KeyPair::from_pem(&ca.private.0)?)?)?
+        }
+        None => params.self_signed(&key)?,
+    };
+    Ok(Issued {
+        public: certificate.pem(),
+        private: Sensitive(key.serialize_pem()),
+        not_after: timestamp(params.not_after),
+    })
+}
+
+fn timestamp(time: OffsetDateTime) -> Timestamp {
+    Timestamp(time.unix_timestamp().saturating_mul(1_000_000_000))
+}
+
+/// What a verified certificate says.
+#[derive(Debug, Clone)]
+pub struct Holder {
+    pub name: String,
+    /// It means something only if the CA for users has signed the certificate.
+    pub key: Option<UserKey>,
+    pub expires: Timestamp,
+}
+
+impl Holder {
+    #[must_use]
+    pub fn of(der: &[u8]) -> Option<Self> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let subject = certificate.subject();
+        let key = subject.iter_organizational_unit().next().and_then(|unit| {
+            let (id, serial) = unit.as_str().ok()?.split_once('.')?;
+            Some(UserKey { id: id.parse().ok()?, serial: serial.parse().ok()? })
+        });
+        let name = subject.iter_common_name().next()?.as_str().ok()?.escape_debug().take(64).collect();
+        Some(Self { name, key, expires: timestamp(certificate.validity().not_after.to_datetime()) })
+    }
+}

@@ -1,0 +1,81 @@
+//! Fetches and caches the keys of OIDC issuers. Only an administrator's settings choose the URL, never a token.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use serde_json::Value;
+use shoal_syntax::access::OidcTrust;
+use time::OffsetDateTime;
+use tokio::sync::Mutex;
+
+use super::token::{TokenError, verify};
+use crate::http::https_connector;
+use crate::limits::{OIDC_FETCH_TIMEOUT, OIDC_KEYS_LIFETIME, OIDC_REFRESH_MIN, OIDC_RESPONSE_BYTES_MAX};
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// The keys by the issuer's URL and roots. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct Issuers(Arc<Mutex<BTreeMap<[String; 2], SharedKeys>>>);
+
+type SharedKeys = Arc<Mutex<Keys>>;
+
+#[derive(Debug, Default)]
+struct Keys {
+    tried_at: Option<Instant>,
+    fetched: Option<(Instant, Vec<Value>)>,
+}
+
+impl Issuers {
+    /// Returns the token's subject.
+    ///
+    /// # Errors
+    /// Fails unless the token meets all conditions.
+    pub async fn verify(&self, trust: &OidcTrust, token: &str) -> Result<String, TokenError> {
+        let keys = self.0.lock().await.entry([trust.issuer.clone(), trust.roots.clone()]).or_default().clone();
+        let mut keys = keys.lock().await;
+        let check = |keys: &Keys| {
+            let (_, keys) =
+                keys.fetched.as_ref().filter(|(at, _)| at.elapsed() < OIDC_KEYS_LIFETIME).ok_or(TokenError::Issuer)?;
+            verify(token, keys, trust, OffsetDateTime::now_utc().unix_timestamp() as f64)
+        };
+        match check(&keys) {
+            Err(TokenError::Issuer | TokenError::Signature)
+                if keys.tried_at.is_none_or(|at| at.elapsed() >= OIDC_REFRESH_MIN) => {}
+            checked => return checked,
+        }
+        match tokio::time::timeout(OIDC_FETCH_TIMEOUT, fetch(trust)).await.unwrap_or_else(|late| Err(late.into())) {
+            Ok(fetched) => keys.fetched = Some((Instant::now(), fetched)),
+            Err(error) => tracing::warn!(
+                issuer = trust.issuer,
+                error = shoal_fs::chain(&*error),
+                "failed to fetch the keys of an OIDC issuer"
+            ),
+        }
+        keys.tried_at = Some(Instant::now());
+        check(&keys)
+    }
+}
+
+async fn fetch(trust: &OidcTrust) -> Result<Vec<Value>, Failure> {
+    let configuration =
+        get(trust, &format!("{}/.well-known/openid-configuration", trust.issuer.trim_end_matches('/'))).await?;
+    let set = get(trust, configuration["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?).await?;
+    Ok(set["keys"].as_array().ok_or("it lists no keys")?.clone())
+}
+
+async fn get(trust: &OidcTrust, url: &str) -> Result<Value, Failure> {
+    let client = Client::builder(TokioExecutor::new()).build(https_connector(&trust.roots).await?);
+    let request = hyper::Request::get(url).header("user-agent", "shoal").body(Empty::<Bytes>::new())?;
+    let (head, body) = client.request(request).await?.into_parts();
+    if !head.status.is_success() {
+        return Err(format!("{url} returned {}", head.status).into());
+    }
+    Ok(serde_json::from_slice(&Limited::new(body, OIDC_RESPONSE_BYTES_MAX).collect().await?.to_bytes())?)
+}

@@ -1,0 +1,134 @@
+//! Who makes the request that the current task serves.
+//!
+//! Outside [`Caller::scope`] the caller has no rights, so work that loses its caller fails instead of running as root.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use shoal_syntax::access::{Right, Rights, UserRole, WHOLE_SWARM};
+
+use crate::ApiError;
+use crate::types::{AuditEntry, StringMap};
+
+tokio::task_local! {
+    static CALLER: Arc<Caller>;
+    static ENTRY: Mutex<AuditEntry>;
+}
+
+/// A manager sends it with each request that it relays, so its field names never change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller {
+    pub name: String,
+    /// An IP address, or `local`.
+    pub address: String,
+    pub kind: CallerKind,
+    pub rights: Rights,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallerKind {
+    /// A client of the daemon's own sockets, or the daemon itself.
+    Host,
+    /// A client of the read-only socket.
+    Task,
+    User {
+        id: u128,
+        serial: u64,
+    },
+    /// A user whom a manager has admitted to one container. To run commands there, its volumes must be the stack's own
+    /// or among these.
+    Admitted {
+        stack: String,
+        volumes: Vec<String>,
+    },
+    Anonymous {
+        reason: String,
+    },
+}
+
+impl Caller {
+    #[must_use]
+    pub fn host(name: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            address: "local".to_owned(),
+            kind: CallerKind::Host,
+            rights: Rights::of(UserRole::Admin, WHOLE_SWARM),
+        }
+    }
+
+    #[must_use]
+    pub fn task(name: &str) -> Self {
+        Self {
+            kind: CallerKind::Task,
+            rights: Rights::of(UserRole::Viewer, WHOLE_SWARM),
+            ..Self::host(format!("task:{name}"))
+        }
+    }
+
+    #[must_use]
+    pub fn anonymous(reason: impl Into<String>) -> Self {
+        Self {
+            kind: CallerKind::Anonymous { reason: reason.into() },
+            rights: Rights::default(),
+            ..Self::host("(anonymous)")
+        }
+    }
+
+    #[must_use]
+    pub fn current() -> Arc<Self> {
+        CALLER.try_with(Arc::clone).unwrap_or_else(|_| Arc::new(Self::anonymous("the request has no caller")))
+    }
+
+    pub fn scope<F: Future>(self: Arc<Self>, work: F) -> impl Future<Output = F::Output> {
+        CALLER.scope(self, work)
+    }
+
+    #[must_use]
+    pub fn is_admin(&self) -> bool {
+        self.rights.is_admin()
+    }
+
+    #[must_use]
+    pub fn is_anonymous(&self) -> bool {
+        matches!(self.kind, CallerKind::Anonymous { .. })
+    }
+
+    /// Returns whether the caller has a right for an object with these labels.
+    #[must_use]
+    pub fn has(&self, right: Right, labels: &StringMap) -> bool {
+        self.rights.has(right, labels.get("com.docker.stack.namespace").map(String::as_str))
+    }
+
+    /// Users other than administrators see only the containers of tasks.
+    #[must_use]
+    pub fn sees_container(&self, labels: &StringMap) -> bool {
+        self.is_admin()
+            || self.kind == CallerKind::Task
+            || (labels.contains_key("com.docker.swarm.task.id") && self.has(Right::View, labels))
+    }
+
+    /// Checks for a right in the whole swarm.
+    ///
+    /// # Errors
+    /// Fails with a refusal that names `object`.
+    pub fn require(&self, right: Right, object: &str) -> Result<(), ApiError> {
+        if self.rights.has(right, None) { Ok(()) } else { Err(ApiError::forbidden(right.refusal(&self.name, object))) }
+    }
+
+    /// Adds details to the audit entry of the current request, if there is one.
+    pub fn note(change: impl FnOnce(&mut AuditEntry)) {
+        let _not_a_request = ENTRY.try_with(|entry| change(&mut entry.lock().unwrap_or_else(PoisonError::into_inner)));
+    }
+}
+
+/// Returns the result of `work`, and what it has noted.
+pub(crate) async fn with_notes<F: Future>(work: F) -> (F::Output, AuditEntry) {
+    let noted = async {
+        let output = work.await;
+        let mut taken = AuditEntry::default();
+        Caller::note(|entry| std::mem::swap(entry, &mut taken));
+        (output, taken)
+    };
+    ENTRY.scope(Mutex::default(), noted).await
+}

@@ -1,0 +1,166 @@
+//! Stands before every handler: checks the caller's right, relays the request or serves it, and records it.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{RawPathParams, Request};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use shoal_syntax::access::{DENIED, Right};
+
+use super::app::{App, Origin};
+use super::audit;
+use super::image_transfer::upload;
+use super::relay::Relay;
+use super::request_body::read_whole;
+use super::response::HandlerResult;
+use super::route::{Mode, Route, Target};
+use crate::caller::with_notes;
+use crate::limits::{ANONYMOUS_BODY_BYTES_MAX, JSON_BODY_BYTES_MAX};
+use crate::{ApiError, Caller, CallerKind};
+
+pub(super) async fn run(route: &'static Route, app: App, path: RawPathParams, request: Request) -> Response {
+    let caller = Caller::current();
+    let object = path.iter().next().map_or("", |(_, value)| value);
+    let uri = request.uri().clone();
+    // The node that the client is connected to keeps the record.
+    let is_recorded = app.origin == Origin::Client;
+    let is_audited = is_recorded && route.is_audited();
+    if is_audited && let Err(error) = app.backend.audit().pace(&caller).await {
+        return reject(&app, request, error).into_response();
+    }
+    let (result, notes) = with_notes(Box::pin(serve(route, &app, &caller, object, request))).await;
+    let response = result.into_response();
+    let refusal = response.extensions().get::<ApiError>().and_then(|error| error.message.strip_prefix(DENIED));
+    let refusal = refusal.or((response.status() == 403 && !caller.is_admin()).then_some(""));
+    if is_audited || (is_recorded && refusal.is_some()) {
+        let entry = audit::entry(route, object, &uri, notes, response.status(), refusal);
+        if !is_audited && let Err(error) = app.backend.audit().pace(&caller).await {
+            return error.into_response();
+        }
+        app.backend.audit().record(&caller, entry);
+    }
+    response
+}
+
+/// Drains the body, because a client whose body is left unread sees a broken pipe.
+fn reject(app: &App, request: Request, error: ApiError) -> ApiError {
+    drop(upload(app, request.into_body()));
+    error
+}
+
+async fn serve(route: &Route, app: &App, caller: &Arc<Caller>, object: &str, mut request: Request) -> HandlerResult {
+    if let Err(error) = check_route(route, app, caller) {
+        return Err(reject(app, request, error));
+    }
+    if route.mode != Mode::Streamed {
+        let limit = if caller.is_anonymous() { ANONYMOUS_BODY_BYTES_MAX } else { JSON_BODY_BYTES_MAX };
+        let body = read_whole(std::mem::take(request.body_mut()), limit).await?;
+        audit::note_body(route, &body);
+        *request.body_mut() = Body::from(body);
+    }
+    // A GET route also answers HEAD, but only on this node.
+    let may_relay = app.origin == Origin::Client && *request.method() == route.method;
+    let located = locate(route, app, caller, object, may_relay).await;
+    // An upload takes effect while it lasts, and may never end.
+    if located.is_ok() && route.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin() {
+        app.backend
+            .audit()
+            .record(caller, audit::entry(route, object, request.uri(), Default::default(), StatusCode::CONTINUE, None));
+    }
+    match located {
+        Ok((caller, Some(relay))) => caller.scope(Box::pin(relay.run(app, request))).await,
+        Ok((caller, None)) => Ok(caller.scope((route.handler)(app.clone(), request)).await),
+        Err(error) => Err(reject(app, request, error)),
+    }
+}
+
+fn check_route(route: &Route, app: &App, caller: &Caller) -> Result<(), ApiError> {
+    let is_served = match app.origin {
+        Origin::Client => true,
+        Origin::Manager => matches!(route.target, Target::Node | Target::Container(_) | Target::Exec(_)),
+        Origin::Worker => matches!(route.target, Target::Stacks | Target::Events),
+    };
+    if !is_served {
+        return Err(ApiError::forbidden(format!("{} is not available to other nodes", route.action())));
+    }
+    let is_allowed = match (route.target, &caller.kind) {
+        (Target::Public, CallerKind::Anonymous { .. }) => true,
+        (_, CallerKind::Anonymous { reason }) => return Err(ApiError::unauthorized(format!("{DENIED}{reason}"))),
+        (_, CallerKind::Task) if route.mode != Mode::Discovery => {
+            return Err(ApiError::forbidden(format!(
+                "{DENIED}the read-only socket serves only discovery and events, not {}",
+                route.action()
+            )));
+        }
+        (Target::Public | Target::Caller, _) => true,
+        (Target::Swarm | Target::Node, _) => caller.rights.has(route.right, None),
+        (Target::Stacks | Target::Local | Target::Events | Target::Container(_) | Target::Exec(_), _) => {
+            caller.rights.has_anywhere(route.right)
+        }
+    };
+    if !is_allowed {
+        let place = if route.target == Target::Swarm && route.right == Right::View {
+            "the whole swarm".to_owned()
+        } else {
+            route.action()
+        };
+        return Err(ApiError::forbidden(route.right.refusal(&caller.name, &place)));
+    }
+    // An administrator must be able to free the disk.
+    if route.is_audited() && app.origin == Origin::Client && !caller.is_admin() {
+        app.backend.audit().check_writable()?;
+    }
+    Ok(())
+}
+
+/// Checks the right for a container. Returns the caller with which the request goes on, and the other node that serves it.
+async fn locate(
+    route: &Route,
+    app: &App,
+    caller: &Arc<Caller>,
+    object: &str,
+    may_relay: bool,
+) -> Result<(Arc<Caller>, Option<Relay>), ApiError> {
+    let mut caller = Arc::clone(caller);
+    let access = app.backend.access();
+    if caller.kind == CallerKind::Task {
+        let manager = (may_relay && route.target == Target::Stacks).then(|| access.manager()).flatten();
+        return Ok((caller, manager.map(Relay::to_manager)));
+    }
+    if !matches!(route.target, Target::Container(_) | Target::Exec(_)) {
+        return Ok((caller, None));
+    }
+    let container = container_of(route, app, &caller, object).await?;
+    if app.origin == Origin::Client && !caller.is_admin() {
+        caller = Arc::new(access.admit_to_container(&container, route.right).await?);
+    }
+    let relay = if may_relay { Relay::find(app, route, object).await? } else { None };
+    if let (None, Right::Exec, CallerKind::Admitted { stack, volumes }) = (&relay, route.right, &caller.kind) {
+        access.check_volumes(&container, stack, volumes)?;
+    }
+    Ok((caller, relay))
+}
+
+/// A manager may name only a task's container, by its full ID, or an exec in one.
+async fn container_of(route: &Route, app: &App, caller: &Caller, object: &str) -> Result<String, ApiError> {
+    let is_exec = matches!(route.target, Target::Exec(_));
+    let missing =
+        || ApiError::not_found(format!("No such {}: {object}", if is_exec { "exec instance" } else { "container" }));
+    let container = if !is_exec || (app.origin == Origin::Client && caller.is_admin()) {
+        object.to_owned()
+    } else if let Some(exec) = app.remote_execs.get(object) {
+        exec.container.clone()
+    } else {
+        let exec = app.backend.inspect_exec(object).await.map_err(|_| missing())?;
+        if exec.process_config.privileged {
+            caller.require(Right::Administer, "a privileged exec")?;
+        }
+        exec.container_id
+    };
+    if app.origin == Origin::Client || app.backend.is_task_container(&container) {
+        Ok(container)
+    } else {
+        Err(missing())
+    }
+}

@@ -1,0 +1,78 @@
+//! A row of the table of routes.
+
+use axum::extract::Request;
+use axum::http::Method;
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use shoal_syntax::access::Right;
+
+use super::app::App;
+
+pub(super) struct Route {
+    pub(super) method: Method,
+    pub(super) path: &'static str,
+    pub(super) right: Right,
+    pub(super) target: Target,
+    pub(super) mode: Mode,
+    pub(super) handler: fn(App, Request) -> BoxFuture<'static, Response>,
+}
+
+/// What a request is about. This decides where the caller needs the right, and which node serves it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    /// Needs no certificate.
+    Public,
+    /// Needs no role.
+    Caller,
+    /// Needs the right for the whole swarm.
+    Swarm,
+    /// Like `Swarm`. Managers may ask other nodes for it.
+    Node,
+    /// Needs the right for any stack. The leader or the backend then checks each object.
+    Stacks,
+    /// Like `Stacks`, but a worker answers it too.
+    Local,
+    /// Like `Local`, but a worker adds a manager's.
+    Events,
+    /// Needs the right for the container in the path, and is relayed to its node.
+    Container(Exchange),
+    /// Like `Container`, for that of the exec in the path.
+    Exec(Exchange),
+}
+
+/// What the relay needs to know about a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exchange {
+    Plain,
+    Inspect,
+    Logs,
+    Stats,
+    Upload,
+    CreateExec,
+    Attach,
+    InspectExec,
+    PortForward,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Usual,
+    /// The read-only socket serves it.
+    Discovery,
+    /// The handler reads the body itself, without a limit.
+    Streamed,
+    /// It is recorded even if it changes nothing.
+    Audited,
+    /// It is recorded only if it is refused.
+    Quiet,
+}
+
+impl Route {
+    pub(super) fn is_audited(&self) -> bool {
+        self.mode == Mode::Audited || (self.mode != Mode::Quiet && !self.method.is_safe())
+    }
+
+    pub(super) fn action(&self) -> String {
+        format!("{} {}", self.method, self.path)
+    }
+}

@@ -1,0 +1,65 @@
+//! Removes from a node's own objects and events what the caller may not see. The leader does that for the swarm's objects.
+
+use shoal_syntax::access::{HIDDEN, Right, hide_values};
+
+use crate::types::{ContainerInspect, EventMessage, HostConfig, NetworkResource, VolumeListResponse};
+use crate::{Caller, CallerKind};
+
+pub(super) fn event(caller: &Caller, mut event: EventMessage) -> Option<EventMessage> {
+    if caller.is_admin() {
+        return Some(event);
+    }
+    let labels = &event.actor.attributes;
+    let is_visible = match (event.kind.as_str(), event.scope.as_str()) {
+        ("node", _) => true,
+        ("container", _) => caller.sees_container(labels),
+        ("service" | "task" | "network", _) => caller.has(Right::View, labels),
+        ("secret" | "config" | "volume", "swarm") => caller.kind != CallerKind::Task && caller.has(Right::View, labels),
+        _ => false,
+    };
+    if event.action.starts_with("exec_") {
+        event.action.truncate(event.action.find(':').unwrap_or(event.action.len()));
+        event.actor.attributes.remove("execID");
+    }
+    is_visible.then_some(event)
+}
+
+pub(super) fn container(container: &mut ContainerInspect) {
+    let caller = Caller::current();
+    if !caller.is_admin() {
+        container.exec_ids = None;
+    }
+    // The guard has reduced a user's rights to those for this container.
+    if caller.rights.has_anywhere(Right::Logs) {
+        return;
+    }
+    hide_values(&mut container.config.env);
+    container.state.health.iter_mut().for_each(|health| health.log.clear());
+    // The options of log and volume drivers hold tokens and passwords.
+    let HostConfig { network_mode, port_bindings, restart_policy, .. } = std::mem::take(&mut container.host_config);
+    container.host_config = HostConfig { network_mode, port_bindings, restart_policy, ..HostConfig::default() };
+}
+
+/// Returns whether the network is visible at all.
+pub(super) fn network(caller: &Caller, network: &mut NetworkResource) -> bool {
+    if !caller.rights.has(Right::View, None) {
+        network.containers.clear();
+    }
+    network.scope == "swarm"
+        || ["host", "none", "bridge"].contains(&network.name.as_str())
+        || caller.rights.has(Right::View, None)
+}
+
+pub(super) fn volumes(mut list: VolumeListResponse) -> VolumeListResponse {
+    let caller = Caller::current();
+    if !caller.is_admin() {
+        list.warnings = None;
+        list.volumes.retain(|volume| volume.cluster_volume.is_some() || caller.has(Right::View, &volume.labels));
+        list.volumes
+            .iter_mut()
+            .flat_map(|volume| &mut volume.options)
+            .flatten()
+            .for_each(|(_, value)| HIDDEN.clone_into(value));
+    }
+    list
+}

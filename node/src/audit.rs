@@ -1,0 +1,192 @@
+//! This node's audit log, and the pace at which a caller may add to it.
+//!
+//! Administrators' changes, other users' changes, their failures and anonymous requests have separate files, so that none of them
+//! can displace another. The files are not synced: a power cut can lose the last seconds.
+
+use std::collections::{HashMap, VecDeque};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use shoal_api::types::{AuditEntry, AuditLog};
+use shoal_api::{AuditQuery, Caller};
+
+use crate::archive::{Archive, History};
+use crate::limits::{
+    ANONYMOUS_PACE, AUDIT_ENTRY_BYTES, AUDIT_FILE_BYTES, AUDIT_PACE, AUDIT_TEXT_BYTES, PACE_WAIT_MAX, PACED_CALLERS_MAX,
+};
+
+const FILES: [&str; 4] = ["anonymous.log", "failures.log", "administrators.log", "users.log"];
+
+#[derive(Debug)]
+pub(crate) struct AuditFiles {
+    directory: PathBuf,
+    open: [Option<Archive>; 4],
+    /// Why the last entry was not written.
+    pub(crate) failure: Option<String>,
+    /// When each caller has its whole burst again.
+    rested_at: HashMap<String, Instant>,
+}
+
+impl AuditFiles {
+    pub(crate) fn new(directory: PathBuf) -> Self {
+        Self { directory, open: Default::default(), failure: None, rested_at: HashMap::new() }
+    }
+
+    /// Returns how long the caller's request must wait, or `None` if that is too long.
+    pub(crate) fn turn(&mut self, caller: &Caller, now: Instant) -> Option<Duration> {
+        let (key, (interval, burst)) = if caller.is_anonymous() {
+            (format!("({})", caller.address), ANONYMOUS_PACE)
+        } else {
+            (caller.name.clone(), AUDIT_PACE)
+        };
+        if self.rested_at.len() >= PACED_CALLERS_MAX {
+            self.rested_at.retain(|_, at| *at > now);
+        }
+        if self.rested_at.len() >= PACED_CALLERS_MAX && caller.is_anonymous() {
+            return None;
+        }
+        let rested_at = self.rested_at.entry(key).or_insert(now);
+        let next = now.max(*rested_at) + interval;
+        let wait = (next - now).saturating_sub(interval * burst);
+        (wait <= PACE_WAIT_MAX).then(|| {
+            *rested_at = next;
+            wait
+        })
+    }
+
+    pub(crate) fn append(&mut self, caller: &Caller, mut entry: AuditEntry) {
+        shorten(&mut entry);
+        // A long entry counts as several.
+        if let Some(rested_at) = self.rested_at.get_mut(&caller.name) {
+            *rested_at +=
+                AUDIT_PACE.0 * (serde_json::to_vec(&entry).map_or(0, |line| line.len()) / AUDIT_ENTRY_BYTES) as u32;
+        }
+        let index = [
+            caller.is_anonymous() && entry.result != "ok",
+            entry.status >= 400 && !caller.is_admin(),
+            caller.is_admin(),
+        ]
+        .iter()
+        .take_while(|is_it| !**is_it)
+        .count();
+        self.failure = self.write(index, &entry).err().map(|error| error.to_string());
+        if let Some(error) = &self.failure {
+            tracing::warn!(error, ?entry, "failed to write to the audit log");
+        }
+    }
+
+    /// After a failure the file is opened again, which ends a partial line.
+    fn write(&mut self, index: usize, entry: &AuditEntry) -> io::Result<()> {
+        let mut archive = self.open[index].take().map_or_else(
+            || {
+                DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+                Archive::open(&self.directory.join(FILES[index]), AUDIT_FILE_BYTES)
+            },
+            Ok,
+        )?;
+        archive.append(&[entry])?;
+        self.open[index] = Some(archive);
+        Ok(())
+    }
+
+    pub(crate) fn histories(&self) -> io::Result<Vec<History>> {
+        FILES.iter().map(|name| History::of(&self.directory.join(name))).collect()
+    }
+}
+
+fn shorten(entry: &mut AuditEntry) {
+    for text in [&mut entry.object, &mut entry.detail].into_iter().filter(|text| text.len() > AUDIT_TEXT_BYTES) {
+        text.replace_range(text.floor_char_boundary(AUDIT_TEXT_BYTES).., "[...]");
+    }
+    let count = entry.fields.len();
+    let mut room = AUDIT_TEXT_BYTES;
+    entry.fields.retain(|field| room.checked_sub(field.len() + 1).map(|rest| room = rest).is_some());
+    if entry.fields.len() < count {
+        entry.fields.push(format!("({} more)", count - entry.fields.len()));
+    }
+}
+
+/// Returns the latest entries that match. Blocks on file I/O.
+pub(crate) fn search(histories: Vec<History>, query: &AuditQuery) -> AuditLog {
+    let AuditQuery { user, object, action, result, since, until, limit } = query;
+    let matches = |entry: &AuditEntry| {
+        (user.is_empty() || entry.user == *user)
+            && entry.object.contains(object)
+            && entry.action.contains(action)
+            && entry.result.contains(result)
+            && since.is_none_or(|since| entry.time >= since)
+            && until.is_none_or(|until| entry.time <= until)
+    };
+    let mut log = AuditLog::default();
+    for history in histories {
+        let mut latest = VecDeque::new();
+        for entry in history.records().filter(matches) {
+            if latest.len() > *limit {
+                latest.pop_front();
+            }
+            latest.push_back(entry);
+        }
+        merge(&mut log, latest, *limit);
+    }
+    log
+}
+
+pub(crate) fn merge(log: &mut AuditLog, entries: impl IntoIterator<Item = AuditEntry>, limit: usize) {
+    log.entries.extend(entries);
+    log.entries.sort_by_key(|entry| entry.time);
+    let excess = log.entries.len().saturating_sub(limit);
+    log.truncated |= excess > 0;
+    log.entries.drain(..excess);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_gets_a_burst_then_waits_and_then_fails_without_slowing_others() {
+        let mut files = AuditFiles::new(PathBuf::new());
+        let now = Instant::now();
+        let caller = Caller::anonymous("");
+        let waits: Vec<u64> = (0..100).filter_map(|_| files.turn(&caller, now)).map(|wait| wait.as_secs()).collect();
+        assert_eq!(waits, [vec![0; 30], vec![1, 2, 3]].concat());
+        assert_eq!(
+            files.turn(&Caller { address: "192.0.2.1".to_owned(), ..caller.clone() }, now),
+            Some(Duration::ZERO)
+        );
+        assert_eq!(files.turn(&caller, now + Duration::from_secs(4)), Some(Duration::ZERO));
+    }
+
+    #[test]
+    fn entries_are_bounded_and_a_failed_write_is_known_until_the_next_succeeds() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("audit");
+        let mut files = AuditFiles::new(path.clone());
+        let large =
+            AuditEntry { detail: "é".repeat(9000), fields: vec!["Env.A".to_owned(); 9000], ..Default::default() };
+        std::fs::write(&path, "").unwrap();
+        files.append(&Caller::host("uid:0"), large.clone());
+        assert!(files.failure.is_some());
+        std::fs::remove_file(&path).unwrap();
+        for caller in [Caller::host("uid:0"), Caller::anonymous("")] {
+            files.append(&caller, large.clone());
+        }
+        assert_eq!(files.failure, None);
+        assert!(path.join("anonymous.log").metadata().unwrap().len() < 3000);
+        let log = search(files.histories().unwrap(), &AuditQuery { limit: 1, ..Default::default() });
+        assert!(log.truncated && log.entries.len() == 1 && log.entries[0].detail.ends_with("[...]"));
+        assert_eq!(log.entries[0].fields.last().unwrap(), "(8830 more)");
+    }
+
+    #[test]
+    fn the_stored_entries_and_the_relayed_callers_of_format_10_are_read() {
+        let lines = include_str!("../../tests/formats/v10/access.jsonl").lines().collect::<Vec<_>>();
+        let _: AuditEntry = shoal_format_tests::Json.round_trip(lines[0].as_bytes());
+        for line in &lines[1..] {
+            let _: Caller = shoal_format_tests::Json.round_trip(line.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! API backend that identifies the client of a connection, and admits users to the containers of tasks.
+
+use std::fs;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::FutureExt;
+use shoal_api::{AccessBackend, ApiError, Caller, CallerKind, Credential, Identity, RemoteNode};
+use shoal_engine::RunState;
+use shoal_manager::access::authorize_task;
+use shoal_manager::users::Holder;
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{Confinement, STACK_LABEL, container_id};
+use shoal_syntax::access::{DENIED, Right, Rights};
+use shoal_syntax::host_access::API;
+use shoal_worker::{WorkerHandle, check_volume};
+use tokio::sync::watch;
+
+use super::containers::container_error;
+use super::control::to_api_error;
+use super::control_of;
+use super::remote::{AnyManager, NodeQueries, task_of_container};
+use crate::convert::label;
+use crate::limits::ANONYMOUS_CONNECTION_LIFETIME;
+use crate::swarm::now;
+
+#[derive(Debug, Clone)]
+pub(super) struct Access {
+    pub(super) nodes: NodeQueries,
+    pub(super) worker: WorkerHandle,
+    /// Whether this manager would learn of a revocation. It is also notified whenever a user changes.
+    pub(super) is_current: watch::Sender<bool>,
+}
+
+#[async_trait]
+impl AccessBackend for Access {
+    async fn identify(&self, credential: Credential) -> Identity {
+        let caller = match credential {
+            Credential::Unix(uid) => Caller::host(format!("uid:{uid}")),
+            Credential::Tcp(None) => Caller::host("tcp:"),
+            Credential::Tcp(Some(der)) => {
+                Caller::host(format!("tls:{}", Holder::of(&der).map(|it| it.name).unwrap_or_default()))
+            }
+            Credential::Task(pid) => Caller::task(&pid.and_then(|pid| self.task_of_process(pid)).unwrap_or_default()),
+            Credential::User(der) => {
+                let refused = |reason| Identity {
+                    caller: Caller::anonymous(reason),
+                    revoked: Some(tokio::time::sleep(ANONYMOUS_CONNECTION_LIFETIME).boxed()),
+                };
+                return self.identify_user(der).await.unwrap_or_else(refused);
+            }
+        };
+        Identity { caller, revoked: None }
+    }
+
+    async fn admit_to_container(&self, reference: &str, right: Right) -> Result<Caller, ApiError> {
+        let caller = Caller::current();
+        let tables = control_of(&self.nodes.swarm)?.tables().await?;
+        // A container of this node that matches the reference would get the request.
+        let local = self.worker.containers().inspect(reference).ok();
+        let task = task_of_container(&tables, reference)
+            .filter(|task| local.as_ref().is_none_or(|view| view.record.id == container_id(task.id)));
+        let task = task.ok_or_else(|| match local {
+            Some(_) => ApiError::forbidden(Right::Administer.refusal(
+                &caller.name,
+                &format!(
+                    "container {reference:?}, which is not a task's name or at least 12 digits of its container's ID"
+                ),
+            )),
+            None => ApiError::not_found(format!("No such container: {reference}")),
+        })?;
+        Caller::note(|entry| entry.object = task.name());
+        let confinement = authorize_task(&tables, &caller.name, &caller.rights, right, task).map_err(to_api_error)?;
+        if task
+            .node
+            .and_then(|node| tables.node(node))
+            .is_some_and(|node| node.description.format_version < FormatVersion::V10)
+        {
+            return Err(ApiError::unavailable("the task's node is too old to limit a user's rights: upgrade it"));
+        }
+        let stack = task.service_labels.get(STACK_LABEL).cloned().unwrap_or_default();
+        Ok(Caller {
+            name: caller.name.clone(),
+            address: caller.address.clone(),
+            // The key is never the whole swarm's, whatever the task's label says.
+            rights: caller.rights.role(Some(&stack)).map(|role| Rights::of(role, "")).unwrap_or_default(),
+            kind: CallerKind::Admitted { stack, volumes: confinement.unwrap_or_default().allowed_volumes },
+        })
+    }
+
+    fn check_volumes(&self, reference: &str, stack: &str, allowed: &[String]) -> Result<(), ApiError> {
+        let record = self.worker.containers().inspect(reference).map_err(container_error)?.record;
+        let confinement = Confinement { stack: stack.to_owned(), allowed_volumes: allowed.to_vec() };
+        // The managers have checked the names, so one without the prefix is allowed or anonymous.
+        let mut named = record.mounts.iter().filter_map(|mount| mount.volume()).filter(|name| name.contains('_'));
+        named
+            .try_for_each(|name| check_volume(self.worker.volumes(), &confinement, name))
+            .map_err(|reason| ApiError::forbidden(format!("{DENIED}{reason}")))
+    }
+
+    fn manager(&self) -> Option<Arc<dyn RemoteNode>> {
+        let view = self.nodes.swarm.view();
+        (view.manager.is_none() && view.node.is_some())
+            .then(|| Arc::new(AnyManager { peers: self.nodes.peers.clone(), addresses: view.managers.clone() }) as _)
+    }
+}
+
+impl Access {
+    /// Only for the audit log, because every client of the read-only socket has the same rights.
+    fn task_of_process(&self, pid: i32) -> Option<String> {
+        let own = fs::read_link(format!("/proc/{pid}/ns/pid")).ok()?;
+        let is_own = |state| matches!(state, RunState::Running { pid, .. } if fs::read_link(format!("/proc/{pid}/ns/pid")).is_ok_and(|it| it == own));
+        let view = self
+            .worker
+            .containers()
+            .list()
+            .into_iter()
+            .find(|view| !label(&view.record, API).is_empty() && is_own(view.state.clone()))?;
+        Some(view.record.name.clone())
+    }
+
+    /// A connection keeps the rights that it began with, so any change of the user ends it.
+    async fn identify_user(&self, certificate: Option<Vec<u8>>) -> Result<Identity, String> {
+        let Holder { name, key, expires } = certificate
+            .as_deref()
+            .and_then(Holder::of)
+            .ok_or("the client has no certificate: import a user's context, or run shoal login --oidc")?;
+        let mut is_current = self.is_current.subscribe();
+        let manager = self.nodes.swarm.view().manager.clone().filter(|_| *is_current.borrow());
+        let manager =
+            manager.ok_or("this manager has no leader, so it cannot check users: use another, or its Unix socket")?;
+        let find = move || {
+            let manager = manager.clone();
+            async move { manager.tables().await?.user_with(key?).cloned() }
+        };
+        let user = find()
+            .await
+            .ok_or_else(|| format!("the certificate of {name} was revoked: ask an administrator for a new one"))?;
+        let caller = Caller {
+            name,
+            address: String::new(),
+            kind: CallerKind::User { id: user.id.bits(), serial: user.serial },
+            rights: user.rights.clone(),
+        };
+        let changed = async move {
+            while is_current.changed().await.is_ok()
+                && *is_current.borrow()
+                && find().await.is_some_and(|now| now.rights == user.rights)
+            {}
+        };
+        Ok(Identity { caller, revoked: Some(tokio::time::timeout(expires.since(now()), changed).map(drop).boxed()) })
+    }
+}

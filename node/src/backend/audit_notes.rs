@@ -1,0 +1,63 @@
+//! Notes for the audit log the name of the object that a control request changes, and the names of the changed fields.
+
+use shoal_api::Caller;
+use shoal_manager::{ManagerHandle, Tables};
+use shoal_proto::model::{ControlRequest as Request, SecretOrConfigSpec};
+
+use crate::convert::changed_fields;
+
+pub(super) async fn note(manager: &ManagerHandle, request: &Request) {
+    let names_object = matches!(
+        request,
+        Request::UpdateCluster { .. }
+            | Request::UpdateNode { .. }
+            | Request::UpdateSecretOrConfig { .. }
+            | Request::RemoveNode { .. }
+            | Request::RemoveService { .. }
+            | Request::RemoveNetwork { .. }
+            | Request::RemoveSecretOrConfig { .. }
+            | Request::RunTask { .. }
+    );
+    if names_object
+        && let Some(tables) = manager.tables().await
+        && let Some((object, fields)) = describe(&tables, request)
+    {
+        Caller::note(|entry| {
+            // A prune removes several.
+            entry.object = format!("{} {object}", entry.object).trim_start().to_owned();
+            entry.fields.extend(fields);
+        });
+    }
+}
+
+/// Returns `None` if the request's own reference says as much.
+fn describe(tables: &Tables, request: &Request) -> Option<(String, Vec<String>)> {
+    let mut fields = Vec::new();
+    let name = match request {
+        Request::UpdateCluster { spec, rotation, .. } => {
+            fields = changed_fields(&tables.cluster()?.spec, spec);
+            fields.extend(changed_fields(&Default::default(), rotation).iter().map(|name| format!("rotation.{name}")));
+            "swarm"
+        }
+        Request::UpdateNode { node, spec, .. } => {
+            let node = tables.node(*node)?;
+            fields = changed_fields(&node.spec, spec);
+            &node.description.hostname
+        }
+        Request::UpdateSecretOrConfig { kind, spec, .. } => {
+            let stored = &tables.secret_or_config_named(*kind, &spec.name)?.spec;
+            let [old, new] = [stored, spec].map(|spec| SecretOrConfigSpec { data: Default::default(), ..spec.clone() });
+            fields = changed_fields(&old, &new);
+            fields.extend((!spec.data.is_empty() && spec.data != stored.data).then(|| "data".to_owned()));
+            &stored.name
+        }
+        Request::RemoveNode { reference, .. } => &tables.node(reference.parse().ok()?)?.description.hostname,
+        Request::RemoveService { reference } | Request::RunTask { reference, .. } => {
+            &tables.service(reference.parse().ok()?)?.spec.name
+        }
+        Request::RemoveNetwork { reference } => &tables.network(reference.parse().ok()?)?.spec.name,
+        Request::RemoveSecretOrConfig { reference, .. } => &tables.secret_or_config(reference.parse().ok()?)?.spec.name,
+        _ => return None,
+    };
+    Some((name.to_owned(), fields))
+}

@@ -1,0 +1,108 @@
+//! Serves users on a manager while the swarm's settings say so, and tells their connections when to check again.
+
+use std::error::Error;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+
+use shoal_api::{Listener, ServerTls};
+use shoal_manager::{Change, Leadership, ManagerHandle, users};
+use shoal_proto::model::UserPort;
+use tokio::net::TcpListener;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::Daemon;
+use super::users::{port_settings, user_ca};
+use crate::limits::{LEADERLESS_USERS_MAX, USER_PORT_RETRY};
+
+/// Runs until the swarm actor stops.
+pub(crate) async fn serve_users(daemon: Arc<Daemon>) {
+    let daemon = &daemon;
+    daemon
+        .swarm
+        .with_each_manager(|manager| async move {
+            let is_current = ResetOnDrop(&daemon.access.is_current);
+            tokio::select! {
+                () = follow_store(daemon, &manager) => {}
+                () = follow_leader(is_current.0, &manager) => {}
+            }
+        })
+        .await;
+}
+
+struct ResetOnDrop<'a>(&'a watch::Sender<bool>);
+
+impl Drop for ResetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(false);
+    }
+}
+
+async fn follow_leader(is_current: &watch::Sender<bool>, manager: &ManagerHandle) {
+    let has_leader = |leadership: &Leadership| !matches!(leadership, Leadership::Follower { leader: None });
+    let mut leadership = manager.leadership();
+    while leadership.wait_for(has_leader).await.is_ok() {
+        // A manager that was away may have yet to apply a revocation.
+        if manager.snapshot(LEADERLESS_USERS_MAX).await.is_err() {
+            tokio::time::sleep(USER_PORT_RETRY).await;
+            continue;
+        }
+        is_current.send_replace(true);
+        while leadership.wait_for(|it| !has_leader(it)).await.is_ok()
+            && timeout(LEADERLESS_USERS_MAX, leadership.wait_for(has_leader)).await.is_ok_and(|it| it.is_ok())
+        {}
+        is_current.send_replace(false);
+    }
+}
+
+async fn follow_store(daemon: &Arc<Daemon>, manager: &ManagerHandle) {
+    let mut changes = manager.subscribe_changes();
+    let mut serving: Option<(UserPort, DropGuard)> = None;
+    loop {
+        daemon.access.is_current.send_modify(|_| ());
+        let wanted = manager.tables().await.and_then(|tables| port_settings(&tables));
+        if serving.take_if(|(settings, _)| Some(&*settings) != wanted.as_ref()).is_some() {
+            // The server closes its socket meanwhile.
+            tokio::time::sleep(USER_PORT_RETRY / 20).await;
+        }
+        if let (None, Some(settings)) = (&serving, wanted) {
+            let started = start(daemon, manager, &settings).await.map_err(|error| error.to_string());
+            let failure = started.as_ref().err().cloned();
+            if daemon.users.port_failure.send_replace(failure.clone()) != failure && failure.is_some() {
+                tracing::error!(port = settings.port, error = failure, "failed to serve users");
+            }
+            let Ok(guard) = started else {
+                tokio::time::sleep(USER_PORT_RETRY).await;
+                continue;
+            };
+            serving = Some((settings, guard));
+        }
+        loop {
+            match changes.recv().await {
+                Ok(set) if !set.changes.iter().any(|change| matches!(change, Change::User(_) | Change::Cluster(_))) => {
+                }
+                Ok(_) | Err(RecvError::Lagged(_)) => break,
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+}
+
+async fn start(
+    daemon: &Arc<Daemon>,
+    manager: &ManagerHandle,
+    settings: &UserPort,
+) -> Result<DropGuard, Box<dyn Error + Send + Sync>> {
+    let socket = match TcpListener::bind((Ipv6Addr::UNSPECIFIED, settings.port)).await {
+        Ok(socket) => socket,
+        Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, settings.port)).await?,
+    };
+    let hostname = nix::unistd::gethostname()?.to_string_lossy().into_owned();
+    let own = [daemon.swarm.view().address.clone(), hostname, "localhost".to_owned(), "127.0.0.1".to_owned()];
+    let config = users::server_config(&user_ca(manager).await?, settings.names.iter().cloned().chain(own).collect())?;
+    let stop = CancellationToken::new();
+    tokio::spawn(shoal_api::serve(vec![Listener::Users(socket, ServerTls::new(config))], daemon.clone(), stop.clone()));
+    Ok(stop.drop_guard())
+}

@@ -1,0 +1,204 @@
+//! API backend for users, their certificates and the allowances of stacks.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use shoal_api::types::{self, LoginRequest, UserCredentials};
+use shoal_api::{ApiError, Caller, UserBackend, UserChange};
+use shoal_manager::users::{self, Issuers, TokenError};
+use shoal_manager::{ManagerHandle, Tables};
+use shoal_proto::model::{AccessRequest, ControlRequest, Id, Issued, Meta, Timestamp, User, UserId, UserKey, UserPort};
+use shoal_syntax::access::{Allowances, DENIED, Right};
+use tokio::sync::watch;
+
+use super::backup::SNAPSHOT_TIMEOUT;
+use super::control::to_api_error;
+use super::control_of;
+use crate::convert;
+use crate::limits::{OIDC_CERTIFICATE_LIFETIME, USER_CERTIFICATE_LIFETIME, USER_CERTIFICATE_LIFETIME_MAX};
+use crate::swarm::SwarmHandle;
+
+#[derive(Debug, Clone)]
+pub(super) struct Users {
+    pub(super) swarm: SwarmHandle,
+    pub(super) issuers: Issuers,
+    /// Why this manager does not listen on the port for users.
+    pub(super) port_failure: watch::Sender<Option<String>>,
+}
+
+pub(super) fn port_settings(tables: &Tables) -> Option<UserPort> {
+    UserPort::from_labels(&tables.cluster()?.spec.labels).ok()?
+}
+
+/// Returns the store with every write that was acknowledged before the call.
+async fn current_tables(manager: &ManagerHandle) -> Result<Tables, ApiError> {
+    Ok(manager.snapshot(SNAPSHOT_TIMEOUT).await.map_err(to_api_error)?.into_tables())
+}
+
+/// Returns the CA for users, which the first caller creates.
+pub(super) async fn user_ca(manager: &ManagerHandle) -> Result<Issued, ApiError> {
+    let stored = |tables: Tables| tables.cluster()?.user_ca.as_deref().cloned();
+    if let Some(ca) = manager.tables().await.and_then(stored) {
+        return Ok(ca);
+    }
+    let ca = users::create_ca(manager.cluster()).map_err(|error| ApiError::from_source(&*error))?;
+    manager
+        .call(ControlRequest::Access { request: Box::new(AccessRequest::CreateCa(ca)) })
+        .await
+        .map_err(to_api_error)?;
+    stored(current_tables(manager).await?).ok_or_else(|| ApiError::system("the CA for users was not stored"))
+}
+
+impl Users {
+    async fn tables(&self) -> Result<Tables, ApiError> {
+        current_tables(control_of(&self.swarm)?.manager()).await
+    }
+
+    async fn execute(&self, request: AccessRequest) -> Result<(), ApiError> {
+        let ends_connection = matches!(&request, AccessRequest::Renew { name, .. } if *name == Caller::current().name);
+        control_of(&self.swarm)?.execute(ControlRequest::Access { request: Box::new(request) }).await?;
+        // The user's next connection may be to this manager.
+        if !ends_connection {
+            let _applied_later = self.tables().await;
+        }
+        Ok(())
+    }
+
+    /// Also returns when the certificate expires. It is worthless until the store has its key.
+    async fn issue(
+        &self,
+        name: &str,
+        key: UserKey,
+        lifetime: Option<Duration>,
+    ) -> Result<(UserCredentials, Timestamp), ApiError> {
+        let lifetime = lifetime.unwrap_or(USER_CERTIFICATE_LIFETIME);
+        if lifetime.is_zero() || lifetime > USER_CERTIFICATE_LIFETIME_MAX {
+            return Err(ApiError::invalid_parameter(format!(
+                "invalid lifetime {lifetime:?}: use between a second and ten years"
+            )));
+        }
+        let UserPort { port, names } = port_settings(&self.tables().await?).ok_or_else(|| {
+            ApiError::conflict("the managers do not serve users yet: run shoal swarm update --user-port 2376")
+        })?;
+        let ca = user_ca(control_of(&self.swarm)?.manager()).await?;
+        if let Some(error) = &*self.port_failure.borrow() {
+            return Err(ApiError::conflict(format!(
+                "this manager cannot serve users on port {port}: {error}; choose another with shoal swarm update --user-port"
+            )));
+        }
+        let issued = users::issue(&ca, name, key, lifetime).map_err(|error| ApiError::from_source(&*error))?;
+        let host = names.into_iter().next().unwrap_or_else(|| self.swarm.view().address.clone());
+        let host = if host.contains(':') { format!("tcp://[{host}]:{port}") } else { format!("tcp://{host}:{port}") };
+        Ok((
+            UserCredentials { host, ca: ca.public, certificate: issued.public, key: issued.private.0 },
+            issued.not_after,
+        ))
+    }
+}
+
+/// A user with OIDC gets no lasting secret.
+fn for_user(credentials: UserCredentials, has_oidc: bool) -> UserCredentials {
+    if has_oidc {
+        UserCredentials { certificate: String::new(), key: String::new(), ..credentials }
+    } else {
+        credentials
+    }
+}
+
+#[async_trait]
+impl UserBackend for Users {
+    async fn list_users(&self) -> Result<Vec<types::User>, ApiError> {
+        let caller = Caller::current();
+        let describe = |user: &User| {
+            let mut rights = user.rights.clone();
+            rights.roles.retain(|scope, _| caller.rights.has(Right::Grant, Some(scope)));
+            types::User {
+                name: user.name.clone(),
+                rights,
+                oidc: user.oidc.clone().filter(|_| caller.is_admin()),
+                expires: user.expires.map(convert::timestamp),
+            }
+        };
+        Ok(self.tables().await?.users().map(|user| describe(user)).collect())
+    }
+
+    async fn create_user(&self, user: types::User, lifetime: Option<Duration>) -> Result<UserCredentials, ApiError> {
+        let types::User { name, rights, oidc, expires } = user;
+        let has_oidc = oidc.is_some();
+        if expires.is_some() || (has_oidc && lifetime.is_some()) {
+            return Err(ApiError::invalid_parameter(
+                "only the parameter lifetime sets an expiry, and only for a user without OIDC",
+            ));
+        }
+        let key = UserKey { id: UserId::from_random(rand::random()), serial: rand::random() };
+        let (credentials, expires) = self.issue(&name, key, lifetime).await?;
+        self.execute(AccessRequest::CreateUser(User {
+            id: key.id,
+            meta: Meta::default(),
+            name,
+            rights,
+            serial: key.serial,
+            expires: (!has_oidc).then_some(expires),
+            oidc,
+        }))
+        .await?;
+        Ok(for_user(credentials, has_oidc))
+    }
+
+    async fn renew_user(&self, name: String, lifetime: Option<Duration>) -> Result<UserCredentials, ApiError> {
+        let user = self
+            .tables()
+            .await?
+            .user_named(&name)
+            .cloned()
+            .ok_or_else(|| ApiError::not_found(format!("user {name} not found")))?;
+        let serial = rand::random();
+        let (credentials, expires) = self.issue(&name, UserKey { id: user.id, serial }, lifetime).await?;
+        self.execute(AccessRequest::Renew { name, serial, expires }).await?;
+        Ok(for_user(credentials, user.oidc.is_some()))
+    }
+
+    async fn change_user(&self, name: String, change: UserChange) -> Result<(), ApiError> {
+        self.execute(match change {
+            UserChange::Remove => AccessRequest::RemoveUser { name },
+            UserChange::Grant(rights) => AccessRequest::Grant { name, rights },
+            UserChange::Revoke { scopes, build } => AccessRequest::Revoke { name, scopes, build },
+        })
+        .await
+    }
+
+    async fn sign_in(&self, LoginRequest { user: name, token }: LoginRequest) -> Result<UserCredentials, ApiError> {
+        let refused = |error: TokenError| ApiError::unauthorized(format!("{DENIED}{error}"));
+        let user = control_of(&self.swarm)?
+            .tables()
+            .await?
+            .user_named(&name)
+            .cloned()
+            .ok_or_else(|| refused(TokenError::Signature))?;
+        Caller::note(|entry| entry.object.clone_from(&name));
+        let trust = user.oidc.as_ref().ok_or_else(|| refused(TokenError::Signature))?;
+        let subject = self.issuers.verify(trust, token.trim()).await.map_err(refused)?;
+        Caller::note(|entry| {
+            entry.user.clone_from(&name);
+            entry.detail = subject;
+        });
+        Ok(self.issue(&name, UserKey { id: user.id, serial: user.serial }, Some(OIDC_CERTIFICATE_LIFETIME)).await?.0)
+    }
+
+    async fn allowances(&self, stack: &str) -> Result<Allowances, ApiError> {
+        let caller = Caller::current();
+        if !caller.rights.has(Right::View, Some(stack)) {
+            caller.require(Right::View, &format!("stack {stack:?}"))?;
+        }
+        Ok(self.tables().await?.policy_of(stack).map(|policy| policy.allowed.clone()).unwrap_or_default())
+    }
+
+    async fn change_allowances(&self, stack: String, allowances: Allowances, adds: bool) -> Result<(), ApiError> {
+        self.execute(if adds {
+            AccessRequest::Allow { stack, allowances }
+        } else {
+            AccessRequest::Disallow { stack, allowances }
+        })
+        .await
+    }
+}

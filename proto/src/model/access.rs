@@ -1,0 +1,150 @@
+//! Users, the allowances of stacks, and who makes a request. docs/internals/access.md describes the checks.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use shoal_syntax::access::{Allowances, OidcTrust, Rights};
+
+use super::{Issued, Labels, Meta, STACK_LABEL, StackPolicyId, Timestamp, UserId};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    pub id: UserId,
+    pub meta: Meta,
+    pub name: String,
+    pub rights: Rights,
+    /// Only certificates with this random number are accepted.
+    pub serial: u64,
+    /// `None` for a user with OIDC.
+    pub expires: Option<Timestamp>,
+    pub oidc: Option<OidcTrust>,
+}
+
+/// What a user's certificate proves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserKey {
+    pub id: UserId,
+    pub serial: u64,
+}
+
+/// What the deployers of a stack may use outside it. It outlives the stack.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackPolicy {
+    pub id: StackPolicyId,
+    pub meta: Meta,
+    pub stack: String,
+    pub allowed: Allowances,
+}
+
+/// The client for which a manager makes a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Actor {
+    pub name: String,
+    pub kind: ActorKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ActorKind {
+    /// A client of the daemon's own sockets.
+    Host,
+    /// A client of the read-only socket.
+    Task,
+    /// The leader looks the rights up.
+    User(UserKey),
+}
+
+/// A change of users or allowances. Each can be repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessRequest {
+    /// Stores the CA for users, unless there is one.
+    CreateCa(Issued),
+    CreateUser(User),
+    RemoveUser {
+        name: String,
+    },
+    /// Invalidates the user's earlier certificates.
+    Renew {
+        name: String,
+        serial: u64,
+        expires: Timestamp,
+    },
+    /// Sets the roles for the given scopes.
+    Grant {
+        name: String,
+        rights: Rights,
+    },
+    /// Removes any role for the given scopes.
+    Revoke {
+        name: String,
+        scopes: Vec<String>,
+        build: bool,
+    },
+    Allow {
+        stack: String,
+        allowances: Allowances,
+    },
+    Disallow {
+        stack: String,
+        allowances: Allowances,
+    },
+}
+
+/// The service label that the leader sets on a deployer's specs: `true`, and the allowed volumes, separated by commas.
+pub const CONFINED: &str = "shoal.confined";
+
+/// The part of a deployer's limits that only a node can check, because the managers do not know its volumes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confinement {
+    pub stack: String,
+    /// Any other volume must be a plain local one with the stack's label.
+    pub allowed_volumes: Vec<String>,
+}
+
+impl Confinement {
+    #[must_use]
+    pub fn from_labels(labels: &Labels) -> Option<Self> {
+        let allowed_volumes = labels.get(CONFINED)?.split(',').skip(1).map(str::to_owned).collect();
+        Some(Self { stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(), allowed_volumes })
+    }
+
+    #[must_use]
+    pub fn to_label(&self) -> String {
+        self.allowed_volumes.iter().fold("true".to_owned(), |label, name| label + "," + name)
+    }
+}
+
+/// The swarm's settings for the port on which managers serve users.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UserPort {
+    pub port: u16,
+    /// The host names and addresses that clients use, besides each manager's own.
+    pub names: Vec<String>,
+}
+
+impl UserPort {
+    pub const PORT: &str = "shoal.users.port";
+    const NAMES: &str = "shoal.users.names";
+
+    /// # Errors
+    /// Fails with a message for the user if a label is invalid.
+    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, String> {
+        let Some(text) = labels.get(Self::PORT) else { return Ok(None) };
+        let port = text.parse().ok().filter(|port| *port > 0);
+        let port = port.ok_or_else(|| format!("label {}: invalid port {text:?}: use one such as 2376", Self::PORT))?;
+        let names: Vec<String> = labels
+            .get(Self::NAMES)
+            .iter()
+            .flat_map(|list| list.split(','))
+            .map(|name| name.trim().to_owned())
+            .collect();
+        let is_part =
+            |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        match names.iter().find(|name| name.parse::<IpAddr>().is_err() && !name.split('.').all(is_part)) {
+            Some(name) => Err(format!(
+                "label {}: invalid name {name:?}: use a host name or an IP address, without a port",
+                Self::NAMES
+            )),
+            None => Ok(Some(Self { port, names })),
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Roles, the rights that they give, and what an administrator can allow a stack. The API and the store share these types.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+
+use serde::de::IntoDeserializer;
+use serde::de::value::Error;
+use serde::{Deserialize, Serialize};
+
+/// The scope of a grant for the whole swarm.
+pub const WHOLE_SWARM: &str = "*";
+
+/// Each role includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum UserRole {
+    Viewer,
+    Operator,
+    Deployer,
+    Admin,
+}
+
+/// What a request needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Right {
+    /// List and inspect, without environment values and the content of configs.
+    View,
+    /// Read logs and whole specs.
+    Logs,
+    /// Scale and restart.
+    Operate,
+    Deploy,
+    /// Run commands in tasks, copy their files and connect to their ports.
+    Exec,
+    /// Give and take roles.
+    Grant,
+    /// Build, tag, read and push the images of a manager.
+    Build,
+    /// Everything else. Only an administrator of the whole swarm has it.
+    Administer,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Rights {
+    /// By stack, or [`WHOLE_SWARM`].
+    pub roles: BTreeMap<String, UserRole>,
+    pub build: bool,
+}
+
+impl Rights {
+    #[must_use]
+    pub fn of(role: UserRole, scope: &str) -> Self {
+        Self { roles: [(scope.to_owned(), role)].into(), build: false }
+    }
+
+    #[must_use]
+    pub fn is_admin(&self) -> bool {
+        self.roles.get(WHOLE_SWARM) == Some(&UserRole::Admin)
+    }
+
+    /// Returns the role for an object. One that is in no stack needs a role for the whole swarm.
+    #[must_use]
+    pub fn role(&self, stack: Option<&str>) -> Option<UserRole> {
+        self.roles.get(WHOLE_SWARM).max(stack.and_then(|stack| self.roles.get(stack))).copied()
+    }
+
+    #[must_use]
+    pub fn has(&self, right: Right, stack: Option<&str>) -> bool {
+        match right.least_role() {
+            Some(least) => self.role(stack) >= Some(least),
+            None => self.is_admin() || (right == Right::Build && self.build),
+        }
+    }
+
+    #[must_use]
+    pub fn has_anywhere(&self, right: Right) -> bool {
+        self.has(right, None) || right.least_role().is_some_and(|least| self.roles.values().any(|role| *role >= least))
+    }
+}
+
+impl Right {
+    fn least_role(self) -> Option<UserRole> {
+        match self {
+            Self::View => Some(UserRole::Viewer),
+            Self::Logs | Self::Operate => Some(UserRole::Operator),
+            Self::Deploy | Self::Exec => Some(UserRole::Deployer),
+            Self::Grant => Some(UserRole::Admin),
+            Self::Build | Self::Administer => None,
+        }
+    }
+
+    /// Returns the message for a user who lacks this right.
+    #[must_use]
+    pub fn refusal(self, user: &str, object: &str) -> String {
+        let fix = match (self, self.least_role()) {
+            (_, Some(role)) => format!("it needs the role {role} there"),
+            (Self::Build, None) => "an administrator can give it with shoal user grant --build".to_owned(),
+            (_, None) => "it needs the role admin for the whole swarm".to_owned(),
+        };
+        format!("{DENIED}{user} lacks the right '{self}' for {object}: {fix}")
+    }
+}
+
+/// The beginning of every refusal's message.
+pub const DENIED: &str = "access denied: ";
+
+/// A kind of thing outside a stack that its deployers may use only with permission.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Allowance {
+    Alias,
+    Api,
+    Backup,
+    Bind,
+    Capability,
+    Config,
+    Host,
+    LogDriver,
+    Network,
+    Port,
+    Resource,
+    Secret,
+    Sysctl,
+    Ulimit,
+    Volume,
+}
+
+pub type Allowances = BTreeMap<Allowance, BTreeSet<String>>;
+
+/// The OIDC tokens that sign a user in.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct OidcTrust {
+    pub issuer: String,
+    pub audience: String,
+    /// A token must have all of them.
+    pub claims: BTreeMap<String, String>,
+    /// The roots that the issuer's certificate may have besides the system's, in PEM.
+    pub roots: String,
+}
+
+macro_rules! display_as_serialized {
+    ($($name:ident),+) => {$(
+        impl fmt::Display for $name {
+            fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.serialize(out)
+            }
+        }
+    )+};
+}
+
+display_as_serialized!(UserRole, Right, Allowance);
+
+impl FromStr for UserRole {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        Self::deserialize(text.into_deserializer())
+    }
+}
+
+impl FromStr for Allowance {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        Self::deserialize(text.into_deserializer())
+    }
+}
+
+/// Takes the place of a value that the caller may not see.
+pub const HIDDEN: &str = "(hidden)";
+
+/// Replaces the values of environment variables.
+pub fn hide_values(env: &mut [String]) {
+    for variable in env {
+        if let Some(sign) = variable.find('=') {
+            variable.replace_range(sign + 1.., HIDDEN);
+        }
+    }
+}

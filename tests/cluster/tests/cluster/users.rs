@@ -1,0 +1,173 @@
+//! Users with the stock Docker CLI and an imported context: their roles, their revocation and the audit log.
+
+#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
+
+use std::time::Duration;
+
+use shoal_cluster_tests::{Client, Follower, Swarm, UserShell, run_ok};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The value of the secret and of every environment variable.
+const VALUE: &str = "confidential";
+const VALUE_BASE64: &str = "Y29uZmlkZW50aWFs";
+const CREATE: &str = "service create -d --init --label com.docker.stack.namespace=shop";
+
+#[test]
+fn a_team_shares_a_swarm() {
+    let mut swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    swarm.enable_users();
+    let deployer = UserShell::import(&swarm, "create ci --role deployer --stack shop");
+    let operator = UserShell::import(&swarm, "create oncall --role operator --stack shop");
+    deployer.wait_output("shoal whoami", "deployer of shop");
+
+    check_deploys(&swarm, &deployer, &image);
+    check_host_access(&swarm, &deployer, &image);
+    check_existing_volumes(&swarm, &deployer, &image);
+    let revoked = check_revocation(&swarm);
+    operator.run("docker service scale -d shop_web=2; docker service update -d --force shop_web").ok();
+    let update = format!("docker service update -d --image {} shop_web", registry.push_shell("shell", "2"));
+    operator.assert_refused(&[(&update, "'deploy'"), ("docker service rm shop_web", "'deploy'")]);
+    deployer.run(&format!("docker service update -d --env-add ADDED={VALUE} shop_web")).ok();
+    for author in ["ci", "oncall"] {
+        deployer.wait_output("docker events --since 1h --until 0s -f type=service", &format!("shoal.author={author}"));
+    }
+    deployer.wait_output("shoal stack history shop --format '<{{.Author}}>'", "<ci>");
+
+    swarm.hosts[0].restart_with_all([]);
+    deployer.wait_output("docker service ls", "shop_web");
+    revoked.assert_refused(&[("docker service ls", "revoked")]);
+    swarm.wait_ready(2);
+    deployer.run("docker stack rm shop").ok();
+    assert_eq!(deployer.run("docker service ls -q; docker secret ls -q; docker config ls -q").ok(), "");
+    check_audit(&swarm);
+}
+
+/// Returns the name of the container of a service's only task.
+fn container(swarm: &Swarm, service: &str) -> String {
+    let tasks = swarm.wait_running(0, service, 1, &[]);
+    format!("{service}.1.{}", tasks[0].split(' ').next().unwrap_or_default())
+}
+
+fn check_deploys(swarm: &Swarm, deployer: &UserShell, image: &str) {
+    let stack = format!(
+        "services:
+  web:
+    image: {image}
+    init: true
+    command: [sleep, 1d]
+    environment: [TOKEN={VALUE}]
+    ports: ['8080:80']
+    networks: [back]
+    volumes: ['data:/data']
+    secrets: [key]
+    configs: [settings]
+    deploy: {{placement: {{constraints: [node.role==worker]}}, update_config: {{monitor: 1ms}}}}
+networks: {{back: {{}}}}
+volumes: {{data: {{}}}}
+secrets: {{key: {{file: ./content}}}}
+configs: {{settings: {{file: ./content}}}}
+"
+    );
+    deployer.run(&format!("mkdir shop; printf {VALUE} >shop/content; echo FROM {image} >shop/Dockerfile")).ok();
+    std::fs::write(swarm.directory().join("shop/compose.yaml"), stack).expect("failed to write the stack file");
+    let deploy = "docker stack deploy -d -c shop/compose.yaml shop";
+    deployer.assert_refused(&[(deploy, "shoal stack allow shop port=8080"), (&format!("{deploy}2"), "'deploy'")]);
+    swarm.cli_ok("stack allow shop port=8080");
+    deployer.run(deploy).ok();
+    let web = container(swarm, "shop_web");
+    deployer.run(deploy).ok();
+    assert_eq!(deployer.run(&format!("docker exec -e ONCE={VALUE} {web} cat /run/secrets/key")).ok(), VALUE);
+    let copy = format!("docker cp shop/content {web}:/data/file; docker cp {web}:/data/file copy; cat copy");
+    assert_eq!(deployer.run(&copy).ok(), VALUE);
+    let tasks = deployer.run("docker service ps -q shop_web");
+    assert_eq!(tasks.ok().lines().count(), 1, "the second deploy replaced the task");
+    deployer.run("cd shop; sed -i s/1d]/2d]/ compose.yaml; shoal up").ok();
+    assert_ne!(container(swarm, "shop_web"), web);
+}
+
+fn check_host_access(swarm: &Swarm, deployer: &UserShell, image: &str) {
+    swarm.cli_ok(&format!("{CREATE} --name shop_agent --container-label shoal.privileged=true {image} sleep 1d"));
+    let build = "docker build -t shop_built shop";
+    deployer.assert_refused(&[
+        (&format!("docker run --rm {image} true"), "'administer'"),
+        ("docker service update -d --mount-add type=bind,src=$PWD/shop,dst=/host shop_web", "bind="),
+        (&format!("docker exec --privileged {} true", container(swarm, "shop_web")), "a privileged exec"),
+        (&format!("docker exec {} true", container(swarm, "shop_agent")), "shoal.privileged"),
+        (build, "'build'"),
+    ]);
+    swarm.cli_ok("user grant ci --build");
+    deployer.run(build).ok();
+}
+
+fn check_existing_volumes(swarm: &Swarm, deployer: &UserShell, image: &str) {
+    let bind = format!("-o type=none -o o=bind -o device={}/shop", swarm.directory().display());
+    for (name, owner, options) in [("shop_bound", "shop", bind.as_str()), ("shop_foreign", "payroll", "")] {
+        let create = format!("volume create --label com.docker.stack.namespace={owner} {options} {name}");
+        swarm.hosts[1].docker(&create.split_whitespace().collect::<Vec<_>>()).ok();
+        let flags = format!("--constraint node.role==worker --restart-condition none --mount src={name},dst=/data");
+        deployer.run(&format!("docker {CREATE} --name {name} {flags} {image} true")).ok();
+        let rejected = format!("docker service ps --no-trunc {name} | tee /dev/stderr | grep Rejected");
+        deployer.wait_output(&rejected, &format!("shoal stack allow shop volume={name}"));
+    }
+}
+
+/// Returns the context of a user who was removed and created again.
+fn check_revocation(swarm: &Swarm) -> UserShell {
+    let exec = format!("exec docker exec {} sh -c 'echo shop_web; sleep 1d'", container(swarm, "shop_web"));
+    let open_streams = |user: &UserShell| {
+        ["exec docker events --since 1h", exec.as_str()].map(|script| {
+            let mut stream = Follower::start(&mut user.command(script));
+            stream.wait_line(&["shop_web"], TIMEOUT);
+            stream
+        })
+    };
+    let assert_revoked = |user: &UserShell, streams: [Follower; 2]| {
+        for mut stream in streams {
+            stream.wait_exit(Duration::from_secs(5));
+        }
+        user.assert_refused(&[("docker service ls", "revoked")]);
+    };
+    let create = "create alice --role deployer --stack shop";
+    let first = UserShell::import(swarm, create);
+    let streams = open_streams(&first);
+    let renewed = UserShell::import(swarm, "renew alice");
+    assert_revoked(&first, streams);
+    let streams = open_streams(&renewed);
+    swarm.cli_ok("user rm alice");
+    assert_revoked(&renewed, streams);
+    UserShell::import(swarm, create).run("docker service ls").ok();
+    for user in [&first, &renewed] {
+        user.assert_refused(&[("docker service ls", "revoked")]);
+    }
+    renewed
+}
+
+fn check_audit(swarm: &Swarm) {
+    let format = "{{.User}} {{.Address}} {{.Node}} {{.Result}} {{.Action}} {{.Object}} {{.Fields}} {{.Detail}}";
+    let log = swarm.cli(0, &["audit", "--limit", "1000", "--format", format]);
+    let mut missing = vec![
+        ("ci 10.99.0.3 host1 ok POST /secrets/create shop_key", ""),
+        ("ci 10.99.0.3 host1 ok POST /services/{id}/update shop_web", "Env.ADDED"),
+        ("ci 10.99.0.3 host1 ok POST /containers/{id}/exec shop_web.1", "cat /run/secrets/key"),
+        ("ci 10.99.0.3 host1 ok PUT /containers/{id}/archive shop_web.1", "path=/data"),
+        ("ci 10.99.0.3 host1 ok GET /containers/{id}/archive shop_web.1", "path=/data/file"),
+        ("ci 10.99.0.3 host1 ok DELETE /services/{id} shop_web", ""),
+        ("ci 10.99.0.3 host1 refused POST /containers/create", "'administer'"),
+        ("oncall 10.99.0.3 host1 ok POST /services/{id}/update shop_web", "Replicas"),
+        ("oncall 10.99.0.3 host1 refused POST /services/{id}/update shop_web", "Image"),
+        ("uid:0 local host1 ok DELETE /shoal/users/{name} alice", ""),
+        ("uid:0 local host2 ok POST /volumes/create shop_bound", ""),
+    ];
+    missing.retain(|(start, part)| !log.ok().lines().any(|line| line.starts_with(start) && line.contains(part)));
+    assert!(missing.is_empty(), "missing entries: {missing:#?}\n{}{}", log.out, log.err);
+    assert_eq!(swarm.cli_ok("audit --user oncall --result refused --action DELETE --format {{.Object}}"), "shop_web");
+    for host in &swarm.hosts {
+        let files = run_ok("sh", &["-c", r#"cat "$0"/audit/*"#, &host.data_root().to_string_lossy()]);
+        let has_secret =
+            |line: &&str| [VALUE, VALUE_BASE64, "SWMTKN", "PRIVATE KEY"].iter().any(|it| line.contains(it));
+        let leaks: Vec<&str> = files.lines().filter(has_secret).collect();
+        assert!(leaks.is_empty(), "host{}: {leaks:#?}", host.number);
+    }
+}
