@@ -113,7 +113,7 @@ pub(crate) const UI_CONNECTIONS_MAX: usize = 128;
 pub(crate) const UI_STREAMS_MAX: usize = 32;
 /// The time in which a connection must send its next request's headers, so that idle ones do not hold every slot.
 pub(crate) const UI_HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The size of an action's request, which holds an ID, a token and an image reference.
+/// The size of an action's request, which holds an ID, a token and an image reference, or of a terminal's input.
 pub(crate) const UI_BODY_BYTES_MAX: usize = 16 << 10;
 /// Unused sign-in links; a further one revokes the oldest. One per browser is enough.
 pub(crate) const UI_LINKS_MAX: usize = 16;
@@ -150,6 +150,10 @@ pub(crate) const UI_EVENT_SEED: Duration = Duration::from_secs(3600);
 /// The past log lines that are requested for a service and for each of its tasks: a few screens.
 pub(crate) const UI_LOG_LINES: usize = 2000;
 pub(crate) const UI_LOG_LINES_PER_TASK_MAX: usize = 200;
+/// Open terminals. Each holds one of a browser's six connections, and the visible tab needs three.
+pub(crate) const UI_TERMINALS_MAX: usize = 3;
+/// The first line of a terminal's output, which is the shell's PID or the reason why it did not start.
+pub(crate) const UI_TERMINAL_GREETING_BYTES_MAX: u64 = 4 << 10;
 /// How long a result of `survive` is reused while no node, service or task changes. It also depends on image copies.
 pub(crate) const UI_SURVIVE_AGE_MAX: Duration = Duration::from_secs(15);
 /// How long it is reused despite changes, as a multiple of its duration. With 1,000 nodes it occupies one of the

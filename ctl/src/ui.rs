@@ -2,11 +2,11 @@
 //!
 //! `feed` follows the daemon's events and keeps the `model` current, refetching what is `stale` and recording the
 //! `history`. `hub` streams the model to browsers, as the compact objects of `view`. `server` accepts connections and
-//! applies the checks of `access`. It serves the page from `assets`, and `api`, `logs` and `actions` answer the page's
-//! requests or return a `failure`. `ctl/ui/src/types.js` describes the JSON.
+//! applies the checks of `access`. It serves the page from `assets`, and `api`, `logs`, `actions` and `terminal` answer
+//! the page's requests or return a `failure`. `ctl/ui/src/types.js` describes the JSON.
 //!
 //! The server is not a proxy: each route makes fixed calls, and none returns environment variables, the data of secrets
-//! and configs, or join tokens.
+//! and configs, or join tokens. Only a terminal's user can read what its task can.
 
 mod access;
 mod actions;
@@ -20,6 +20,7 @@ mod logs;
 mod model;
 mod server;
 mod stale;
+mod terminal;
 mod view;
 
 use std::net::Ipv4Addr;

@@ -15,6 +15,7 @@ const markupSinks = [
 const message = 'Create elements and text nodes instead of parsing markup.';
 
 export default [
+  { ignores: ['src/vendor'] },
   js.configs.recommended,
   {
     files: ['src/**/*.js'],

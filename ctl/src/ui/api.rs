@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
-use shoal_api::types::{NetworkResource, RouteList, Service, VolumeListResponse};
+use shoal_api::types::{NetworkResource, RouteList, Service, StringMap, VolumeListResponse};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
@@ -181,6 +181,22 @@ pub(super) async fn stats(
     let Query(StatsQuery { node, service, tasks }) = query?;
     let call = app.client.get("/shoal/stats", "read the resource usage");
     let call = call.query_if("node", node).query_if("service", service).query_if("tasks", tasks);
+    Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
+}
+
+pub(super) async fn users(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+    Ok(json(app.client.get("/shoal/users", "list the users").bytes().await.map_err(Error::or_unsupported)?))
+}
+
+pub(super) async fn audit(
+    State(app): State<Arc<App>>,
+    query: Result<Query<StringMap>, QueryRejection>,
+) -> Result<Response, Failure> {
+    let Query(filters) = query?;
+    let mut call = app.client.get("/shoal/audit", "read the audit log");
+    for name in ["user", "object", "action", "result", "since", "until", "limit"] {
+        call = call.query_if(name, filters.get(name));
+    }
     Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
 }
 

@@ -8,7 +8,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_api::types::{self, TaskState};
+use shoal_api::types::{self, TaskState, User};
+use shoal_syntax::access::{Rights, UserRole, WHOLE_SWARM};
 use time::OffsetDateTime;
 use tokio::sync::Notify;
 use tokio::task::block_in_place;
@@ -87,7 +88,8 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
         }
         let stale = std::mem::take(&mut hub.model().stale);
         let is_reload = started >= next_reload;
-        match patiently(hub, refetch(client, hub, if is_reload { Stale::ALL } else { stale })).await {
+        let requests = async { if is_reload { reload(client, hub).await } else { refetch(client, hub, stale).await } };
+        match patiently(hub, requests).await {
             Ok(()) => hub.publish(None),
             // The daemon still answers, for example that there is no leader, so keep the event stream.
             Err(Error::Api { status, message, .. }) => {
@@ -113,6 +115,19 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
         // Rest as long as the requests took, so that a busy swarm's leader does not spend all its time on them.
         sleep_until(finished + duration.min(UI_REST_MAX)).await;
     }
+}
+
+/// Reads the user and the whole swarm. The daemon disconnects a user whose roles change, which causes a reload.
+async fn reload(client: &Client, hub: &Hub) -> Result<(), Error> {
+    let user = match client.get("/shoal/whoami", "identify the user").fetch::<User>().await {
+        // A daemon without users allows everything.
+        Err(Error::Api { status: 404, .. }) => {
+            User { rights: Rights::of(UserRole::Admin, WHOLE_SWARM), ..User::default() }
+        }
+        result => result?,
+    };
+    hub.set_user(user);
+    refetch(client, hub, Stale::ALL).await
 }
 
 async fn refetch(client: &Client, hub: &Hub, stale: Stale) -> Result<(), Error> {

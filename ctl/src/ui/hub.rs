@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::unfold;
+use shoal_api::types::User;
 use tokio::sync::broadcast::{Receiver, Sender};
 use tokio::time::timeout;
 
@@ -54,6 +55,16 @@ impl Hub {
         }
     }
 
+    /// Sends the browsers a new snapshot if the user has changed.
+    pub(super) fn set_user(&self, user: User) {
+        let mut model = self.model();
+        let has_changed = model.user != user;
+        model.user = user;
+        if has_changed && model.is_loaded {
+            let _no_subscribers = self.lines.send(model.snapshot(&self.session));
+        }
+    }
+
     /// Returns the lines of `GET /api/stream`.
     pub(super) fn subscribe(self: Arc<Self>) -> impl Stream<Item = Bytes> + Send + 'static {
         let subscriber = Subscriber { lines: self.lines.subscribe(), hub: self, needs_snapshot: true };
@@ -96,6 +107,17 @@ mod tests {
 
     async fn next(lines: &mut (impl Stream<Item = Bytes> + Unpin)) -> String {
         String::from_utf8(lines.next().await.unwrap().to_vec()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_browser_gets_a_snapshot_only_when_the_user_changes() {
+        let hub = Arc::new(Hub::new(Session::default()));
+        let mut lines = Box::pin(Arc::clone(&hub).subscribe());
+        hub.publish(None);
+        next(&mut lines).await;
+        hub.set_user(User::default());
+        hub.set_user(User { name: "ada".into(), ..User::default() });
+        assert!(next(&mut lines).await.contains(r#""user":{"Name":"ada""#));
     }
 
     #[tokio::test]

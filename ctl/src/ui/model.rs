@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::Serialize;
-use shoal_api::types::{EventMessage, NodeRole, TaskState};
+use shoal_api::types::{EventMessage, NodeRole, TaskState, User};
 
 use super::history::{Event, History};
 use super::stale::{Selection, Stale, TaskSelection};
@@ -25,6 +25,7 @@ pub(super) struct Model {
     sent_sequence: u64,
     revision: u64,
     pub(super) stale: Stale,
+    pub(super) user: User,
     /// The time of the newest event, in nanoseconds since the Unix epoch.
     pub(super) last_event_time: Option<i64>,
     /// Whether the swarm has been read completely at least once.
@@ -45,6 +46,7 @@ struct Table<T> {
 enum Message<'a> {
     Snapshot {
         session: &'a Session,
+        user: &'a User,
         #[serde(flatten)]
         objects: Objects<'a>,
     },
@@ -159,7 +161,7 @@ impl Model {
             tasks: self.tasks.objects.values().collect(),
             events: self.history.between(0, self.sent_sequence),
         };
-        json_line(&Message::Snapshot { session, objects })
+        json_line(&Message::Snapshot { session, user: &self.user, objects })
     }
 
     /// Encodes the changes since the last delta, if there are any.

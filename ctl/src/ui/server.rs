@@ -3,13 +3,13 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::header::SET_COOKIE;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
+use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use super::access::{check_origin, is_prefetch};
 use super::api::{self, App};
 use super::failure::Failure;
+use super::terminal::{self, Terminals};
 use super::{actions, assets, logs};
 use crate::limits::{UI_BODY_BYTES_MAX, UI_CONNECTIONS_MAX, UI_HEADER_TIMEOUT, UI_RETRY_MIN};
 
@@ -63,9 +64,14 @@ fn router(app: Arc<App>) -> Router {
         .route("/api/volume-records", get(api::volume_records))
         .route("/api/stats", get(api::stats))
         .route("/api/survive", get(api::survive))
+        .route("/api/users", get(api::users))
+        .route("/api/audit", get(api::audit))
+        .route("/api/tasks/{id}/terminal", post(terminal::open))
+        .route("/api/terminals/{id}", post(terminal::input))
         .route("/api/plan", post(actions::plan))
         .route("/api/apply", post(actions::apply))
         .fallback(assets::page)
+        .layer(Extension(Arc::new(Terminals::new())))
         .layer(DefaultBodyLimit::max(UI_BODY_BYTES_MAX))
         .layer(from_fn_with_state(Arc::clone(&app), guard))
         .with_state(app)

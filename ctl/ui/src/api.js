@@ -30,11 +30,17 @@ export function completeSignIn() {
 
 /**
  * @param {string} path
- * @param {RequestInit} options
+ * @param {AbortSignal} [signal]
+ * @param {object} [json] The body of a POST request.
  */
-async function send(path, options) {
-  const headers = { 'X-Shoal-Key': localStorage.getItem(KEY) ?? '', ...options.headers };
-  const response = await fetch(`/api${path}`, { ...options, headers }).catch(() => {
+async function send(path, signal, json) {
+  const options = json && {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json' },
+    body: JSON.stringify(json),
+  };
+  const headers = { 'X-Shoal-Key': localStorage.getItem(KEY) ?? '', ...options?.headers };
+  const response = await fetch(`/api${path}`, { ...options, headers, signal }).catch(() => {
     throw new ApiError(0, 'shoal ui is not responding. Check that it is still running.');
   });
   if (response.ok) return response;
@@ -48,36 +54,36 @@ async function send(path, options) {
  * @returns {Promise<any>}
  */
 export async function get(path, signal) {
-  return (await send(path, { signal })).json();
+  return (await send(path, signal)).json();
 }
 
 /**
  * @param {string} path
  * @param {object} body
+ * @param {AbortSignal} [signal]
  * @returns {Promise<any>}
  */
-export async function post(path, body) {
-  const options = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) };
-  return (await send(path, options)).json();
+export async function post(path, body, signal) {
+  return (await send(path, signal, body)).json();
 }
 
 /**
  * Passes each JSON line of a response to `receive`, until the response ends.
  * @param {string} path
  * @param {AbortSignal} signal
- * @param {(line: any) => void} receive
- * @param {() => void} [opened]
+ * @param {(line: any) => unknown} receive May return a promise, which delays further reading.
+ * @param {{opened?: () => void, body?: object}} [options]
  */
-export async function follow(path, signal, receive, opened) {
-  const { body } = await send(path, { signal });
+export async function follow(path, signal, receive, { opened, body } = {}) {
+  const response = await send(path, signal, body);
   opened?.();
-  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   let partial = '';
   for (let chunk = await reader?.read(); chunk && !chunk.done; chunk = await reader?.read()) {
     const lines = chunk.value.split('\n');
     lines[0] = partial + lines[0];
     partial = lines.pop() ?? '';
-    for (const line of lines) if (line) receive(JSON.parse(line));
+    await Promise.all(lines.filter(Boolean).map((line) => receive(JSON.parse(line))));
   }
 }
 

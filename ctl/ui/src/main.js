@@ -10,7 +10,9 @@ import { connect, connection } from './connection.js';
 import { mount } from './dom.js';
 import { onRedraw, redraw } from './redraw.js';
 import { forgetUnused } from './resource.js';
+import { maySee } from './rights.js';
 import { segments, startRouter } from './router.js';
+import { auditScreen } from './screens/audit.js';
 import { eventsScreen } from './screens/events.js';
 import { networksScreen } from './screens/networks.js';
 import { nodeScreen } from './screens/node.js';
@@ -20,6 +22,7 @@ import { routesScreen } from './screens/routes.js';
 import { secretsOrConfigsScreen } from './screens/secrets-and-configs.js';
 import { serviceScreen } from './screens/service.js';
 import { servicesScreen, stackScreen } from './screens/services.js';
+import { usersScreen } from './screens/users.js';
 import { volumesScreen } from './screens/volumes.js';
 import { store } from './store.js';
 import { currentTheme, setTheme } from './theme.js';
@@ -37,6 +40,8 @@ const ROUTES = new Map(
     secrets: (name) => !name && secretsOrConfigsScreen('secret'),
     configs: (name) => !name && secretsOrConfigsScreen('config'),
     events: (name) => !name && eventsScreen(),
+    users: (name) => !name && usersScreen(),
+    audit: (name) => !name && auditScreen(),
   }),
 );
 
@@ -49,7 +54,8 @@ function draw() {
     show(signedOut(isLinkExpired));
   } else {
     const [section = '', name, tab] = segments();
-    const screen = store.session && (ROUTES.get(section)?.(name, tab) || notFound('Page', location.pathname));
+    const route = maySee(section) ? ROUTES.get(section) : undefined;
+    const screen = store.session && (route?.(name, tab) || notFound('Page', location.pathname));
     document.title = screen ? `${screen.title} · Shoal` : 'Shoal';
     show([shell(section === 'stacks' ? 'services' : section, screen), actionDialog()]);
   }
@@ -59,7 +65,8 @@ function draw() {
 /** @param {KeyboardEvent} event */
 function focusFilter(event) {
   const filter = document.querySelector('input[type=search]');
-  if (event.key !== '/' || event.target instanceof HTMLInputElement || !(filter instanceof HTMLElement)) return;
+  const isTyping = event.target instanceof HTMLInputElement || event.target instanceof HTMLTextAreaElement;
+  if (event.key !== '/' || isTyping || !(filter instanceof HTMLElement)) return;
   event.preventDefault();
   filter.focus();
 }

@@ -5,6 +5,7 @@
 /** @import {Explanation, Network, SecretOrConfig, Service, Survival, Task, VolumeRecord} from './types.js' */
 
 import { load } from './resource.js';
+import { hasRole } from './rights.js';
 import { revisionOf, store } from './store.js';
 
 /**
@@ -25,10 +26,11 @@ export function taskHistory(service) {
 }
 
 /**
- * The analysis is expensive for the leader, so it follows changes slowly.
+ * The analysis is expensive for the leader, so it follows changes slowly. It needs a role for the whole swarm.
  * @returns {Resource<Survival>}
  */
 export function survival() {
+  if (!hasRole('viewer')) return { data: undefined, error: '' };
   return load('/survive', { revision: store.revision, every: 30_000, rest: 3000 });
 }
 

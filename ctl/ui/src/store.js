@@ -1,6 +1,6 @@
 // Holds the swarm's nodes, services, tasks and events, and applies the server's snapshots and deltas to them.
 
-/** @import {Message, Service, Session, SwarmEvent, SwarmNode, Task} from './types.js' */
+/** @import {Message, Service, Session, SwarmEvent, SwarmNode, Task, User} from './types.js' */
 
 import { compareText } from './format.js';
 import { isLive } from './jobs.js';
@@ -13,6 +13,8 @@ const REMOVED_NODES_MAX = 1000;
 export const store = {
   /** @type {Session | null} `null` until the first snapshot. */
   session: null,
+  /** @type {User | null} */
+  user: null,
   /** @type {Map<string, SwarmNode>} */
   nodes: new Map(),
   /** @type {Map<string, Service>} */
@@ -44,6 +46,7 @@ export function apply(message) {
   const removed = isSnapshot ? { nodes: [], services: [], tasks: [] } : message.removed;
   if (isSnapshot) {
     store.session = message.session;
+    store.user = message.user;
     store.events = [];
     for (const map of [store.nodes, store.services, store.tasks, store.shortSince, tasksByOwner, serviceRevisions]) {
       map.clear();

@@ -6,7 +6,7 @@
 /**
  * One line of `GET /api/stream`. Deltas follow a snapshot. A page that falls behind gets another snapshot.
  * `status` has the reason why the daemon cannot be read, or `null` once it can; it is repeated after 5 s of silence.
- * @typedef {({type: 'snapshot', session: Session} & Objects)
+ * @typedef {({type: 'snapshot', session: Session, user: User} & Objects)
  *   | ({type: 'delta', removed: {nodes: string[], services: string[], tasks: string[]}} & Objects)
  *   | {type: 'status', error: string | null}} Message
  */
@@ -146,7 +146,14 @@
  * @typedef {{Name: string, Action: string, Applied: boolean, Status: string, PreStart: string[],
  *   Changes: FieldChange[]}} RevisionService
  * @typedef {{Stack: string, Number: number, CreatedAt: string, Origin: string, State: string, JobRan: boolean,
- *   Failure: {Service: string, Reason: string} | null, Services: RevisionService[]}} Revision
+ *   Failure: {Service: string, Reason: string} | null, Author?: string, Services: RevisionService[]}} Revision
+ */
+
+/**
+ * `POST /api/tasks/{id}/terminal` takes a size, and streams the terminal's ID and then its output in base64.
+ * `POST /api/terminals/{id}` takes its input.
+ * @typedef {{id: string} | {output: string}} TerminalLine
+ * @typedef {{bytes: number[]} | {size: {rows: number, columns: number}}} TerminalInput
  */
 
 // The remaining responses are the daemon's, unchanged; see docs/reference/api.md. Fields without a value may be absent.
@@ -244,6 +251,20 @@
  *   Certificate: {State: string, NotAfter: string | null, Problem: string} | null}} Route
  * @typedef {{ID: string, Name: string, Service: string, Hostname: string, Traffic: Traffic | null}} RouteTask
  * @typedef {{Responses: number[], Latencies: number[], TotalMicroseconds: number}} Traffic
+ */
+
+/**
+ * An entry of `GET /api/users`. Roles are by stack, or `*`. A snapshot's user has no name if the daemon lacks users.
+ * @typedef {{Name: string, Rights: {Roles: Record<string, Role>, Build: boolean}, OIDC?: {Issuer: string},
+ *   Expires?: string}} User
+ * @typedef {'viewer' | 'operator' | 'deployer' | 'admin'} Role
+ */
+
+/**
+ * `GET /api/audit`, which takes the query of `/shoal/audit`.
+ * @typedef {{Entries: AuditEntry[], Truncated: boolean, Errors: string[]}} AuditLog
+ * @typedef {{Time: string, Node: string, User: string, Address: string, Action: string, Object: string,
+ *   Fields: string[], Detail: string, Result: 'ok' | 'failed' | 'refused'}} AuditEntry
  */
 
 export {};

@@ -34,6 +34,8 @@ const SCREENS = [
   ['/secrets', 'Secrets', 'db-password'],
   ['/configs', 'Configs', 'web-settings'],
   ['/events', 'Events', 'update'],
+  ['/users', 'Users', 'operator of shop'],
+  ['/audit', 'Audit log', 'uid:0'],
   ['/services/missing', 'Service not found', 'does not exist'],
   ['/missing', 'Page not found', 'does not exist'],
 ];
@@ -294,6 +296,69 @@ describe('the dashboard', () => {
     assert.equal(await log.getByText('web.1').count(), 0);
   });
 
+  it('runs a shell in a task on a worker, and ends it with the page', async () => {
+    await open('/services/agent', 'agent');
+    const dialog = page.getByRole('dialog');
+    const openTerminal = async () => {
+      await button(page.getByRole('row', { name: 'agent.host3' }), 'Terminal').click();
+      await sees(dialog, 'Connected');
+    };
+    await openTerminal();
+    await page.keyboard.type('printf "\\033[38;2;1;2;3manswer=$((84 / 2))\\n"; sleep 777\n');
+    await sees(dialog, 'answer=42');
+    await page.keyboard.press('Escape');
+    assert.ok(await dialog.isVisible());
+
+    await open('/services/agent', 'agent');
+    await openTerminal();
+    await page.keyboard.type('while ps | grep -q "sleep 77[7]"; do sleep 1; done; exit\n');
+    await sees(dialog, 'The shell has ended');
+    await button(dialog, 'Close').click();
+    await dialog.waitFor({ state: 'detached' });
+  });
+
+  it("offers a stack's user only what the role allows, and follows a new role", async () => {
+    await sandbox.shoal('swarm', 'update', '--user-port=2376');
+    const scoped = await sandbox.startDashboardAs('ada', '--role=viewer', '--stack=shop');
+    const { page: ada, faults } = await newPage(browser, scoped.origin);
+    await ada.goto(scoped.link);
+    await sees(ada, 'viewer of shop');
+    for (const [path, title] of [
+      ['/', 'Overview'],
+      ['/nodes/host3', 'host3'],
+      ['/volumes', 'Volumes'],
+      ['/routes', 'Routes'],
+      ['/stacks/shop', 'shop'],
+      ['/audit', 'Page not found'],
+      ['/services/agent', 'Service not found'],
+      ['/services/web', 'web'],
+    ]) {
+      await ada.goto(path);
+      await screenLoaded(ada, title);
+      const hidden = ada.getByRole('link', { name: /^(Logs|Users|Audit log)$/ });
+      assert.deepEqual(await hidden.or(ada.getByRole('alert')).or(ada.getByRole('button')).allTextContents(), [], path);
+    }
+    assert.deepEqual(faults, []);
+
+    await sandbox.shoal('user', 'grant', 'ada', '--role=operator', '--stack=shop');
+    await sees(ada, 'operator of shop');
+    assert.deepEqual(await ada.getByRole('button').allTextContents(), ['Scale', 'Restart']);
+    await sees(await preview(ada, 'Scale', '4'), 'web.4');
+    await ada.context().close();
+    await scoped.stop();
+  });
+
+  it('shows authors, and filters the audit log', async () => {
+    await open('/stacks/shop', 'shop');
+    await sees(region(page, 'Revisions'), 'uid:0');
+    await open('/events?type=service', 'Events');
+    await sees(page, 'by uid:0');
+    await open('/audit?action=exec', 'Audit log');
+    await sees(page, 'exec sh');
+    await page.getByRole('searchbox', { name: 'User' }).fill('nobody');
+    await sees(page, 'No entries found');
+  });
+
   it('shows each screen at its URL, wide and narrow, without secret values', async () => {
     for (const [path, title, text] of SCREENS) {
       await page.setViewportSize({ width: 1280, height: 800 });
@@ -332,6 +397,11 @@ describe('the dashboard', () => {
       await screenLoaded(viewer, title);
       assert.deepEqual(await viewer.getByRole('button').allTextContents(), []);
     }
+    const openTerminal = async () => {
+      const { post } = await import('/assets/api.js');
+      return post('/tasks/any/terminal', { rows: 24, columns: 80 }).catch((error) => error.status);
+    };
+    assert.equal(await viewer.evaluate(openTerminal), 403);
     await viewer.context().close();
     await readOnly.stop();
   });

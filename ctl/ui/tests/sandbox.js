@@ -1,10 +1,13 @@
 // Three real hosts and a registry from deploy/sandbox.sh, and `shoal ui` connected to the first host.
 
-import { spawnSync } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { createServer } from 'node:net';
 import { delimiter, join } from 'node:path';
+import { pipeline } from 'node:stream';
 
-import { binaries, findProgram, root, run, start } from './processes.js';
+import { binaries, findProgram, root, run, start, waitFor } from './processes.js';
 
 export const REGISTRY = '10.98.0.100:5000';
 export const SIGN_IN_LINK = /http:\/\/127\.0\.0\.1:\d+\/sign-in\?token=\S+/;
@@ -73,6 +76,26 @@ export class Sandbox {
   /** Starts a command in a host's network namespace; see `start`. */
   startOn(host, command, env, pattern) {
     return start([script, 'exec', host, ...command], { ...this.env, ...env }, pattern);
+  }
+
+  /** Creates a user, and starts `shoal ui` as that user. It runs on host1, so a local port forwards to it. */
+  async startDashboardAs(name, ...options) {
+    const file = `${this.directory}/${name}.dockercontext`;
+    await this.shoal('user', 'create', name, ...options, `--output=${file}`);
+    await run(['tar', '-xf', file, `--one-top-level=${file}.d`], this.env);
+    const env = { ...this.env, DOCKER_CERT_PATH: `${file}.d/tls/docker` };
+    const network = `--net=/run/netns/${this.name}-host1`;
+    const client = ['nsenter', network, shoal, '--tlsverify', '--host=tcp://10.98.0.1:2376'];
+    await waitFor('the user port', () => run([...client, 'whoami'], env));
+    const { match, stop } = await start([...client, 'ui'], env, SIGN_IN_LINK);
+    const { port, pathname, search } = new URL(match);
+    const server = createServer((socket) => {
+      const relay = spawn('nsenter', [network, 'busybox', 'nc', '127.0.0.1', port]);
+      pipeline(relay.stdout, socket, relay.stdin, () => relay.kill());
+    });
+    await once(server.listen(0, '127.0.0.1').unref(), 'listening');
+    const origin = `http://127.0.0.1:${server.address().port}`;
+    return { link: origin + pathname + search, origin, stop };
   }
 
   /** Starts `shoal ui`, and returns its sign-in link, its origin and a function that stops it. */

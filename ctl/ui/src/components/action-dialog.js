@@ -8,7 +8,6 @@ import { connection } from '../connection.js';
 import { h, inputValue } from '../dom.js';
 import { sentence } from '../format.js';
 import { redraw, redrawNow } from '../redraw.js';
-import { store } from '../store.js';
 import { diffView } from './diff.js';
 import { planView } from './plan.js';
 import { failure, loading } from './states.js';
@@ -35,13 +34,10 @@ const MESSAGE_MS = 6000;
 let current = null;
 let message = { text: '', until: 0 };
 
-/**
- * Returns nothing in a read-only session.
- * @param {ActionForm} form
- */
+/** @param {ActionForm} form */
 export function actionButton(form) {
   const props = { key: form.label, type: 'button', disabled: connection.state !== 'live', onclick: () => open(form) };
-  return !store.session?.readOnly && h('button', props, form.label);
+  return h('button', props, form.label);
 }
 
 /** @param {ActionForm} form */

@@ -5,6 +5,7 @@
 
 import { isJob } from '../diagnosis.js';
 import { withoutDigest } from '../format.js';
+import { mayAct } from '../rights.js';
 import { actionButton } from './action-dialog.js';
 
 /**
@@ -13,6 +14,8 @@ import { actionButton } from './action-dialog.js';
  */
 export function serviceActions(service) {
   const { id, name, previousImage } = service;
+  if (!mayAct('operator', service.stack)) return false;
+  const mayDeploy = mayAct('deployer', service.stack);
   return [
     service.mode === 'replicated' &&
       actionButton({
@@ -32,15 +35,17 @@ export function serviceActions(service) {
       action: () => ({ kind: 'restart', service: id }),
       done: `Restarting ${name}`,
     }),
-    actionButton({
-      label: 'Change image',
-      title: `Change the image of ${name}`,
-      description: 'Resolves the image to a digest, and updates the service to it.',
-      field: { label: 'Image', type: 'text', value: withoutDigest(service.image) },
-      action: (value) => ({ kind: 'image', service: id, image: value.trim() }),
-      done: `Updating ${name}`,
-    }),
-    previousImage !== null &&
+    mayDeploy &&
+      actionButton({
+        label: 'Change image',
+        title: `Change the image of ${name}`,
+        description: 'Resolves the image to a digest, and updates the service to it.',
+        field: { label: 'Image', type: 'text', value: withoutDigest(service.image) },
+        action: (value) => ({ kind: 'image', service: id, image: value.trim() }),
+        done: `Updating ${name}`,
+      }),
+    mayDeploy &&
+      previousImage !== null &&
       actionButton({
         label: 'Roll back',
         title: `Roll back ${name}`,
@@ -56,6 +61,7 @@ export function serviceActions(service) {
  * @returns {Child}
  */
 export function nodeActions({ id, hostname, availability }) {
+  if (!mayAct('admin')) return false;
   return [
     availability !== 'drain' &&
       actionButton({

@@ -12,6 +12,8 @@ const PATHS = {
   secrets: 'M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4M12 15v2',
   configs: 'M6 3h8l5 5v13H6zM13 3v6h6M9.5 13h6M9.5 17h6',
   events: 'M3 12h4l3-8 4 16 3-8h4',
+  users: 'M8 8a4 4 0 1 0 8 0 4 4 0 1 0-8 0M4 21a8 6 0 0 1 16 0',
+  audit: 'M5 3h14v18H5zM9 8h6M9 12h6M9 16h3',
   check: 'M3 12a9 9 0 1 0 18 0 9 9 0 1 0-18 0M8 12.5l3 3 5-6',
   alert: 'M12 4l9.5 16h-19zM12 10v4M12 17h.01',
   search: 'M4 10.5a6.5 6.5 0 1 0 13 0 6.5 6.5 0 1 0-13 0M15.5 15.5L20 20',

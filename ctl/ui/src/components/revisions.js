@@ -8,10 +8,11 @@
 
 import { h } from '../dom.js';
 import { load } from '../resource.js';
+import { mayAct } from '../rights.js';
 import { parameter, url } from '../router.js';
 import { actionButton } from './action-dialog.js';
 import { diffView } from './diff.js';
-import { badge, card, relativeTime } from './elements.js';
+import { badge, card, none, relativeTime } from './elements.js';
 import { failure } from './states.js';
 import { pagedTable, table } from './table.js';
 
@@ -32,6 +33,7 @@ const COLUMNS = [
     cell: (row) => h('a', { href: `${url('stacks', row.Stack)}?revision=${row.Number}` }, `Revision ${row.Number}`),
   },
   { title: 'Created', cell: (row) => relativeTime(Date.parse(row.CreatedAt)) },
+  { title: 'Author', cell: (row) => row.Author || none() },
   { title: 'Origin', cell: (row) => row.Origin, style: 'wide' },
   { title: 'Result', cell: stateBadge },
   { title: 'Details', cell: details, style: 'text' },
@@ -87,6 +89,7 @@ export function historyCards({ data = [], error }) {
 
 /** @param {Revision} revision */
 function rollbackButton({ Stack: stack, Number: revision }) {
+  if (!mayAct('deployer', stack)) return false;
   return actionButton({
     label: `Roll back to revision ${revision}`,
     title: `Roll back ${stack}`,

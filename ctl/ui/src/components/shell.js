@@ -6,6 +6,7 @@
 import { connection } from '../connection.js';
 import { h, inputValue } from '../dom.js';
 import { sentence } from '../format.js';
+import { describeRights, maySee } from '../rights.js';
 import { store } from '../store.js';
 import { currentTheme, setTheme } from '../theme.js';
 import { icon } from './icons.js';
@@ -31,6 +32,8 @@ const SECTIONS = [
   ['secrets', 'Secrets', 'secrets'],
   ['configs', 'Configs', 'configs'],
   ['events', 'Events', 'events'],
+  ['users', 'Users', 'users'],
+  ['audit', 'Audit log', 'audit'],
 ];
 
 /**
@@ -50,7 +53,7 @@ export function shell(current, screen) {
       h(
         'nav',
         { 'aria-label': 'Main' },
-        SECTIONS.map(([section, label, name]) =>
+        SECTIONS.filter(([section]) => maySee(section)).map(([section, label, name]) =>
           h('a', { href: `/${section}`, 'aria-current': section === current && 'page' }, icon(name), label),
         ),
       ),
@@ -101,10 +104,15 @@ function session() {
       : connection.state === 'connecting'
         ? ['busy', 'Connecting']
         : ['bad', 'Offline'];
+  const rights = store.user && describeRights(store.user).join(', ');
   const onchange = (/** @type {Event} */ event) => setTheme(inputValue(event));
   return h(
     'div.session',
     {},
+    store.user?.Name && [
+      h('strong.user', { title: `Signed in as ${store.user.Name}` }, store.user.Name),
+      h('div.address', { title: rights }, rights),
+    ],
     h(
       'div.session-state',
       {},

@@ -6,26 +6,27 @@
 import { h } from '../dom.js';
 import { bytes, percent } from '../format.js';
 import { taskStatus } from '../health.js';
+import { hasRole } from '../rights.js';
 import { url } from '../router.js';
 import { store, taskName } from '../store.js';
 import { usageOf } from '../usage.js';
 import { dateTime, imageName, nodeLink, none, relativeTime, statusText } from './elements.js';
 
 /**
- * Returns the URL of a task's logs.
+ * Links to a task's logs, or to its service if the user may not read them.
  * @param {Task} task
  */
-function logsUrl(task) {
-  const service = store.services.get(task.service)?.name ?? task.service;
-  return `${url('services', service, 'logs')}?${new URLSearchParams({ task: taskName(task) })}`;
+function taskLink(task) {
+  const service = store.services.get(task.service);
+  const path = url('services', service?.name ?? task.service);
+  if (!hasRole('operator', service?.stack)) return h('a.nowrap', { href: path }, taskName(task));
+  const href = `${path}/logs?${new URLSearchParams({ task: taskName(task) })}`;
+  return h('a.nowrap', { href, title: `Logs of task ${task.id}` }, taskName(task));
 }
 
 /** @satisfies {Record<string, Column<Task>>} */
 export const TASK_COLUMNS = {
-  name: {
-    title: 'Task',
-    cell: (task) => h('a.nowrap', { href: logsUrl(task), title: `Logs of task ${task.id}` }, taskName(task)),
-  },
+  name: { title: 'Task', cell: taskLink },
   state: { title: 'State', cell: (task) => statusText(taskStatus(task)) },
   since: { title: 'Since', cell: (task) => relativeTime(task.since), style: 'wide muted' },
   time: { title: 'Since', cell: (task) => dateTime(task.since), style: 'muted' },

@@ -98,11 +98,12 @@ function details({ type, attributes }) {
     const values = [attributes[`${field}.old`], attributes[key]].flatMap((value) => (value ? [shortImage(value)] : []));
     return `${field.replace(/(.)state$/, '$1 state')} ${values.join(' → ')}`;
   });
-  const { 'node.id': node, error, exitCode } = attributes;
+  const { 'node.id': node, 'shoal.author': author, error, exitCode } = attributes;
   return [
     ...changes,
     type === 'task' && node && `on ${nodeLabel(node)}`,
     exitCode && `exit code ${exitCode}`,
     error,
+    author && `by ${author}`,
   ].flatMap((text) => text || []);
 }

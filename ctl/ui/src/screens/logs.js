@@ -118,7 +118,7 @@ async function read(service, log, signal) {
     redraw();
   };
   while (!signal.aborted) {
-    await follow(`/services/${service.id}/logs`, signal, receive, opened).catch(
+    await follow(`/services/${service.id}/logs`, signal, receive, { opened }).catch(
       (error) => (log.error = errorText(error)),
     );
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));

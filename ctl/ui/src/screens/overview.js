@@ -15,6 +15,7 @@ import { h } from '../dom.js';
 import { count, matches, number, pairs } from '../format.js';
 import { allProblems, taskStatus } from '../health.js';
 import { survival } from '../queries.js';
+import { hasRole } from '../rights.js';
 import { parameter, url } from '../router.js';
 import { allNodes, allServices, inNameOrder, shortId, store, taskName, tasksOf } from '../store.js';
 import { loadOf, sampleNodes } from '../usage.js';
@@ -31,7 +32,7 @@ export function overviewScreen() {
       problems(),
       totals(analysis.data),
       nodes(analysis.data),
-      card('If a host fails', whenLoaded(analysis, failures)),
+      hasRole('viewer') && card('If a host fails', whenLoaded(analysis, failures)),
     ],
   };
 }

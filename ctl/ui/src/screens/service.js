@@ -14,12 +14,14 @@ import { filterResults, problemList, taskExplanation } from '../components/probl
 import { empty, failure, notFound, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { TASK_COLUMNS } from '../components/tasks.js';
+import { terminalButton } from '../components/terminal.js';
 import { isJob, rolloutTone, schedulingError } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, count, number, sentence } from '../format.js';
 import { serviceProblems, serviceStatus, volumeProblems } from '../health.js';
 import { explanation, taskHistory } from '../queries.js';
 import { load } from '../resource.js';
+import { hasRole, mayAct } from '../rights.js';
 import { url } from '../router.js';
 import { allServices, inNameOrder, tasksOf } from '../store.js';
 import { historyOf, sampleService } from '../usage.js';
@@ -41,7 +43,8 @@ const TABS = [
 export function serviceScreen(name, tab = '') {
   const service = allServices().find((service) => service.name === name || service.id === name);
   if (!service) return notFound('Service', name);
-  const view = TABS.find(([path]) => path === tab)?.[2];
+  const tabs = TABS.filter(([path]) => path !== 'logs' || hasRole('operator', service.stack));
+  const view = tabs.find(([path]) => path === tab)?.[2];
   return (
     view !== undefined && {
       title: service.name,
@@ -55,7 +58,7 @@ export function serviceScreen(name, tab = '') {
         h(
           'nav.tabs',
           { 'aria-label': 'Service' },
-          TABS.map(([path, label]) => {
+          tabs.map(([path, label]) => {
             const href = path ? url('services', service.name, path) : url('services', service.name);
             return h('a', { href, 'aria-current': path === tab && 'page' }, label);
           }),
@@ -183,7 +186,9 @@ function tasks(service) {
     volume('Sent', 'BytesSent'),
   ];
   const hasSeveralImages = rows.some((task) => task.image !== rows[0]?.image);
+  /** @type {Column<Task>[]} */
   const columns = [name, state, node, hasSeveralImages ? image : since, cpu, memory, ...traffic];
+  if (mayAct('deployer', service.stack)) columns.push({ title: 'Shell', cell: terminalButton });
   const summary = isJob(service)
     ? `${number(service.running)} running`
     : `${number(service.running)} of ${number(service.desired)} running`;

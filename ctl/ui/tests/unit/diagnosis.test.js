@@ -4,7 +4,14 @@ import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
 import { advice } from '../../src/advice.js';
-import { diagnoseNode, diagnoseService, groupProblems, nodeStatus, rolloutTone } from '../../src/diagnosis.js';
+import {
+  diagnoseNode,
+  diagnoseService,
+  groupProblems,
+  nodeStatus,
+  rolloutTone,
+  staleCopy,
+} from '../../src/diagnosis.js';
 import { NOW, node, service, task } from './objects.js';
 
 const diagnose = (service, fields) => diagnoseService(service, { tasks: [], failures: [], now: NOW, ...fields });
@@ -94,4 +101,12 @@ it('groups services only if the scheduler gives the same reason', () => {
   );
   const alone = ['c', 'd', 'e'].map((name) => `${name} has 0 of 1 task running`);
   assert.deepEqual(titles(problems), ['2 services are not running', ...alone]);
+});
+
+it('a stale copy names its slot, or the swarm, and every cause', () => {
+  const slot = { Subject: 'db.1', Service: 'db', Problems: ['the backup failed', 'the standby is late'] };
+  const { title, cause } = staleCopy(slot);
+  assert.equal(title, 'The data of db.1 is at risk');
+  assert.equal(cause, 'the backup failed; the standby is late');
+  assert.equal(staleCopy({ ...slot, Service: '' }).title, 'The data of the swarm is at risk');
 });
