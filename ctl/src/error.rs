@@ -317,6 +317,9 @@ impl Error {
             Self::NotDrained { .. } => {
                 "free up capacity for its tasks on other nodes (see `shoal explain SERVICE`), or stop the node and accept that they are down until it returns".into()
             }
+            Self::RolledBack { service, message } if message.contains(" canary ") => format!(
+                "it is running its previous spec: `shoal service logs --since 1h {service}` includes the canary's output"
+            ),
             Self::RolledBack { service, .. } => format!(
                 "it is running its previous spec: `shoal service ps --no-trunc {service}` shows why the new tasks failed"
             ),

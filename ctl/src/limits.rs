@@ -180,3 +180,6 @@ pub(crate) const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long `explain` waits for the addresses of a host.
 pub(crate) const DNS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often the counts of a canary are printed if the output is not a terminal.
+pub(crate) const EVIDENCE_INTERVAL: Duration = Duration::from_secs(2);

@@ -80,7 +80,7 @@ fn row(route: &Route) -> Row {
         .with("URL", &route.url)
         .with("Service", &route.service)
         .with("Port", route.port.to_string())
-        .with("Ready", route.ready_tasks.to_string())
+        .with("Ready", if route.asleep { "asleep".to_owned() } else { route.ready_tasks.to_string() })
         .with("Certificate", certificate.state)
         .with("Expires", certificate.not_after.map(|at| timestamp_unix(at.0.unix_timestamp())).unwrap_or_default())
         .with("Source", certificate.source)

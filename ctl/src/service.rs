@@ -28,7 +28,7 @@ mod tasks;
 mod update;
 mod watch;
 
-pub(crate) use api::{Credentials, UpdateOptions, fetch, send, submit};
+pub(crate) use api::{Credentials, UpdateOptions, fetch, promote, send, submit};
 pub(crate) use command::ServiceCommand;
 pub(crate) use create::CreateArgs;
 pub(crate) use failure_logs::print_task_tail;

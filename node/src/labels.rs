@@ -3,7 +3,7 @@
 //! Such a label has no effect, but earlier releases accepted it, so it is not refused. The managers validate the values
 //! of the labels that do have an effect. A test compares the registry with docs/reference/labels.md.
 
-use shoal_proto::model::{Labels, ROUTE, RouteSpec, ServiceSpec};
+use shoal_proto::model::{AUTOSCALE, AutoscaleSettings, Labels, ROUTE, RouteSpec, ServiceSpec};
 
 use crate::limits::VALIDATION_ERRORS_MAX;
 
@@ -27,12 +27,17 @@ const REGISTRY: &[(&str, &[LabelTarget])] = &[
     ("shoal.acme.email", &[LabelTarget::Swarm]),
     ("shoal.api", &[LabelTarget::ServiceContainer]),
     ("shoal.at-most-one", &[LabelTarget::Service]),
+    ("shoal.autoscale", &[LabelTarget::Service]),
+    ("shoal.autoscale.cpu", &[LabelTarget::Service]),
+    ("shoal.autoscale.idle", &[LabelTarget::Service]),
+    ("shoal.autoscale.requests", &[LabelTarget::Service]),
     ("shoal.backup.command", &[LabelTarget::Service]),
     ("shoal.backup.keep", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.backup.schedule", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.backup.secret", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.backup.timezone", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.backup.to", &[LabelTarget::Service, LabelTarget::Swarm]),
+    ("shoal.canary", &[LabelTarget::Service]),
     ("shoal.confined", &[LabelTarget::Service]),
     ("shoal.depends-on", &[LabelTarget::Service]),
     ("shoal.devices", &[LabelTarget::ServiceContainer]),
@@ -101,6 +106,18 @@ impl LabelTarget {
     }
 }
 
+fn autoscale_warning(labels: &Labels) -> Option<String> {
+    let mut options = labels.keys().filter(|key| key.starts_with("shoal.autoscale."));
+    match AutoscaleSettings::from_labels(labels).ok()? {
+        None => Some(format!("label {:?} has no effect without the label {AUTOSCALE}", options.next()?)),
+        Some(AutoscaleSettings { min: 0, .. }) => None,
+        Some(_) => Some(format!(
+            "label {:?} has no effect unless the minimum is 0",
+            options.find(|key| key.ends_with(".idle"))?
+        )),
+    }
+}
+
 /// Returns the warnings about the labels of a service and of its containers.
 pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut found = warnings(&spec.labels, LabelTarget::Service);
@@ -109,6 +126,7 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
     {
         found.push(format!("label {option:?} has no effect without the label {ROUTE}"));
     }
+    found.extend(autoscale_warning(&spec.labels));
     found.extend(warnings(&spec.task.container.labels, LabelTarget::ServiceContainer));
     found
 }

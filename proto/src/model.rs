@@ -7,6 +7,8 @@
 mod access;
 mod assignment;
 mod attachment;
+mod autoscale;
+mod canary;
 mod certificate;
 mod cidr;
 mod cluster;
@@ -23,6 +25,7 @@ mod given_parts;
 mod id;
 mod image_distribution;
 mod lease;
+mod load_report;
 mod log;
 mod log_options;
 mod meta;
@@ -37,6 +40,7 @@ mod route_table;
 mod secret_config;
 mod service;
 mod task;
+mod traffic_split;
 mod traffic_stats;
 mod tunnel;
 mod verification;
@@ -50,6 +54,8 @@ pub use assignment::{
     TaskAssignment, TaskReport,
 };
 pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment};
+pub use autoscale::{AUTOSCALE, AutoscaleSettings, Scale};
+pub use canary::{CANARY, Canary, CanaryStage, Share};
 pub use certificate::{AcmeOrder, Certificate, CertificateSubject, Issued};
 pub use cidr::{Cidr, CidrError, address_tail};
 pub use cluster::{
@@ -87,6 +93,7 @@ pub use image_distribution::{
     ImageSource, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX,
 };
 pub use lease::{AT_MOST_ONE, FAILOVER_AFTER, LEASE, LEASE_EXPIRY};
+pub use load_report::{CanaryCounts, LoadReport, RequestCounts};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
 pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogConfig, LogFormat, SyslogHeader};
 pub use meta::{Labels, Meta, Timestamp, Version};
@@ -111,7 +118,9 @@ pub use release::{
     ReleaseTarget, RevisionEntry, RevisionOrigin, RevisionState, RevisionView, STACK_LABEL, StackRevision, StackSpecs,
 };
 pub use route::{PRIVATE_DOMAINS, ProxySettings, ROUTE, Route, RouteSpec, normalize_path};
-pub use route_table::{HostRecord, RouteBackend, RouteDiff, RouteKey, RouteRecord, RouteTable, ServiceRecord};
+pub use route_table::{
+    CanaryRoute, HostRecord, RouteBackend, RouteDiff, RouteKey, RouteRecord, RouteTable, ServiceRecord,
+};
 pub use secret_config::{
     FileTarget, SecretDriver, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec,
     SecretOrConfigTarget, SensitiveBytes, TemplateDriver,
@@ -123,6 +132,7 @@ pub use service::{
     UpdateState, UpdateStatus, VirtualIp,
 };
 pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskStatus};
+pub use traffic_split::{BURST_REQUESTS_MAX, RequestOutcome, Side, TrafficSplit};
 pub use traffic_stats::{EndpointState, TaskEndpoint, TaskTraffic};
 pub use tunnel::{TunnelKey, TunnelKeyError};
 pub use verification::{EndpointDigest, HostState, HostVerification, Verification};

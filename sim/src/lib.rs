@@ -24,4 +24,6 @@ pub mod stack_sim;
 mod stream;
 mod text;
 mod trace;
+#[cfg(test)]
+mod traffic_test;
 mod world;

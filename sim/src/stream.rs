@@ -56,6 +56,8 @@ pub(crate) enum Up {
     Moves(MoveReports),
     DataJobs(DataJobReports),
     LocalVolumes(VolumeReport),
+    #[cfg(test)]
+    Load(shoal_proto::model::LoadReport),
     Closed,
 }
 

@@ -17,6 +17,7 @@ mod error;
 mod executor;
 mod image_collection;
 mod limits;
+mod load;
 mod log_archive;
 mod moves;
 mod peer_images;

@@ -181,3 +181,15 @@ pub(crate) const RESTIC_LINE_BYTES_MAX: u64 = 32 << 20;
 
 /// The manifest of a snapshot, which comes from a repository or from another node.
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 4 << 20;
+
+/// How often the load of autoscaled services is reported. The leader takes a sample to be missing after three periods.
+pub(crate) const LOAD_PERIOD: Duration = Duration::from_secs(1);
+
+/// How often the counts of a canary are reported.
+pub(crate) const CANARY_PERIOD: Duration = Duration::from_millis(250);
+
+/// The shortest time between two reports, however often the proxy asks for one.
+pub(crate) const LOAD_REPORT_GAP: Duration = Duration::from_millis(10);
+
+/// The load reports that wait for the session. A session that falls further behind is ended.
+pub(crate) const LOAD_QUEUE_CAPACITY: usize = 128;

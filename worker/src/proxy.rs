@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use shoal_proto::model::RouteTable;
 use shoal_proxy::control::{Channel, Reply, Request};
-use tokio::io::AsyncReadExt;
-use tokio::sync::{mpsc, oneshot, watch};
+
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::limits::{PROXY_APPLY_WAIT, PROXY_POLL, PROXY_RETRY, PROXY_TIMEOUT, REQUEST_QUEUE_CAPACITY};
@@ -25,6 +25,7 @@ pub struct ProxyHandle {
     wanted: watch::Sender<Option<Arc<RouteTable>>>,
     progress: watch::Receiver<Progress>,
     queries: mpsc::Sender<Query>,
+    urgent: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -56,6 +57,15 @@ impl ProxyHandle {
         );
     }
 
+    pub(crate) fn routes(&self) -> watch::Receiver<Option<Arc<RouteTable>>> {
+        self.wanted.subscribe()
+    }
+
+    /// Waits until the proxy may have a sample that the leader needs at once.
+    pub(crate) async fn until_urgent(&self) {
+        self.urgent.notified().await;
+    }
+
     /// Returns whether this node should serve routes.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
@@ -77,6 +87,7 @@ impl Default for ProxyHandle {
             wanted: watch::Sender::default(),
             progress: watch::channel(Progress::default()).1,
             queries: mpsc::channel(1).0,
+            urgent: Arc::default(),
         }
     }
 }
@@ -87,6 +98,7 @@ pub(crate) struct ProxySupervisor {
     wanted: watch::Receiver<Option<Arc<RouteTable>>>,
     progress: watch::Sender<Progress>,
     queries: mpsc::Receiver<Query>,
+    urgent: Arc<Notify>,
     channel: Option<Channel>,
     /// What the proxy behind `channel` has.
     sent: Arc<RouteTable>,
@@ -97,13 +109,19 @@ impl ProxySupervisor {
     pub(crate) fn new(processes: Processes) -> (Self, ProxyHandle) {
         let (sender, queries) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let progress = watch::Sender::default();
-        let handle = ProxyHandle { wanted: watch::Sender::default(), progress: progress.subscribe(), queries: sender };
+        let handle = ProxyHandle {
+            wanted: watch::Sender::default(),
+            progress: progress.subscribe(),
+            queries: sender,
+            urgent: Arc::default(),
+        };
         (
             Self {
                 processes,
                 wanted: handle.wanted.subscribe(),
                 progress,
                 queries,
+                urgent: Arc::clone(&handle.urgent),
                 channel: None,
                 sent: Arc::default(),
                 error: None,
@@ -122,7 +140,10 @@ impl ProxySupervisor {
                 tokio::select! {
                     Ok(()) = self.wanted.changed() => break,
                     () = &mut pause, if is_unfinished => break,
-                    () = until_closed(&mut self.channel) => break self.lose("it has exited"),
+                    tag = next_tag(&mut self.channel) => match tag {
+                        Ok(_) => self.urgent.notify_one(),
+                        Err(_) => break self.lose("it has exited"),
+                    },
                     Some((request, reply)) = self.queries.recv() => {
                         let was_open = self.channel.is_some();
                         drop(reply.send(self.call(&request).await.map_err(|error| error.to_string())));
@@ -161,6 +182,8 @@ impl ProxySupervisor {
         if self.channel.is_none() || self.processes.ports() != Some(ports) {
             match self.processes.open(ports).await {
                 Ok(channel) => {
+                    // Requests may have waited since before this daemon started.
+                    self.urgent.notify_one();
                     self.channel = Some(channel);
                     self.sent = Arc::default();
                 }
@@ -184,6 +207,9 @@ impl ProxySupervisor {
             .as_mut()
             .ok_or_else(|| io::Error::other(self.error.as_deref().unwrap_or("it has not received any routes")))?;
         let outcome = timeout(PROXY_TIMEOUT, channel.call(request)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        if outcome.as_ref().is_ok_and(|reply| reply.is_urgent) {
+            self.urgent.notify_one();
+        }
         outcome.inspect_err(|error| self.lose(&error.to_string()))
     }
 
@@ -194,10 +220,9 @@ impl ProxySupervisor {
     }
 }
 
-/// The proxy sends nothing unless it is asked.
-async fn until_closed(channel: &mut Option<Channel>) {
+async fn next_tag(channel: &mut Option<Channel>) -> io::Result<u8> {
     match channel {
-        Some(channel) => drop(channel.0.read_u8().await),
+        Some(channel) => channel.next_tag().await,
         None => std::future::pending().await,
     }
 }

@@ -12,12 +12,12 @@ use shoal_engine::{ContainerDefaults, Engine, EngineParts, KEEPER_DIRECTORY, Sup
 use shoal_image::{ImageStore, StoreConfig};
 use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
 use shoal_plugin::Plugins;
-use shoal_proto::model::{AssignmentSet, NodeDescription, NodeId, Repository};
+use shoal_proto::model::{AssignmentSet, LoadReport, NodeDescription, NodeId, Repository};
 use shoal_runtime::client::{Keeper, KeeperOptions};
 use shoal_runtime::spec::UserNamespace;
 use shoal_volume::Volumes;
 use shoal_worker_core::CoreConfig;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::connection::{StepError, blocking};
@@ -27,7 +27,8 @@ use crate::executor::{
     ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, TaskContainers, TaskShutdown, key_of,
 };
 use crate::image_collection::ImageCollector;
-use crate::limits::{EVENT_QUEUE_CAPACITY, HOSTNAME_INTERVAL, REQUEST_QUEUE_CAPACITY};
+use crate::limits::{EVENT_QUEUE_CAPACITY, HOSTNAME_INTERVAL, LOAD_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY};
+use crate::load::LoadSampler;
 use crate::log_archive::LogArchive;
 use crate::moves::{Mover, MoverParts, abandon_moves};
 use crate::peer_images::PeerImages;
@@ -136,7 +137,7 @@ struct SwarmParts {
     driver: DriverHandle,
     endpoints: SwarmEndpoints,
     mover: Mover,
-    /// Dropping it stops the collection of images and logs.
+    /// Dropping it stops the collection of images, logs and load samples.
     _collector: JoinSet<()>,
 }
 
@@ -203,6 +204,7 @@ impl Membership {
         );
         let hostname = self.parts.hostname.subscribe();
         let description = NodeDescription { hostname: hostname.borrow().clone(), ..self.config.description.clone() };
+        let load = broadcast::Sender::new(LOAD_QUEUE_CAPACITY);
         let parts = DriverParts {
             config: CoreConfig::new(session.node, description.clone()),
             runner,
@@ -213,6 +215,7 @@ impl Membership {
             hostname,
             peer_address: self.config.peers.address(),
             local_volumes: self.parts.volumes.report(),
+            load: load.clone(),
             announcer: self.parts.announcer.clone(),
             tunnel_keys,
             logs: containers,
@@ -227,7 +230,7 @@ impl Membership {
             let _stopped = scope.close().await;
             return Err(error);
         }
-        self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: self.spawn_collector(downloaded) });
+        self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: self.spawn_collector(downloaded, load) });
         Ok(())
     }
 
@@ -255,11 +258,18 @@ impl Membership {
         )
     }
 
-    fn spawn_collector(&self, downloaded: Arc<Notify>) -> JoinSet<()> {
+    fn spawn_collector(&self, downloaded: Arc<Notify>, reports: broadcast::Sender<LoadReport>) -> JoinSet<()> {
         let (store, assignments) = (self.parts.images.clone(), self.parts.assignments.subscribe());
         let collector = ImageCollector { store, threshold: self.config.image_gc_threshold, assignments, downloaded };
         let mut tasks = JoinSet::from_iter([collector.run()]);
         tasks.spawn(self.parts.archive.clone().run());
+        let sampler = LoadSampler {
+            engine: self.parts.containers.clone(),
+            proxy: self.parts.proxy.clone(),
+            assignments: self.parts.assignments.subscribe(),
+            reports,
+        };
+        tasks.spawn(sampler.run());
         tasks
     }
 

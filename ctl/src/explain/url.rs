@@ -83,7 +83,10 @@ impl UrlExplanation {
             if route.certificate.as_ref().is_some_and(|certificate| certificate.state == "pending") {
                 problems.push("the certificate is still being obtained".to_owned());
             }
-            if route.ready_tasks == 0 && route.options.get("redirect").is_none_or(|target| target == host) {
+            if route.ready_tasks == 0
+                && !route.asleep
+                && route.options.get("redirect").is_none_or(|target| target == host)
+            {
                 problems.push(format!("no task is ready: run `shoal explain {}`", route.service));
             }
         }

@@ -2,12 +2,14 @@
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal};
+use std::time::Instant;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::console::{is_terminal, print_error_line, print_line};
 use super::escape;
 use crate::error::Error;
+use crate::limits::EVIDENCE_INTERVAL;
 
 /// A progress line, identified across updates by its `id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +31,7 @@ impl Line {
 #[derive(Debug)]
 pub(crate) enum Screen {
     Terminal { lines: MultiProgress, bars: HashMap<String, ProgressBar>, print: PrintLine },
-    Plain { last: HashMap<String, String>, print: PrintLine },
+    Plain { last: HashMap<String, (String, Instant)>, print: PrintLine },
     Quiet,
 }
 
@@ -80,7 +82,14 @@ impl Screen {
             Self::Plain { last, print } => {
                 // A countdown is useful only on a terminal, so print just its first line.
                 let key = if line.text.starts_with(COUNTDOWN) { COUNTDOWN } else { &line.text };
-                if !key.is_empty() && last.insert(line.id.clone(), key.to_owned()).as_deref() != Some(key) {
+                let is_known = last.get(&line.id).is_some_and(|(known, at)| {
+                    known == key
+                        || (known.starts_with(EVIDENCE)
+                            && key.starts_with(EVIDENCE)
+                            && at.elapsed() < EVIDENCE_INTERVAL)
+                });
+                if !key.is_empty() && !is_known {
+                    last.insert(line.id.clone(), (key.to_owned(), Instant::now()));
                     print(&format!("{}: {}", line.id, line.text))?;
                 }
             }
@@ -124,3 +133,6 @@ fn draw(bar: &ProgressBar, line: &Line) {
 
 /// The prefix of the convergence verification countdown.
 const COUNTDOWN: &str = "Waiting ";
+
+/// The prefix of the counts of a canary, which change at every poll.
+const EVIDENCE: &str = "canary at ";

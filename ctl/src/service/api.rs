@@ -65,3 +65,9 @@ pub(crate) async fn submit(
     let response: ServiceUpdateResponse = call.json(spec).fetch().await?;
     Ok(response.warnings)
 }
+
+/// Promotes the canary of the spec that was read.
+pub(crate) async fn promote(client: &Client, service: &Service) -> Result<(), Error> {
+    let call = client.post(format!("/shoal/services/{}/promote", service.id), "promote the canary");
+    call.query("version", service.version.index.to_string()).done().await.map_err(Error::or_unsupported)
+}

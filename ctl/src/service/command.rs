@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use shoal_api::types::ServiceUpdateResponse;
 
-use super::api::{UpdateOptions, fetch, send};
+use super::api::{self, UpdateOptions, fetch, send};
 use super::copy::{ServiceCopyArgs, copy};
 use super::create::{CreateArgs, create};
 use super::endpoints::{EndpointsArgs, endpoints};
@@ -50,13 +50,15 @@ pub(crate) enum ServiceCommand {
     Move(ServiceMoveArgs),
     /// Forward local ports to a task on any node
     PortForward(PortForwardArgs),
+    /// Promote a service's canary to its only version
+    Promote(DecisionArgs),
     /// List the tasks of one or more services
     Ps(TasksArgs),
     /// Remove one or more services
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
     /// Revert changes to a service's configuration
-    Rollback(RollbackArgs),
+    Rollback(DecisionArgs),
     /// Run a one-off task with a service's settings
     Run(ServiceRunArgs),
     /// Scale one or multiple replicated services
@@ -75,7 +77,7 @@ pub(crate) struct RemoveArgs {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct RollbackArgs {
+pub(crate) struct DecisionArgs {
     #[command(flatten)]
     wait: WaitFlags,
     /// The service's name or ID
@@ -96,6 +98,7 @@ impl ServiceCommand {
             Self::Failover(args) => failover(args, client).await,
             Self::Move(args) => move_task(args, client).await,
             Self::PortForward(args) => port_forward(args, client).await,
+            Self::Promote(args) => promote(args, client).await,
             Self::Ps(args) => tasks(args, client).await,
             Self::Rm(args) => remove(args, client).await,
             Self::Rollback(args) => rollback(args, client).await,
@@ -123,13 +126,24 @@ async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, Error> {
+async fn rollback(args: DecisionArgs, client: &Client) -> Result<u8, Error> {
     let service = fetch(client, &args.service).await?;
     let options = UpdateOptions { rollback: true, ..UpdateOptions::default() };
     send(client, &service, &service.spec, options).await?;
-    print_line(&args.service)?;
-    if args.wait.detach {
-        return Ok(EXIT_SUCCESS);
+    args.watch(client, Goal::Rollback).await
+}
+
+async fn promote(args: DecisionArgs, client: &Client) -> Result<u8, Error> {
+    api::promote(client, &fetch(client, &args.service).await?).await?;
+    args.watch(client, Goal::Update).await
+}
+
+impl DecisionArgs {
+    async fn watch(&self, client: &Client, goal: Goal) -> Result<u8, Error> {
+        print_line(&self.service)?;
+        if self.wait.detach {
+            return Ok(EXIT_SUCCESS);
+        }
+        watch_for(client, &self.service, self.wait.quiet, goal).await
     }
-    watch_for(client, &args.service, args.wait.quiet, Goal::Rollback).await
 }

@@ -78,6 +78,10 @@ fn replicas(service: &Service) -> String {
     } else if mode.global_job.is_some() {
         let total = status.desired_tasks + status.completed_tasks;
         format!("{text} ({}/{total} completed)", status.completed_tasks)
+    } else if service.autoscale.as_ref().is_some_and(|autoscale| autoscale.asleep) {
+        format!("{text} (asleep)")
+    } else if let Some(canary) = &service.canary {
+        format!("{text} ({} canary)", canary.slots.len())
     } else {
         let placement = service.spec.task_template.placement.as_ref();
         match placement.map(|placement| placement.max_replicas) {

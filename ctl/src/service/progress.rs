@@ -36,6 +36,8 @@ pub(crate) enum Verdict {
     Wait,
     Converged,
     JobComplete,
+    /// The new tasks of a blue-green release run, and the user decides.
+    AwaitsPromotion,
     /// A cron job is waiting for its next run.
     Scheduled {
         message: String,
@@ -102,12 +104,24 @@ impl Progress {
         let status = poll.service.update_status.as_ref();
         let state = status.and_then(|status| status.state);
         let message = || status.map(|status| status.message.clone()).unwrap_or_default();
+        if let Some(canary) = &poll.service.canary
+            && counts.desired != Some(0)
+        {
+            let awaits_user = canary.percent == 0.0 && canary.stage == "ready";
+            return (
+                vec![Line::new("update", message())],
+                if awaits_user { Verdict::AwaitsPromotion } else { Verdict::Wait },
+            );
+        }
         match state {
             Some(UpdateState::Paused) => {
                 return (lines, Verdict::Paused { operation: "update", message: with_last_failure(message(), poll) });
             }
             Some(UpdateState::RollbackPaused) => {
                 return (lines, Verdict::Paused { operation: "rollback", message: with_last_failure(message(), poll) });
+            }
+            Some(UpdateState::Updating) if message().starts_with("canary") => {
+                lines.insert(0, Line::new("update", message()))
             }
             Some(UpdateState::RollbackStarted) => lines.insert(0, Line::new("rollback", message())),
             Some(UpdateState::RollbackCompleted) if self.goal == Goal::Update => {

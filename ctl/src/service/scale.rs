@@ -57,6 +57,9 @@ fn parse(target: &str) -> Result<(&str, u64), FlagError> {
 
 async fn scale_one(client: &Client, name: &str, replicas: u64) -> Result<(), Error> {
     let service = fetch(client, name).await?;
+    if service.autoscale.is_some() {
+        return Err(FlagError::Autoscaled(name.to_owned()).into());
+    }
     let mut spec = service.spec.clone();
     set_replicas(&mut spec.mode, name, replicas)?;
     send(client, &service, &spec, UpdateOptions::default()).await

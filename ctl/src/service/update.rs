@@ -78,6 +78,12 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
         args.check_rollback_only(&spec)?;
     }
     args.apply(&mut spec)?;
+    if service.autoscale.is_some()
+        && spec.labels.contains_key("shoal.autoscale")
+        && args.shared.scale.replicas.is_some()
+    {
+        return Err(FlagError::Autoscaled(spec.name).into());
+    }
     check_host_access(client, std::slice::from_ref(&spec)).await?;
     args.references.apply(client, &mut spec).await?;
     if args.image.is_some() {

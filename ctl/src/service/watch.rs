@@ -27,7 +27,7 @@ pub(crate) async fn watch_for(client: &Client, service: &str, quiet: bool, goal:
 
 /// Watches one of several services without progress lines, for which there is no room. Problems are still reported.
 pub(crate) async fn watch_without_progress(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {
-    Watch { hinted: quiet, ..Watch::new(client, service, true, Goal::Update) }.finish().await
+    Watch { hinted: quiet, reports_canary: !quiet, ..Watch::new(client, service, true, Goal::Update) }.finish().await
 }
 
 struct Watch<'a> {
@@ -40,6 +40,9 @@ struct Watch<'a> {
     last_response: Instant,
     /// Whether the hint about an unschedulable task has been shown.
     hinted: bool,
+    /// Whether to print each stage of a canary, because no progress line shows it.
+    reports_canary: bool,
+    canary_stage: String,
 }
 
 impl<'a> Watch<'a> {
@@ -52,6 +55,8 @@ impl<'a> Watch<'a> {
             started: Instant::now(),
             last_response: Instant::now(),
             hinted: quiet,
+            reports_canary: false,
+            canary_stage: String::new(),
         }
     }
 
@@ -107,6 +112,10 @@ impl<'a> Watch<'a> {
             Verdict::Converged => {
                 self.last_line(lines, Line::new("verify", format!("Service {} converged", self.service)))
             }
+            Verdict::AwaitsPromotion => {
+                self.hint(poll);
+                Ok(true)
+            }
             Verdict::JobComplete => self.last_line(lines, Line::new("job", "complete")),
             Verdict::Scheduled { message } => self.last_line(lines, Line::new("schedule", message)),
             Verdict::Paused { operation, message } => Err(Error::Paused { service: service(), operation, message }),
@@ -146,6 +155,13 @@ impl<'a> Watch<'a> {
 
     /// Prints a one-time hint on why a task is unschedulable. The watch continues, because a suitable node may join.
     fn hint(&mut self, poll: &ServicePoll) {
+        if self.reports_canary
+            && let (Some(canary), Some(status)) = (&poll.service.canary, &poll.service.update_status)
+            && canary.stage != self.canary_stage
+        {
+            self.canary_stage.clone_from(&canary.stage);
+            note(&format!("service {}: {}", poll.service.spec.name, status.message));
+        }
         if !self.hinted
             && let Some(reason) = scheduling_error(poll)
         {

@@ -1,7 +1,8 @@
 //! The dashboard's actions. `plan` previews one, and `apply` performs it if it is still the change that was previewed.
 //!
 //! Both build the change in the same way, from the object's current spec. The token is a digest of the specs before and
-//! after. It leaves out the object's version, which also changes with the progress of an update.
+//! after. It leaves out the object's version, which also changes with the progress of an update, and an autoscaled
+//! number of replicas.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::dry_run::request_plan;
 use crate::error::Error;
 use crate::limits::RELEASE_MONITOR;
 use crate::node::drain_warning;
-use crate::service::{Credentials, RegistryFlags, UpdateOptions, fetch, pin_image, set_replicas, submit};
+use crate::service::{Credentials, RegistryFlags, UpdateOptions, fetch, pin_image, promote, set_replicas, submit};
 use crate::stack::request_rollback;
 use crate::transport::Client;
 
@@ -41,6 +42,9 @@ pub(super) enum Action {
         service: String,
     },
     Rollback {
+        service: String,
+    },
+    Promote {
         service: String,
     },
     #[serde(rename = "stack-rollback")]
@@ -66,6 +70,7 @@ pub(super) struct Confirmation {
 /// An object as it was read, and its new spec.
 enum Change {
     Service { current: Box<Service>, spec: Box<ServiceSpec>, rollback: bool },
+    Promotion { current: Box<Service> },
     Node { current: Box<Node>, spec: NodeSpec },
     Stack { target: u64, preview: Box<Revision> },
 }
@@ -78,6 +83,12 @@ pub(super) async fn plan(
     let change = Change::new(&app.client, &action).await?;
     if let Change::Stack { preview, .. } = &change {
         return Ok(Json(json!({ "token": change.token(&app), "revision": preview })));
+    }
+    // The daemon has no plan for the verdict on a canary.
+    if let Change::Promotion { current } | Change::Service { current, rollback: true, .. } = &change
+        && current.canary.is_some()
+    {
+        return Ok(Json(json!({ "token": change.token(&app) })));
     }
     let plan = request_plan(&app.client, &change.plan_request()).await?;
     let mut warnings = Vec::new();
@@ -124,11 +135,21 @@ impl Change {
             Action::Scale { service, .. }
             | Action::Image { service, .. }
             | Action::Restart { service }
+            | Action::Promote { service }
             | Action::Rollback { service } => service,
         };
         let current = Box::new(fetch(client, checked_id(service)?).await?);
         let mut spec = Box::new(current.spec.clone());
         match action {
+            Action::Promote { .. } if current.canary.is_none() => {
+                let message = format!("service {} has no canary to promote", spec.name);
+                return Err(Failure::new(StatusCode::CONFLICT, message));
+            }
+            Action::Promote { .. } => return Ok(Self::Promotion { current }),
+            Action::Scale { .. } if current.autoscale.is_some() => {
+                let message = format!("service {} is autoscaled: change its label shoal.autoscale instead", spec.name);
+                return Err(Failure::new(StatusCode::BAD_REQUEST, message));
+            }
             Action::Scale { replicas, .. } => {
                 set_replicas(&mut spec.mode, &current.spec.name, *replicas).map_err(Error::from)?;
             }
@@ -155,7 +176,8 @@ impl Change {
         let change = match self {
             // Any change of the stack raises the next number.
             Self::Stack { target, preview } => json!([preview.stack, preview.number, target]),
-            Self::Service { current, spec, rollback } => json!([current.id, current.spec, spec, rollback]),
+            Self::Service { current, spec, rollback } => json!([service_change(current, spec), rollback]),
+            Self::Promotion { current } => json!([service_change(current, &current.spec), "promote"]),
             Self::Node { current, spec } => json!([current.id, current.spec, spec]),
         };
         app.credentials.fingerprint(&change.to_string())
@@ -166,15 +188,16 @@ impl Change {
         match self {
             Self::Service { spec, rollback, .. } => {
                 let planned = request.spec.insert(ServiceSpec::clone(spec));
-                // The daemon plans an update, so give it the pace of the rollback.
+                // The daemon plans an update, so give it the pace of the rollback, and no canary.
                 if *rollback {
                     planned.update_config.clone_from(&spec.rollback_config);
+                    planned.labels.remove("shoal.canary");
                 }
             }
             Self::Node { current, spec } if spec.availability == NodeAvailability::Drain => {
                 request.drain.push(current.id.clone());
             }
-            Self::Stack { .. } => {}
+            Self::Promotion { .. } | Self::Stack { .. } => {}
             Self::Node { current, .. } => request.activate.push(current.id.clone()),
         }
         request
@@ -187,6 +210,7 @@ impl Change {
                 let options = UpdateOptions { rollback: *rollback, credentials: Credentials::FromSpec };
                 submit(client, current, if *rollback { &current.spec } else { spec }, options).await
             }
+            Self::Promotion { current } => promote(client, current).await.map(|()| Vec::new()),
             Self::Stack { target, preview } => {
                 Ok(roll_back_stack(client, &preview.stack, *target, false).await?.warnings)
             }
@@ -200,6 +224,17 @@ impl Change {
             }
         }
     }
+}
+
+/// Returns what must stay the same between the preview of a service's change and its confirmation.
+fn service_change(current: &Service, spec: &ServiceSpec) -> Value {
+    let mut specs = [current.spec.clone(), spec.clone()];
+    if current.autoscale.is_some() {
+        for spec in &mut specs {
+            spec.mode.replicated = None;
+        }
+    }
+    json!([current.id, current.canary.is_some(), specs])
 }
 
 async fn roll_back_stack(client: &Client, stack: &str, revision: u64, dry_run: bool) -> Result<Revision, Error> {
@@ -219,4 +254,20 @@ fn checked_image(image: &str) -> Result<&str, Failure> {
     }
     let message = format!("invalid reference format: {image:?}; expected a lowercase name such as nginx:1.27");
     Err(Failure::new(StatusCode::BAD_REQUEST, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_autoscaled_count_may_change_after_a_preview() {
+        let change = |replicas: u64, autoscale: Value| {
+            let spec = json!({"Mode": {"Replicated": {"Replicas": replicas}}});
+            let service: Service = serde_json::from_value(json!({"Spec": spec, "Autoscale": autoscale})).unwrap();
+            service_change(&service, &service.spec)
+        };
+        assert_eq!(change(1, json!({})), change(2, json!({})));
+        assert_ne!(change(1, Value::Null), change(2, Value::Null));
+    }
 }

@@ -107,12 +107,15 @@ impl Model {
         }
     }
 
-    /// Marks what can change without an event: the leader's view of the other managers, and the error and readiness of
-    /// the newest tasks that are not running yet.
+    /// Marks what can change without an event: the leader's view of the other managers, the evidence of canaries, and
+    /// the error and readiness of the newest tasks that are not running yet.
     pub(super) fn mark_polled(&mut self) {
         let managers: Vec<&Node> = self.nodes.objects.values().filter(|node| node.role == NodeRole::Manager).collect();
         if managers.len() > 1 {
             managers.into_iter().for_each(|node| self.stale.nodes.insert(&node.id));
+        }
+        for service in self.services.objects.values().filter(|service| service.canary.is_some()) {
+            self.stale.services.insert(&service.id);
         }
         let mut waiting: Vec<&Task> =
             self.tasks.objects.values().filter(|task| task.state < TaskState::Running).collect();

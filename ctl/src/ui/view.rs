@@ -102,6 +102,8 @@ pub(super) struct Service {
     next_run: Option<i64>,
     schedule_status: String,
     pub(super) update: Option<Update>,
+    pub(super) canary: Option<types::CanaryStatus>,
+    autoscale: Option<types::AutoscaleStatus>,
     ports: Vec<Port>,
     constraints: Vec<String>,
     labels: StringMap,
@@ -155,10 +157,10 @@ struct Mount {
 }
 
 impl Service {
-    /// Returns whether an update or rollback has started and not completed.
+    /// Returns whether an update or rollback has started and not completed. A canary does not count.
     pub(super) fn is_updating(&self) -> bool {
         let state = self.update.as_ref().map(|update| update.state);
-        !matches!(state, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted))
+        self.canary.is_none() && !matches!(state, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted))
     }
 }
 
@@ -208,6 +210,8 @@ impl From<types::Service> for Service {
             next_run: service.job_status.and_then(|job| job.next_execution).map(milliseconds),
             schedule_status,
             update: update_status.and_then(update),
+            canary: service.canary,
+            autoscale: service.autoscale,
             ports: service.endpoint.ports.into_iter().map(port).collect(),
             constraints: task.placement.unwrap_or_default().constraints,
             labels,

@@ -22,6 +22,7 @@ mod service;
 mod subnets;
 mod task;
 mod templates;
+mod traffic;
 mod volume;
 
 pub(crate) use allow_list::AllowList;
@@ -41,6 +42,7 @@ pub(crate) use secret_config::{
 };
 pub(crate) use service::{check_service, check_service_change};
 pub(crate) use subnets::requested_mtu;
+pub(crate) use traffic::{autoscale_problem, canary_problem, check_beside_stable};
 pub(crate) use volume::{check_volume, check_volume_removal};
 
 use serde::Serialize;

@@ -251,6 +251,9 @@ impl Distribution {
         let images = [before, after].map(|service| {
             pinned_images(service.into_iter().flat_map(|it| it.previous_spec.as_deref().into_iter().chain([&it.spec])))
         });
+        if before.is_some_and(Service::can_sleep) != after.is_some_and(Service::can_sleep) {
+            self.next_pass.images.extend(images[1].keys());
+        }
         self.set_user(ObjectKey::Service(id), images);
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Actor, AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, DataJobReports,
-    Departure, ImageReport, JoinTokens, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults,
+    Departure, ImageReport, JoinTokens, LoadReport, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults,
     ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp,
     Verification, VolumeReport,
 };
@@ -168,6 +168,8 @@ pub enum Input {
     Images { node: NodeId, session: SessionId, report: ImageReport },
     /// The named volumes that a worker has.
     LocalVolumes { node: NodeId, session: SessionId, report: VolumeReport },
+    /// A worker's samples for canaries and autoscaling.
+    Load { node: NodeId, session: SessionId, report: LoadReport },
     /// The result of [`crate::Output::AskDriver`].
     DriverAnswered {
         /// The ID from the request.

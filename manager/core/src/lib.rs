@@ -11,6 +11,7 @@
 //! - `control`, [`access`] and `admission` handle, authorize and validate control API requests.
 //! - [`reconcile`] contains the reconcilers, and [`cron`] parses job schedules.
 //! - `local_volumes` knows which node has the data of each slot, and [`protection`] keeps backups and standby copies of it.
+//! - [`traffic`] judges canaries and scales services by their load.
 //! - [`explain`] diagnoses services that do not converge, and [`dry_run`] predicts the effect of a change.
 //! - `dispatch` sends assignments to workers, and `distribution` tells them where to fetch images.
 
@@ -42,6 +43,7 @@ mod reconcile_round;
 mod recovery;
 pub mod routes;
 pub mod store;
+pub mod traffic;
 mod versions;
 
 pub use address_book::AddressBook;

@@ -6,6 +6,7 @@ mod distribution;
 mod moves;
 mod protection;
 mod releases;
+mod traffic;
 mod volumes;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ pub(crate) use distribution::*;
 pub(crate) use moves::*;
 pub(crate) use protection::*;
 pub(crate) use releases::*;
+pub(crate) use traffic::*;
 pub(crate) use volumes::*;
 
 /// The maximum size of a Raft message, excluding snapshot data. It must exceed the largest entry (one batch of

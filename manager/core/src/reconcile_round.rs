@@ -181,9 +181,10 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
     perform_for(target, id, plan)?;
     let plan = holds::decide(target.tables(), &service, now);
     perform_for(target, id, plan)?;
-    // A service that waits still replaces the tasks that it loses.
+    // A service that waits still replaces the tasks that it loses, and wakes for a request.
     if service.is_held
         && !service.spec.is_one_off()
+        && !service.has_slept()
         && (service.spec.mode.is_job() || target.tables().service_task_count(id) == 0)
     {
         return Ok(true);
@@ -192,7 +193,7 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
     let plan = reconcile_slots(target.tables(), &service, steps_max);
     let is_complete = plan.steps.len() < steps_max;
     perform_for(target, id, plan)?;
-    if !service.spec.mode.is_job() && !service.is_held {
+    if !service.spec.mode.is_job() && !service.is_held && service.canary.is_none() {
         let plan = update::decide(target.tables(), &service, &|| target.lagging(id), now);
         perform_for(target, id, plan)?;
     }
@@ -218,7 +219,7 @@ fn schedule<F: ReconcileTarget>(target: &mut F, service: &Arc<Service>) -> Resul
 }
 
 fn reconcile_slots(tables: &Tables, service: &Arc<Service>, steps_max: usize) -> Plan {
-    match service.spec.mode {
+    match service.mode() {
         ServiceMode::Replicated { replicas } => replicated::decide(tables, service, replicas, steps_max),
         ServiceMode::Global => global::decide(tables, service),
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {

@@ -203,6 +203,7 @@ impl Session {
                 Input::Attachments { node, session, requests: parse(&it.requests, "network attachment requests")? }
             }
             WorkerKind::Images(it) => Input::Images { node, session, report: parse(&it.report, "image report")? },
+            WorkerKind::Load(it) => Input::Load { node, session, report: parse(&it.report, "load report")? },
             WorkerKind::LocalVolumes(it) => {
                 Input::LocalVolumes { node, session, report: parse(&it.report, "volume report")? }
             }

@@ -25,4 +25,7 @@ pub trait ReleaseBackend: Send + Sync + 'static {
     async fn create_one_off(&self, service: &str, spec: OneOffSpec) -> Result<(String, RunGuard), ApiError>;
 
     async fn start_one_off(&self, job: &str) -> Result<(), ApiError>;
+
+    /// Promotes a service's canary, unless its spec has changed since `version`.
+    async fn promote(&self, service: &str, version: Option<u64>) -> Result<(), ApiError>;
 }

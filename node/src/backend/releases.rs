@@ -9,7 +9,7 @@ use shoal_api::types::{
 use shoal_api::{ApiError, Caller, ErrorKind, ReleaseBackend, RunGuard};
 use shoal_proto::model::{
     ControlRequest, Id, NetworkSpec, OneOff, Release, ReleaseTarget, RevisionId, SecretOrConfigId, SecretOrConfigKind,
-    ServiceSpec, StackSpecs,
+    ServiceSpec, StackSpecs, Version,
 };
 use shoal_worker::WorkerHandle;
 use tokio::sync::oneshot;
@@ -100,6 +100,11 @@ impl ReleaseBackend for Releases {
             }
         });
         Ok((id, Box::new(guard)))
+    }
+
+    async fn promote(&self, service: &str, version: Option<u64>) -> Result<(), ApiError> {
+        let request = ControlRequest::PromoteService { reference: service.to_owned(), version: version.map(Version) };
+        control_of(&self.swarm)?.execute(request).await
     }
 
     async fn start_one_off(&self, job: &str) -> Result<(), ApiError> {

@@ -13,8 +13,8 @@ use shoal_api::{
     ServiceListQuery, ServiceUpdateQuery,
 };
 use shoal_proto::model::{
-    self, ControlRequest, Network, NetworkId, PullCredentials, Rollback, Sensitive, ServiceMode, ServiceView,
-    TaskFilter, TaskState, Version,
+    self, AUTOSCALE, ControlRequest, Network, NetworkId, PullCredentials, Rollback, Sensitive, ServiceMode,
+    ServiceView, TaskFilter, TaskState, Version,
 };
 use shoal_syntax::access::Right;
 
@@ -116,7 +116,18 @@ impl ServiceBackend for Daemon {
                 self.pin_image(&mut spec.task, auth).await;
             }
         }
-        let label_warnings = if query.rollback { rollback_warnings } else { labels::service_warnings(&spec) };
+        let mut label_warnings = if query.rollback { rollback_warnings } else { labels::service_warnings(&spec) };
+        // With an older version, the client may only have sent back an earlier count.
+        if let Some(scale) = &current.scale
+            && spec.labels.contains_key(AUTOSCALE)
+            && spec.mode != current.mode()
+            && query.version == current.meta.version.0
+        {
+            label_warnings.push(format!(
+                "the replicas of service {} stay at {}, because its label {AUTOSCALE} sets them",
+                spec.name, scale.replicas
+            ));
+        }
         Caller::note(|entry| {
             entry.object.clone_from(&current.spec.name);
             entry.fields = convert::changed_service_fields(

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use shoal_api::types::{EventActor, EventMessage, StringMap};
 use shoal_manager::{Change, ChangeSet, Difference, MemberStatus};
 use shoal_proto::model::{
-    Activity, Labels, Meta, Network, Node, Protection, SecretOrConfig, Service, ServiceMode, Task, TaskState,
-    Timestamp, UpdateState, Volume, VolumeRecord,
+    Activity, Labels, Meta, Network, Node, Protection, SecretOrConfig, Service, Task, TaskState, Timestamp,
+    UpdateState, Volume, VolumeRecord,
 };
 
 /// The type of task events, which are sent only to clients that filter for it.
 pub const TASK_EVENT: &str = "task";
 
 const AUTHOR: &str = "shoal.author";
+const REASON: &str = "shoal.reason";
 
 /// Converts a change set into events, using `now` as the time of removals. Returns none if the store was restored from
 /// a snapshot, which describes state rather than changes.
@@ -213,13 +214,21 @@ fn service_info(service: &Service) -> ObjectInfo<'_> {
 fn service_change(attributes: &mut Attributes, before: &Service, after: &Service) {
     let image = |service: &Service| Some(service.spec.task.container.image.clone());
     attributes.change("image", [image(before), image(after)], |image| image);
-    let replicas = |service: &Service| match service.spec.mode {
-        ServiceMode::Replicated { replicas } => Some(replicas),
-        _ => None,
-    };
+    let replicas = |service: &Service| service.mode().replicas();
     attributes.change("replicas", [replicas(before), replicas(after)], |replicas| replicas.to_string());
     let state = |service: &Service| service.update_status.as_ref().map(|status| status.state);
     attributes.change("updatestate", [state(before), state(after)], |state| update_state_name(state).to_owned());
+    let stages = [before, after].map(|service| service.canary.as_ref().map(|canary| canary.stage));
+    attributes.change("canary", stages, |stage| stage.as_str().to_owned());
+    if let Some(status) = &after.update_status
+        && stages[0] != stages[1]
+    {
+        attributes.set(REASON, &status.message);
+    } else if let Some(scale) = &after.scale
+        && replicas(before) != replicas(after)
+    {
+        attributes.set(REASON, &scale.reason);
+    }
 }
 
 /// Returns the orchestrator's name for the state, which events and metrics use instead of the API's.

@@ -93,7 +93,7 @@ pub fn network_services(
                 .map(|port| format!("Target: {}, Publish: {}", port.target_port, port.published_port))
                 .collect(),
             local_lb_index: 0,
-            tasks: of_service.filter_map(|task| network_task(task, network.id, &hosts)).collect(),
+            tasks: of_service.filter_map(|task| network_task(view, task, network.id, &hosts)).collect(),
         };
         (service.spec.name.clone(), entries)
     });
@@ -137,11 +137,16 @@ fn attachment(task: &Task, network: NetworkId) -> Option<Cidr> {
     task.attachments.iter().find(|attachment| attachment.network == network).map(|attachment| attachment.address)
 }
 
-fn network_task(task: &Task, network: NetworkId, hosts: &BTreeMap<NodeId, &Node>) -> Option<types::NetworkServiceTask> {
+fn network_task(
+    view: &ServiceView,
+    task: &Task,
+    network: NetworkId,
+    hosts: &BTreeMap<NodeId, &Node>,
+) -> Option<types::NetworkServiceTask> {
     let is_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
     let address = attachment(task, network).filter(|_| is_started)?;
     let host = &hosts.get(&task.node?)?.status;
-    let state = EndpointState::for_task(task, host.state != NodeState::Down).as_str().to_owned();
+    let state = EndpointState::for_task(task, Some(&view.service), host.state != NodeState::Down).as_str().to_owned();
     Some(types::NetworkServiceTask {
         name: task.name(),
         endpoint_id: task.status.container_id.clone().unwrap_or_default(),

@@ -7,7 +7,7 @@ use shoal_engine::events::now;
 use shoal_manager::certificates::Leaf;
 use shoal_manager::routes::{CertificateSource, certificate_source, settings};
 use shoal_manager::{Tables, route_backends};
-use shoal_proto::model::{CertificateSubject, Route, SecretOrConfigId, Timestamp, normalize_path};
+use shoal_proto::model::{CertificateSubject, Route, SecretOrConfigId, Side, Timestamp, normalize_path};
 use shoal_proxy::LATENCY_BOUNDS_MS;
 use shoal_proxy::control::{LogEntry, Reply};
 use shoal_syntax::access::{Right, Rights};
@@ -29,7 +29,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
             continue;
         }
         let name = &service.spec.name;
-        let backends = route_backends(tables, service.id);
+        let backends = route_backends(tables, service.id, Side::Stable);
         let options: BTreeMap<String, String> = service
             .spec
             .labels
@@ -44,12 +44,13 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
                 service: name.clone(),
                 port: route.port,
                 ready_tasks: backends.len(),
+                asleep: service.is_asleep(),
                 options: options.clone(),
                 certificate,
                 traffic: None,
             });
         }
-        for (id, backend) in backends {
+        for (id, backend) in backends.into_iter().chain(route_backends(tables, service.id, Side::Canary)) {
             let hostname = tables.node(backend.node).map(|node| node.description.hostname.clone()).unwrap_or_default();
             list.tasks.push(RouteTask {
                 id: id.to_string(),

@@ -178,7 +178,9 @@ pub fn service(
     defaults: Defaults,
     networks: &BTreeMap<NetworkId, Network>,
 ) -> types::Service {
-    let service = view.service;
+    let mut service = view.service;
+    // Clients wait until as many tasks run as the spec says.
+    service.spec.mode = service.mode();
     let api_meta = meta(service.meta);
     let status = types::ServiceStatus {
         running_tasks: view.status.running,
@@ -197,6 +199,17 @@ pub fn service(
         updated_at: api_meta.updated_at,
         job_status: service.job_iteration.map(job_status),
         update_status: view.schedule.map(|schedule| api_cron_status(&service, schedule)).or(update_status),
+        canary: service.canary.as_ref().map(|canary| types::CanaryStatus {
+            percent: canary.share.percent(),
+            stage: canary.stage.as_str().to_owned(),
+            slots: canary.slots.iter().copied().collect(),
+        }),
+        autoscale: service.autoscale().zip(service.scale).map(|(settings, scale)| types::AutoscaleStatus {
+            min: settings.min,
+            max: settings.max,
+            asleep: scale.replicas == 0,
+            reason: scale.reason,
+        }),
         spec: api_service_spec(service.spec, defaults),
         previous_spec: service.previous_spec.map(|spec| Box::new(api_service_spec(*spec, defaults))),
         endpoint: api_endpoint(service.endpoint, networks),

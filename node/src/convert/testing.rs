@@ -49,6 +49,8 @@ pub(crate) fn service() -> Service {
         spec_version: Version(1),
         previous_spec: None,
         is_held: false,
+        canary: None,
+        scale: None,
         previous_spec_version: None,
         endpoint: Default::default(),
         update_status: None,

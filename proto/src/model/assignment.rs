@@ -70,6 +70,9 @@ pub struct TaskAssignment {
     /// The task may have failed over to a standby copy, so the node must not start it from saved assignments.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_standby: bool,
+    /// The leader wants its CPU use, for autoscaling.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reports_cpu: bool,
 }
 
 /// A task's attachment to a network of which each node has its own instance.

@@ -148,6 +148,8 @@ pub enum ControlRequest {
     Protect { reference: Reference, request: ProtectionRequest },
     /// Reply: `Done`.
     Access { request: Box<AccessRequest> },
+    /// Promotes the canary, unless the spec has changed since `version`. Reply: `Done`.
+    PromoteService { reference: Reference, version: Option<Version> },
 }
 
 /// Selects the spec that an update applies.

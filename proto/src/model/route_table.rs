@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{NodeId, ProxySettings, RouteSpec, SensitiveBytes, ServiceId, TaskId};
+use super::{NodeId, ProxySettings, RouteSpec, SensitiveBytes, ServiceId, Share, TaskId, Version};
 
 /// It is empty unless a route exists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,6 +37,22 @@ pub struct ServiceRecord {
     /// The htpasswd file. If it is missing, nobody is admitted.
     pub users: SensitiveBytes,
     pub backends: BTreeMap<TaskId, RouteBackend>,
+    /// An older node ignores it, and so sends the canary nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<CanaryRoute>,
+    /// The leader wants the number of open requests.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_measured: bool,
+    /// Requests wait for a task to be started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_sleep: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CanaryRoute {
+    pub id: Version,
+    pub share: Share,
+    pub backends: BTreeMap<TaskId, RouteBackend>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +80,15 @@ impl RouteTable {
 
     #[must_use]
     pub fn routes_to(&self, service: ServiceId, task: TaskId) -> bool {
-        matches!(self.0.get(&RouteKey::Service(service)), Some(RouteRecord::Service(record)) if record.backends.contains_key(&task))
+        let Some(RouteRecord::Service(record)) = self.0.get(&RouteKey::Service(service)) else { return false };
+        record.backends.contains_key(&task)
+            || record.canary.as_ref().is_some_and(|canary| canary.backends.contains_key(&task))
+    }
+
+    pub fn services(&self) -> impl Iterator<Item = &Arc<ServiceRecord>> {
+        self.0
+            .values()
+            .filter_map(|record| if let RouteRecord::Service(service) = record { Some(service) } else { None })
     }
 
     pub fn apply(&mut self, diff: RouteDiff) {

@@ -10,7 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cidr, ContainerSpec, CronState, GivenParts, Labels, Meta, NetworkId, Platform, ServiceId, Timestamp, Version,
+    AutoscaleSettings, Canary, Cidr, ContainerSpec, CronState, GivenParts, Labels, Meta, NetworkId, Platform, Scale,
+    ServiceId, Timestamp, Version,
 };
 
 /// A service in the state store.
@@ -37,9 +38,61 @@ pub struct Service {
     /// A deploy waits for other services before it starts or replaces tasks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
+    /// While it is set, `previous_spec` is the stable version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<Box<Canary>>,
+    /// Set for an autoscaled service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scale: Option<Box<Scale>>,
 }
 
 impl Service {
+    /// Returns the spec that a slot should run, and its version.
+    #[must_use]
+    pub fn slot_spec(&self, slot: u64) -> (&ServiceSpec, Version) {
+        if self.is_canary_slot(slot) { (&self.spec, self.spec_version) } else { self.stable_spec() }
+    }
+
+    /// Returns the newest spec that is not a canary, and its version.
+    #[must_use]
+    pub fn stable_spec(&self) -> (&ServiceSpec, Version) {
+        match (&self.canary, &self.previous_spec, self.previous_spec_version) {
+            (Some(_), Some(spec), Some(version)) => (spec, version),
+            _ => (&self.spec, self.spec_version),
+        }
+    }
+
+    #[must_use]
+    pub fn is_canary_slot(&self, slot: u64) -> bool {
+        self.canary.as_ref().is_some_and(|canary| canary.slots.contains(&slot))
+    }
+
+    /// Returns the spec's mode, with the current number of replicas if the service is autoscaled.
+    #[must_use]
+    pub fn mode(&self) -> ServiceMode {
+        self.scale.as_ref().map_or(self.spec.mode.clone(), |scale| ServiceMode::Replicated { replicas: scale.replicas })
+    }
+
+    #[must_use]
+    pub fn autoscale(&self) -> Option<AutoscaleSettings> {
+        self.scale.as_ref().and_then(|_| AutoscaleSettings::from_labels(&self.spec.labels).ok()?)
+    }
+
+    #[must_use]
+    pub fn can_sleep(&self) -> bool {
+        self.autoscale().is_some_and(|settings| settings.min == 0)
+    }
+
+    #[must_use]
+    pub fn has_slept(&self) -> bool {
+        self.scale.as_ref().is_some_and(|scale| scale.last_slot.is_some())
+    }
+
+    #[must_use]
+    pub fn is_asleep(&self) -> bool {
+        self.scale.as_ref().is_some_and(|scale| scale.replicas == 0)
+    }
+
     /// Returns a job's active iterations: the latest one or, for a cron job, those of the unfinished runs.
     pub fn active_iterations(&self) -> impl Iterator<Item = Version> {
         let runs = self.cron_state.iter().flat_map(|cron_state| &cron_state.runs).filter(|run| run.end.is_none());
@@ -92,6 +145,12 @@ impl Default for ServiceMode {
 }
 
 impl ServiceMode {
+    /// Returns `None` unless the mode is `Replicated`.
+    #[must_use]
+    pub fn replicas(&self) -> Option<u64> {
+        if let Self::Replicated { replicas } = self { Some(*replicas) } else { None }
+    }
+
     /// Returns whether tasks run to completion.
     #[must_use]
     pub fn is_job(&self) -> bool {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Listening, NodeId, Task, TaskId, TaskState};
+use super::{Listening, NodeId, Service, Task, TaskId, TaskState};
 
 /// Kernel counters from a task's network namespace, since the task started. Loopback traffic is included in the
 /// connection counts but not in the byte counts.
@@ -34,17 +34,21 @@ pub enum EndpointState {
     Avoided,
     /// The task gets no new connections. Existing ones continue until it exits.
     Draining,
+    /// The task gets only a share of the requests to its routes.
+    Canary,
 }
 
 impl EndpointState {
     /// Returns the state of a task that has not terminated.
     #[must_use]
-    pub fn for_task(task: &Task, is_node_reachable: bool) -> Self {
+    pub fn for_task(task: &Task, service: Option<&Service>, is_node_reachable: bool) -> Self {
         let is_warming = task.status.effective_state() < TaskState::Running;
         if task.desired >= TaskState::Shutdown || (task.status.draining && !is_warming) {
             Self::Draining
         } else if is_warming {
             Self::Warming
+        } else if service.is_some_and(|service| service.is_canary_slot(task.slot)) {
+            Self::Canary
         } else if is_node_reachable {
             Self::Active
         } else {
@@ -60,6 +64,7 @@ impl EndpointState {
             Self::Active => "active",
             Self::Avoided => "avoided",
             Self::Draining => "draining",
+            Self::Canary => "canary",
         }
     }
 }

@@ -38,7 +38,7 @@ fn stack(version: u32) -> StackSpecs {
     StackSpecs { services, prune: Some(Vec::new()), ..StackSpecs::default() }
 }
 
-fn port(number: u16) -> Vec<PortConfig> {
+pub(super) fn port(number: u16) -> Vec<PortConfig> {
     vec![PortConfig {
         name: String::new(),
         protocol: PortProtocol::Tcp,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use shoal_manager_core::{dry_run, explain};
 use shoal_proto::model::{
-    ControlReply, ControlRequest, DomainSurvival, NodeId, NodeSpec, NodeState, Rollback, Service, ServiceId,
+    CANARY, ControlReply, ControlRequest, DomainSurvival, NodeId, NodeSpec, NodeState, Rollback, Service, ServiceId,
     ServiceMode, Stage, Task, TaskState, UpdateStatus,
 };
 
@@ -60,6 +60,8 @@ impl Runner {
                 let stored = tables.service(id).filter(|service| !service.spec.mode.is_job())?;
                 let mut spec = Box::new(stored.spec.clone());
                 spec.task.container.image = newer(&spec.task.container.image);
+                // There is no traffic to judge a canary.
+                spec.labels.remove(CANARY);
                 let (version, rollback) = (stored.meta.version, Rollback::No);
                 Some(ControlRequest::UpdateService { service: id, version, spec, rollback })
             })?;

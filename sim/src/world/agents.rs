@@ -148,7 +148,7 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    pub(super) fn session_of(&self, host: HostId) -> Option<SessionId> {
+    pub(crate) fn session_of(&self, host: HostId) -> Option<SessionId> {
         self.hosts[host.0].agent.as_ref()?.session.as_ref().map(|session| session.id)
     }
 

@@ -139,6 +139,8 @@ impl<S: Scenario> World<S> {
             Up::Images(report) => Input::Images { node, session, report },
             Up::DataJobs(reports) => Input::DataJobReports { node, session, reports },
             Up::Moves(reports) => Input::MoveReports { node, session, reports },
+            #[cfg(test)]
+            Up::Load(report) => Input::Load { node, session, report },
             Up::LocalVolumes(report) => Input::LocalVolumes { node, session, report },
             Up::Applied(revision) => Input::Applied { node, session, revision },
             Up::Closed => {
@@ -288,6 +290,8 @@ fn describe_up(frame: &Up) -> String {
         Up::Verified(verification) => format!("verified {}", verification.number),
         Up::Attachments(attachments) => format!("{} attachments", attachments.len()),
         Up::Images(report) => format!("{report:?}"),
+        #[cfg(test)]
+        Up::Load(_) => "load".to_owned(),
         Up::LocalVolumes(report) => format!("{} volumes", report.volumes.len()),
         Up::DataJobs(reports) => format!("{} data jobs", reports.len()),
         Up::Moves(reports) => format!("{} moves", reports.len()),

@@ -149,8 +149,8 @@ pub(super) const CONNTRACK_FLUSH_IDLE_RATIO: u32 = 20;
 /// The initial polling interval for a container's listening sockets. It is the resolution of the timer.
 pub(super) const LISTEN_PAUSE_FIRST: Duration = Duration::from_millis(1);
 
-/// The maximum to which that interval doubles. A task receives traffic at most this much late, and 200 waiting tasks
-/// cost 2,000 short queries a second.
+/// The maximum of that interval. It grows slowly, because a request may be waiting for the task. A task receives traffic at
+/// most this much late, and 200 waiting tasks cost 2,000 short queries a second.
 pub(super) const LISTEN_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// How long to wait for sockets of the second IP family after finding the first. Programs open both together.

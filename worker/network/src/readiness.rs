@@ -42,7 +42,7 @@ pub async fn await_listeners(namespace: &Path, ports: &BTreeSet<u16>, limit: Dur
         }
         settled = is_over;
         sleep(if is_over { LISTEN_SETTLE } else { pause }).await;
-        pause = (pause * 2).min(LISTEN_PAUSE_MAX);
+        pause = (pause + pause / 16).min(LISTEN_PAUSE_MAX);
     }
 }
 

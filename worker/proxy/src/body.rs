@@ -14,6 +14,13 @@ pub(crate) enum BodyError {
     Broken,
 }
 
+pub(crate) trait Guard: Unpin {
+    /// The sender has cut the body short.
+    fn on_broken(&mut self) {}
+}
+
+impl Guard for () {}
+
 /// `guard` is dropped when the body has been sent or abandoned.
 #[derive(Debug, Default)]
 pub(crate) struct Body<G = ()> {
@@ -33,7 +40,7 @@ impl<G: Default> Body<G> {
     }
 }
 
-impl<G: Unpin> hyper::body::Body for Body<G> {
+impl<G: Guard> hyper::body::Body for Body<G> {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -44,7 +51,10 @@ impl<G: Unpin> hyper::body::Body for Body<G> {
         let Some(stream) = &mut self.stream else {
             return Poll::Ready(self.text.take().map(|text| Ok(Frame::data(text))));
         };
-        let frame = ready!(Pin::new(stream).poll_frame(context)).transpose().map_err(|_| BodyError::Broken)?;
+        let Ok(frame) = ready!(Pin::new(stream).poll_frame(context)).transpose() else {
+            self.guard.on_broken();
+            return Poll::Ready(Some(Err(BodyError::Broken)));
+        };
         if let (Some(left), Some(data)) = (&mut self.bytes_left, frame.as_ref().and_then(Frame::data_ref)) {
             *left = left.checked_sub(data.len() as u64).ok_or(BodyError::TooLarge)?;
         }

@@ -1,7 +1,7 @@
 //! The protocol between the daemon and its proxy, which are always the same program.
 //!
 //! A connection begins with one byte that carries the listening sockets. Then each request gets one reply. Messages have a
-//! length of four bytes before them.
+//! tag byte and a length of four bytes before them. Between replies, the proxy may send a tag alone to ask for a sample.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -14,17 +14,22 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shoal_proto::codec;
-use shoal_proto::model::RouteDiff;
+use shoal_proto::model::{LoadReport, RouteDiff};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
 use crate::limits::{LATENCY_BOUNDS_MS, MESSAGE_BYTES_MAX};
+
+const MESSAGE: u8 = 0;
+const URGENT: u8 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     /// The first one on a connection replaces the whole table.
     Apply(RouteDiff),
     Stats,
+    /// Takes the samples for the leader.
+    Sample,
     /// The requests after the one with this sequence number.
     Log(u64),
 }
@@ -39,6 +44,10 @@ pub struct Reply {
     pub log: Vec<LogEntry>,
     /// The requests that left the log before they were read.
     pub missed: u64,
+    pub load: LoadReport,
+    /// The proxy asked for a sample during the call.
+    #[serde(skip)]
+    pub is_urgent: bool,
 }
 
 /// The requests of a route or a task since the proxy started.
@@ -84,7 +93,20 @@ impl Channel {
 
     pub async fn call(&mut self, request: &Request) -> io::Result<Reply> {
         self.send(request).await?;
-        self.receive().await
+        let mut is_urgent = false;
+        while self.next_tag().await? == URGENT {
+            is_urgent = true;
+        }
+        Ok(Reply { is_urgent, ..self.receive().await? })
+    }
+
+    /// Outside a call, the daemon can get only the request for a sample. It is safe to cancel.
+    pub async fn next_tag(&mut self) -> io::Result<u8> {
+        self.0.read_u8().await
+    }
+
+    pub(crate) async fn send_urgent(&mut self) -> io::Result<()> {
+        self.0.write_u8(URGENT).await
     }
 
     pub(crate) async fn receive_listeners(&self) -> io::Result<Vec<OwnedFd>> {
@@ -102,10 +124,11 @@ impl Channel {
 
     pub(crate) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
         let bytes = codec::encode(message).map_err(io::Error::other)?;
-        self.0.write_u32(bytes.len().try_into().map_err(io::Error::other)?).await?;
-        self.0.write_all(&bytes).await
+        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+        self.0.write_all(&[&[MESSAGE][..], &length.to_be_bytes(), &bytes].concat()).await
     }
 
+    /// Reads a message after its tag.
     pub(crate) async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         let length = self.0.read_u32().await?;
         if length > MESSAGE_BYTES_MAX {

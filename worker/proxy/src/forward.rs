@@ -3,6 +3,7 @@
 //! A request is tried again only if none of it was sent, or if its method is idempotent and it has no body.
 
 use std::error::Error;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,19 +12,31 @@ use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, SET_COOKIE, TRANSFER_ENCO
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::rt::TokioIo;
+use shoal_proto::model::Side;
+use tokio::time::timeout_at;
 
 use crate::activity::OpenRequest;
-use crate::body::{Body, BodyError};
+use crate::body::{Body, BodyError, Guard};
+use crate::canary::{Observation, requested_side};
+use crate::gauge::Measured;
 use crate::headers;
-use crate::limits::{ATTEMPTS_MAX, CONNECT_TIME, FRESH_TIME, HOLD_POLL};
+use crate::limits::{ATTEMPTS_MAX, CONNECT_TIME, FRESH_TIME, WAKE_TIME};
 use crate::stats::Record;
 use crate::table::Rule;
-use crate::upstream::{Backend, Lease};
+use crate::upstream::{Backend, Lease, Upstream};
 
 #[derive(Debug, Default)]
 pub(crate) struct Guards {
     lease: Option<Lease>,
+    observation: Option<Observation>,
+    measured: Option<Measured>,
     pub(crate) request: Option<OpenRequest>,
+}
+
+impl Guard for Guards {
+    fn on_broken(&mut self) {
+        Observation::abort(&mut self.observation, true);
+    }
 }
 
 pub(crate) type Reply = Response<Body<Guards>>;
@@ -36,21 +49,47 @@ pub(crate) struct Forward<'a> {
     pub(crate) upgrade: Option<OnUpgrade>,
 }
 
-impl Forward<'_> {
+impl<'a> Forward<'a> {
     pub(crate) async fn run(mut self, mut request: Request<Body>) -> Result<Reply, StatusCode> {
         self.frame(&mut request)?;
         let session = self.rule.cookie.as_ref().and_then(|name| headers::cookie(request.headers(), name));
-        let (mut response, lease) = self.send(request, session.as_deref()).await?;
+        let rule = self.rule;
+        let mut measured = rule.gauge.as_ref().map(|gauge| gauge.open(rule.can_sleep));
+        let mut observation = None;
+        let mut upstream = &rule.upstream;
+        if let Some((split, canary)) = &rule.canary {
+            let requested = requested_side(request.headers())?;
+            if requested.is_none() {
+                observation = split.choose(upstream, canary, session.as_deref());
+            }
+            if requested.or(observation.as_ref().map(|it| it.side)) == Some(Side::Canary) {
+                upstream = canary;
+            }
+        }
+        let sent = self.send(request, upstream, session.as_deref(), &mut observation).await;
+        let (mut response, lease) =
+            sent.inspect_err(|status| Observation::abort(&mut observation, status.is_server_error()))?;
+        if let Some(observation) = &mut observation {
+            observation.on_status(response.status());
+        }
         if response.headers().contains_key(TRANSFER_ENCODING) {
             response.headers_mut().remove(CONTENT_LENGTH);
         }
         headers::remove(response.headers_mut(), |_| false);
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let client = self.upgrade.ok_or(StatusCode::BAD_GATEWAY)?;
-            lease.backend.drive(tunnel(client, hyper::upgrade::on(&mut response), Arc::clone(&lease.backend)));
+            lease.backend.drive(tunnel(
+                client,
+                hyper::upgrade::on(&mut response),
+                Arc::clone(&lease.backend),
+                measured.take(),
+            ));
             headers::set_websocket(response.headers_mut());
         }
+        // A session must not get stuck on a canary that fails.
+        let may_stick = observation.is_none() || !response.status().is_server_error();
         if let Some(name) = &self.rule.cookie
+            && may_stick
             && session.as_ref() != Some(&lease.backend.session)
         {
             let secure = if self.rule.route.is_tls { "; Secure" } else { "" };
@@ -59,7 +98,10 @@ impl Forward<'_> {
         }
         *response.version_mut() = Version::HTTP_11;
         let mut reply: Reply = response.map(|body| Body::stream(body, None));
-        reply.body_mut().guard.lease = Some(lease);
+        let guard = &mut reply.body_mut().guard;
+        guard.lease = Some(lease);
+        guard.observation = observation;
+        guard.measured = measured;
         Ok(reply)
     }
 
@@ -81,22 +123,45 @@ impl Forward<'_> {
         Ok(())
     }
 
+    /// Waits until the upstream has a task, if one is about to start. Returns `None` if none does.
+    async fn wait_for_task(&self, upstream: &Upstream) -> Option<()> {
+        let (deadline, _permit) = match &self.rule.gauge {
+            Some(gauge) if self.rule.can_sleep => {
+                (self.record.start + WAKE_TIME, Some(gauge.waiting.try_acquire().ok()?))
+            }
+            _ => (upstream.expects_task_until()?, None),
+        };
+        let changed = upstream.changed.notified();
+        if upstream.backends.load().is_empty() {
+            timeout_at(deadline.into(), changed).await.ok()?;
+        }
+        Some(())
+    }
+
+    /// A request that was drawn for the canary goes to the stable version if it has to be tried again.
     async fn send(
         &mut self,
         mut request: Request<Body>,
+        mut upstream: &'a Upstream,
         session: Option<&str>,
+        observation: &mut Option<Observation>,
     ) -> Result<(Response<Incoming>, Lease), StatusCode> {
-        let upstream = &self.rule.upstream;
+        let mut fallback = observation.as_ref().filter(|it| it.side == Side::Canary).map(|_| &*self.rule.upstream);
         let is_http2 = request.version() == Version::HTTP_2;
         let can_repeat = request.method().is_idempotent() && request.body().is_end_stream();
         let fresh_since = if can_repeat { None } else { self.record.start.checked_sub(FRESH_TIME) };
         let mut tried = Vec::new();
         for attempt in 0..ATTEMPTS_MAX {
             let mut lease = loop {
-                match upstream.pick(session, &tried, self.thread) {
-                    Some(lease) => break lease,
-                    None if upstream.expects_task() => Box::pin(tokio::time::sleep(HOLD_POLL)).await,
-                    None => return Err(StatusCode::SERVICE_UNAVAILABLE),
+                if let Some(lease) = upstream.pick(session, &tried, self.thread) {
+                    break lease;
+                }
+                match fallback.take() {
+                    Some(stable) => {
+                        Observation::abort(observation, false);
+                        upstream = stable;
+                    }
+                    None => Box::pin(self.wait_for_task(upstream)).await.ok_or(StatusCode::SERVICE_UNAVAILABLE)?,
                 }
             };
             if tried.contains(&lease.backend.task) {
@@ -109,16 +174,24 @@ impl Forward<'_> {
             let mut connection = if attempt == 0 { lease.reuse(is_http2, fresh_since) } else { None };
             let is_reused = connection.is_some();
             if !is_reused {
-                let is_last = tried.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
-                connection =
-                    Box::pin(lease.connect(is_http2, if is_last { 5 * CONNECT_TIME } else { CONNECT_TIME })).await.ok();
+                let is_last = fallback.is_none() && tried.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
+                match Box::pin(lease.connect(is_http2, if is_last { 5 * CONNECT_TIME } else { CONNECT_TIME })).await {
+                    Ok(connected) => connection = Some(connected),
+                    // A host that cannot be reached says nothing about the version.
+                    Err(error) => Observation::abort(observation, error.kind() == ErrorKind::ConnectionRefused),
+                }
             }
             if let Some(connection) = connection {
                 let copy = can_repeat.then(|| copy_head(&request));
                 match lease.send(connection, request).await {
                     Ok(response) => return Ok((response, lease)),
                     Err(mut error) => {
-                        request = error.take_message().or(copy).ok_or_else(|| status_of(error.error()))?
+                        let unsent = error.take_message();
+                        let status = status_of(error.error());
+                        if unsent.is_none() || !is_reused {
+                            Observation::abort(observation, status.is_server_error());
+                        }
+                        request = unsent.or(copy).ok_or(status)?;
                     }
                 }
             }
@@ -128,6 +201,9 @@ impl Forward<'_> {
             } else {
                 lease.backend.penalize();
                 tried.push(lease.backend.task);
+            }
+            if observation.is_none() {
+                upstream = fallback.take().unwrap_or(upstream);
             }
         }
         Err(StatusCode::BAD_GATEWAY)
@@ -151,7 +227,7 @@ fn status_of(error: &hyper::Error) -> StatusCode {
     }
 }
 
-async fn tunnel(client: OnUpgrade, task: OnUpgrade, backend: Arc<Backend>) {
+async fn tunnel(client: OnUpgrade, task: OnUpgrade, backend: Arc<Backend>, _open: Option<Measured>) {
     let Ok((client, task)) = tokio::try_join!(client, task) else { return };
     backend.tunnels.fetch_add(1, Relaxed);
     // Either side may end it with a reset.

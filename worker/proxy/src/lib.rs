@@ -4,15 +4,17 @@
 //! keeps serving while the daemon is away. Each connection stays on one thread, with that thread's connections to tasks.
 //!
 //! A request goes from `connection` to `request`, which finds its route in `table` and applies the options, and then to
-//! `forward`, which picks a task from `upstream`.
+//! `forward`, which picks a task from `upstream`. `canary` and `gauge` count the requests that the leader wants to know about.
 #![forbid(unsafe_code)]
 
 mod activity;
 mod auth;
 mod body;
+mod canary;
 mod connection;
 pub mod control;
 mod forward;
+mod gauge;
 mod headers;
 mod limits;
 mod proxy_protocol;

@@ -41,8 +41,17 @@ pub(crate) const PENALTY_TIME: Duration = Duration::from_secs(2);
 /// How long requests wait after a service has lost its last task, as in a stop-first update.
 pub(crate) const HOLD_TIME: Duration = Duration::from_secs(10);
 
-/// How often such a request looks for a task.
-pub(crate) const HOLD_POLL: Duration = Duration::from_millis(25);
+/// How long a request waits for a sleeping service. It allows for a download of the image.
+pub(crate) const WAKE_TIME: Duration = Duration::from_secs(60);
+
+/// The requests that wait for one sleeping service.
+pub(crate) const WAKE_REQUESTS_MAX: usize = 1000;
+
+/// The shortest time over which open requests are averaged. The daemon asks every second, and sometimes sooner.
+pub(crate) const GAUGE_WINDOW: Duration = Duration::from_millis(900);
+
+/// A client that leaves after waiting this long counts as an error of the version that it waited for.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// How long a task's open requests delay its stop signal. Its node waits at most 3 s for all others.
 pub(crate) const DRAIN_TIME: Duration = Duration::from_millis(2500);

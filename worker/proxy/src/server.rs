@@ -104,7 +104,15 @@ impl Server {
         let shared = Arc::clone(&self.acceptor.shared);
         let mut listeners = channel.receive_listeners().await?;
         let mut records = RouteTable::default();
+        let urgent = Arc::clone(&shared.table.load().urgent);
         loop {
+            tokio::select! {
+                tag = channel.next_tag() => tag?,
+                () = urgent.notified() => {
+                    channel.send_urgent().await?;
+                    continue;
+                }
+            };
             let reply = match channel.receive().await? {
                 Request::Apply(diff) if diff.is_empty() => Reply::default(),
                 Request::Apply(diff) => {
@@ -113,6 +121,7 @@ impl Server {
                     self.listen(std::mem::take(&mut listeners))?;
                     Reply::default()
                 }
+                Request::Sample => Reply { load: shared.table.load().sample(), ..Reply::default() },
                 Request::Stats => shared.table.load().stats(),
                 Request::Log(after) => shared.log.read(after),
             };

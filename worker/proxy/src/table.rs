@@ -1,18 +1,22 @@
 //! The routes in the form in which requests are matched. A new table takes over the connections and counters of the last.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use shoal_proto::model::{
-    HostRecord, ProxySettings, Route, RouteKey, RouteRecord, RouteSpec, RouteTable, ServiceId, ServiceRecord,
+    HostRecord, LoadReport, ProxySettings, Route, RouteBackend, RouteKey, RouteRecord, RouteSpec, RouteTable,
+    ServiceId, ServiceRecord, Side, TaskId,
 };
+use tokio::sync::Notify;
 
 use crate::auth::Users;
+use crate::canary::Split;
 use crate::control::Reply;
+use crate::gauge::Gauge;
 use crate::stats::Counters;
 use crate::upstream::{Backend, Upstream, opaque};
 
@@ -21,6 +25,8 @@ pub(crate) struct Table {
     pub(crate) settings: Arc<ProxySettings>,
     hosts: HashMap<String, Host>,
     services: BTreeMap<ServiceId, Arc<Service>>,
+    /// Asks the daemon to take a sample.
+    pub(crate) urgent: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +46,9 @@ pub(crate) struct Rule {
     /// The name of the sticky cookie.
     pub(crate) cookie: Option<String>,
     pub(crate) upstream: Arc<Upstream>,
+    pub(crate) canary: Option<(Arc<Split>, Arc<Upstream>)>,
+    pub(crate) gauge: Option<Arc<Gauge>>,
+    pub(crate) can_sleep: bool,
     pub(crate) counters: Arc<Counters>,
 }
 
@@ -47,7 +56,9 @@ pub(crate) struct Rule {
 struct Service {
     record: Arc<ServiceRecord>,
     rules: Vec<Arc<Rule>>,
-    upstreams: BTreeMap<u16, Arc<Upstream>>,
+    upstreams: BTreeMap<(u16, Side), Arc<Upstream>>,
+    split: Option<Arc<Split>>,
+    gauge: Option<Arc<Gauge>>,
     /// By the task's name, so that a slot's counters go on across updates.
     tasks: BTreeMap<String, Arc<Counters>>,
 }
@@ -68,12 +79,16 @@ impl Table {
 
     /// Builds the next table. Adds the backends that it no longer has to `removed`.
     pub(crate) fn next(&self, records: &RouteTable, removed: &mut Vec<Arc<Backend>>) -> Self {
-        let mut next = Self { settings: records.settings().cloned().unwrap_or_default(), ..Self::default() };
+        let mut next = Self {
+            settings: records.settings().cloned().unwrap_or_default(),
+            urgent: Arc::clone(&self.urgent),
+            ..Self::default()
+        };
         for entry in &records.0 {
             if let (RouteKey::Service(id), RouteRecord::Service(record)) = entry {
                 let mut service = self.services.get(id).cloned().unwrap_or_default();
                 if service.record != *record {
-                    service = Arc::new(service.next(record, removed));
+                    service = Arc::new(service.next(record, &self.urgent, removed));
                 }
                 for rule in &service.rules {
                     next.hosts.entry(rule.route.host.clone()).or_default().rules.push(Arc::clone(rule));
@@ -104,6 +119,20 @@ impl Table {
         self.services.values().flat_map(|service| service.upstreams.values())
     }
 
+    pub(crate) fn sample(&self) -> LoadReport {
+        let mut report = LoadReport::default();
+        let requests = report.requests.insert(BTreeMap::new());
+        for (id, service) in &self.services {
+            if let Some(gauge) = &service.gauge {
+                // A WebSocket may be older than the gauge.
+                let older = || service.upstreams.values().any(|upstream| upstream.is_busy()).then_some(0);
+                requests.extend(gauge.sample().or_else(older).map(|mean| (*id, mean)));
+            }
+            report.canaries.extend(service.split.as_ref().map(|split| (*id, split.id, split.take_counts())));
+        }
+        report
+    }
+
     pub(crate) fn stats(&self) -> Reply {
         let routes = self.services.values().flat_map(|service| &service.rules).filter_map(|rule| rule.counters.read());
         let tasks =
@@ -113,43 +142,66 @@ impl Table {
 }
 
 impl Service {
-    fn next(&self, record: &Arc<ServiceRecord>, removed: &mut Vec<Arc<Backend>>) -> Self {
-        let ServiceRecord { name, spec, users, backends } = &**record;
-        let counters =
-            |task: &String| self.tasks.get(task).cloned().unwrap_or_else(|| Counters::new(name, task.clone()));
-        let tasks: BTreeMap<_, _> = backends.values().map(|task| (task.name.clone(), counters(&task.name))).collect();
-        let upstreams: BTreeMap<_, _> = spec
-            .routes
-            .iter()
-            .map(|route| (route.port, self.upstreams.get(&route.port).cloned().unwrap_or_default()))
-            .collect();
-        for (port, upstream) in &upstreams {
+    fn next(&self, record: &Arc<ServiceRecord>, urgent: &Arc<Notify>, removed: &mut Vec<Arc<Backend>>) -> Self {
+        let mut next = Self { record: Arc::clone(record), ..Self::default() };
+        next.add_upstreams(self, Side::Stable, &record.backends, removed);
+        if let Some(canary) = &record.canary {
+            next.add_upstreams(self, Side::Canary, &canary.backends, removed);
+            let known = self.split.clone().filter(|split| split.id == canary.id && split.share == canary.share);
+            next.split = Some(known.unwrap_or_else(|| Split::new(canary.id, canary.share, urgent)));
+        }
+        if record.is_measured {
+            next.gauge = Some(self.gauge.clone().unwrap_or_else(|| Gauge::new(urgent)));
+        }
+        next.add_rules(self);
+        next
+    }
+
+    fn add_upstreams(
+        &mut self,
+        last: &Self,
+        side: Side,
+        backends: &BTreeMap<TaskId, RouteBackend>,
+        removed: &mut Vec<Arc<Backend>>,
+    ) {
+        for RouteBackend { name, .. } in backends.values() {
+            let counters =
+                last.tasks.get(name).cloned().unwrap_or_else(|| Counters::new(&self.record.name, name.clone()));
+            self.tasks.insert(name.clone(), counters);
+        }
+        for port in self.record.spec.routes.iter().map(|route| route.port).collect::<BTreeSet<_>>() {
+            let upstream = last.upstreams.get(&(port, side)).cloned().unwrap_or_default();
             let known = upstream.backends.load_full();
             let all = backends.iter().map(|(id, task)| match known.binary_search_by_key(id, |backend| backend.task) {
                 Ok(index) => Arc::clone(&known[index]),
-                Err(_) => Backend::new(*id, (task.address, *port).into(), Arc::clone(&tasks[&task.name])),
+                Err(_) => Backend::new(*id, (task.address, port).into(), Arc::clone(&self.tasks[&task.name])),
             });
             removed.extend(upstream.set(all.collect()));
+            self.upstreams.insert((port, side), upstream);
         }
-        let mut rules = self.rules.clone();
-        if *spec != self.record.spec || *users != self.record.users {
-            let users = spec.basic_auth.as_ref().map(|_| Users::parse(users.reveal()));
-            let known: HashMap<String, _> =
-                self.rules.iter().map(|rule| (rule.route.to_string(), Arc::clone(&rule.counters))).collect();
-            let rule = |route: &Route| Rule {
-                route: route.clone(),
-                options: Arc::clone(spec),
-                users: users.clone(),
-                cookie: spec.sticky.then(|| format!("shoal_{}", opaque(name))),
-                upstream: Arc::clone(&upstreams[&route.port]),
-                counters: known
-                    .get(&route.to_string())
-                    .cloned()
-                    .unwrap_or_else(|| Counters::new(name, route.to_string())),
-            };
-            rules = spec.routes.iter().map(rule).map(Arc::new).collect();
-        }
-        Self { record: Arc::clone(record), rules, upstreams, tasks }
+    }
+
+    fn add_rules(&mut self, last: &Self) {
+        let ServiceRecord { name, spec, users, can_sleep, .. } = &*self.record;
+        // The parsed users remember the passwords that were checked.
+        let users = match last.rules.first() {
+            Some(rule) if *spec == last.record.spec && *users == last.record.users => rule.users.clone(),
+            _ => spec.basic_auth.as_ref().map(|_| Users::parse(users.reveal())),
+        };
+        let known: HashMap<String, _> =
+            last.rules.iter().map(|rule| (rule.route.to_string(), Arc::clone(&rule.counters))).collect();
+        let rule = |route: &Route| Rule {
+            route: route.clone(),
+            options: Arc::clone(spec),
+            users: users.clone(),
+            cookie: spec.sticky.then(|| format!("shoal_{}", opaque(name))),
+            upstream: Arc::clone(&self.upstreams[&(route.port, Side::Stable)]),
+            canary: self.split.clone().zip(self.upstreams.get(&(route.port, Side::Canary)).cloned()),
+            gauge: self.gauge.clone(),
+            can_sleep: *can_sleep,
+            counters: known.get(&route.to_string()).cloned().unwrap_or_else(|| Counters::new(name, route.to_string())),
+        };
+        self.rules = spec.routes.iter().map(rule).map(Arc::new).collect();
     }
 }
 

@@ -16,6 +16,7 @@ use ring::digest::{SHA256, digest};
 use rustix::net::sockopt;
 use shoal_proto::model::TaskId;
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
@@ -29,6 +30,7 @@ pub(crate) struct Upstream {
     pub(crate) backends: ArcSwap<Vec<Arc<Backend>>>,
     turn: AtomicUsize,
     emptied_at: Mutex<Option<Instant>>,
+    pub(crate) changed: Notify,
 }
 
 impl Upstream {
@@ -40,12 +42,21 @@ impl Upstream {
             *lock(&self.emptied_at) = Some(Instant::now());
         }
         self.backends.store(Arc::new(backends));
+        self.changed.notify_waiters();
         removed
     }
 
-    /// Returns whether a replacement for the last task may be about to start.
-    pub(crate) fn expects_task(&self) -> bool {
-        lock(&self.emptied_at).is_some_and(|at| at.elapsed() < HOLD_TIME)
+    /// Returns until when a replacement for the last task may be about to start.
+    pub(crate) fn expects_task_until(&self) -> Option<Instant> {
+        lock(&self.emptied_at).map(|at| at + HOLD_TIME)
+    }
+
+    pub(crate) fn has_session(&self, session: &str) -> bool {
+        self.backends.load().iter().any(|backend| backend.session == session)
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.backends.load().iter().any(|backend| backend.requests.load(Relaxed) + backend.tunnels.load(Relaxed) > 0)
     }
 
     /// Picks the task of the sticky session, or else the one with the fewest open requests. Ties go round.

@@ -7,9 +7,11 @@ use std::time::Duration;
 use shoal_network::RequestedAttachments;
 use shoal_network::TunnelKeys;
 use shoal_proto::grpc::Departure;
-use shoal_proto::model::{AssignmentDiff, AssignmentSet, NodeDescription, Revision, Timestamp, VolumeReport};
+use shoal_proto::model::{
+    AssignmentDiff, AssignmentSet, LoadReport, NodeDescription, Revision, Timestamp, VolumeReport,
+};
 use shoal_worker_core::{Action, CoreConfig, Input, MoveInput, PersistedState, PullId, WorkerCore, WriteQueue};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::action_runner::{ActionRunner, PullRequest, PullSource};
@@ -36,6 +38,7 @@ pub(crate) struct Driver {
     hostname: watch::Receiver<String>,
     peer_address: watch::Receiver<Option<String>>,
     local_volumes: watch::Receiver<VolumeReport>,
+    load: broadcast::Sender<LoadReport>,
     image_changes: watch::Receiver<()>,
     announcer: Announcer,
     tunnel_keys: TunnelKeys,
@@ -77,6 +80,7 @@ pub(crate) struct DriverParts {
     /// Where other nodes reach this one.
     pub(crate) peer_address: watch::Receiver<Option<String>>,
     pub(crate) local_volumes: watch::Receiver<VolumeReport>,
+    pub(crate) load: broadcast::Sender<LoadReport>,
     pub(crate) announcer: Announcer,
     /// This node's public WireGuard keys.
     pub(crate) tunnel_keys: TunnelKeys,
@@ -133,6 +137,7 @@ impl Driver {
             hostname: parts.hostname,
             peer_address: parts.peer_address,
             local_volumes: parts.local_volumes,
+            load: parts.load,
             announcer: parts.announcer,
             tunnel_keys: parts.tunnel_keys,
             logs: parts.logs,
@@ -255,6 +260,7 @@ impl Driver {
                     tunnel_keys: self.tunnel_keys.clone(),
                     volumes: self.runner.volumes.clone(),
                     local_volumes: self.local_volumes.clone(),
+                    load: self.load.clone(),
                     data_path_address: session.data_path_address,
                     connect: session.connect,
                     outgoing: Arc::clone(&self.outgoing),

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use shoal_network::TunnelKeys;
-use shoal_proto::model::{AssignmentDiff, LogRequest, NodeDescription, VolumeReport};
+use shoal_proto::model::{AssignmentDiff, LoadReport, LogRequest, NodeDescription, VolumeReport};
 use shoal_worker_core::Input;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::Instant;
 
 use super::announcer::Announcer;
@@ -39,6 +39,7 @@ pub(crate) struct SessionParts {
     pub(crate) tunnel_keys: TunnelKeys,
     pub(crate) volumes: ClusterVolumes,
     pub(crate) local_volumes: watch::Receiver<VolumeReport>,
+    pub(crate) load: broadcast::Sender<LoadReport>,
     /// The address at which this node receives overlay traffic.
     pub(crate) data_path_address: IpAddr,
     pub(crate) connect: Arc<dyn Connect>,

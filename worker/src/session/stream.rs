@@ -10,11 +10,11 @@ use shoal_proto::grpc::dispatcher_client::DispatcherClient;
 use shoal_proto::grpc::manager_frame::Kind as FromManager;
 use shoal_proto::grpc::worker_frame::Kind as ToManager;
 use shoal_proto::grpc::{
-    Applied, Attachments, Cluster, DataJobStatuses, Heartbeat, Images, LocalVolumes, ManagerFrame, MoveStatuses,
+    Applied, Attachments, Cluster, DataJobStatuses, Heartbeat, Images, Load, LocalVolumes, ManagerFrame, MoveStatuses,
     PathFaults, Pressure, Register, TaskStatuses, Verified, VolumesReleased, WorkerFrame,
 };
 use shoal_proto::model::{
-    self, AssignmentDiff, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey, VolumeReport,
+    self, AssignmentDiff, HostRoute, LoadReport, NodeDescription, ReleasedVolumes, Role, TunnelKey, VolumeReport,
 };
 use shoal_worker_core::Input;
 use tokio::sync::{mpsc, watch};
@@ -189,6 +189,7 @@ impl Stream {
         let (mut peer_address, registered_address) = (parts.peer_address.clone(), self.peer_address.clone());
         let mut local_volumes = self.local_volumes.clone();
         local_volumes.mark_changed();
+        let mut load = parts.load.subscribe();
         loop {
             let deadline = last_received + self.period * HEARTBEATS_MISSED;
             let outcome = tokio::select! {
@@ -223,6 +224,7 @@ impl Stream {
                     self.announce(announcement, parts).await
                 }
                 Ok(()) = local_volumes.changed() => self.send_local_volumes().await,
+                report = load.recv() => self.send_load(report.ok()).await,
                 Ok(()) = released.changed() => {
                     let volumes = released.borrow_and_update().clone();
                     self.send_released(&volumes).await
@@ -309,6 +311,16 @@ impl Stream {
         }
         let volumes = codec::encode(volumes)?.into();
         send(&self.frames, ToManager::VolumesReleased(VolumesReleased { volumes })).await
+    }
+
+    /// `None` means that reports were missed. The leader assumes that of every new session.
+    async fn send_load(&mut self, report: Option<LoadReport>) -> Result<(), SessionEnd> {
+        let report = codec::encode(&report.ok_or(SessionEnd::Timeout)?)?.into();
+        // The assignments may be from before a restore by an older leader, which would end the session.
+        if self.leader_version < FormatVersion::V11 {
+            return Ok(());
+        }
+        send(&self.frames, ToManager::Load(Load { report })).await
     }
 
     /// Sends the list of local volumes if it has changed.

@@ -245,6 +245,7 @@ impl LeaderSession {
             | FromWorker::Moves(_)
             | FromWorker::DataJobs(_)
             | FromWorker::LocalVolumes(_)
+            | FromWorker::Load(_)
             | FromWorker::VolumesReleased(_) => {}
         }
     }

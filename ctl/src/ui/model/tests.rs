@@ -131,3 +131,13 @@ fn an_event_is_in_the_snapshot_or_in_the_next_delta_but_not_in_both() {
     assert_eq!(listed(&parse(&model.snapshot(&Session::default())), "events"), ["first"]);
     assert_eq!(listed(&parse(&model.take_delta().unwrap()), "events"), ["second"]);
 }
+
+#[test]
+fn polls_cover_services_with_a_canary() {
+    let mut model = loaded(Vec::new());
+    let mut web = service("web", "Replicated");
+    web.canary = Some(types::CanaryStatus::default());
+    model.set_services(&ids(&["web"]), vec![web]);
+    model.mark_polled();
+    assert_eq!(model.stale.services, ids(&["web"]));
+}

@@ -116,6 +116,8 @@ impl Shape {
             spec_version: Version(10),
             previous_spec: None,
             is_held: false,
+            canary: None,
+            scale: None,
             previous_spec_version: None,
             endpoint: Endpoint::default(),
             update_status: None,

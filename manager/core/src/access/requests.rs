@@ -129,9 +129,10 @@ impl Check<'_> {
             Request::RunTask { reference, one_off, suffix: _ } => {
                 let parent = find_service(tables, reference)?;
                 self.service(Right::Exec, parent)?;
-                self.spec(&job_spec(&parent.spec, parent.spec.name.clone(), one_off))
+                self.spec(&job_spec(parent.stable_spec().0, parent.spec.name.clone(), one_off))
             }
             Request::Plan { what_if } => self.plan(what_if),
+            Request::PromoteService { reference, version: _ } => self.promote(find_service(tables, reference)?),
             Request::Release { release } | Request::CheckRelease { release } => self.release(release),
             Request::ListRevisions { stack, .. } => self.stack(Right::View, stack),
             Request::RemoveRevisions { stack } => self.stack(Right::Deploy, stack),
@@ -272,6 +273,12 @@ impl Check<'_> {
             Rollback::No => self.new_spec(spec),
             Rollback::Previous => current.previous_spec.iter().try_for_each(|previous| self.spec(previous)),
         }
+    }
+
+    /// An operator can finish a restart.
+    fn promote(&self, service: &Service) -> Checked {
+        let is_restart = only_scales_or_restarts(self.tables, service.stable_spec().0, &service.spec);
+        self.service(if is_restart { Right::Operate } else { Right::Deploy }, service)
     }
 
     fn plan(&self, what_if: &mut WhatIf) -> Checked {

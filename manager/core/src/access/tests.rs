@@ -374,3 +374,21 @@ fn invalid_and_nested_allowances_are_refused() {
         assert_eq!(swarm.allow(text).unwrap_err().kind, ControlErrorKind::Invalid, "{text}");
     }
 }
+
+#[test]
+fn an_operator_can_promote_only_a_restart() {
+    let edits: [(Edit, bool); 2] =
+        [(|spec| spec.task.force_update += 1, true), (|spec| spec.task.container.image.push('2'), false)];
+    for (edit, is_allowed) in edits {
+        let mut swarm = Swarm::new();
+        swarm.apply(swarm.update(web(edit), Rollback::No)).unwrap();
+        let canary = Canary { id: Version(1), share: Share::NONE, stage: CanaryStage::Ready, slots: [2].into() };
+        swarm.0.change(swarm.service(), |service| service.canary = Some(Box::new(canary)));
+        let may = |user| {
+            swarm
+                .check(user, ControlRequest::PromoteService { reference: "shop_web".to_owned(), version: None })
+                .is_some()
+        };
+        assert_eq!(["viewer", "operator", "deployer"].map(may), [false, is_allowed, true]);
+    }
+}

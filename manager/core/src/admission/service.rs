@@ -18,6 +18,7 @@ use super::routes::check_routes;
 use super::secret_refs::check_secret_and_config_refs;
 use super::task::check_task;
 use super::templates::check_templates;
+use super::traffic::check_traffic;
 use crate::cron::{SCHEDULE, Schedule};
 use crate::limits::{OVERLAYS_MAX, REPLICAS_MAX};
 use crate::reconcile::scheduler::REBALANCE;
@@ -47,6 +48,7 @@ pub(crate) fn check_service(
     check_networks(tables, spec, &mut problems);
     check_routes(tables, existing, spec, &mut problems);
     check_protection(tables, existing, spec, &mut problems);
+    check_traffic(existing, spec, &mut problems);
     check_secret_and_config_refs(tables, &spec.task.container, &mut problems);
     check_templates(spec, &mut problems);
     check_control_characters(spec, existing.map(|existing| &existing.spec), &mut problems);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     ControlError, ControlErrorKind, ControlReply, ControlRequest, DataJobReports, Node, NodeId, NodeState, NodeView,
-    Reachability, Service, ServiceId, ServiceMode, ServiceStatus, ServiceView, Task, TaskFilter, TaskState, TaskStatus,
-    Timestamp,
+    Reachability, Service, ServiceId, ServiceMode, ServiceStatus, ServiceView, Share, Task, TaskFilter, TaskState,
+    TaskStatus, Timestamp,
 };
 
 use super::lookup::find_move;
@@ -24,6 +24,7 @@ use crate::reconcile::moves::ReportedMoves;
 use crate::reconcile::predicates::{is_current, is_lost};
 use crate::reconcile::volumes;
 use crate::store::{Slot, Tables};
+use crate::traffic::controller::Controller;
 
 /// Returns whether `Reader` serves the request.
 pub(crate) fn is_read(request: &ControlRequest) -> bool {
@@ -76,6 +77,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::PutCertificate { .. }
         | Request::RemoveCertificate { .. }
         | Request::StartTask { .. }
+        | Request::PromoteService { .. }
         | Request::RunTask { .. }
         | Request::DrainWithVolumes { .. }
         | Request::CancelMove { .. }
@@ -91,6 +93,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) members: &'a MembersView,
     pub(crate) moves: &'a ReportedMoves,
     pub(crate) data_jobs: &'a DataJobReports,
+    pub(crate) traffic: &'a Controller,
     pub(crate) now: Timestamp,
 }
 
@@ -129,7 +132,9 @@ impl Reader<'_> {
             ))),
             ControlRequest::ExplainService { reference } => {
                 let service = find_service(tables, reference)?;
-                ControlReply::ServiceExplained(Box::new(explain::service(tables, service, self.now)))
+                let mut explanation = explain::service(tables, &self.traffic.with_evidence(service), self.now);
+                explanation.notes.extend(self.traffic.scaling_notes(tables, service, self.now));
+                ControlReply::ServiceExplained(Box::new(explanation))
             }
             ControlRequest::ListNetworks => {
                 ControlReply::Networks(tables.networks().map(|network| (**network).clone()).collect())
@@ -150,7 +155,7 @@ impl Reader<'_> {
             }
             ControlRequest::ListVolumeRecords => ControlReply::VolumeRecords(volume_records::list(tables)),
             ControlRequest::CheckRelease { release } => admit::check(tables, self.now, release)?,
-            ControlRequest::ListRevisions { stack, number } => view::list(tables, stack, *number)?,
+            ControlRequest::ListRevisions { stack, number } => view::list(tables, self.traffic, stack, *number)?,
             ControlRequest::ListProtections { reference } => {
                 requests::list(tables, self.data_jobs, reference.as_deref(), self.now)?
             }
@@ -178,7 +183,7 @@ impl Reader<'_> {
 
     fn service(&self, service: &Service) -> ServiceView {
         let (status, schedule) = (status(self.tables, service), schedule_status(service));
-        ServiceView { service: service.clone(), status, schedule }
+        ServiceView { service: self.traffic.with_evidence(service), status, schedule }
     }
 
     fn tasks(&self, filter: &TaskFilter) -> Result<Vec<Arc<Task>>, ControlError> {
@@ -187,12 +192,12 @@ impl Reader<'_> {
         let services: BTreeSet<ServiceId> = services.collect::<Result<_, _>>()?;
         let nodes = filter.nodes.iter().map(|it| find_node(tables, it).map(|node| node.id));
         let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>()?;
-        let is_up_to_date = |task: &Task| tables.service(task.service).map(|service| is_current(tables, service, task));
+        let up_to_date = |task: &Task| tables.service(task.service).map(|service| is_up_to_date(tables, service, task));
         let matches_filter = |task: &Arc<Task>| {
             (services.is_empty() || services.contains(&task.service))
                 && (nodes.is_empty() || task.node.is_some_and(|node| nodes.contains(&node)))
                 && (filter.desired.is_empty() || filter.desired.contains(&task.desired))
-                && filter.up_to_date.is_none_or(|wanted| is_up_to_date(task) == Some(wanted))
+                && filter.up_to_date.is_none_or(|wanted| up_to_date(task) == Some(wanted))
                 && matches_any_prefix(&filter.ids, || task.id.to_string())
                 && matches_any_prefix(&filter.names, || task.name())
         };
@@ -203,6 +208,14 @@ impl Reader<'_> {
         };
         Ok(all.map(|task| as_shown(tables, task)).filter(matches_filter).collect())
     }
+}
+
+/// Clients wait until as many tasks are up to date as there are replicas. They must wait for the verdict on a canary, but
+/// only for the start of a blue-green release, which their user decides.
+fn is_up_to_date(tables: &Tables, service: &Service, task: &Task) -> bool {
+    let counts =
+        service.canary.as_ref().is_none_or(|canary| canary.share == Share::NONE && canary.slots.contains(&task.slot));
+    counts && is_current(tables, service, task)
 }
 
 /// Returns a task as clients see it. A global service keeps its running task on a down node in case the node returns, but
@@ -227,7 +240,7 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     let current = |task: &Task| task.job_iteration == service.job_iteration;
     // The last reported state of a lost task is stale, so the task is not counted.
     let is_lost = |task: &Task| is_lost(tables, task);
-    let desired = match service.spec.mode {
+    let desired = match service.mode() {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global => count(&|task| task.desired == TaskState::Running && !is_lost(task)),
         ServiceMode::ReplicatedJob { max_concurrent, .. } => {

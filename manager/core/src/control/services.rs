@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{
-    CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint, Meta,
-    Rollback, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
+    CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
+    Meta, Rollback, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
 
 use super::conflict_diff;
+use super::lookup::find_service;
 use super::objects::{check_version, not_found, unused_id, with_fields};
 use crate::ObjectKey;
 use crate::admission::{check_service, check_service_change, confine_for_author};
@@ -17,6 +18,8 @@ use crate::random::Random;
 use crate::reconcile::allocator::port_allocation_error;
 use crate::reconcile::update::IN_PROGRESS;
 use crate::store::{PendingState, Tables};
+use crate::traffic::canary::{self, UpdateKind};
+use crate::traffic::scale;
 
 /// Replaces network names with IDs, which stay correct if a name is later reused by another network.
 pub(super) fn resolve_network_names(tables: &Tables, spec: &mut ServiceSpec) {
@@ -37,7 +40,7 @@ pub(super) fn create_service(
     resolve_network_names(pending_state.tables(), &mut spec);
     let id = unused_id(random, |id: &ServiceId| pending_state.tables().service(*id).is_none());
     let version = pending_state.version();
-    pending_state.put(Service {
+    let mut service = Service {
         id,
         meta: Meta { created_at: pending_state.now(), ..Meta::default() },
         job_iteration: spec.mode.is_job().then_some(version),
@@ -46,10 +49,14 @@ pub(super) fn create_service(
         spec_version: version,
         previous_spec: None,
         is_held: false,
+        canary: None,
+        scale: None,
         previous_spec_version: None,
         endpoint: Endpoint::default(),
         update_status: None,
-    });
+    };
+    scale::follow_spec(&mut service, 0);
+    pending_state.put(service);
     let tables = pending_state.tables();
     let warning = tables.service(id).and_then(|service| advice::creation_warning(tables, service));
     Ok(ControlReply::ServiceCreated { service: id, warnings: Vec::from_iter(warning) })
@@ -60,9 +67,12 @@ pub(super) fn update_service(
     (id, version): (ServiceId, Version),
     spec: ServiceSpec,
     rollback: Rollback,
+    kind: UpdateKind,
 ) -> Result<ControlReply, ControlError> {
-    let mut service = Service::clone(pending_state.tables().service(id).ok_or_else(|| not_found("service", id))?);
+    let stored = pending_state.tables().service(id).cloned().ok_or_else(|| not_found("service", id))?;
+    let mut service = Service::clone(&stored);
     let mut resolved = spec.clone();
+    scale::keep_replicas(&stored, &mut resolved);
     resolve_network_names(pending_state.tables(), &mut resolved);
     preserve_list_order(&mut resolved.task.container, &service.spec.task.container);
     let version_check = check_version(pending_state, ObjectKey::Service(id), version);
@@ -83,7 +93,7 @@ pub(super) fn update_service(
     check_service_change(&service, &spec)?;
     check_service(pending_state.tables(), Some(&service), &spec)?;
     let new_version = pending_state.version();
-    let before = service.spec.clone();
+    let before = &stored.spec;
     match rollback {
         // Scaling lets the update continue and keeps its rollback target.
         Rollback::No if is_scaling_during_update(&service, &resolved) => {
@@ -107,15 +117,39 @@ pub(super) fn update_service(
     if endpoint_changed && let Some(problem) = port_allocation_error(pending_state.tables(), &service) {
         return Err(ControlError::new(ControlErrorKind::Invalid, problem));
     }
+    scale::follow_spec(&mut service, before.mode.replicas().unwrap_or_default());
+    // A broken version must fail now, and not at the next request.
+    let wakes = service.is_asleep() && before.task != service.spec.task;
+    if wakes {
+        scale::set(&mut service, 1, "the service was updated");
+    }
     if service.spec.mode.is_job() {
-        if !changes_only_order(&before, &service.spec) {
-            rerun_job(&mut service, &before, new_version);
+        if !changes_only_order(before, &service.spec) {
+            rerun_job(&mut service, before, new_version);
         }
-    } else if endpoint_changed {
-        // Docker replaces the tasks for this change, so clients wait for the update to complete.
+    } else if endpoint_changed || (wakes && rollback == Rollback::No) {
+        // Docker replaces the tasks for a port change, so clients wait for the update to complete.
         service.update_status = Some(UpdateStatus::new(UpdateState::Updating, IN_PROGRESS, pending_state.now()));
     }
-    pending_state.put(service);
+    canary::put_updated(pending_state, &stored, service, kind)?;
+    Ok(ControlReply::Done)
+}
+
+pub(super) fn promote_service(
+    pending_state: &mut PendingState,
+    reference: &str,
+    version: Option<Version>,
+) -> Result<ControlReply, ControlError> {
+    let service = find_service(pending_state.tables(), reference)?.clone();
+    let name = &service.spec.name;
+    if service.canary.is_none() {
+        let text = format!(
+            "service {name} has no canary to promote: an update starts one if the service has the label {CANARY}"
+        );
+        return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+    }
+    check_version(pending_state, ObjectKey::Service(service.id), version.unwrap_or(service.meta.version))?;
+    canary::promote(pending_state, service.id, " by hand");
     Ok(ControlReply::Done)
 }
 

@@ -9,7 +9,7 @@ use super::lookup::find_node_strictly;
 use super::networks::create_network;
 use super::objects::{check_version, not_found, unused_id, with_fields};
 use super::releases::{admit, direct, history, one_off};
-use super::{conflict_diff, find_network, find_service, moves, secrets, users, volume_records, volumes};
+use super::{conflict_diff, find_network, find_service, moves, secrets, services, users, volume_records, volumes};
 use crate::ObjectKey;
 use crate::admission::{
     check_at_most_one_tasks, check_cluster, check_network_removal, check_node_removal, check_node_update,
@@ -61,14 +61,11 @@ fn apply(
             direct::remove(pending_state, random, &service);
             Ok(ControlReply::ServiceRemoved { warnings: Vec::new() })
         }
-        ControlRequest::CreateNetwork { spec } => create_network(pending_state, random, *spec),
-        ControlRequest::RemoveNetwork { reference } => {
-            let network = find_network(pending_state.tables(), &reference)?;
-            check_network_removal(pending_state.tables(), network)?;
-            let id = network.id;
-            pending_state.remove(ObjectKey::Network(id));
-            Ok(ControlReply::Done)
+        ControlRequest::PromoteService { reference, version } => {
+            services::promote_service(pending_state, &reference, version)
         }
+        ControlRequest::CreateNetwork { spec } => create_network(pending_state, random, *spec),
+        ControlRequest::RemoveNetwork { reference } => remove_network(pending_state, &reference),
         ControlRequest::CreateSecretOrConfig { kind, spec } => secrets::create(pending_state, random, kind, *spec),
         ControlRequest::UpdateSecretOrConfig { kind, reference, version, spec } => {
             secrets::update(pending_state, random, (kind, &reference), version, *spec)
@@ -92,7 +89,7 @@ fn apply(
         ControlRequest::Release { release } => admit::release(pending_state, random, &release),
         ControlRequest::RunTask { reference, suffix, one_off } => {
             let parent = find_service(pending_state.tables(), &reference)?.clone();
-            one_off::create_waiting(pending_state, random, &parent.spec, &suffix, &one_off)
+            one_off::create_waiting(pending_state, random, parent.stable_spec().0, &suffix, &one_off)
         }
         ControlRequest::RemoveRevisions { stack } => {
             history::trim(pending_state, &stack);
@@ -113,6 +110,13 @@ fn apply(
             Ok(ControlReply::Done)
         }
     }
+}
+
+fn remove_network(pending_state: &mut PendingState, reference: &str) -> Result<ControlReply, ControlError> {
+    let network = find_network(pending_state.tables(), reference)?;
+    check_network_removal(pending_state.tables(), network)?;
+    pending_state.remove(ObjectKey::Network(network.id));
+    Ok(ControlReply::Done)
 }
 
 fn remove_node(pending_state: &mut PendingState, reference: &str, force: bool) -> Result<ControlReply, ControlError> {

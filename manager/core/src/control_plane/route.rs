@@ -124,6 +124,7 @@ impl ControlPlane {
             Input::Attachments { node, session, requests } => leader_state.set_attachments(node, session, requests),
             Input::Verified { node, session, verification } => leader_state.verified(node, session, verification),
             Input::Images { node, session, report } => leader_state.images(node, session, report),
+            Input::Load { node, session, report } => leader_state.load(node, session, report),
             Input::LocalVolumes { node, session, report } => leader_state.local_volumes(node, session, report),
             Input::SessionClosed { node, session } => {
                 leader_state.session_closed(node, session);
@@ -179,6 +180,7 @@ fn session_of(input: &Input) -> Option<(NodeId, SessionId)> {
         | Input::Verified { node, session, .. }
         | Input::Images { node, session, .. }
         | Input::LocalVolumes { node, session, .. }
+        | Input::Load { node, session, .. }
         | Input::SessionClosed { node, session } => Some((*node, *session)),
         _ => None,
     }

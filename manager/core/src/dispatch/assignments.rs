@@ -7,7 +7,7 @@ use std::sync::Arc;
 use shoal_proto::model::{
     HostAttachment, LocalNetwork, MountKind, NetworkAssignment, NetworkDriver, NetworkId, NetworkService, NetworkTask,
     Node, NodeId, NodeState, PeerEndpoints, PublicationState, PublishMode, Service, ServiceBackend, ServiceEndpoints,
-    ServiceId, Task, TaskAssignment, TaskId, TaskState, Volume, VolumeAssignment, VolumeId,
+    ServiceId, Side, Task, TaskAssignment, TaskId, TaskState, Volume, VolumeAssignment, VolumeId,
 };
 use shoal_proto::template::{Budget, Scope, TaskContext, Template};
 
@@ -45,7 +45,16 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
         per_host,
         rollback_image,
         has_standby: has_standby(tables, task),
+        reports_cpu: reports_cpu(tables, task),
     }
+}
+
+pub(super) fn reports_cpu(tables: &Tables, task: &Task) -> bool {
+    tables.service(task.service).is_some_and(|service| scales_by_cpu(service))
+}
+
+pub(super) fn scales_by_cpu(service: &Service) -> bool {
+    service.autoscale().is_some_and(|settings| settings.cpu.is_some())
 }
 
 /// Returns the cluster volumes that a node must mount or unmount.
@@ -110,11 +119,14 @@ pub(super) fn is_starting(task: &Task) -> bool {
     task.desired == TaskState::Running && (first..TaskState::Running).contains(&task.status.effective_state())
 }
 
-/// Returns the backends of a service. Lost tasks are included only if there are no others, because they may still be
-/// running.
-pub(super) fn backends(tables: &Tables, service: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-    let all = move || tables.service_tasks(service).filter(|task| is_backend(task));
-    let are_all_lost = all().all(|task| is_lost(tables, task));
+/// Returns the backends of one version of a service. Lost stable tasks are included only if there are no others,
+/// because they may still be running.
+pub(super) fn backends(tables: &Tables, service: ServiceId, side: Side) -> impl Iterator<Item = &Arc<Task>> {
+    let stored = tables.service(service);
+    let is_on_side =
+        move |task: &Task| stored.is_some_and(|service| service.is_canary_slot(task.slot)) == (side == Side::Canary);
+    let all = move || tables.service_tasks(service).filter(move |task| is_backend(task) && is_on_side(task));
+    let are_all_lost = side == Side::Stable && all().all(|task| is_lost(tables, task));
     all().filter(move |task| are_all_lost || !is_lost(tables, task))
 }
 
@@ -168,7 +180,7 @@ pub(super) fn service_endpoints(
         let (_, node, address) = task_addresses(task).find(|(network, ..)| *network == ingress)?;
         Some((task.id, ServiceBackend { address, node, listening: task.status.ports.listening }))
     };
-    let mut backends: BTreeMap<_, _> = backends(tables, id).filter_map(backend).collect();
+    let mut backends: BTreeMap<_, _> = backends(tables, id, Side::Stable).filter_map(backend).collect();
     exclude_suspects(&mut backends, |backend| suspects.contains(&backend.node));
     Some(ServiceEndpoints { name: service.spec.name.clone(), ports, backends })
 }
@@ -188,9 +200,11 @@ pub(super) fn network_service(
             NetworkTask { name: task.name(), hostname, address, node, listening: task.status.ports.listening },
         ))
     };
-    let mut tasks: BTreeMap<_, _> = backends(tables, id).filter_map(on_network).collect();
+    let mut tasks: BTreeMap<_, _> = backends(tables, id, Side::Stable).filter_map(on_network).collect();
     exclude_suspects(&mut tasks, |task| suspects.contains(&task.node));
-    let starting = tables.service_tasks(id).filter(|task| is_starting(task) && !is_lost(tables, task));
+    let starting = tables
+        .service_tasks(id)
+        .filter(|task| is_starting(task) && !is_lost(tables, task) && !service.is_canary_slot(task.slot));
     Some(NetworkService {
         name: service.spec.name.clone(),
         aliases: attachment.aliases.clone(),

@@ -40,6 +40,10 @@ impl Dispatcher {
     }
 
     fn endpoint_state(&self, task: &Task, tables: &Tables) -> EndpointState {
-        EndpointState::for_task(task, !is_lost(tables, task) && !task.node.is_some_and(|node| self.is_suspect(node)))
+        EndpointState::for_task(
+            task,
+            tables.service(task.service).map(AsRef::as_ref),
+            !is_lost(tables, task) && !task.node.is_some_and(|node| self.is_suspect(node)),
+        )
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    CertificateSubject, HostRecord, Id, NodeId, RouteBackend, RouteDiff, RouteKey, RouteRecord, RouteTable, ServiceId,
-    ServiceRecord, Task, TaskId,
+    CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, RouteBackend, RouteDiff, RouteKey,
+    RouteRecord, RouteTable, ServiceId, ServiceRecord, Share, Side, Task, TaskId,
 };
 
 use super::assignments::{backends, exclude_suspects, task_addresses};
@@ -101,27 +101,39 @@ impl Routes {
 
 /// Returns the tasks that are ready for a service's requests.
 #[must_use]
-pub fn route_backends(tables: &Tables, service: ServiceId) -> BTreeMap<TaskId, RouteBackend> {
+pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> BTreeMap<TaskId, RouteBackend> {
     let ingress = tables.ingress().map(|network| network.id);
     let backend = |task: &Arc<Task>| {
         let (_, node, address) = task_addresses(task).find(|(network, ..)| Some(*network) == ingress)?;
         Some((task.id, RouteBackend { name: task_name(task), address, node }))
     };
-    backends(tables, service).filter_map(backend).collect()
+    backends(tables, service, side).filter_map(backend).collect()
 }
 
 fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -> Option<RouteRecord> {
     let spec = tables.route_spec(id)?.clone();
-    let service = &tables.service(id)?.spec;
-    let users =
-        spec.basic_auth.as_ref().and_then(|name| secret(tables, service, name)).map(|found| found.spec.data.clone());
-    let mut backends = route_backends(tables, id);
+    let service = tables.service(id)?;
+    let users = spec
+        .basic_auth
+        .as_ref()
+        .and_then(|name| secret(tables, &service.spec, name))
+        .map(|found| found.spec.data.clone());
+    let mut backends = route_backends(tables, id, Side::Stable);
     exclude_suspects(&mut backends, |backend| suspects.contains(&backend.node));
+    let canary = service.canary.as_ref().map(|canary| {
+        let mut backends = route_backends(tables, id, Side::Canary);
+        backends.retain(|_, backend| !suspects.contains(&backend.node));
+        let share = if canary.stage == CanaryStage::Starting { Share::NONE } else { canary.share };
+        CanaryRoute { id: canary.id, share, backends }
+    });
     Some(RouteRecord::Service(Arc::new(ServiceRecord {
-        name: service.name.clone(),
+        name: service.spec.name.clone(),
         spec,
         users: users.unwrap_or_default(),
         backends,
+        canary,
+        is_measured: service.autoscale().is_some_and(|settings| settings.needs_proxy()),
+        can_sleep: service.can_sleep(),
     })))
 }
 

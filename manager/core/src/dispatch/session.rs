@@ -78,11 +78,17 @@ struct SentTask {
     desired: TaskState,
     attachments: Vec<NetworkAttachment>,
     has_standby: bool,
+    reports_cpu: bool,
 }
 
 impl SentTask {
     fn from_task(tables: &Tables, task: &Task) -> Self {
-        Self { desired: task.desired, attachments: task.attachments.clone(), has_standby: has_standby(tables, task) }
+        Self {
+            desired: task.desired,
+            attachments: task.attachments.clone(),
+            has_standby: has_standby(tables, task),
+            reports_cpu: assignments::reports_cpu(tables, task),
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! Chooses the nodes that keep a service's image because it is in no registry, or they have a standby copy.
+//! Chooses the nodes that keep a service's image because it is in no registry, they have a standby copy, or the
+//! service may sleep.
 //!
 //! Nodes that already hold the image come first, so that a copy is never released for one that does not exist yet.
 //! Otherwise managers are preferred, because they are replaced less often and every node can reach them.
@@ -33,20 +34,30 @@ pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: 
         let standbys = objects.filter_map(|object| Some(object.standby.as_ref()?.copy.node));
         choice.keepers.extend(standbys.filter(|id| nodes.get(id).is_some_and(|node| node.has_reported)));
     }
+    // Nor must the request that wakes a service.
+    let can_sleep = |key: &ObjectKey| matches!(key, ObjectKey::Service(id) if tables.service(*id).is_some_and(|service| service.can_sleep()));
+    if image.services.keys().any(can_sleep) {
+        let holders = image.copies(digest, nodes).filter(|(id, node, _)| has_room(image, *id, node));
+        choice.keepers.extend(holders.map(|(id, ..)| id));
+    }
     choice
+}
+
+fn has_room(image: &Image, id: NodeId, node: &NodeImages) -> bool {
+    image.keepers.contains(&id) || node.keep.len() < KEPT_IMAGES_PER_NODE
 }
 
 fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tables) -> Choice {
     if image.services.is_empty() || image.holders.is_empty() || image.is_in_registry(digest, nodes) {
         return Choice::default();
     }
-    let has_room =
-        |id: NodeId, node: &NodeImages| image.keepers.contains(&id) || node.keep.len() < KEPT_IMAGES_PER_NODE;
+
     let rank = |(id, node): (NodeId, &NodeImages)| {
         let (is_keeper, is_fetching) = (image.keepers.contains(&id), image.requesters.contains(&id));
         (image.failed_keepers.contains(&id), !is_keeper, !is_fetching, !is_manager(tables, id), node.keep.len(), id)
     };
-    let holders = image.copies(digest, nodes).map(|(id, node, _)| (id, node)).filter(|(id, node)| has_room(*id, node));
+    let holders =
+        image.copies(digest, nodes).map(|(id, node, _)| (id, node)).filter(|(id, node)| has_room(image, *id, node));
     let mut ranked: Vec<_> = holders.map(rank).collect();
     ranked.sort_unstable();
     let is_short = ranked.len() < IMAGE_COPIES;
@@ -55,7 +66,8 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
             node.has_reported && image.copies(digest, nodes).any(|(.., copy)| copy.serves(&node.platform))
         };
         let others = nodes.iter().map(|(id, node)| (*id, node)).filter(|(id, _)| !image.holders.contains(id));
-        let mut others: Vec<_> = others.filter(|(id, node)| has_room(*id, node) && can_fetch(node)).map(rank).collect();
+        let mut others: Vec<_> =
+            others.filter(|(id, node)| has_room(image, *id, node) && can_fetch(node)).map(rank).collect();
         others.sort_unstable();
         ranked.extend(others);
     }

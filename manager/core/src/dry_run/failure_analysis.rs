@@ -164,8 +164,10 @@ fn expected(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
     // Include unreplaced tasks on nodes that are already down.
     let count = elsewhere
         + tables.service_tasks(id).filter(|task| is_lost(task) && is_live(task) && occupies(task)).count() as u64;
-    match service.spec.mode {
-        ServiceMode::Replicated { replicas } => count.min(replicas),
+    match service.mode() {
+        ServiceMode::Replicated { replicas } => {
+            count.min(replicas + service.canary.as_ref().map_or(0, |canary| canary.slots.len() as u64))
+        }
         ServiceMode::ReplicatedJob { max_concurrent, .. } => count.min(max_concurrent),
         ServiceMode::Global | ServiceMode::GlobalJob => elsewhere.max(1),
     }

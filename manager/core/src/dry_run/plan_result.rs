@@ -24,6 +24,7 @@ use crate::reconcile::membership::MembersView;
 use crate::reconcile::migration::is_paused;
 use crate::reconcile::predicates::is_live;
 use crate::store::{Slot, Tables};
+use crate::traffic::canary;
 
 /// A change that is being simulated in a sandbox.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub(crate) struct PlanRun {
     notes: Vec<String>,
     /// The data on the nodes that the change drains or loses.
     evacuated: Records,
+    /// The planned service, until its canary is assumed to be promoted.
+    canary: Option<ServiceId>,
     is_complete: bool,
 }
 
@@ -44,12 +47,25 @@ impl PlanRun {
         let notes = apply(&mut sandbox, what_if, members)?;
         let nodes = find_nodes(sandbox.tables(), what_if.drain.iter().chain(&what_if.lose))?;
         let evacuated = records::service_data_on(sandbox.tables(), &nodes);
-        Ok(Self { sandbox, notes, evacuated, is_complete: false })
+        let service = what_if.spec.as_ref().and_then(|spec| sandbox.tables().service_named(&spec.name));
+        let canary = service.filter(|service| service.canary.is_some()).map(|service| service.id);
+        Ok(Self { sandbox, notes, evacuated, canary, is_complete: false })
     }
 
     /// Continues the simulation. Returns true once it has finished.
     pub(crate) fn advance(&mut self, cache: &LeaderCache, budget: &mut Budget) -> bool {
         self.is_complete = self.sandbox.run(cache, budget);
+        if self.is_complete
+            && let Some(id) = self.canary.take()
+            && !self.sandbox.tables().service_tasks(id).any(|task| is_unplaced(task))
+        {
+            self.notes.push(
+                "a canary runs first: this assumes that it is promoted, and leaves out the wait for the verdict"
+                    .to_owned(),
+            );
+            canary::promote(&mut self.sandbox.pending_state, id, "");
+            return self.advance(cache, budget);
+        }
         self.is_complete
     }
 

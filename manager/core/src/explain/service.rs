@@ -142,7 +142,9 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
         });
     }
     notes.extend(crash_loop_note(tables, service, now));
-    if let Some(update) = &service.update_status
+    if let (Some(_), Some(update)) = (&service.canary, &service.update_status) {
+        notes.push(update.text());
+    } else if let Some(update) = &service.update_status
         && update.state != UpdateState::Completed
         && update.state != UpdateState::RollbackCompleted
     {

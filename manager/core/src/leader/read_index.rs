@@ -103,8 +103,14 @@ impl LeaderState {
             return Vec::new();
         };
         let Waiting { replies, renewals } = confirmed.waiting;
-        let reader =
-            Reader { tables, members, moves: &self.cache.moves, data_jobs: &self.protection.reports, now: self.now };
+        let reader = Reader {
+            tables,
+            members,
+            moves: &self.cache.moves,
+            data_jobs: &self.protection.reports,
+            traffic: &self.traffic,
+            now: self.now,
+        };
         let answer = |(id, pending)| {
             let outcome = match pending {
                 PendingRead::Read(mut request, actor) => access::authorize(tables, actor.as_ref(), &mut request)

@@ -102,6 +102,7 @@ impl LeaderState {
         self.wake();
         self.advance_releases();
         self.absorb_changes();
+        self.traffic.advance(&mut self.pending_state, &mut self.random);
         let wall = self.wall_clock();
         self.protection.advance(&mut self.pending_state, &mut self.random, wall);
         for _ in 0..PASS_ROUNDS {
@@ -191,6 +192,7 @@ impl LeaderState {
                 _ => {}
             }
             self.protection.on_change(&change);
+            self.traffic.on_change(&change, self.pending_state.tables(), self.now);
             self.dirty.mark(&change, self.pending_state.tables());
         }
     }

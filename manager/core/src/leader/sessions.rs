@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_proto::model::{
-    AttachmentAllocation, AttachmentId, AttachmentSpec, ImageReport, NodeDescription, NodeId, NodePressure, NodeState,
-    PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskReport, TaskState,
-    TaskStatus, Timestamp, VolumeReport,
+    AttachmentAllocation, AttachmentId, AttachmentSpec, ImageReport, LoadReport, NodeDescription, NodeId, NodePressure,
+    NodeState, PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskReport,
+    TaskState, TaskStatus, Timestamp, VolumeReport,
 };
 
 use super::{LeaderState, sanitize};
 use crate::reconcile::constraint_enforcer::EVICTED;
 use crate::reconcile::liveness::heartbeat_timeout;
+use crate::traffic::scale;
 use crate::{CloseReason, Output, SessionId};
 
 /// The data that a worker sends when it opens a session.
@@ -37,6 +38,7 @@ impl LeaderState {
         self.clock_offsets.remove(node);
         self.update_suspects();
         self.cache.volumes.forget(node);
+        self.traffic.on_session(self.now);
         self.distribution.open(node, session, &description);
         let (now, format_version) = (self.now, description.format_version);
         self.pending_state.change(node, |node| {
@@ -110,6 +112,18 @@ impl LeaderState {
             self.cache.volumes.record(self.pending_state.tables(), node, report);
             self.dirty.volume_nodes.insert(node);
             self.dirty.volume_upgrade = true;
+        }
+        rejection
+    }
+
+    /// Handles a worker's samples for canaries and autoscaling.
+    pub(crate) fn load(&mut self, node: NodeId, session: SessionId, report: LoadReport) -> Option<Output> {
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
+            for id in self.traffic.on_report(self.pending_state.tables(), node, report, self.now) {
+                self.pending_state.change(id, |service| scale::set(service, 1, "a request arrived"));
+                self.prepare_if_large();
+            }
         }
         rejection
     }

@@ -13,7 +13,7 @@ use crate::store::{Slot, Tables};
 /// Returns the number of consecutive early exits in this slot, for a task created now. A new spec resets the count.
 pub(super) fn failures(tables: &Tables, service: &Service, slot: Slot, run: Option<Version>) -> u32 {
     let tasks = tables.slot_tasks((service.id, slot));
-    let same = |task: &Task| *task.spec == service.spec.task;
+    let same = |task: &Task| *task.spec == service.slot_spec(slot.number()).0.task;
     let last = tasks.iter().rfind(|task| task.job_iteration == run);
     let last = last.filter(|last| exited_on_its_own(last) && !was_stable(last) && same(last));
     last.map_or(0, |last| last.failures.saturating_add(1))

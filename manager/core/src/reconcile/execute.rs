@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use shoal_proto::model::{
-    Cluster, CronState, GenericResources, Meta, Move, NextRootCa, NodeId, ONE_OFF_OF, PublishMode, RootCa, ServiceId,
-    Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version, VolumeRecord,
+    Cluster, CronState, GenericResources, Meta, Move, NextRootCa, NodeId, ONE_OFF_OF, PublishMode, RootCa, Service,
+    ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version, VolumeRecord,
 };
 
 use super::plan::Step;
@@ -13,6 +13,7 @@ use crate::ObjectKey;
 use crate::local_volumes::changes;
 use crate::random::Random;
 use crate::store::{PendingState, Slot, Tables};
+use crate::traffic::scale;
 
 /// Applies one step. New tasks get their IDs here.
 pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Step) {
@@ -62,13 +63,7 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::SetUpdateStatus { service, status } => {
             pending.change(service, |service| service.update_status = Some(status));
         }
-        Step::RollBack { service, status } => pending.change(service, |service| {
-            if let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
-                let abandoned_image = std::mem::replace(&mut service.spec, *spec).task.container.image;
-                service.spec_version = version;
-                service.update_status = Some(UpdateStatus { abandoned_image, ..status });
-            }
-        }),
+        Step::RollBack { service, status } => pending.change(service, |service| roll_back(service, status)),
         Step::Schedule { service, cron_state } => store_cron_state(pending, service, *cron_state),
         Step::SetIngressAddress { node, address } => pending.change(node, |node| node.ingress_address = address),
         Step::AllocateAttachment { node, attachment, allocation } => pending.change(node, |node| {
@@ -86,6 +81,16 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             message.clone_into(&mut node.status.message);
             node.status.departure = None;
         }),
+    }
+}
+
+fn roll_back(service: &mut Service, status: UpdateStatus) {
+    if let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
+        let abandoned_image = std::mem::replace(&mut service.spec, *spec).task.container.image;
+        service.spec_version = version;
+        service.canary = None;
+        scale::follow_spec(service, 0);
+        service.update_status = Some(UpdateStatus { abandoned_image, ..status });
     }
 }
 
@@ -143,7 +148,7 @@ fn complete_ca_rotation(cluster: &mut Cluster, fingerprint: &str) {
     }
 }
 
-/// Builds a task from the service's current spec.
+/// Builds a task from the spec that its slot should run.
 pub(crate) fn new_task(
     (tables, now): (&Tables, Timestamp),
     id: TaskId,
@@ -154,16 +159,17 @@ pub(crate) fn new_task(
     // Creation times order the tasks of a slot, so they must differ even if one iteration creates two.
     let last = tables.slot_tasks((service.id, slot)).last().map(|last| last.meta.created_at + Duration::from_nanos(1));
     let created_at = last.map_or(now, |next| next.max(now));
-    let host_ports = service.spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+    let (spec, spec_version) = service.slot_spec(slot.number());
+    let host_ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     Some(Task {
         id,
         meta: Meta { created_at, ..Meta::default() },
-        spec: tables.shared_spec(service.id, service.spec_version)?,
-        spec_version: service.spec_version,
+        spec: tables.shared_spec(service.id, spec_version)?,
+        spec_version,
         service: service.id,
         // Volumes and logs go by this name, so a one-off task shares those of its service.
-        service_name: service.spec.labels.get(ONE_OFF_OF).unwrap_or(&service.spec.name).clone(),
-        service_labels: service.spec.labels.clone(),
+        service_name: spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name).clone(),
+        service_labels: spec.labels.clone(),
         slot: slot.number(),
         node: match slot {
             Slot::Node(node) => Some(node),

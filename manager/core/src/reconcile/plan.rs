@@ -22,7 +22,7 @@ pub struct Plan {
 /// One change to the store.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// Creates a task from the service's current spec.
+    /// Creates a task from the spec that its slot should run.
     Create {
         service: ServiceId,
         slot: Slot,

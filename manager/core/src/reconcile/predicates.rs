@@ -154,9 +154,9 @@ pub(super) fn same_spec(one: &Arc<TaskSpec>, other: &Arc<TaskSpec>) -> bool {
     Arc::ptr_eq(one, other) || one == other
 }
 
-/// Returns whether the task matches its service's current spec, so that an update need not replace it.
+/// Returns whether the task matches the spec that its slot should run, so that an update need not replace it.
 pub(crate) fn is_current(tables: &Tables, service: &Service, task: &Task) -> bool {
-    is_current_by(|spec| **spec == service.spec.task, (tables, service), task)
+    is_current_by(|spec| **spec == service.slot_spec(task.slot).0.task, (tables, service), task)
 }
 
 /// Like `is_current`, but `matches_spec` compares a task spec with the service's. Callers use it to avoid a full
@@ -170,11 +170,12 @@ pub(super) fn is_current_by(
         // Whether a task runs under a lease is fixed for its lifetime.
         return false;
     }
-    if task.spec_version == service.spec_version {
+    let (spec, version) = service.slot_spec(task.slot);
+    if task.spec_version == version {
         return true;
     }
-    let desired_spec = &service.spec.task;
-    let host_ports = service.spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+    let desired_spec = &spec.task;
+    let host_ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     if !host_ports.eq(task.host_ports.iter()) {
         return false;
     }

@@ -34,6 +34,11 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
                 .unwrap_or_else(|| failure(&service.spec.name, &status.message)),
         );
     }
+    if let (Some(_), Some(status)) = (&service.canary, &service.update_status)
+        && (service.is_asleep() || service.mode().replicas() != Some(0))
+    {
+        return Readiness::Pending(status.text());
+    }
     if service.spec.mode.is_job() {
         return job_readiness(tables, service, condition);
     }
@@ -65,7 +70,7 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
             obstacle = format!(": {}", newest.status.error);
         }
     }
-    let wanted = match service.spec.mode {
+    let wanted = match service.mode() {
         ServiceMode::Replicated { replicas } => replicas,
         _ => tables.nodes().filter(|node| takes_tasks(node.id)).count() as u64,
     };

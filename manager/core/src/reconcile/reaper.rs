@@ -49,7 +49,7 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     }
     let Some(service) = service else { return plan };
     let retention = tables.cluster().map_or(-1, |cluster| cluster.spec.task_history_retention_limit);
-    let attempts = service.spec.task.restart.max_attempts;
+    let attempts = service.slot_spec(slot.1.number()).0.task.restart.max_attempts;
     let limit = if attempts > 0 {
         usize::try_from(attempts.saturating_add(1)).unwrap_or(usize::MAX)
     } else if let Ok(limit) = usize::try_from(retention) {

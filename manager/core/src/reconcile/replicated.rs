@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_proto::model::{NodeId, Service, Task, TaskState};
+use shoal_proto::model::{MountKind, NodeId, Service, Task, TaskState};
 
 use super::plan::{Plan, Step};
-use super::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stuck};
+use super::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stopping, is_stuck};
 use super::restart_policy::is_finished;
 use crate::limits::SLOTS_REMOVED_AT_ONCE;
 use crate::store::{Slot, Tables};
@@ -27,10 +27,23 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
             dead.insert(slot);
         }
     }
+    // The slots of a canary are filled besides the replicas.
+    if let Some(canary) = &service.canary
+        && replicas > 0
+    {
+        for slot in canary.slots.iter().copied().map(Slot::Number) {
+            if is_kept(&tables.slot_tasks((service.id, slot))) {
+                kept -= 1;
+            } else if !service.is_held {
+                plan.push(Step::Create { service: service.id, slot, run: None, desired: TaskState::Running });
+            }
+        }
+    }
+    let is_replica = |slot: &Slot| replicas == 0 || !service.is_canary_slot(slot.number());
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     if kept > wanted {
         let staying = wanted.max(kept.saturating_sub(SLOTS_REMOVED_AT_ONCE));
-        let kept = tables.service_slots(service.id).filter(|(slot, _)| !dead.contains(slot));
+        let kept = tables.service_slots(service.id).filter(|(slot, _)| !dead.contains(slot) && is_replica(slot));
         for (_, tasks) in scale_down_order(tables, kept.collect()).into_iter().skip(staying) {
             remove_all(&tasks, &mut plan);
         }
@@ -51,10 +64,25 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
         while taken.next_if(|taken| taken < slot).is_some() {}
         taken.next_if_eq(slot).is_none()
     });
-    for slot in free.take(missing) {
+    let woken = service.scale.as_ref().filter(|_| kept == 0).and_then(|scale| scale.last_slot).map(Slot::Number);
+    for slot in woken.into_iter().chain(free.filter(|slot| Some(*slot) != woken)).filter(is_replica).take(missing) {
+        let desired = if must_wait(tables, service, slot) { TaskState::Ready } else { desired };
         plan.push(Step::Create { service: service.id, slot, run: None, desired });
     }
     plan
+}
+
+/// A request may wake a service while its last task is still stopping. The two must not write to the same data.
+fn must_wait(tables: &Tables, service: &Service, slot: Slot) -> bool {
+    let writes = |task: &Task| {
+        task.spec
+            .container
+            .mounts
+            .iter()
+            .any(|mount| !mount.read_only && !matches!(mount.kind, MountKind::Tmpfs { .. }))
+    };
+    service.scale.is_some()
+        && tables.slot_tasks((service.id, slot)).iter().any(|task| is_stopping(tables, task) && writes(task))
 }
 
 type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);

@@ -81,6 +81,7 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
             continue;
         }
         tasks.retain(|task| !place_with_data(tables, task, &mut node_set, &mut taken_over, &mut plan));
+        tasks.retain(|task| !place_woken(tables, task, &mut node_set, &mut plan));
         tasks.retain(|task| {
             let better =
                 rebalance::rebalance_source(tables, task).and_then(|from| node_set.place_better(from, task, now));
@@ -138,6 +139,19 @@ fn place_with_data<'a>(
         set_error(task, with_pointer(&error, task), plan);
     }
     data.is_required
+}
+
+/// Places the only task of a service that has slept on its last node, so that no request waits for a download.
+fn place_woken<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, plan: &mut Plan) -> bool {
+    let scale = tables.service(task.service).and_then(|service| service.scale.as_ref());
+    let Some(node) = scale.filter(|scale| scale.replicas == 1).and_then(|scale| scale.last_node) else { return false };
+    let is_placed = tables.nodes_with(task.service).next().is_none()
+        && !node_set.fails_often(node)
+        && node_set.place_at(node, task);
+    if is_placed {
+        plan.push(Step::Assign { task: task.id, node, message: ASSIGNED });
+    }
+    is_placed
 }
 
 /// Refers to the task's explanation. Only that names the commands that lose data, because task lists show the error

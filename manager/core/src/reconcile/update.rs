@@ -1,7 +1,7 @@
 //! Rolling updates: replaces tasks slot by slot according to the parallelism, order and failure action.
 //!
 //! All state is derived from the store. A slot is dirty while it has no live task with the new spec. It counts against
-//! the parallelism until its new task has run and the update delay has passed. The first tasks are canaries: they keep
+//! the parallelism until its new task has run and the update delay has passed. The first tasks keep
 //! counting until one of them has passed the monitor period.
 
 mod status;
@@ -22,8 +22,8 @@ use super::restart_policy::is_finished;
 use super::scheduler::exclusive_conflict;
 use super::unreachable::is_presumed_running;
 use crate::store::{Slot, Tables};
-pub(crate) use status::IN_PROGRESS;
 use status::StatusWriter;
+pub(crate) use status::{IN_PROGRESS, PROMOTED, ROLLED_BACK};
 
 /// Returns the nodes whose data path may not yet route the service's connections as the store specifies.
 pub type Lagging<'a> = &'a dyn Fn() -> Vec<NodeId>;
@@ -257,9 +257,9 @@ impl Update<'_> {
                 plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
             }
         }
-        let canaries = self.canaries();
+        let monitor_ends = self.monitor_ends();
         for (position, slot) in waiting.into_iter().take(limit).enumerate() {
-            match canaries.iter().min().filter(|_| runs(&slot) && position + canaries.len() >= limit) {
+            match monitor_ends.iter().min().filter(|_| runs(&slot) && position + monitor_ends.len() >= limit) {
                 Some(end) => plan.wake_at(*end),
                 None => self.start_slot(slot, plan),
             }
@@ -294,10 +294,9 @@ impl Update<'_> {
         self.slots.iter().filter(|slot| unplaced_before(self.service, self.started, &slot.tasks).is_some()).count()
     }
 
-    /// Returns when each canary's monitor period ends. There are no canaries once a new task has passed that period,
-    /// and a failed canary makes way for the next. A rollback has none, because it returns to a spec that has run
-    /// before.
-    fn canaries(&self) -> Vec<Timestamp> {
+    /// Returns when the monitor period of each task of the first batch ends, unless a new task has passed that period. A failed
+    /// task makes way for the next. A rollback does not wait, because it returns to a spec that has run before.
+    fn monitor_ends(&self) -> Vec<Timestamp> {
         let end = |slot: &SlotView<'_>| {
             let running = slot.current.iter().find(|task| task.status.state == TaskState::Running)?;
             Some(running.status.timestamp + self.config.monitor)

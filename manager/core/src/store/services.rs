@@ -83,6 +83,8 @@ mod tests {
             spec_version: Version(0),
             previous_spec: None,
             is_held: false,
+            canary: None,
+            scale: None,
             previous_spec_version: None,
             endpoint: Endpoint { ports: vec![port], ..Endpoint::default() },
             update_status: None,

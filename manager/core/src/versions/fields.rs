@@ -52,7 +52,10 @@ checked_fields! {
     // Services
     Service {
         id, meta, spec, spec_version, previous_spec, previous_spec_version, endpoint, update_status, job_iteration,
-        cron_state, is_held }
+        cron_state, is_held, canary, scale
+    }
+    Canary { id, share, stage, slots }
+    Scale { replicas, reason, last_node, last_slot }
     UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order }
     UpdateStatus { state, started_at, completed_at, message, stopped_first, abandoned_image, pending_reason }
     EndpointSpec { mode, ports }

@@ -7,10 +7,10 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, CONFINED, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON, EndpointOptions, FAILOVER_AFTER,
-    Labels, MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, ROUTE, ReleaseTarget, Resources,
-    SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec,
-    TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
+    AUTOSCALE, AssignmentDiff, CANARY, CONFINED, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON,
+    EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, ROUTE,
+    ReleaseTarget, Resources, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec,
+    Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
 };
 use shoal_syntax::host_access::{API, HostAccess};
 
@@ -28,6 +28,7 @@ const V7: FormatVersion = FormatVersion::V7;
 const V8: FormatVersion = FormatVersion::V8;
 const V9: FormatVersion = FormatVersion::V9;
 const V10: FormatVersion = FormatVersion::V10;
+const V11: FormatVersion = FormatVersion::V11;
 
 fn has_route_settings(labels: &Labels) -> bool {
     labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(AcmeSettings::PREFIX))
@@ -55,6 +56,11 @@ fn has_service(request: &ControlRequest, matches: impl Fn(&ServiceSpec) -> bool)
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        // An older leader would give a canary all traffic, and reset the number of replicas.
+        Request::PromoteService { .. } => V11,
+        _ if has_service(request, |spec| spec.labels.contains_key(CANARY) || spec.labels.contains_key(AUTOSCALE)) => {
+            V11
+        }
         // An older leader would treat every client as an administrator.
         Request::Access { .. } => V10,
         Request::UpdateCluster { spec, .. } if spec.labels.contains_key(UserPort::PORT) => V10,
@@ -130,6 +136,7 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
 /// The version that a manager needs to apply a write.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
+        Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => V11,
         Write::User { .. } | Write::StackPolicy { .. } => V10,
         Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
         Write::Cluster { object, .. } if object.has_volume_records => V6,

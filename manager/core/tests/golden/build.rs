@@ -283,6 +283,8 @@ impl Fixture {
             spec_version: version,
             previous_spec: before.as_ref().map(|before| Box::new(before.spec.clone())),
             is_held: false,
+            canary: None,
+            scale: None,
             previous_spec_version: old_version,
             endpoint: before.as_ref().map_or_else(Endpoint::default, |before| before.endpoint.clone()),
             update_status: None,

@@ -1,4 +1,4 @@
-//! Handlers for stack revisions and one-off tasks.
+//! Handlers for stack revisions, canaries and one-off tasks.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -71,5 +71,10 @@ pub(super) async fn run(
 
 pub(super) async fn start(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     app.backend.releases().start_one_off(&id).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn promote(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+    app.backend.releases().promote(&id, params.number("version")?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }

@@ -83,6 +83,7 @@ routes! {
     GET    "/shoal/services/{id}/endpoints" View Stacks => services::endpoints;
     POST   "/shoal/services/{id}/run" Exec Stacks => releases::run;
     POST   "/shoal/services/{id}/start" Exec Stacks => releases::start;
+    POST   "/shoal/services/{id}/promote" Operate Stacks => releases::promote;
     GET    "/tasks" View Stacks => tasks::list, Discovery;
     GET    "/tasks/{id}" View Stacks => tasks::inspect, Discovery;
     GET    "/tasks/{id}/logs" Logs Stacks => tasks::logs;

@@ -115,9 +115,9 @@ pub use route::{
 };
 pub use secret::{Config, ConfigSpec, Secret, SecretSpec};
 pub use service::{
-    Endpoint, EndpointMode, EndpointSpec, EndpointVirtualIp, FailureAction, JobStatus, ReplicatedJob,
-    ReplicatedService, Service, ServiceCreateResponse, ServiceMode, ServiceSpec, ServiceStatus, ServiceUpdateResponse,
-    UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
+    AutoscaleStatus, CanaryStatus, Endpoint, EndpointMode, EndpointSpec, EndpointVirtualIp, FailureAction, JobStatus,
+    ReplicatedJob, ReplicatedService, Service, ServiceCreateResponse, ServiceMode, ServiceSpec, ServiceStatus,
+    ServiceUpdateResponse, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 pub use simulation::{SimulatedLoss, SimulatedNode, SimulatedPhase, SimulatedService, Simulation, SimulationRequest};
 pub use swarm::{

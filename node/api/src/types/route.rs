@@ -31,6 +31,8 @@ pub struct Route {
     pub service: String,
     pub port: u16,
     pub ready_tasks: usize,
+    /// The service has no task until a request arrives.
+    pub asleep: bool,
     /// The `shoal.route.*` labels, without that prefix.
     pub options: BTreeMap<String, String>,
     pub certificate: Option<RouteCertificate>,

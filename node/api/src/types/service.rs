@@ -29,6 +29,34 @@ pub struct Service {
     /// Jobs only.
     #[serde(skip_serializing_if = "unset")]
     pub job_status: Option<JobStatus>,
+    /// A Shoal extension. The message of the update status has the evidence.
+    #[serde(skip_serializing_if = "unset")]
+    pub canary: Option<CanaryStatus>,
+    /// A Shoal extension. The spec has the current number of replicas.
+    #[serde(skip_serializing_if = "unset")]
+    pub autoscale: Option<AutoscaleStatus>,
+}
+
+/// A new version that runs beside the previous spec until it is promoted or rolled back.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CanaryStatus {
+    /// Its share of the requests. Zero means blue-green.
+    pub percent: f64,
+    /// `starting`, `ready` or `inconclusive`.
+    pub stage: String,
+    /// The slots whose tasks run it.
+    pub slots: Vec<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AutoscaleStatus {
+    pub min: u64,
+    pub max: u64,
+    pub asleep: bool,
+    /// Why the service has its current number of replicas.
+    pub reason: String,
 }
 
 /// The user's specification of a service. The body of create and update.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Availability, Id, NodeId, NodeState, Role, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec, UpdateStatus,
+    Availability, Id, NodeId, NodeState, Role, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec, ServiceMode,
+    UpdateStatus,
 };
 
 use super::*;

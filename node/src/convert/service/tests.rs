@@ -11,6 +11,8 @@ fn view(spec: ServiceSpec) -> ServiceView {
         spec_version: Version(3),
         previous_spec: None,
         is_held: false,
+        canary: None,
+        scale: None,
         previous_spec_version: None,
         endpoint: Endpoint::default(),
         update_status: None,

@@ -27,9 +27,18 @@ impl WorkerCore {
         }
         let mut routes = self.routes.clone();
         for record in routes.iter_mut().flat_map(|table| table.0.values_mut()) {
-            if let RouteRecord::Service(service) = record
-                && let Some(remaining) = self.connectable(&service.backends, false, |backend| backend.node)
-            {
+            let RouteRecord::Service(service) = record else { continue };
+            if let Some(canary) = &service.canary {
+                // Together with the stable tasks, an unreachable canary is not kept as the last resort.
+                let mut all = service.backends.clone();
+                all.extend(canary.backends.clone());
+                if let Some(remaining) = self.connectable(&all, false, |backend| backend.node)
+                    && let Some(canary) = &mut Arc::make_mut(service).canary
+                {
+                    canary.backends.retain(|task, _| remaining.contains_key(task));
+                }
+            }
+            if let Some(remaining) = self.connectable(&service.backends, false, |backend| backend.node) {
                 Arc::make_mut(service).backends = remaining;
             }
         }

@@ -85,6 +85,7 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
         per_host: Vec::new(),
         rollback_image: None,
         has_standby: false,
+        reports_cpu: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

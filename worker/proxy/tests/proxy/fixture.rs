@@ -74,6 +74,10 @@ impl Proxy {
 
     /// `spec` is the routes without their ports, and then options. The user `ann` has the password `secret`.
     pub(crate) async fn set_service(&mut self, number: u8, spec: &str, tasks: &[u8]) -> Reply {
+        self.put(number, self.record(number, spec, tasks)).await
+    }
+
+    pub(crate) fn record(&self, number: u8, spec: &str, tasks: &[u8]) -> ServiceRecord {
         let routes = spec.split(' ').next().unwrap().split(',').map(|route| format!("{route}:{}", self.task_port));
         let mut labels = labels("shoal.route.", spec);
         labels.insert("shoal.route".to_owned(), routes.collect::<Vec<_>>().join(","));
@@ -87,14 +91,18 @@ impl Proxy {
                 },
             )
         };
-        let record = ServiceRecord {
+        ServiceRecord {
             name: format!("service{number}"),
             spec: Arc::new(RouteSpec::from_labels(&labels).unwrap().unwrap()),
             users: format!("# staff\r\nann:{}\r\n", bcrypt::hash_with_salt("secret", 4, [0; 16]).unwrap())
                 .into_bytes()
                 .into(),
             backends: tasks.iter().map(backend).collect(),
-        };
+            ..ServiceRecord::default()
+        }
+    }
+
+    pub(crate) async fn put(&mut self, number: u8, record: ServiceRecord) -> Reply {
         self.set(RouteKey::Service(ServiceId::from_random(number.into())), RouteRecord::Service(Arc::new(record))).await
     }
 

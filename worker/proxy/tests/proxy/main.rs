@@ -5,3 +5,4 @@ mod balancing;
 mod fixture;
 mod options;
 mod protocols;
+mod samples;

@@ -35,6 +35,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
         per_host: Vec::new(),
         rollback_image: None,
         has_standby: false,
+        reports_cpu: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

@@ -76,6 +76,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
         per_host: Vec::new(),
         rollback_image: None,
         has_standby: false,
+        reports_cpu: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

@@ -1,8 +1,10 @@
 //! Validates a release as a whole, on a copy of the store, and then stores it as a revision.
 
+use std::sync::Arc;
+
 use shoal_proto::codec;
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, ControlReply, EntryStage, PRE_START, Release, RevisionEntry, RevisionState,
+    CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, PRE_START, Release, RevisionEntry, RevisionState,
     RevisionView, Rollback, ServiceSpec, StackRevision, Timestamp, UpdateState,
 };
 
@@ -13,6 +15,7 @@ use crate::control::services::{create_service, update_service};
 use crate::limits::REVISION_BYTES;
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
+use crate::traffic::canary::{UpdateKind, baseline};
 
 pub(in crate::control) fn release(
     pending: &mut PendingState,
@@ -65,7 +68,7 @@ fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Res
     }
     let changed = || admitted.entries.iter().filter_map(|(entry, _)| Some((entry, entry.after.as_deref()?)));
     for (entry, spec) in changed() {
-        apply::write(&mut copy, &mut random, entry.revision, spec, Direction::Forward)
+        apply::write(&mut copy, &mut random, entry.revision, spec, Direction::of(&admitted.revision))
             .map_err(|error| in_service(&entry.name, error))?;
     }
     for (entry, spec) in changed() {
@@ -126,9 +129,12 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
     Ok(RevisionView { actions: target.actions, ..view::of(pending.tables(), &revision) })
 }
 
-/// Returns whether a newer revision has to take the entry over. What an atomic release has applied may yet fail.
-fn is_open(revision: &StackRevision, entry: &RevisionEntry) -> bool {
-    revision.policy.is_atomic || !entry.is_applied()
+/// Returns whether a newer revision has to take the entry over. What a release has applied may yet be reverted if it is
+/// atomic or has a canary.
+fn is_open(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> bool {
+    let has_canary =
+        |entry: &Arc<RevisionEntry>| tables.service_named(&entry.name).is_some_and(|service| service.canary.is_some());
+    revision.policy.is_atomic || !entry.is_applied() || tables.entries_of(revision.id).iter().any(has_canary)
 }
 
 fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -> bool {
@@ -138,7 +144,7 @@ fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -
             .is_some_and(|known| known.after == entry.after && known.stage == entry.stage)
     };
     entries.iter().all(is_known)
-        && tables.entries_of(active.id).iter().filter(|known| is_open(active, known)).count() == entries.len()
+        && tables.entries_of(active.id).iter().filter(|known| is_open(tables, active, known)).count() == entries.len()
 }
 
 fn entries(
@@ -152,16 +158,30 @@ fn entries(
     for (name, after) in &target.services {
         let service = pending.tables().service_named(name).cloned();
         let inherited = unfinished
-            .and_then(|active| pending.tables().entry_named(active.id, name).filter(|entry| is_open(active, entry)))
+            .and_then(|active| {
+                pending.tables().entry_named(active.id, name).filter(|entry| is_open(pending.tables(), active, entry))
+            })
             .cloned();
         let current = service.as_ref().map(|service| &service.spec);
-        let before = inherited.as_ref().map_or(current, |entry| entry.before.as_deref());
+        // A revert must return to the same spec as the rollback of a canary.
+        let stable = match (&service, after) {
+            _ if current == after.as_ref() => current,
+            (Some(service), Some(after)) if after.labels.contains_key(CANARY) => Some(baseline(service).0),
+            (service, _) => service.as_ref().map(|service| service.stable_spec().0),
+        };
+        let before = inherited.as_ref().map_or(stable, |entry| entry.before.as_deref());
         let is_paused =
             service.iter().flat_map(|service| &service.update_status).any(|status| status.state == UpdateState::Paused);
         if before == after.as_ref() && current == before && !is_paused {
             // This acknowledges a rollback, as a request for the service alone does.
             if let (Some(service), Some(spec)) = (&service, after) {
-                update_service(pending, (service.id, service.meta.version), spec.clone(), Rollback::No)?;
+                update_service(
+                    pending,
+                    (service.id, service.meta.version),
+                    spec.clone(),
+                    Rollback::No,
+                    UpdateKind::Forward,
+                )?;
             }
             continue;
         }

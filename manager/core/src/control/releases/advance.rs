@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    ControlError, EntryStage, ReleaseFailure, RevisionEntry, RevisionId, RevisionOrigin, RevisionState, StackRevision,
+    ControlError, EntryStage, ReleaseFailure, RevisionEntry, RevisionId, RevisionState, StackRevision,
 };
 
 use super::apply::{self, Direction};
@@ -98,9 +98,7 @@ impl ReleaseStep<'_> {
         let stage = if let Some(hook) = entry.hooks.get(index) {
             EntryStage::Hook { index, job: one_off::run_hook(self.pending, self.random, spec, hook)? }
         } else {
-            let direction =
-                if self.revision.origin == RevisionOrigin::Deploy { Direction::Forward } else { Direction::Rollback };
-            apply::write(self.pending, self.random, entry.revision, spec, direction)?;
+            apply::write(self.pending, self.random, entry.revision, spec, Direction::of(self.revision))?;
             one_off::remove_hook(self.pending, &entry.name);
             EntryStage::Applied(self.pending.now())
         };

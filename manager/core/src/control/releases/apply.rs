@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    ControlError, CronState, PortConfig, PublishMode, RevisionId, Rollback, ServiceSpec, UpdateState, UpdateStatus,
+    ControlError, CronState, PortConfig, PublishMode, RevisionId, RevisionOrigin, Rollback, ServiceSpec, StackRevision,
+    UpdateState, UpdateStatus,
 };
 
 use crate::ObjectKey;
@@ -11,6 +12,7 @@ use crate::control::secrets::reinstate;
 use crate::control::services::{create_service, update_service};
 use crate::random::Random;
 use crate::store::{Author, PendingState};
+use crate::traffic::canary::UpdateKind;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
@@ -19,6 +21,12 @@ pub(super) enum Direction {
     Rollback,
     /// Like `Rollback`, but to the spec from before this revision and with the service's rollback settings.
     Revert,
+}
+
+impl Direction {
+    pub(super) fn of(revision: &StackRevision) -> Self {
+        if revision.origin == RevisionOrigin::Deploy { Self::Forward } else { Self::Rollback }
+    }
 }
 
 pub(super) fn write(
@@ -48,8 +56,9 @@ fn write_spec(
 ) -> Result<(), ControlError> {
     take_ports(pending, revision, spec, direction);
     let current = pending.tables().service_named(&spec.name).cloned();
+    let kind = if direction == Direction::Forward { UpdateKind::Forward } else { UpdateKind::Back };
     match &current {
-        Some(current) => update_service(pending, (current.id, current.meta.version), spec.clone(), Rollback::No)?,
+        Some(current) => update_service(pending, (current.id, current.meta.version), spec.clone(), Rollback::No, kind)?,
         None => create_service(pending, random, spec.clone())?,
     };
     if direction != Direction::Forward {
@@ -66,7 +75,9 @@ fn write_spec(
         if spec.mode.is_job() {
             // A job with this state runs only by its schedule, if it has one, or when it is updated again.
             service.cron_state.get_or_insert_with(CronState::default);
-        } else if let (Direction::Revert, Some(current)) = (direction, current) {
+        } else if let (Direction::Revert, Some(current)) = (direction, current)
+            && service.canary.is_none()
+        {
             let status = UpdateStatus::new(
                 UpdateState::RollbackStarted,
                 "update rolled back because the stack's release failed",

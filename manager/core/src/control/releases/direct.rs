@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, ControlReply, DEPENDS_ON, EntryStage, ONE_OFF_OF, RevisionEntry, RevisionOrigin,
-    Rollback, Service, ServiceId, ServiceSpec, StackRevision, Version,
+    AUTOSCALE, ControlError, ControlErrorKind, ControlReply, DEPENDS_ON, EntryStage, ONE_OFF_OF, RevisionEntry,
+    RevisionOrigin, Rollback, Service, ServiceId, ServiceSpec, StackRevision, Version,
 };
 
 use super::history;
@@ -15,8 +15,9 @@ use crate::control::objects::{not_found, unused_id};
 use crate::control::services::{create_service, update_service};
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
 use crate::random::Random;
-use crate::reconcile::readiness::{Readiness, dependencies};
+use crate::reconcile::readiness::{Readiness, dependencies, failure};
 use crate::store::{PendingState, Tables};
+use crate::traffic::canary::{UpdateKind, fail_release};
 use crate::versions::{check_managers, in_use};
 
 pub(in crate::control) fn create(
@@ -44,14 +45,27 @@ pub(in crate::control) fn update(
     let stored = |pending: &PendingState| pending.tables().service(id).cloned().ok_or_else(|| not_found("service", id));
     let before = stored(pending)?;
     check_labels(pending.tables(), Some(&before.spec), &spec)?;
-    let reply = update_service(pending, (id, version), spec, rollback)?;
+    check_manual_scaling(&before, version, &spec)?;
+    let kind = if rollback == Rollback::No { UpdateKind::Forward } else { UpdateKind::Back };
+    let reply = update_service(pending, (id, version), spec, rollback, kind)?;
     let after = stored(pending)?;
     if matches!(rollback, Rollback::Previous) {
         pending.change(id, |service| service.is_held = false);
+        if before.canary.is_some()
+            && fail_release(pending, &before, failure(&before.spec.name, "the canary was rolled back by hand"))
+        {
+            return Ok(reply);
+        }
     } else if before.spec.task != after.spec.task {
         hold(pending, &after);
+        // The update must not start it ahead of its dependencies.
+        if before.is_asleep() && after.can_sleep() && after.canary.is_none() && stored(pending)?.is_held {
+            pending.change(id, |service| service.scale.clone_from(&before.scale));
+        }
     }
-    record(pending, random, Some(&before.spec), Some(&after.spec));
+    // The history must not lead back to a canary that this update has discarded.
+    let earlier = if before.spec.task == after.spec.task { &before.spec } else { before.stable_spec().0 };
+    record(pending, random, Some(earlier), Some(&after.spec));
     Ok(reply)
 }
 
@@ -75,6 +89,24 @@ pub(super) fn check_labels(
         check_dependencies(tables, spec).map_err(invalid)?;
     }
     Ok(())
+}
+
+/// Refuses a request that only sets the replicas of an autoscaled service. In a stack, that cannot be told from a redeploy,
+/// and with an older version, the client may have sent back an earlier count.
+fn check_manual_scaling(service: &Service, seen: Version, spec: &ServiceSpec) -> Result<(), ControlError> {
+    let Some(settings) = service.autoscale() else { return Ok(()) };
+    let is_deliberate = seen == service.meta.version
+        && spec.stack().is_none()
+        && spec.mode != service.mode()
+        && spec.mode != service.spec.mode;
+    if !is_deliberate || *spec != (ServiceSpec { mode: spec.mode.clone(), ..service.spec.clone() }) {
+        return Ok(());
+    }
+    let text = format!(
+        "service {} is scaled by its label {AUTOSCALE}={}-{}: change or remove the label instead",
+        spec.name, settings.min, settings.max
+    );
+    Err(ControlError::new(ControlErrorKind::FailedPrecondition, text))
 }
 
 fn hold(pending: &mut PendingState, service: &Service) {

@@ -18,6 +18,7 @@ use crate::control::services::{create_service, update_service};
 use crate::limits::SERVICE_NAME_LENGTH;
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
+use crate::traffic::canary::UpdateKind;
 
 /// Creates a job whose container does not start until its client says so.
 pub(in crate::control) fn create_waiting(
@@ -52,7 +53,7 @@ pub(super) fn run_hook(
     let mut spec = job_spec(parent, name.clone(), hook);
     spec.task.force_update = pending.index();
     match job_named(pending.tables(), &name) {
-        Some(job) => update_service(pending, (job.id, job.meta.version), spec, Rollback::No)?,
+        Some(job) => update_service(pending, (job.id, job.meta.version), spec, Rollback::No, UpdateKind::Forward)?,
         None => create_service(pending, random, spec)?,
     };
     Ok(find_service(pending.tables(), &name)?.id)

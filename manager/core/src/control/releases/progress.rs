@@ -7,7 +7,7 @@ use shoal_proto::model::{
     Timestamp, UpdateState,
 };
 
-use crate::reconcile::predicates::exited_on_its_own;
+use crate::reconcile::predicates::{exited_on_its_own, is_current};
 use crate::reconcile::readiness::{Readiness, dependencies, failure, last_failure, readiness};
 use crate::store::Tables;
 
@@ -51,8 +51,11 @@ fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, sinc
         );
     }
     if revision.policy.is_atomic
+        && service.canary.is_none()
         && !tolerates_failures(service)
         && let Some(failure) = last_failure(tables, service, since)
+// Tasks of the stable version were also created while a canary ran.
+&& failure.task.and_then(|task| tables.task(task)).is_none_or(|task| is_current(tables, service, task))
     {
         return Readiness::Failed(failure);
     }

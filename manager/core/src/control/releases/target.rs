@@ -15,6 +15,7 @@ use crate::control::secrets;
 use crate::control::services::{preserve_list_order, resolve_network_names};
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
+use crate::traffic::scale::keep_replicas;
 
 pub(super) struct Target {
     pub(super) origin: RevisionOrigin,
@@ -50,6 +51,7 @@ pub(super) fn resolve(
         }
         if let Some(spec) = spec {
             spec.task.force_update = current.spec.task.force_update;
+            keep_replicas(current, spec);
             preserve_list_order(&mut spec.task.container, &current.spec.task.container);
         }
     }

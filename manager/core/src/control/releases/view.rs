@@ -10,9 +10,11 @@ use shoal_proto::model::{
 use super::progress;
 use crate::reconcile::readiness::Readiness;
 use crate::store::Tables;
+use crate::traffic::controller::Controller;
 
 pub(in crate::control) fn list(
     tables: &Tables,
+    traffic: &Controller,
     stack: &str,
     number: Option<u64>,
 ) -> Result<ControlReply, ControlError> {
@@ -20,7 +22,18 @@ pub(in crate::control) fn list(
         Some(number) => vec![find(tables, stack, number)?],
         None => tables.stack_revisions(stack),
     };
-    Ok(ControlReply::Revisions(revisions.iter().map(|revision| of(tables, revision)).collect()))
+    let mut views: Vec<_> = revisions.iter().map(|revision| of(tables, revision)).collect();
+    for (entry, status) in
+        views.iter_mut().filter(|view| view.revision.state.is_active()).flat_map(|view| &mut view.entries)
+    {
+        if entry.is_applied()
+            && let Some(service) = tables.service_named(&entry.name).filter(|service| service.canary.is_some())
+            && let Some(update) = traffic.with_evidence(service).update_status
+        {
+            *status = update.text();
+        }
+    }
+    Ok(ControlReply::Revisions(views))
 }
 
 pub(super) fn find(tables: &Tables, stack: &str, number: u64) -> Result<Arc<StackRevision>, ControlError> {

@@ -12,7 +12,8 @@ use crate::store::Tables;
 /// The message of an update that has just started.
 pub(crate) const IN_PROGRESS: &str = "update in progress";
 
-const ROLLED_BACK: &str = "update rolled back";
+pub(crate) const ROLLED_BACK: &str = "update rolled back";
+pub(crate) const PROMOTED: &str = "canary promoted";
 
 /// Plans the changes to the status of one update.
 pub(super) struct StatusWriter<'a> {
@@ -78,10 +79,10 @@ impl StatusWriter<'_> {
         plan.push(self.store(UpdateStatus { completed_at: Some(self.now), ..self.status(state, text) }));
     }
 
-    /// Appends the cause of a rollback, so that the final status still shows it.
+    /// Appends the cause of a rollback or a promotion, so that the final status still shows it.
     fn with_cause(&self, text: &str) -> String {
         let message = self.service.update_status.as_ref().map_or("", |status| status.message.as_str());
-        match message.find(ROLLED_BACK).and_then(|at| message[at..].split(';').next()) {
+        match message.find(ROLLED_BACK).or(message.find(PROMOTED)).and_then(|at| message[at..].split(';').next()) {
             Some(cause) => format!("{text}: {cause}"),
             None => text.to_owned(),
         }

@@ -59,6 +59,11 @@ impl ReleaseBackend for Fake {
         Err(ApiError::not_found(format!("service {service} not found")))
     }
 
+    async fn promote(&self, service: &str, version: Option<u64>) -> Result<(), ApiError> {
+        self.record(format!("promote({service}, {version:?})"));
+        Ok(())
+    }
+
     async fn start_one_off(&self, job: &str) -> Result<(), ApiError> {
         self.record(format!("start_one_off({job})"));
         Ok(())

@@ -1,0 +1,114 @@
+//! Validation of the labels for canaries and autoscaling.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{
+    AT_MOST_ONE, AUTOSCALE, AutoscaleSettings, CANARY, ControlError, MountKind, ROUTE, RouteSpec, Service, ServiceSpec,
+    Share,
+};
+
+use super::Problems;
+use crate::limits::{HIGH_LOAD, REPLICAS_MAX};
+use crate::local_volumes::mounts::local_mounts;
+use crate::protection::labels::{BACKUP_COMMAND, is_requested};
+
+pub(super) fn check_traffic(existing: Option<&Service>, spec: &ServiceSpec, problems: &mut Problems) {
+    // An earlier release stored any label. One that is invalid and unchanged stays without effect.
+    for check in [canary_problem, autoscale_problem] {
+        if let Some(problem) = check(spec)
+            && existing.and_then(|existing| check(&existing.spec)).as_ref() != Some(&problem)
+        {
+            problems.add(problem);
+        }
+    }
+}
+
+/// Returns why the service's canary label cannot have effect.
+pub(crate) fn canary_problem(spec: &ServiceSpec) -> Option<String> {
+    if let Err(problem) = Share::from_labels(&spec.labels).transpose()? {
+        return Some(problem);
+    }
+    if spec.mode.replicas().is_none() {
+        return Some(format!("label {CANARY} applies only to replicated services: remove it"));
+    }
+    if let Some(reason) = runs_alone(spec) {
+        return Some(format!("label {CANARY}: the service {reason}: remove the label"));
+    }
+    (!spec.labels.contains_key(ROUTE)).then(|| format!("label {CANARY}: the service has no route, so its requests cannot be divided or judged: add the label {ROUTE}"))
+}
+
+/// Returns why no second version can run beside this one.
+fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
+    let is_per_slot = |kind: &MountKind| matches!(kind, MountKind::Volume { source, .. } | MountKind::Bind { source, .. } if source.contains(".Task.Slot"));
+    if spec.is_at_most_one() {
+        Some("is at-most-one, and a canary would be a second task")
+    } else if local_mounts(&spec.task).any(|mount| mount.is_writable) || is_requested(&spec.labels) {
+        Some("has a writable local volume or other data on its node, which a canary would share or lack")
+    } else if spec.task.container.mounts.iter().any(|mount| is_per_slot(&mount.kind)) {
+        Some("has a volume per slot, and a canary runs in a new slot")
+    } else {
+        None
+    }
+}
+
+/// Checks that the stable version goes on working under the routes, ports and networks of a canary's spec.
+pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> Result<(), ControlError> {
+    let mut problems = Problems::default();
+    let mut refuse = |reason: String| {
+        problems.add(format!("label {CANARY}: the running version {reason}: release this change without the label"))
+    };
+    if let Some(reason) = runs_alone(stable) {
+        refuse(reason.to_owned());
+    }
+    let [old, new] =
+        [stable, spec].map(|spec| RouteSpec::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
+    if let Some(route) = new.routes.iter().find(|route| old.routes.iter().all(|known| known.port != route.port)) {
+        refuse(format!("has no route to port {}", route.port));
+    }
+    if old.h2c != new.h2c || old.strip_prefix != new.strip_prefix {
+        refuse(format!("needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix"));
+    }
+    let ports: BTreeSet<_> = spec.endpoint.ports.iter().collect();
+    if let Some(port) = stable.endpoint.ports.iter().find(|port| !ports.contains(port)) {
+        refuse(format!("would no longer have its port {} published as before", port.target_port));
+    }
+    if let Some(network) =
+        stable.task.networks.iter().find(|old| spec.task.networks.iter().all(|new| new.target != old.target))
+    {
+        refuse(format!("would lose its name on the network {}", network.target));
+    }
+    problems.into_result()
+}
+
+/// Returns why the service's autoscaling labels cannot have effect.
+pub(crate) fn autoscale_problem(spec: &ServiceSpec) -> Option<String> {
+    let settings = match AutoscaleSettings::from_labels(&spec.labels) {
+        Ok(settings) => settings?,
+        Err(problem) => return Some(problem),
+    };
+    let cpu_limit = spec.task.resources.limits.nano_cpus as f64 / 1e9;
+    let problem = if spec.mode.replicas().is_none() {
+        "it applies only to replicated services: remove it".to_owned()
+    } else if settings.max > REPLICAS_MAX {
+        format!("the maximum is too large: use at most {REPLICAS_MAX}")
+    } else if settings.max > 1 && spec.is_at_most_one() {
+        format!("{AT_MOST_ONE} allows only one task: use 0-1")
+    } else if settings.max > 1 && is_requested(&spec.labels) {
+        "each added task would have backups or a standby copy of other data: use 0-1".to_owned()
+    } else if settings.needs_proxy() && !spec.labels.contains_key(ROUTE) {
+        format!(
+            "requests are seen only on a route: add the label {ROUTE}, or use only {AUTOSCALE}.cpu and a minimum above 0"
+        )
+    } else if settings.min == 0 && !spec.endpoint.ports.is_empty() {
+        "connections to a published port cannot wake the service: remove its ports, or use a minimum above 0".to_owned()
+    } else if settings.min == 0 && spec.labels.contains_key(BACKUP_COMMAND) {
+        format!("{BACKUP_COMMAND} cannot run while the service sleeps: remove one of the two labels")
+    } else if cpu_limit > 0.0 && settings.cpu.is_some_and(|target| target * HIGH_LOAD >= cpu_limit) {
+        format!(
+            "a task cannot exceed its limit of {cpu_limit} cores, so the service would never grow: set {AUTOSCALE}.cpu to at most 90% of that"
+        )
+    } else {
+        return None;
+    };
+    Some(format!("label {AUTOSCALE}={}-{}: {problem}", settings.min, settings.max))
+}

@@ -1,0 +1,228 @@
+//! Feeds the nodes' reports to the judges and the scalers, and writes their decisions. A sleeping service costs it nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_proto::model::{
+    Canary, CanaryStage, LoadReport, NodeId, ReleaseFailure, Service, ServiceId, Share, TaskId, TaskState, Timestamp,
+    UpdateState, UpdateStatus, Version,
+};
+
+use super::judge::{Judge, Verdict};
+use super::samples::Samples;
+use super::scaler::Scaler;
+use super::{canary, scale};
+use crate::limits::{BATCH_WEIGHT, SCALE_PERIOD};
+use crate::random::Random;
+use crate::reconcile::predicates::{exited_on_its_own, is_live};
+use crate::reconcile::readiness::failure;
+use crate::reconcile::update::ROLLED_BACK;
+use crate::reconcile::{Step, execute};
+use crate::store::{Change, PendingState, Slot, Tables};
+
+#[derive(Debug, Default)]
+pub(crate) struct Controller {
+    comparisons: BTreeMap<ServiceId, Comparison>,
+    /// The canaries whose service or tasks have changed.
+    changed: BTreeSet<ServiceId>,
+    /// The autoscaled services that are awake.
+    scalers: BTreeMap<ServiceId, Scaler>,
+    samples: Samples,
+    scale_at: Timestamp,
+}
+
+#[derive(Debug)]
+struct Comparison {
+    id: Version,
+    since: Timestamp,
+    judge: Judge,
+}
+
+impl Controller {
+    pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
+        let mut controller = Self::default();
+        tables.services().for_each(|service| controller.track(service.id, Some(service), now));
+        controller
+    }
+
+    pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables, now: Timestamp) {
+        if let Change::Service(service) = change
+            && let Some(id) = service.id(|service| service.id)
+        {
+            self.track(id, service.after.as_deref(), now);
+        } else if let Change::Task(task) = change
+            && let Some(task) = &task.after
+            && tables.service(task.service).is_some_and(|service| service.is_canary_slot(task.slot))
+        {
+            self.changed.insert(task.service);
+        }
+    }
+
+    fn track(&mut self, id: ServiceId, service: Option<&Service>, now: Timestamp) {
+        match service.and_then(|service| service.scale.as_ref()) {
+            Some(scale) if scale.replicas > 0 => {
+                self.scalers.entry(id).or_insert_with(|| Scaler::new(scale.replicas, now));
+            }
+            _ => drop(self.scalers.remove(&id)),
+        }
+        let known = self.comparisons.remove(&id);
+        let Some(canary) = service.and_then(|service| service.canary.as_ref()) else { return };
+        self.changed.insert(id);
+        if canary.stage != CanaryStage::Starting && canary.share != Share::NONE {
+            let fresh = || Comparison { id: canary.id, since: now, judge: Judge::new(canary.share) };
+            self.comparisons.insert(id, known.filter(|known| known.id == canary.id).unwrap_or_else(fresh));
+        }
+    }
+
+    /// Takes a node's samples. Returns the sleeping services that have a request.
+    pub(crate) fn on_report(
+        &mut self,
+        tables: &Tables,
+        node: NodeId,
+        report: LoadReport,
+        now: Timestamp,
+    ) -> Vec<ServiceId> {
+        let mut requested = Vec::new();
+        for (service, id, counts) in &report.canaries {
+            if let Some(comparison) = self.comparisons.get_mut(service).filter(|known| known.id == *id) {
+                comparison.judge.add(counts, now.since(comparison.since));
+            }
+        }
+        for id in report.requests.iter().flat_map(BTreeMap::keys) {
+            if let Some(scaler) = self.scalers.get_mut(id) {
+                scaler.on_request(now);
+            }
+            if tables.service(*id).is_some_and(|service| service.is_asleep()) {
+                requested.push(*id);
+            }
+        }
+        self.samples.add(tables, node, report, now);
+        requested
+    }
+
+    /// A node that connects may have had requests that it could not report.
+    pub(crate) fn on_session(&mut self, now: Timestamp) {
+        self.scalers.values_mut().for_each(|scaler| scaler.on_request(now));
+    }
+
+    /// Makes the decisions that are due. Scaling that does not fit in the open log entry waits for a later call.
+    pub(crate) fn advance(&mut self, pending: &mut PendingState, random: &mut Random) {
+        let now = pending.now();
+        while let Some(id) = self.changed.pop_first() {
+            check_tasks(pending, random, id);
+        }
+        for (id, comparison) in &mut self.comparisons {
+            let Some(service) = pending.tables().service(*id).cloned() else { continue };
+            let Some(canary) = service.canary.as_ref().filter(|canary| canary.id == comparison.id) else { continue };
+            let judge = &mut comparison.judge;
+            match judge.verdict(now.since(comparison.since)) {
+                Verdict::TooLittleTraffic if canary.stage != CanaryStage::Inconclusive => {
+                    pending.change(*id, |service| set_stage(service, CanaryStage::Inconclusive));
+                }
+                Verdict::Wait | Verdict::TooLittleTraffic => {}
+                Verdict::Promote => canary::promote(pending, *id, &format!(": {}", judge.evidence())),
+                Verdict::RollBack(fault) => {
+                    roll_back(pending, random, &service, &format!("the canary {fault}: {}", judge.evidence()), None);
+                }
+            }
+        }
+        if now >= self.scale_at && !self.scalers.is_empty() {
+            self.scale_at = now + SCALE_PERIOD;
+            self.scale(pending);
+        }
+    }
+
+    fn scale(&mut self, pending: &mut PendingState) {
+        let now = pending.now();
+        self.samples.refresh(pending.tables(), now);
+        for (id, scaler) in &mut self.scalers {
+            let tables = pending.tables();
+            let Some(service) = tables.service(*id) else { continue };
+            let (Some(settings), Some(current)) = (service.autoscale(), &service.scale) else { continue };
+            let load = self.samples.load(tables, service, &settings, now);
+            let Some((replicas, reason)) = scaler.decide(&settings, current.replicas, &load, now) else { continue };
+            if pending.weight() >= BATCH_WEIGHT {
+                self.scale_at = now;
+                return;
+            }
+            let first = tables.service_tasks(*id).find(|task| is_live(task)).cloned();
+            pending.change(*id, |service| {
+                scale::set(service, replicas, &reason);
+                if let (0, Some(scale), Some(task)) = (replicas, &mut service.scale, first) {
+                    scale.last_node = task.node;
+                    scale.last_slot = Some(task.slot);
+                }
+            });
+        }
+    }
+
+    /// Returns the service with the evidence about its canary in the update status.
+    pub(crate) fn with_evidence(&self, service: &Service) -> Service {
+        let mut shown = service.clone();
+        if let (Some(comparison), Some(_), Some(status)) =
+            (self.comparisons.get(&service.id), &service.canary, &mut shown.update_status)
+        {
+            status.message = canary::message(service, Some(&comparison.judge.evidence()));
+        }
+        shown
+    }
+
+    /// Explains the number of replicas of an autoscaled service.
+    pub(crate) fn scaling_notes(&self, tables: &Tables, service: &Service, now: Timestamp) -> Vec<String> {
+        let (Some(settings), Some(scale)) = (service.autoscale(), &service.scale) else { return Vec::new() };
+        if service.is_asleep() {
+            return vec![format!("asleep until the next request to its route: {}", scale.reason)];
+        }
+        let mut notes = vec![format!(
+            "autoscaled to {} within {}-{}: {}",
+            scale.replicas, settings.min, settings.max, scale.reason
+        )];
+        if settings.min < settings.max {
+            let load = self.samples.load(tables, service, &settings, now);
+            notes.push(format!("the load is {}", load.describe(&settings)));
+            notes.extend(load.obstacle.map(|obstacle| format!("it does not scale down while {obstacle}")));
+        }
+        notes
+    }
+}
+
+/// Rolls a canary back if one of its tasks has exited, and gives it traffic once all of them run.
+fn check_tasks(pending: &mut PendingState, random: &mut Random, id: ServiceId) {
+    let tables = pending.tables();
+    let Some(mut service) = tables.service(id).map(|service| Service::clone(service)) else { return };
+    canary::add_slots(tables, &mut service);
+    let Some(Canary { slots, stage, .. }) = service.canary.as_deref() else { return };
+    let all = slots.iter().flat_map(|slot| tables.slot_tasks((id, Slot::Number(*slot))));
+    let tasks: Vec<_> = all.filter(|task| task.desired != TaskState::Remove).collect();
+    if let Some(task) = tasks.iter().find(|task| exited_on_its_own(task)) {
+        let cause = if task.status.error.is_empty() { "it exited" } else { &task.status.error };
+        let reason = format!("a canary task failed: {cause}");
+        let task = Some(task.id);
+        return roll_back(pending, random, &service, &reason, task);
+    }
+    if *stage == CanaryStage::Starting && slots.iter().all(|slot| canary::is_running(tables, id, *slot)) {
+        set_stage(&mut service, CanaryStage::Ready);
+    }
+    if let Some(status) = &mut service.update_status {
+        let unplaced = tasks.iter().find(|task| is_live(task) && task.status.state < TaskState::Assigned);
+        status.pending_reason = unplaced.map(|task| task.status.error.clone()).unwrap_or_default();
+    }
+    pending.put(service);
+}
+
+fn set_stage(service: &mut Service, stage: CanaryStage) {
+    if let Some(canary) = &mut service.canary {
+        canary.stage = stage;
+    }
+    let message = canary::message(service, None);
+    if let Some(status) = &mut service.update_status {
+        status.message = message;
+    }
+}
+
+fn roll_back(pending: &mut PendingState, random: &mut Random, service: &Service, reason: &str, task: Option<TaskId>) {
+    canary::fail_release(pending, service, ReleaseFailure { task, ..failure(&service.spec.name, reason) });
+    canary::discard(pending, service, reason);
+    let status =
+        UpdateStatus::new(UpdateState::RollbackStarted, format!("{ROLLED_BACK} because {reason}"), pending.now());
+    execute(pending, random, Step::RollBack { service: service.id, status });
+}

@@ -1,0 +1,176 @@
+//! Compares a canary with the stable version, with two sequential tests.
+//!
+//! Each test multiplies likelihood ratios over events that fall on the canary with a known probability if the versions are
+//! equal. By Ville's inequality, it can be read after every event without raising the rate of false alarms. For errors, an
+//! event is a burst. For latency, it is a comparison of two means (a sign test).
+
+use std::time::Duration;
+
+use shoal_proto::model::{BURST_REQUESTS_MAX, CanaryCounts, RequestCounts, Share};
+use shoal_syntax::human::counted;
+
+use crate::limits::{
+    ALARM_RATIO, BURST_SUCCESSES, ERROR_BATCH_TIME, FAILURES_AT_START, INCONCLUSIVE_AFTER, LATENCY_BATCH,
+    LATENCY_MARGIN_MS, LATENCY_WARM_UP, PROMOTE_AFTER, PROMOTE_SUSPECT_AFTER, WORSE_FACTOR,
+};
+
+/// The alternatives: how many times as likely the canary is to have an event.
+const ODDS: [f64; 5] = [1.5, 2.0, 4.0, 10.0, 50.0];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Wait,
+    TooLittleTraffic,
+    Promote,
+    /// The text completes "the canary ...".
+    RollBack(&'static str),
+}
+
+#[derive(Debug)]
+struct SequentialTest([f64; ODDS.len()]);
+
+impl SequentialTest {
+    /// Adds the events of each version. `expected` is the canary's probability if they are equal.
+    fn add(&mut self, canary: f64, stable: f64, expected: f64) {
+        for (ratio, odds) in self.0.iter_mut().zip(ODDS) {
+            let factor = (canary * odds.ln() - (canary + stable) * (expected * (odds - 1.0)).ln_1p()).exp();
+            *ratio = (*ratio * factor).clamp(1e-9, 1e9);
+        }
+    }
+
+    fn ratio(&self) -> f64 {
+        self.0.iter().sum::<f64>() / ODDS.len() as f64
+    }
+}
+
+/// The bursts that were reported at about the same time. Several proxies may have seen the same one.
+#[derive(Debug, Default)]
+struct ErrorBatch {
+    since: Duration,
+    canary: f64,
+    stable: f64,
+    /// The most bursts of the canary in one report, which are certainly different ones.
+    distinct: f64,
+}
+
+/// Times are measured from the start of the comparison.
+#[derive(Debug)]
+pub struct Judge {
+    share: Share,
+    total: CanaryCounts,
+    errors: SequentialTest,
+    error_batch: Option<ErrorBatch>,
+    /// The canary's counts since its last burst that was used.
+    since_burst: Option<RequestCounts>,
+    latency: SequentialTest,
+    latency_batch: CanaryCounts,
+    latency_due: Duration,
+}
+
+impl Judge {
+    #[must_use]
+    pub fn new(share: Share) -> Self {
+        Self {
+            share,
+            total: CanaryCounts::default(),
+            errors: SequentialTest([1.0; ODDS.len()]),
+            error_batch: None,
+            since_burst: None,
+            latency: SequentialTest([1.0; ODDS.len()]),
+            latency_batch: CanaryCounts::default(),
+            latency_due: Duration::ZERO,
+        }
+    }
+
+    /// Adds one proxy's report.
+    pub fn add(&mut self, counts: &CanaryCounts, now: Duration) {
+        self.close_error_batch(now);
+        self.total.add(counts);
+        if let Some(since) = &mut self.since_burst {
+            since.add(&counts.canary);
+        }
+        if counts.canary.bursts > 0 || counts.stable.bursts > 0 {
+            let batch = self.error_batch.get_or_insert(ErrorBatch { since: now, ..ErrorBatch::default() });
+            batch.canary += counts.canary.bursts as f64;
+            batch.stable += counts.stable.bursts as f64;
+            batch.distinct = batch.distinct.max(counts.canary.bursts as f64);
+        }
+        if now >= LATENCY_WARM_UP {
+            self.latency_batch.add(counts);
+            self.close_latency_batch(now);
+        }
+    }
+
+    fn close_error_batch(&mut self, now: Duration) {
+        let Some(batch) = self.error_batch.take_if(|batch| now >= batch.since + ERROR_BATCH_TIME) else { return };
+        let is_same_burst = self
+            .since_burst
+            .is_some_and(|since| since.successes() < BURST_SUCCESSES && since.requests < BURST_REQUESTS_MAX);
+        if batch.canary == 0.0 || is_same_burst {
+            return self.errors.add(0.0, batch.stable, self.actual_share());
+        }
+        self.since_burst = Some(RequestCounts::default());
+        self.errors.add(batch.distinct, batch.stable * batch.distinct / batch.canary, self.actual_share());
+    }
+
+    fn close_latency_batch(&mut self, now: Duration) {
+        let CanaryCounts { stable, canary } = self.latency_batch;
+        if now < self.latency_due || stable.successes().min(canary.successes()) < LATENCY_BATCH {
+            return;
+        }
+        let is_slower = canary.mean_millis() > WORSE_FACTOR * stable.mean_millis() + LATENCY_MARGIN_MS;
+        // Rare slow requests mostly fall on the version with the larger share.
+        self.latency.add(is_slower.into(), (!is_slower).into(), self.actual_share().max(0.5));
+        self.latency_batch = CanaryCounts::default();
+        self.latency_due = now + Duration::from_secs(1);
+    }
+
+    /// Sticky sessions make it differ from the label's share, which counts as much as 100 requests.
+    fn actual_share(&self) -> f64 {
+        let canary = self.total.canary.requests as f64;
+        (canary + self.share.percent()) / (canary + self.total.stable.requests as f64 + 100.0)
+    }
+
+    pub fn verdict(&mut self, now: Duration) -> Verdict {
+        self.close_error_batch(now);
+        let CanaryCounts { stable, canary } = self.total;
+        let does_stable_work = stable.requests > 0 && stable.error_rate() < 0.25;
+        if canary.errors >= FAILURES_AT_START && canary.successes() == 0 && does_stable_work {
+            return Verdict::RollBack("failed every request");
+        }
+        if self.errors.ratio() > ALARM_RATIO && self.total.has_more_errors(WORSE_FACTOR) {
+            return Verdict::RollBack("had more errors");
+        }
+        if self.latency.ratio() > ALARM_RATIO {
+            return Verdict::RollBack("was slower");
+        }
+        let is_suspect = self.errors.ratio() > 1.0 || self.latency.ratio() > 1.0;
+        let (requests, time) = if is_suspect { PROMOTE_SUSPECT_AFTER } else { PROMOTE_AFTER };
+        match canary.successes() >= requests {
+            true if now >= time => Verdict::Promote,
+            false if now >= INCONCLUSIVE_AFTER => Verdict::TooLittleTraffic,
+            _ => Verdict::Wait,
+        }
+    }
+
+    #[must_use]
+    pub fn evidence(&self) -> String {
+        let CanaryCounts { stable, canary } = self.total;
+        let errors = format!(
+            "{} in {}, against {} in {}",
+            counted(grouped(canary.errors), "error"),
+            counted(grouped(canary.requests), "request"),
+            grouped(stable.errors),
+            grouped(stable.requests)
+        );
+        if self.latency.ratio() <= 1.0 {
+            return errors;
+        }
+        format!("{errors}, and a mean of {:.0} ms against {:.0} ms", canary.mean_millis(), stable.mean_millis())
+    }
+}
+
+/// Formats a number with commas between the thousands.
+fn grouped(number: u64) -> String {
+    if number < 1000 { number.to_string() } else { format!("{},{:03}", grouped(number / 1000), number % 1000) }
+}

@@ -1,0 +1,119 @@
+//! The latest load that each node has reported. It holds only known services, and the tasks of the reporting node.
+
+use std::collections::BTreeMap;
+
+use shoal_proto::model::{
+    AutoscaleSettings, Availability, LoadReport, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState,
+    Timestamp,
+};
+
+use super::scaler::Load;
+use crate::explain::task_name;
+use crate::limits::{CPU_WARM_UP, SAMPLE_AGE_MAX};
+use crate::local_volumes::mounts::has_local_volumes;
+use crate::reconcile::predicates::{is_live, node_name};
+use crate::routes::{is_selected, settings};
+use crate::store::Tables;
+
+#[derive(Debug, Default)]
+pub(super) struct Samples {
+    proxies: BTreeMap<NodeId, (Timestamp, BTreeMap<ServiceId, u64>)>,
+    cpu: BTreeMap<TaskId, (Timestamp, u64)>,
+    /// The sums of `proxies` as of the last refresh.
+    requests: BTreeMap<ServiceId, f64>,
+    /// A node that should serve routes and has not reported.
+    silent_proxy: Option<NodeId>,
+    oldest_report: Timestamp,
+}
+
+impl Samples {
+    pub(super) fn add(&mut self, tables: &Tables, node: NodeId, report: LoadReport, now: Timestamp) {
+        if let Some(mut requests) = report.requests {
+            requests.retain(|service, _| tables.service(*service).is_some());
+            self.proxies.insert(node, (now, requests));
+        }
+        let own =
+            report.cpu.into_iter().filter(|(task, _)| tables.task(*task).is_some_and(|task| task.node == Some(node)));
+        self.cpu.extend(own.map(|(task, millicores)| (task, (now, millicores))));
+    }
+
+    /// Drops the old samples, and adds up the others.
+    pub(super) fn refresh(&mut self, tables: &Tables, now: Timestamp) {
+        self.proxies.retain(|_, (at, _)| now.since(*at) < SAMPLE_AGE_MAX);
+        self.cpu.retain(|_, (at, _)| now.since(*at) < SAMPLE_AGE_MAX);
+        self.requests.clear();
+        for (service, thousandths) in self.proxies.values().flat_map(|(_, requests)| requests) {
+            *self.requests.entry(*service).or_default() += *thousandths as f64 / 1000.0;
+        }
+        let settings = settings(tables);
+        let expected =
+            tables.nodes().filter(|node| node.status.state != NodeState::Down && is_selected(&settings, node));
+        self.silent_proxy = expected.map(|node| node.id).find(|node| !self.proxies.contains_key(node));
+        self.oldest_report = self.proxies.values().map(|(at, _)| *at).min().unwrap_or_default();
+    }
+
+    pub(super) fn load(
+        &self,
+        tables: &Tables,
+        service: &Service,
+        settings: &AutoscaleSettings,
+        now: Timestamp,
+    ) -> Load {
+        let tasks = tables.service_tasks(service.id).map(AsRef::as_ref);
+        let running: Vec<&Task> =
+            tasks.filter(|task| is_live(task) && task.status.state == TaskState::Running).collect();
+        Load {
+            requests: self.requests.get(&service.id).copied().unwrap_or_default(),
+            cores: settings.cpu.map_or(0.0, |target| self.cores(&running, target, now)),
+            reported_at: self.oldest_report,
+            obstacle: self.obstacle(tables, service, settings, &running),
+        }
+    }
+
+    fn cores(&self, running: &[&Task], target: f64, now: Timestamp) -> f64 {
+        let mut warm = Vec::new();
+        let mut new = Vec::new();
+        for task in running {
+            let list = if now.since(task.status.timestamp) < CPU_WARM_UP { &mut new } else { &mut warm };
+            list.extend(self.cpu.get(&task.id).map(|(_, millicores)| *millicores as f64 / 1000.0));
+        }
+        let ceiling = warm.iter().copied().reduce(f64::max).unwrap_or(target);
+        warm.iter().chain(&new).fold(0.0, |sum, cores| sum + cores.min(ceiling))
+    }
+
+    fn obstacle(
+        &self,
+        tables: &Tables,
+        service: &Service,
+        settings: &AutoscaleSettings,
+        running: &[&Task],
+    ) -> Option<String> {
+        if service.is_updating() || service.is_held {
+            return Some("it is being updated".to_owned());
+        }
+        if running.is_empty() {
+            return Some("no task runs".to_owned());
+        }
+        // The task may be kept there for its data, and a new one could not start.
+        let mut nodes = running.iter().filter_map(|task| tables.node(task.node?));
+        if let Some(node) = nodes.find(|node| node.spec.availability != Availability::Active)
+            && has_local_volumes(&service.spec.task)
+        {
+            return Some(format!("its data is on {}, which takes no new tasks", node_name(tables, node.id)));
+        }
+        if settings.needs_proxy() {
+            if let Some(node) = self.silent_proxy {
+                return Some(format!(
+                    "the proxy on {} sends no samples: check `shoal doctor` and the version there",
+                    node_name(tables, node)
+                ));
+            }
+            if self.proxies.is_empty() {
+                return Some("no node serves routes".to_owned());
+            }
+        }
+        settings.cpu?;
+        let unsampled = running.iter().find(|task| !self.cpu.contains_key(&task.id))?;
+        Some(format!("the CPU use of {} is unknown", task_name(unsampled)))
+    }
+}

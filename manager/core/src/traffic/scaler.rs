@@ -1,0 +1,100 @@
+//! Chooses the number of replicas of one service from its load.
+//!
+//! The load is a total, so a missing sample can only understate it. It may therefore add replicas, but never remove any.
+
+use std::collections::VecDeque;
+
+use shoal_proto::model::{AutoscaleSettings, Timestamp};
+
+use crate::limits::{HIGH_LOAD, LOW_LOAD, SCALE_DOWN_WINDOW, SCALE_UP_DELAY, SURGE_LOAD};
+
+/// The load of all tasks of a service.
+#[derive(Debug, Clone, Default)]
+pub struct Load {
+    pub requests: f64,
+    pub cores: f64,
+    /// Every proxy has reported the requests until this time.
+    pub reported_at: Timestamp,
+    /// Why the service must not shrink now.
+    pub obstacle: Option<String>,
+}
+
+impl Load {
+    /// Returns how many tasks would carry it at their target.
+    fn tasks(&self, settings: &AutoscaleSettings) -> f64 {
+        let for_requests = settings.requests.map_or(0.0, |target| self.requests / target);
+        for_requests.max(settings.cpu.map_or(0.0, |target| self.cores / target))
+    }
+
+    pub(super) fn describe(&self, settings: &AutoscaleSettings) -> String {
+        let requests = settings
+            .requests
+            .map(|target| format!("{:.1} concurrent requests at a target of {target} per task", self.requests));
+        let cores = settings.cpu.map(|target| format!("{:.2} cores at a target of {target} per task", self.cores));
+        requests.into_iter().chain(cores).collect::<Vec<_>>().join(", and ")
+    }
+}
+
+#[derive(Debug)]
+pub struct Scaler {
+    /// The sliding maximum of the replicas that were needed: their numbers fall as the times rise.
+    needed: VecDeque<(Timestamp, u64)>,
+    high_since: Option<Timestamp>,
+    active_at: Timestamp,
+}
+
+impl Scaler {
+    /// Nothing is known about the time before `now`, so all replicas count as needed.
+    #[must_use]
+    pub fn new(replicas: u64, now: Timestamp) -> Self {
+        Self { needed: [(now, replicas)].into(), high_since: None, active_at: now }
+    }
+
+    pub fn on_request(&mut self, now: Timestamp) {
+        self.active_at = now;
+    }
+
+    /// Returns a new number of replicas, and the reason.
+    pub fn decide(
+        &mut self,
+        settings: &AutoscaleSettings,
+        replicas: u64,
+        load: &Load,
+        now: Timestamp,
+    ) -> Option<(u64, String)> {
+        let within_range = |tasks: f64| (tasks.ceil() as u64).clamp(settings.min.max(1), settings.max);
+        let tasks = load.tasks(settings);
+        let mut needed = within_range(tasks / LOW_LOAD);
+        if load.obstacle.is_some() {
+            needed = needed.max(replicas);
+            self.active_at = now;
+        }
+        let peak = self.record(needed, now);
+        if let Some(idle) = settings.idle
+            && load.reported_at.since(self.active_at) >= idle
+        {
+            return Some((0, format!("no request for {idle:?}")));
+        }
+
+        let relative = tasks / replicas as f64;
+        self.high_since = (relative > HIGH_LOAD).then_some(self.high_since.unwrap_or(now));
+        let must_grow =
+            relative >= SURGE_LOAD || self.high_since.is_some_and(|since| now.since(since) >= SCALE_UP_DELAY);
+        if must_grow && replicas < settings.max {
+            self.high_since = None;
+            return Some((within_range(tasks), load.describe(settings)));
+        }
+        let enough = peak.max(settings.min);
+        let minutes = SCALE_DOWN_WINDOW.as_secs() / 60;
+        (enough < replicas).then(|| {
+            (enough, format!("the load was lower for {minutes} minutes, and is now {}", load.describe(settings)))
+        })
+    }
+
+    /// Returns the most replicas that were needed within the window.
+    fn record(&mut self, needed: u64, now: Timestamp) -> u64 {
+        self.needed.retain(|(at, earlier)| *earlier > needed && now.since(*at) < SCALE_DOWN_WINDOW);
+        self.needed.push_back((now, needed));
+        self.needed[0].1
+    }
+}

@@ -1,0 +1,232 @@
+//! Canary releases together with crashes, drains, further updates, stack releases and new leaders.
+//!
+//! `SHOAL_RELEASE_SEEDS=COUNT` runs more seeds.
+
+use std::time::Duration;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Availability, ControlError, ControlReply, ControlRequest, Id, Release, ReleasePolicy, ReleaseTarget, RevisionId,
+    RevisionState, Rollback, STACK_LABEL, ServiceMode, ServiceSpec, StackSpecs, Version, WhatIf,
+};
+
+use super::releases::port;
+use super::site::{FLAKY, Site, assert_has, routed, set_labels, set_version};
+use super::swarm::{Fault, HOSTS, MANAGERS, Swarm, mount};
+use crate::network::HostId;
+
+fn with_canary(seed: u64, replicas: u64, share: &str, version: &str) -> Site {
+    let mut spec = routed(replicas, &format!("canary={share}"));
+    spec.endpoint.ports = port(8080);
+    let mut site = Site::new(seed, spec);
+    site.swarm.update(|spec| set_version(spec, version));
+    site
+}
+
+fn promote(site: &mut Site, version: Option<Version>) -> Result<ControlReply, ControlError> {
+    site.swarm.request(ControlRequest::PromoteService { reference: "db".to_owned(), version })
+}
+
+fn roll_back(site: &mut Site) {
+    let current = site.service();
+    let spec = Box::new(current.spec.clone());
+    let request = ControlRequest::UpdateService {
+        service: current.id,
+        version: current.meta.version,
+        spec,
+        rollback: Rollback::Previous,
+    };
+    site.swarm.request(request).unwrap();
+}
+
+#[test]
+fn under_faults_a_flaky_version_is_rolled_back_and_a_good_one_is_promoted() {
+    for seed in 0..std::env::var("SHOAL_RELEASE_SEEDS").map_or(6, |count| count.parse().unwrap()) {
+        let mut site = with_canary(seed, 3, "20%", "1");
+        site.requests = 20;
+        for (version, backends, message) in
+            [(FLAKY, "1 1 1", "the canary had more errors: "), ("2", "2 2 2", "canary promoted: 0 errors in ")]
+        {
+            site.swarm.update(|spec| set_version(spec, version));
+            for _ in 0..3 {
+                let [before, during] = [0..4, 1..12].map(|range| site.rng.number(range));
+                site.run(before);
+                let host =
+                    site.swarm.world.leader().filter(|_| site.rng.chance(500)).unwrap_or(HostId(site.rng.index(HOSTS)));
+                site.swarm.begin_fault(host, [Fault::Kill, Fault::Partition, Fault::Reboot][site.rng.index(3)]);
+                site.run(during);
+                site.swarm.repair(host);
+            }
+            site.run(40);
+            site.expect(backends);
+            assert_has(&site.message(), message);
+        }
+        assert!(!site.served.contains(FLAKY), "seed {seed}");
+    }
+}
+
+#[test]
+fn crashes_drains_and_scaling_do_not_promote_a_waiting_canary() {
+    let mut site = with_canary(1, 1, "50%", "2");
+    site.expect("1 + 2");
+    site.crash("1");
+    site.expect("1 + 2");
+    for host in (MANAGERS..HOSTS).map(HostId) {
+        site.swarm.set_availability(host, Availability::Drain);
+        site.expect("1 + 2");
+        assert_eq!(site.swarm.world.hosts[host.0].kernel.running().count(), 0);
+        site.swarm.set_availability(host, Availability::Active);
+    }
+    for (replicas, backends) in [(4, "1 1 1 1 + 2 2"), (0, " + "), (3, "1 1 1 + 2 2")] {
+        site.swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas });
+        site.expect(backends);
+    }
+    assert_has(
+        &site.swarm.explain(),
+        "canary at 50%: 0 errors in 0 requests, against 0 in 0: too little traffic to tell",
+    );
+    roll_back(&mut site);
+    site.expect("1 1 1");
+    assert!(!site.served.contains("2"));
+    assert_has(&promote(&mut site, None).unwrap_err().message, "has no canary");
+}
+
+#[test]
+fn blue_green_waits_for_the_user_and_then_switches_to_the_same_tasks_at_once() {
+    let mut site = with_canary(2, 3, "0%", "2");
+    site.requests = 100;
+    site.run(120);
+    site.expect("1 1 1 + 2 2 2");
+    let green = site.record(0).unwrap().canary.clone().unwrap().backends;
+    promote(&mut site, None).unwrap();
+    while site.backends() == "1 1 1 + 2 2 2" {
+        site.swarm.step();
+    }
+    assert_eq!(site.backends(), "2 2 2");
+    site.expect("2 2 2");
+    assert_eq!(site.record(0).unwrap().backends, green);
+    roll_back(&mut site);
+    site.expect("1 1 1");
+}
+
+#[test]
+fn further_updates_keep_the_stable_version() {
+    let mut site = with_canary(3, 2, "10%", "2");
+    site.expect("1 1 + 2");
+    let seen = site.service();
+    site.swarm.update(|spec| set_labels(spec, "route.sticky=true"));
+    assert_eq!(site.service().canary, seen.canary);
+    site.swarm.update(|spec| set_version(spec, "3"));
+    site.expect("1 1 + 3");
+    assert_has(&promote(&mut site, Some(seen.meta.version)).unwrap_err().message, "out of sequence");
+    site.crash("3");
+    site.expect("1 1");
+    assert_has(&site.message(), "rollback completed: update rolled back because a canary task failed: ");
+    for (version, backends) in [("4", "1 1 + 4"), ("1", "1 1"), ("5", "1 1 + 5")] {
+        site.swarm.update(|spec| set_version(spec, version));
+        site.expect(backends);
+    }
+    assert_eq!(site.served.len(), 1);
+    site.swarm.update(|spec| set_labels(spec, "canary="));
+    site.expect("5 5");
+}
+
+#[test]
+fn a_canary_without_room_says_so_and_can_be_promoted() {
+    let mut spec = routed(2, "canary=10%");
+    spec.task.placement.max_replicas = 1;
+    let mut site = Site::new(4, spec);
+    site.swarm.update(|spec| set_version(spec, "2"));
+    site.expect("1 1 + ");
+    assert_has(&site.message(), "canary starting; a new task is pending: no suitable node");
+    promote(&mut site, None).unwrap();
+    site.expect("2 2");
+}
+
+#[test]
+fn a_plan_shows_what_follows_the_promotion() {
+    let mut site = Site::new(9, routed(3, "canary=10%"));
+    let mut spec = Box::new(site.service().spec.clone());
+    spec.task.resources.reservations.memory_bytes = 3 << 30;
+    let what_if = Box::new(WhatIf { spec: Some(spec), ..WhatIf::default() });
+    let Ok(ControlReply::Planned(forecast)) = site.swarm.request(ControlRequest::Plan { what_if }) else {
+        panic!("expected a forecast")
+    };
+    assert_eq!((forecast.services[0].desired, forecast.services[0].after), (3, 2));
+}
+
+#[test]
+fn the_repair_of_a_service_that_never_ran_needs_no_canary() {
+    let mut spec = routed(1, "canary=10%");
+    spec.task.placement.constraints = vec!["node.hostname==none".to_owned()];
+    let mut site = Site::new(5, spec);
+    site.swarm.update(|spec| spec.task.placement.constraints.clear());
+    site.expect("1");
+}
+
+#[test]
+fn a_rollback_reverts_the_release_and_never_returns_to_an_earlier_canary() {
+    for (is_atomic, is_by_hand) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut spec = routed(1, "canary=20%");
+        spec.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
+        let mut site = Site::new(6, spec.clone());
+        let mut others = Vec::new();
+        for (number, version) in [(1, "2"), (2, FLAKY)] {
+            set_version(&mut spec, version);
+            let services = others.drain(..).chain([spec.clone()]).map(|spec| (spec, Vec::new())).collect();
+            let release = Box::new(Release {
+                id: RevisionId::from_random(number),
+                stack: "s".to_owned(),
+                policy: ReleasePolicy { is_atomic, monitor: Duration::from_secs(3), timeout: None },
+                target: ReleaseTarget::Specs(StackSpecs { services, ..StackSpecs::default() }),
+            });
+            site.swarm.request(ControlRequest::Release { release }).unwrap();
+            site.expect(&format!("1 + {version}"));
+            others.push(ServiceSpec { name: "s_other".to_owned(), ..routed(1, "route=") });
+        }
+        let listed = site.swarm.request(ControlRequest::ListRevisions { stack: "s".to_owned(), number: None });
+        assert_has(&format!("{listed:?}"), "canary at 20%: 0 errors in 0 requests");
+        if is_by_hand {
+            roll_back(&mut site)
+        } else {
+            site.requests = 20
+        }
+        site.expect("1");
+        let tables = site.swarm.tables().unwrap();
+        let last = tables.stack_revisions("s").pop().unwrap();
+        assert_eq!((last.state, tables.services().count(), site.served.len()), (RevisionState::Reverted, 1, 1));
+        assert!(tables.stack_revisions("s")[1].failure.is_some(), "the first canary counts as a good revision");
+        assert_has(&last.failure.as_ref().unwrap().reason, if is_by_hand { "by hand" } else { "had more errors" });
+    }
+}
+
+#[test]
+fn what_cannot_have_a_canary_is_refused_with_the_reason() {
+    let mut site = with_canary(7, 1, "10%", "1");
+    let before = site.service();
+    let mut refusal = |change: &dyn Fn(&mut ServiceSpec)| {
+        let update = site.swarm.try_update(|spec| {
+            set_version(spec, "2");
+            change(spec);
+        });
+        update.unwrap_err().message
+    };
+    for value in ["10", "100%", "-1%", "0.001%", "NaN%", "ten%"] {
+        assert_has(&refusal(&|spec| set_labels(spec, &format!("canary={value}"))), &format!("invalid value {value:?}"));
+    }
+    assert_has(&refusal(&|spec| set_labels(spec, "route=")), "has no route");
+    assert_has(&refusal(&|spec| set_labels(spec, "at-most-one=true")), "is at-most-one");
+    assert_has(&refusal(&|spec| spec.task.container.mounts.push(mount("data", "/data"))), "writable local volume");
+    assert_has(&refusal(&|spec| set_labels(spec, "route=http://db.test:81")), "has no route to port 81");
+    assert_has(&refusal(&|spec| spec.endpoint.ports.clear()), "its port 80 published");
+    assert_eq!(site.service(), before);
+}
+
+#[test]
+fn older_managers_cannot_be_given_the_labels() {
+    let mut swarm = Swarm::form(8, FormatVersion::V10, "older managers");
+    for labels in ["canary=10%", "autoscale=0-1"] {
+        let refusal = swarm.request(ControlRequest::CreateService { spec: Box::new(routed(1, labels)) }).unwrap_err();
+        assert_has(&refusal.message, "requires format version 11");
+    }
+}

@@ -1,0 +1,184 @@
+//! A swarm with the routed service `db`, and proxies that report generated traffic for the routes that their hosts have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    ControlRequest, LoadReport, ROUTE, RequestOutcome, RouteKey, RouteRecord, Service, ServiceId, ServiceMode,
+    ServiceRecord, ServiceSpec, Side, TaskId, TrafficSplit, Version,
+};
+
+use super::swarm::{HOSTS, Swarm, service};
+use crate::network::HostId;
+use crate::rng::SimRng;
+use crate::stream::Up;
+
+const TICK: Duration = Duration::from_millis(250);
+
+/// The version that fails one request in 20.
+pub(super) const FLAKY: &str = "flaky";
+
+/// `labels` has pairs such as `canary=10%`.
+pub(super) fn routed(replicas: u64, labels: &str) -> ServiceSpec {
+    let mut spec = ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..service("") };
+    spec.task.container.mounts.clear();
+    set_version(&mut spec, "1");
+    spec.labels.insert(ROUTE.to_owned(), "http://db.test:80".to_owned());
+    set_labels(&mut spec, labels);
+    spec
+}
+
+/// An empty value removes a label.
+pub(super) fn set_labels(spec: &mut ServiceSpec, labels: &str) {
+    let pairs = labels.split(' ').filter_map(|pair| pair.split_once('='));
+    spec.labels.extend(pairs.map(|(key, value)| (format!("shoal.{key}"), value.to_owned())));
+    spec.labels.retain(|_, value| !value.is_empty());
+}
+
+pub(super) fn set_version(spec: &mut ServiceSpec, version: &str) {
+    spec.task.container.args = vec![version.to_owned()];
+}
+
+pub(super) struct Site {
+    pub(super) swarm: Swarm,
+    pub(super) rng: SimRng,
+    id: ServiceId,
+    /// At each host, the open requests, which is also the number per tick.
+    pub(super) requests: u64,
+    /// The demand of all tasks together. Each can use one core.
+    pub(super) millicores: u64,
+    /// It sends no samples, like a node of an earlier release.
+    pub(super) silent: Option<HostId>,
+    /// The versions that have had ordinary traffic, through a route or a published port.
+    pub(super) served: BTreeSet<String>,
+    splits: BTreeMap<(usize, Version), TrafficSplit>,
+    elapsed: Duration,
+}
+
+impl Site {
+    pub(super) fn new(seed: u64, spec: ServiceSpec) -> Self {
+        let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "traffic");
+        swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        let mut site = Self {
+            id: swarm.tables().unwrap().service_named("db").unwrap().id,
+            swarm,
+            rng: SimRng::new(seed),
+            requests: 0,
+            millicores: 0,
+            silent: None,
+            served: BTreeSet::new(),
+            splits: BTreeMap::new(),
+            elapsed: Duration::ZERO,
+        };
+        site.run(6);
+        site
+    }
+
+    pub(super) fn service(&mut self) -> Arc<Service> {
+        self.swarm.run_until("there is a leader", |_| true);
+        self.swarm.tables().unwrap().service(self.id).unwrap().clone()
+    }
+
+    pub(super) fn replicas(&mut self) -> u64 {
+        self.service().mode().replicas().unwrap()
+    }
+
+    pub(super) fn message(&mut self) -> String {
+        self.service().update_status.as_ref().unwrap().text()
+    }
+
+    fn version(&self, task: &TaskId) -> String {
+        self.swarm.world.scenario.starts.iter().find(|start| start.0 == *task).unwrap().2.replace("db ", "")
+    }
+
+    pub(super) fn record(&self, host: usize) -> Option<Arc<ServiceRecord>> {
+        let routes = self.swarm.world.hosts[host].kernel.services.as_ref()?.routes.as_ref()?;
+        if let RouteRecord::Service(record) = routes.0.get(&RouteKey::Service(self.id))? {
+            Some(record.clone())
+        } else {
+            None
+        }
+    }
+
+    /// Returns the versions of the first host's backends, as `STABLE...` or `STABLE... + CANARY...`.
+    pub(super) fn backends(&self) -> String {
+        let record = self.record(0).unwrap();
+        let sides = [&record.backends].into_iter().chain(record.canary.as_ref().map(|canary| &canary.backends));
+        let lists = sides.map(|side| side.keys().map(|task| self.version(task)).collect::<Vec<_>>().join(" "));
+        lists.collect::<Vec<_>>().join(" + ")
+    }
+
+    /// Lets things settle, and checks the backends.
+    #[track_caller]
+    pub(super) fn expect(&mut self, backends: &str) {
+        self.run(25);
+        assert_eq!(self.backends(), backends, "{}", self.swarm.case);
+    }
+
+    pub(super) fn crash(&mut self, version: &str) {
+        let starts = self.swarm.world.scenario.starts.clone();
+        for (task, start, _) in starts.into_iter().filter(|start| start.2 == format!("db {version}")) {
+            (0..HOSTS).for_each(|host| self.swarm.world.on_container_exit(HostId(host), task, start, 1));
+        }
+    }
+
+    pub(super) fn run(&mut self, seconds: u64) {
+        for _ in 0..4 * seconds {
+            self.elapsed += TICK;
+            for host in (0..HOSTS).map(HostId) {
+                if let Some(report) = self.report(host.0).filter(|_| self.silent != Some(host))
+                    && let Some(session) = self.swarm.world.session_of(host)
+                {
+                    self.swarm.world.send_up(session, Up::Load(report));
+                }
+            }
+            let end = self.swarm.world.now() + TICK;
+            while self.swarm.world.now() < end {
+                self.swarm.step();
+                self.note_served();
+            }
+        }
+    }
+
+    fn note_served(&mut self) {
+        let Some(record) = self.record(0) else { return };
+        let published = self.swarm.world.hosts[0].kernel.services.iter().filter_map(|set| set.published.get(&self.id));
+        for task in record.backends.keys().chain(published.flat_map(|service| service.backends.keys())) {
+            self.served.insert(self.version(task));
+        }
+    }
+
+    fn report(&mut self, host: usize) -> Option<LoadReport> {
+        let record = self.record(host)?;
+        let requests = (record.is_measured && self.requests > 0).then_some((self.id, self.requests * 1000));
+        let mut report = LoadReport { requests: Some(requests.into_iter().collect()), ..LoadReport::default() };
+        let assigned = &self.swarm.world.hosts[host].agent.as_ref()?.core.assignments().tasks;
+        for task in record.backends.keys().filter(|task| assigned.get(task).is_some_and(|it| it.reports_cpu)) {
+            report.cpu.insert(*task, (self.millicores / record.backends.len() as u64).min(1000));
+        }
+        if let Some(canary) = &record.canary
+            && let Some(task) = canary.backends.keys().next()
+        {
+            let per_mille = if self.version(task) == FLAKY { 50 } else { 0 };
+            let split = self.splits.entry((host, canary.id)).or_default();
+            for _ in 0..self.requests {
+                let Some(side) = split.choose(canary.share, self.rng.bits(), self.elapsed) else { continue };
+                let fails = side == Side::Canary && self.rng.chance(per_mille);
+                split.record(
+                    side,
+                    if fails { RequestOutcome::Error } else { RequestOutcome::Success(TICK) },
+                    self.elapsed,
+                );
+            }
+            report.canaries.push((self.id, canary.id, split.take_counts()));
+        }
+        Some(report)
+    }
+}
+
+#[track_caller]
+pub(super) fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is missing from {text:?}");
+}

@@ -1,0 +1,117 @@
+//! Canaries, sleeping services, and what the proxy reports about them.
+
+use shoal_proto::model::{CanaryRoute, LoadReport, ServiceRecord, Share, Version};
+use shoal_proxy::control::Request;
+
+use crate::fixture::{Proxy, get};
+
+const SHOP: &str = "http://shop.test";
+
+/// Task 1 is the stable version.
+async fn with_canary(share: Share, tasks: &[u8]) -> Proxy {
+    let mut proxy = Proxy::start(SHOP).await;
+    let canary = Some(CanaryRoute { id: Version(1), share, backends: proxy.record(1, SHOP, tasks).backends });
+    proxy.put(1, ServiceRecord { canary, ..proxy.record(1, SHOP, &[1]) }).await;
+    proxy
+}
+
+async fn sample(proxy: &mut Proxy) -> LoadReport {
+    proxy.channel.call(&Request::Sample).await.unwrap().load
+}
+
+async fn task_for(proxy: &mut Proxy, headers: &str) -> u8 {
+    let mut client = proxy.send(&get("/", headers)).await;
+    let (number, task) = proxy.accept().await;
+    task.answer().await;
+    client.response(204).await;
+    number
+}
+
+#[tokio::test]
+async fn the_canary_gets_its_share() {
+    let mut proxy = with_canary(Share(2500), &[2]).await;
+    let mut seen = 0;
+    for _ in 0..600 {
+        seen += u64::from(task_for(&mut proxy, "").await == 2);
+    }
+    // This is six standard deviations.
+    assert!(seen.abs_diff(150) < 64, "{seen}");
+    let counts = sample(&mut proxy).await.canaries[0].2;
+    assert_eq!((counts.canary.successes(), counts.stable.successes()), (seen, 600 - seen));
+}
+
+#[tokio::test]
+async fn the_header_selects_a_version_and_is_not_counted() {
+    let mut proxy = with_canary(Share::NONE, &[2]).await;
+    assert_eq!(task_for(&mut proxy, "").await, 1);
+    assert_eq!(task_for(&mut proxy, "Shoal-Canary: True\n").await, 2);
+    proxy.answered(&get("/", "Shoal-Canary: ture\n"), 400).await;
+    let mut proxy = with_canary(Share::ALL, &[2]).await;
+    assert_eq!(task_for(&mut proxy, "Shoal-Canary: false\n").await, 1);
+    assert_eq!(sample(&mut proxy).await.canaries[0].2, Default::default());
+    with_canary(Share::NONE, &[]).await.answered(&get("/", "Shoal-Canary: true\n"), 503).await;
+}
+
+#[tokio::test]
+async fn errors_and_resets_are_reported_at_once() {
+    for response in ["HTTP/1.1 500 Failed\nContent-Length: 0\n\n", "HTTP/1.1 200 OK\nContent-Length: 9\n\ncut", ""] {
+        let mut proxy = with_canary(Share::ALL, &[2]).await;
+        let _client = proxy.send(&get("/", "")).await;
+        let (_, mut task) = proxy.accept().await;
+        task.head().await;
+        task.write(response).await;
+        drop(task);
+        proxy.channel.next_tag().await.unwrap();
+        assert_eq!(sample(&mut proxy).await.canaries[0].2.canary.errors, 1, "{response}");
+    }
+}
+
+#[tokio::test]
+async fn the_stable_version_answers_what_the_canary_refuses() {
+    let mut proxy = with_canary(Share::ALL, &[3]).await;
+    assert_eq!(task_for(&mut proxy, "").await, 1);
+    assert_eq!(sample(&mut proxy).await.canaries[0].2.canary.errors, 1);
+}
+
+#[tokio::test]
+async fn only_an_admitted_request_wakes_a_service_and_it_waits_for_the_task() {
+    let spec = "http://shop.test/wiki max-body=10";
+    let mut proxy = Proxy::start(SHOP).await;
+    let record = |tasks| ServiceRecord { is_measured: true, can_sleep: true, ..proxy.record(2, spec, tasks) };
+    let asleep = record(&[]);
+    let awake = record(&[2]);
+    proxy.put(2, asleep).await;
+    proxy.answered("POST /wiki HTTP/1.1\nHost: shop.test\nContent-Length: 11\n\n", 413).await;
+    assert_eq!(sample(&mut proxy).await.requests.unwrap().len(), 0);
+
+    let mut client = proxy.send("POST /wiki HTTP/1.1\nHost: shop.test\nContent-Length: 4\n\nab\n").await;
+    proxy.channel.next_tag().await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(sample(&mut proxy).await.requests.unwrap().len(), 1);
+    }
+    proxy.put(2, awake).await;
+    let (_, mut task) = proxy.accept().await;
+    task.read_until("ab\n").await;
+    task.write("HTTP/1.1 204 No Content\n\n").await;
+    client.response(204).await;
+}
+
+#[tokio::test]
+async fn a_session_keeps_its_version_and_does_not_begin_with_an_error() {
+    let spec = "http://shop.test sticky=true";
+    let mut proxy = Proxy::start(spec).await;
+    let mut client = proxy.send(&get("/", "")).await;
+    proxy.accept().await.1.answer().await;
+    let head = client.response(204).await;
+    let cookie = head.lines().find_map(|line| line.strip_prefix("Set-")?.split(';').next()).unwrap();
+
+    let canary =
+        Some(CanaryRoute { id: Version(1), share: Share::ALL, backends: proxy.record(1, spec, &[2]).backends });
+    proxy.put(1, ServiceRecord { canary, ..proxy.record(1, spec, &[1]) }).await;
+    assert_eq!(task_for(&mut proxy, &format!("{cookie}\n")).await, 1);
+    let mut client = proxy.send(&get("/", "")).await;
+    let (number, mut task) = proxy.accept().await;
+    task.head().await;
+    task.write("HTTP/1.1 500 Failed\nContent-Length: 0\n\n").await;
+    assert_eq!((number, client.response(500).await.contains("Set-Cookie")), (2, false));
+}

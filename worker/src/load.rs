@@ -1,0 +1,100 @@
+//! Takes the samples that the leader needs for canaries and autoscaling. No timer runs while it needs none, or while all such
+//! services sleep.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_engine::Engine;
+use shoal_proto::model::{AssignmentSet, LoadReport, RouteTable, Share, TaskId};
+use shoal_proxy::control::Request;
+use tokio::sync::{broadcast, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::executor::task_of;
+use crate::limits::{CANARY_PERIOD, LOAD_PERIOD, LOAD_REPORT_GAP};
+use crate::proxy::ProxyHandle;
+
+#[derive(Debug)]
+pub(crate) struct LoadSampler {
+    pub(crate) engine: Engine,
+    pub(crate) proxy: ProxyHandle,
+    pub(crate) assignments: watch::Receiver<Arc<AssignmentSet>>,
+    pub(crate) reports: broadcast::Sender<LoadReport>,
+}
+
+impl LoadSampler {
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(mut self) {
+        let mut routes = self.proxy.routes();
+        let mut sampled_at = Instant::now();
+        let mut cpu = CpuReading { at: sampled_at, nanos: BTreeMap::new() };
+        // A request that waits is reported again, in case there was no leader.
+        let mut must_repeat = false;
+        loop {
+            let has_cpu = self.assignments.borrow().tasks.values().any(|assigned| assigned.reports_cpu);
+            let period =
+                routes.borrow().as_deref().and_then(proxy_period).or((has_cpu || must_repeat).then_some(LOAD_PERIOD));
+            tokio::select! {
+                biased;
+                () = sleep_until(sampled_at + period.unwrap_or_default()), if period.is_some() => {}
+                () = self.proxy.until_urgent() => {}
+                Ok(()) = routes.changed() => continue,
+                Ok(()) = self.assignments.changed() => continue,
+            }
+            sampled_at = Instant::now();
+            let has_proxy = routes
+                .borrow()
+                .iter()
+                .flat_map(|table| table.services())
+                .any(|it| it.is_measured || it.canary.is_some());
+            let mut report = LoadReport::default();
+            // `doctor` reports a proxy that does not answer, and the leader misses its samples.
+            if has_proxy && let Ok(reply) = self.proxy.query(Request::Sample).await {
+                report = reply.load;
+            }
+            must_repeat = report.requests.as_ref().is_some_and(|active| !active.is_empty());
+            if has_cpu && sampled_at >= cpu.at + LOAD_PERIOD.mul_f32(0.8) {
+                let next = self.read_cpu().await;
+                report.cpu = next.millicores_since(&cpu);
+                cpu = next;
+            }
+            if report != LoadReport::default() {
+                let _no_session = self.reports.send(report);
+            }
+            sleep(LOAD_REPORT_GAP).await;
+        }
+    }
+
+    async fn read_cpu(&self) -> CpuReading {
+        let set = Arc::clone(&self.assignments.borrow());
+        let usage =
+            self.engine.usage(move |record| set.tasks.get(&task_of(record.key)).is_some_and(|it| it.reports_cpu)).await;
+        let usage = usage.inspect_err(|error| tracing::debug!(%error, "failed to read the CPU use of tasks"));
+        let nanos = usage.iter().flatten().map(|it| (task_of(it.record.key), it.cgroup.cpu_total)).collect();
+        CpuReading { at: Instant::now(), nanos }
+    }
+}
+
+fn proxy_period(routes: &RouteTable) -> Option<Duration> {
+    if routes.services().filter_map(|service| service.canary.as_ref()).any(|canary| canary.share != Share::NONE) {
+        return Some(CANARY_PERIOD);
+    }
+    routes.services().any(|service| service.is_measured && !service.backends.is_empty()).then_some(LOAD_PERIOD)
+}
+
+/// The CPU time that each task has used so far.
+struct CpuReading {
+    at: Instant,
+    nanos: BTreeMap<TaskId, u64>,
+}
+
+impl CpuReading {
+    fn millicores_since(&self, earlier: &Self) -> BTreeMap<TaskId, u64> {
+        let micros = (self.at - earlier.at).as_micros() as u64;
+        let rate = |(task, nanos): (&TaskId, &u64)| {
+            Some((*task, nanos.checked_sub(*earlier.nanos.get(task)?)?.checked_div(micros)?))
+        };
+        self.nanos.iter().filter_map(rate).collect()
+    }
+}
