@@ -12,6 +12,9 @@
 #   oci-runtime                    run of /bin/true, beside crun and runc
 #   releases                       shoal up, beside Compose and docker.io
 #   proxy proxy-failures           HTTPS routes, beside nginx and Traefik
+#   canary                         the requests that a faulty version gets until it is rolled back
+#   autoscale                      the time until enough tasks run after ten times the load
+#   wake sleeping                  the first request to a sleeping service, and the cost of 1,000 such services
 #   encryption                     an encrypted network beside a clear one
 #   data-path                      or parts of it: throughput connections in-a-row resolver updates cut barrier
 # Or: tests/bench/run.sh --against COMMIT [NAME...]

@@ -88,8 +88,13 @@ impl HttpPoller {
 /// # Errors
 /// Fails if the response is missing, truncated or a server error.
 pub fn http_get(server: SocketAddr) -> io::Result<String> {
+    http_get_host(server, "test")
+}
+
+/// Like [`http_get`], with the given `Host` header.
+pub fn http_get_host(server: SocketAddr, host: &str) -> io::Result<String> {
     let mut connection = connect(server)?;
-    connection.write_all(b"GET / HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n")?;
+    connection.write_all(format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes())?;
     let mut response = String::new();
     connection.read_to_string(&mut response)?;
     if response.starts_with("HTTP/1.1 5") {

@@ -23,7 +23,7 @@ pub mod swarm;
 mod users;
 
 pub use api::{Api, Response};
-pub use clients::{EchoConnection, HttpPoller, PollResult, http_get, resolve, resolve_server};
+pub use clients::{EchoConnection, HttpPoller, PollResult, http_get, http_get_host, resolve, resolve_server};
 pub use follow::Follower;
 pub use host::{Client, Engine, Host, binary};
 pub use lan::Lan;

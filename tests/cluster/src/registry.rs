@@ -36,7 +36,7 @@ impl Registry {
         std::fs::write(&config, text).expect("failed to write the registry configuration");
         let child = serve(&mut lan.command(number, "docker-registry"), directory);
         compile(&demo().join("web.c"), &directory.join("web"));
-        for name in ["idle", "payload", "checksums"] {
+        for name in ["idle", "payload", "checksums", "flaky"] {
             let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/{name}.c"));
             compile(&source, &directory.join(name));
         }
@@ -84,6 +84,12 @@ impl Registry {
     /// Pushes `NAME:TAG` with a web server that responds with `HOSTNAME SLOT TAG`. Returns the image reference.
     pub fn push_web(&self, name: &str, tag: &str) -> String {
         self.push("web", name, tag)
+    }
+
+    /// Pushes `NAME:TAG` with a web server that responds with `TAG`, and takes the environment variables `DELAY_MS` and
+    /// `ERROR_PERCENT`. Returns the image reference.
+    pub fn push_flaky(&self, name: &str, tag: &str) -> String {
+        self.push("flaky", name, tag)
     }
 
     /// Pushes `NAME:TAG` with a program that idles until it is stopped. Returns the image reference.

@@ -1,9 +1,17 @@
-//! Benchmarks of HTTPS routes. The load runs on the proxy's own host, and the tasks run this machine's nginx.
+//! Benchmarks of routes. Except in `traffic`, the load runs on the proxy's own host, and the tasks run nginx.
 #![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
 
 mod cost;
 mod failures;
 mod peers;
 mod site;
+mod traffic;
 
-pub(crate) const ALL: [(&str, fn()); 2] = [("proxy", cost::measure), ("proxy-failures", failures::measure)];
+pub(crate) const ALL: [(&str, fn()); 6] = [
+    ("proxy", cost::measure),
+    ("proxy-failures", failures::measure),
+    ("canary", traffic::canary),
+    ("autoscale", traffic::autoscale),
+    ("wake", traffic::wake),
+    ("sleeping", traffic::sleeping),
+];
