@@ -24,6 +24,7 @@ for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry ip:iproute2 curl
     command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 if $keep && { ! command -v busybox || ldd "$(command -v busybox)"; } >/dev/null 2>&1; then missing+=(busybox-static); fi
+if $keep && ! command -v h2load >/dev/null; then missing+=(nghttp2-client); fi
 if [ ${#missing[@]} -gt 0 ]; then
     say "installing ${missing[*]}"
     apt-get update -qq

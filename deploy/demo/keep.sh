@@ -31,15 +31,18 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 
 say "a swarm of three managers"
-shoal swarm init --advertise-addr 10.98.0.1 >/dev/null
-token=$(shoal swarm join-token --quiet manager)
-for number in 2 3; do
-    sandbox.sh exec "host$number" shoal swarm join --advertise-addr "10.98.0.$number" --token "$token" 10.98.0.1:2377
+# host2 leads, so that the CLI and the dashboard, which use host1, keep working when the leader is killed.
+sandbox.sh exec host2 shoal swarm init --advertise-addr 10.98.0.2 >/dev/null
+token=$(sandbox.sh exec host2 shoal swarm join-token --quiet manager)
+for number in 1 3; do
+    sandbox.sh exec "host$number" shoal swarm join --advertise-addr "10.98.0.$number" --token "$token" 10.98.0.2:2377
 done
 shoal node update --label-add storage=ssd host2 >/dev/null
 
 say "the stack in deploy/demo/keep/stack.yml"
 for tag in 1 2; do sandbox.sh exec host1 bash "$deploy/demo/image.sh" "$(command -v busybox)" "$registry" web "$tag"; done
+cc -static -O2 -o "$state/api" "$deploy/demo/keep/api.c"
+sandbox.sh exec host1 bash "$deploy/demo/image.sh" "$state/api" "$registry" api 1
 head -c 24 /dev/urandom | base64 | shoal secret create db-password - >/dev/null
 shoal stack deploy --detach=false --quiet --compose-file "$deploy/demo/keep/stack.yml" shop
 shoal stack services shop
@@ -85,6 +88,20 @@ Change something, and watch the dashboard:
   shoal service update --detach --reserve-memory 4T shop_shopper    # no host has that much
   sandbox.sh cut host3                                              # disconnect a host
   sandbox.sh heal host3
+
+Send shop_api about 1,000 requests a second for 3 minutes. It grows, and the requests judge each release:
+
+  sandbox.sh exec host1 h2load -c 20 -D 180 --connect-to 10.98.0.1 https://api.localhost/ &
+  shoal explain shop_api
+  shoal service update --env-add ERROR_PERCENT=1 shop_api           # is rolled back
+  shoal service update --env-add VERSION=2 shop_api                 # is promoted
+  shoal service update --detach --env-add VERSION=3 shop_api        # is promoted by the next leader, if you
+  kill -KILL \$(cat $state/host2.pid)                       # kill this one; host2 then stays down
+
+After 30 seconds without requests it sleeps, and the next request wakes it:
+
+  shoal service ls
+  sandbox.sh exec host1 curl -s --cacert $state/ca.pem https://api.localhost/
 
 Press Ctrl-C to stop and remove everything.
 TEXT

@@ -243,6 +243,15 @@ export function isUpdating(service) {
 }
 
 /**
+ * @param {Task} task
+ * @param {Service | undefined} service
+ */
+export function isCanary(task, service) {
+  // An ended task in the same slot may be of an earlier version.
+  return isLive(task) && Boolean(service?.canary?.Slots.includes(task.slot));
+}
+
+/**
  * Decides the status and the problem together, so that a service with a problem never looks healthy.
  * @param {Service} service
  * @param {Observations} observations
@@ -250,6 +259,7 @@ export function isUpdating(service) {
  */
 export function diagnoseService(service, observations) {
   const { tasks, failures, now } = observations;
+  if (service.autoscale?.Asleep) return { status: { tone: 'neutral', label: 'asleep' } };
   if (service.update?.state.endsWith('paused')) return paused(service);
   const failure = isJob(service) && jobFailure(tasks, service.mode === 'global-job');
   if (failure) return failedJob(service, failure);
@@ -266,6 +276,7 @@ export function diagnoseService(service, observations) {
  * @returns {Status}
  */
 function healthyStatus(service) {
+  if (service.canary) return { tone: 'busy', label: 'canary' };
   if (isUpdating(service))
     return { tone: 'busy', label: service.update?.state === 'updating' ? 'updating' : 'rolling back' };
   if (isJob(service)) {

@@ -58,6 +58,9 @@
  * @property {number | null} nextRun For a scheduled job.
  * @property {string} scheduleStatus A scheduled job's next, last and skipped runs, in the daemon's words.
  * @property {Update | null} update Always `null` for a job.
+ * @property {{Percent: number, Stage: 'starting' | 'ready' | 'inconclusive', Slots: number[]} | null} canary The
+ *   update's message has its evidence, and `running` includes its tasks.
+ * @property {{Min: number, Max: number, Asleep: boolean, Reason: string} | null} autoscale
  * @property {{published: number, target: number, protocol: string, mode: string}[]} ports
  * @property {string[]} constraints
  * @property {Record<string, string>} labels
@@ -134,12 +137,15 @@
  * `apply` also takes the preview's `token`, and fails with 409 if the result would no longer be what was previewed.
  * @typedef {{kind: 'scale', service: string, replicas: number}
  *   | {kind: 'image', service: string, image: string}
- *   | {kind: 'restart' | 'rollback', service: string}
+ *   | {kind: 'restart' | 'rollback' | 'promote', service: string}
  *   | {kind: 'stack-rollback', stack: string, revision: number}
  *   | {kind: 'drain' | 'activate', node: string}} Action
  */
 
-/** @typedef {{token: string, plan: Plan, warnings: string[]} | {token: string, revision: Revision}} Preview */
+/**
+ * The promotion or rollback of a canary has only a token.
+ * @typedef {{token: string, plan?: Plan, warnings?: string[], revision?: Revision}} Preview
+ */
 
 /**
  * @typedef {{Field: string, Before: string | null, After: string | null}} FieldChange
@@ -247,7 +253,7 @@
  * `GET /api/routes`, which is `/shoal/routes?nodes=1`.
  * @typedef {{Routes: Route[], Tasks: RouteTask[], Nodes: {NodeID: string, Hostname: string, Error: string}[],
  *   LatencyBounds: number[]}} RouteList
- * @typedef {{URL: string, Host: string, Service: string, ReadyTasks: number, Traffic: Traffic | null,
+ * @typedef {{URL: string, Host: string, Service: string, ReadyTasks: number, Asleep: boolean, Traffic: Traffic | null,
  *   Certificate: {State: string, NotAfter: string | null, Problem: string} | null}} Route
  * @typedef {{ID: string, Name: string, Service: string, Hostname: string, Traffic: Traffic | null}} RouteTask
  * @typedef {{Responses: number[], Latencies: number[], TotalMicroseconds: number}} Traffic

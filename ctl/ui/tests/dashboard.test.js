@@ -242,6 +242,37 @@ describe('the dashboard', () => {
     await page.getByText('flaky').first().waitFor({ state: 'detached' });
   });
 
+  it('shows a sleeping service, and decides on its canaries once it is awake', async () => {
+    const labels = ['route=http://wiki.localhost:80', 'autoscale=0-1', 'canary=50%'];
+    const options = ['--replicas=0', '--update-monitor=1s', ...labels.map((label) => `--label=shoal.${label}`)];
+    const request = () => sandbox.control('exec', 'host1', 'curl', '-sf', 'http://wiki.localhost/passwd');
+    await createService('wiki', options, 'web:1', 'httpd', '-f', '-h', '/etc');
+    await open('/routes', 'Routes');
+    await sees(page.getByRole('row', { name: 'wiki.localhost' }), 'asleep');
+    await open('/services/wiki', 'wiki');
+    await sees(region(page, 'Tasks'), 'Asleep until the next request');
+    await sees(region(page, 'Autoscaling'), '0 to 1 task');
+    assert.equal(await button(page, 'Scale').count(), 0);
+    await waitFor('the service to wake', request);
+
+    for (const [action, image] of [
+      ['Roll back', 'web:1'],
+      ['Promote', 'web:2'],
+    ]) {
+      await sandbox.shoal('service', 'update', '--detach', `--image=${REGISTRY}/web:2`, 'wiki');
+      await sees(region(page, 'Tasks').getByRole('row', { name: 'canary' }), 'running');
+      await waitFor('the evidence to grow', async () => {
+        await request();
+        return /in \d\d+ requests/.test(await region(page, 'Canary').textContent());
+      });
+      await button(page, action).click();
+      await confirm(action);
+      await region(page, 'Canary').waitFor({ state: 'detached' });
+      await waitFor(image, async () => (await tasks('wiki', 'Image')).join() === `${REGISTRY}/${image}`);
+    }
+    await sandbox.shoal('service', 'rm', 'wiki');
+  });
+
   it('reports a cron job whose last run failed', async () => {
     const options = ['--mode=replicated-job', '--restart-condition=none', '--label=shoal.schedule=@yearly'];
     await createService('report', options, 'busybox:1', 'false');

@@ -37,6 +37,7 @@ it('the demo keeps a swarm and its dashboard running until it is interrupted', a
   assert.match(await shell('shoal service exec shop_db cat /run/secrets/db-password'), /^\S{32}$/);
   assert.match(await shell(printed(/sandbox\.sh .*:8080\//)[0]), /version 1/);
   assert.match(await shell(printed(/sandbox\.sh .*https:.*/)[0]), /version 1/);
+  assert.match(await shell(printed(/sandbox\.sh .*curl .*api\.localhost.*/)[0]), /api, version 1/);
   assert.match(await shell(printed(/sandbox\.sh .*\/metrics/)[0]), /container_cpu_usage_seconds_total/);
 
   assert.equal(await demo.stop(), 130);

@@ -1,4 +1,4 @@
-# The stack of `deploy/demo.sh --keep`. Every image is busybox, so every task has a shell.
+# The stack of `deploy/demo.sh --keep`. Every image except api is busybox, so those tasks have a shell.
 x-service: &service
   image: 10.98.0.100:5000/busybox:1
   init: true
@@ -24,6 +24,20 @@ services:
       resources:
         reservations: {cpus: "0.1", memory: 16M}
         limits: {cpus: "0.5", memory: 64M}
+
+  # Runs api.c. It grows under load and sleeps without it, and each update starts as a canary.
+  api:
+    <<: *service
+    image: 10.98.0.100:5000/api:1
+    networks: [front]
+    deploy:
+      labels:
+        shoal.route: "api.localhost:80"
+        shoal.canary: 10%
+        shoal.autoscale: 0-6
+        shoal.autoscale.requests: "5"
+        shoal.autoscale.idle: 30s
+      update_config: {order: start-first, monitor: 2s}
 
   shopper:
     <<: *service

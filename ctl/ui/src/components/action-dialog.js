@@ -113,12 +113,13 @@ function formView(dialog) {
       form.field && fieldView(dialog, form.field),
       failure(dialog.error),
       phase === 'planning' && loading('Planning'),
-      preview &&
+      (preview?.plan || preview?.revision) &&
         h(
           'section',
           { 'aria-label': 'Plan' },
           h('h3', {}, 'Plan'),
-          'revision' in preview ? diffView(preview.revision) : planView(preview.plan, preview.warnings),
+          preview.revision && diffView(preview.revision),
+          preview.plan && planView(preview.plan, preview.warnings ?? []),
         ),
     ),
     h(

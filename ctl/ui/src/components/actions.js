@@ -13,11 +13,12 @@ import { actionButton } from './action-dialog.js';
  * @returns {Child}
  */
 export function serviceActions(service) {
-  const { id, name, previousImage } = service;
+  const { id, name, previousImage, canary } = service;
   if (!mayAct('operator', service.stack)) return false;
   const mayDeploy = mayAct('deployer', service.stack);
   return [
     service.mode === 'replicated' &&
+      !service.autoscale &&
       actionButton({
         label: 'Scale',
         title: `Scale ${name}`,
@@ -45,11 +46,22 @@ export function serviceActions(service) {
         done: `Updating ${name}`,
       }),
     mayDeploy &&
+      canary &&
+      actionButton({
+        label: 'Promote',
+        title: `Promote the canary of ${name}`,
+        description: `Replaces the stable version with the canary, which has the image ${withoutDigest(service.image)}.`,
+        action: () => ({ kind: 'promote', service: id }),
+        done: `Promoting ${name}`,
+      }),
+    mayDeploy &&
       previousImage !== null &&
       actionButton({
         label: 'Roll back',
         title: `Roll back ${name}`,
-        description: `Undoes the last change to the service. The previous spec has the image ${withoutDigest(previousImage)}.`,
+        description: canary
+          ? 'Removes the canary tasks. If the update is part of a release, this reverts the whole release.'
+          : `Undoes the last change to the service. The previous spec has the image ${withoutDigest(previousImage)}.`,
         action: () => ({ kind: 'rollback', service: id }),
         done: `Rolling back ${name}`,
       }),

@@ -3,6 +3,7 @@
 /** @import {Task} from '../types.js' */
 /** @import {Column} from './table.js' */
 
+import { isCanary } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, percent } from '../format.js';
 import { taskStatus } from '../health.js';
@@ -10,7 +11,7 @@ import { hasRole } from '../rights.js';
 import { url } from '../router.js';
 import { store, taskName } from '../store.js';
 import { usageOf } from '../usage.js';
-import { dateTime, imageName, nodeLink, none, relativeTime, statusText } from './elements.js';
+import { badge, dateTime, imageName, nodeLink, none, relativeTime, statusText } from './elements.js';
 
 /**
  * Links to a task's logs, or to its service if the user may not read them.
@@ -24,9 +25,14 @@ function taskLink(task) {
   return h('a.nowrap', { href, title: `Logs of task ${task.id}` }, taskName(task));
 }
 
+/** @param {Task} task */
+function canaryBadge(task) {
+  return isCanary(task, store.services.get(task.service)) && [' ', badge({ tone: 'busy', label: 'canary' })];
+}
+
 /** @satisfies {Record<string, Column<Task>>} */
 export const TASK_COLUMNS = {
-  name: { title: 'Task', cell: taskLink },
+  name: { title: 'Task', cell: (task) => [taskLink(task), canaryBadge(task)] },
   state: { title: 'State', cell: (task) => statusText(taskStatus(task)) },
   since: { title: 'Since', cell: (task) => relativeTime(task.since), style: 'wide muted' },
   time: { title: 'Since', cell: (task) => dateTime(task.since), style: 'muted' },

@@ -98,12 +98,13 @@ function details({ type, attributes }) {
     const values = [attributes[`${field}.old`], attributes[key]].flatMap((value) => (value ? [shortImage(value)] : []));
     return `${field.replace(/(.)state$/, '$1 state')} ${values.join(' → ')}`;
   });
-  const { 'node.id': node, 'shoal.author': author, error, exitCode } = attributes;
+  const { 'node.id': node, 'shoal.author': author, 'shoal.reason': reason, error, exitCode } = attributes;
   return [
     ...changes,
     type === 'task' && node && `on ${nodeLabel(node)}`,
     exitCode && `exit code ${exitCode}`,
     error,
+    reason,
     author && `by ${author}`,
   ].flatMap((text) => text || []);
 }

@@ -45,7 +45,7 @@ function cards(list) {
           cell: (route) => h('a', { href: url('services', route.Service) }, route.Service),
           style: 'wide',
         },
-        { title: 'Ready', cell: (route) => number(route.ReadyTasks), style: 'wide' },
+        { title: 'Ready', cell: (route) => (route.Asleep ? 'asleep' : number(route.ReadyTasks)), style: 'wide' },
         { title: 'Certificate', cell: certificateStatus, style: 'wide' },
         {
           title: 'Expires',

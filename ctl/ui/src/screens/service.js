@@ -79,7 +79,8 @@ function tasksTab(service) {
   return [
     problems.length > 0 && h('section.card', { 'aria-label': 'Problem' }, problemList(problems, false)),
     whyNotRunning(service),
-    rollout(service),
+    canaryCard(service) || rollout(service),
+    autoscaling(service),
     schedule(service),
     usageCharts(historyOf(service)),
     failure(error),
@@ -98,6 +99,34 @@ function schedule({ labels, nextRun, scheduleStatus }) {
       ['Status', sentences(scheduleStatus).map((line) => h('p', {}, line))],
     ]),
     nextRun !== null && h('span.muted', {}, 'Next run ', relativeTime(nextRun)),
+  );
+}
+
+/** @param {Service} service */
+function canaryCard({ canary, update }) {
+  if (!canary || !update) return false;
+  return card(
+    'Canary',
+    facts([
+      ['Status', sentence(update.message)],
+      [
+        'Receives',
+        canary.Percent > 0 ? `${canary.Percent}% of the requests` : 'Requests with the header Shoal-Canary: true',
+      ],
+    ]),
+    update.startedAt !== null && h('span.muted', {}, 'Started ', relativeTime(update.startedAt)),
+  );
+}
+
+/** @param {Service} service */
+function autoscaling({ autoscale }) {
+  if (!autoscale) return false;
+  return card(
+    'Autoscaling',
+    facts([
+      ['Range', `${number(autoscale.Min)} to ${count(autoscale.Max, 'task')}`],
+      ['Last decision', sentence(autoscale.Reason) || none()],
+    ]),
   );
 }
 
@@ -189,12 +218,14 @@ function tasks(service) {
   /** @type {Column<Task>[]} */
   const columns = [name, state, node, hasSeveralImages ? image : since, cpu, memory, ...traffic];
   if (mayAct('deployer', service.stack)) columns.push({ title: 'Shell', cell: terminalButton });
-  const summary = isJob(service)
-    ? `${number(service.running)} running`
-    : `${number(service.running)} of ${number(service.desired)} running`;
+  const nothing = service.autoscale?.Asleep ? 'Asleep until the next request' : 'No current tasks';
+  const summary =
+    isJob(service) || service.canary
+      ? `${number(service.running)} running`
+      : `${number(service.running)} of ${number(service.desired)} running`;
   return card(
     'Tasks',
-    rows.length === 0 ? empty('No current tasks') : pagedTable('tasks', rows, (task) => task.id, columns),
+    rows.length === 0 ? empty(nothing) : pagedTable('tasks', rows, (task) => task.id, columns),
     h('span.muted', {}, summary),
   );
 }

@@ -113,7 +113,8 @@ export function stackScreen(name) {
 /** @param {Service} service */
 function status(service) {
   const { tone, label } = serviceStatus(service);
-  return badge({ tone, label: isUpdating(service) ? `${label} ${service.update?.done}/${service.desired}` : label });
+  const hasProgress = isUpdating(service) && !service.canary;
+  return badge({ tone, label: hasProgress ? `${label} ${service.update?.done}/${service.desired}` : label });
 }
 
 /**
@@ -121,7 +122,7 @@ function status(service) {
  * @returns {Child}
  */
 function replicas(service) {
-  const { running, desired, nextRun } = service;
+  const { running, desired, nextRun, autoscale } = service;
   if (isJob(service)) {
     return h(
       'span.muted',
@@ -138,6 +139,7 @@ function replicas(service) {
       {},
       `${number(running)}/${number(desired)}`,
       service.mode === 'global' && h('span.muted.wide', {}, ' global'),
+      autoscale && h('span.muted.wide', { title: 'Autoscaling range' }, ` (${autoscale.Min}–${autoscale.Max})`),
     ),
   );
 }

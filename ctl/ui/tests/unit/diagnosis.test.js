@@ -8,6 +8,7 @@ import {
   diagnoseNode,
   diagnoseService,
   groupProblems,
+  isCanary,
   nodeStatus,
   rolloutTone,
   staleCopy,
@@ -109,4 +110,19 @@ it('a stale copy names its slot, or the swarm, and every cause', () => {
   assert.equal(title, 'The data of db.1 is at risk');
   assert.equal(cause, 'the backup failed; the standby is late');
   assert.equal(staleCopy({ ...slot, Service: '' }).title, 'The data of the swarm is at risk');
+});
+
+it('a sleeping service is no problem, unless it fails to wake', () => {
+  const wiki = (Asleep) => service('wiki', { running: 0, desired: Asleep ? 0 : 1, autoscale: { Asleep } });
+  const observed = { failures: failures(2000, 1000) };
+  assert.deepEqual(diagnose(wiki(true), observed), { status: { tone: 'neutral', label: 'asleep' } });
+  assert.equal(diagnose(wiki(false), observed).status.label, 'failing');
+});
+
+it('a canary is no problem, and only the live tasks of its slots are marked', () => {
+  const web = service('web', { running: 2, update: { state: 'updating' }, canary: { Slots: [2] } });
+  assert.deepEqual(diagnose(web), { status: { tone: 'busy', label: 'canary' } });
+  assert.ok(isCanary(task('running', { slot: 2 }), web));
+  assert.ok(!isCanary(task('running', { slot: 1 }), web));
+  assert.ok(!isCanary(task('shutdown', { slot: 2 }), web));
 });
