@@ -37,7 +37,7 @@ pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
         interrupt::check();
         let stack = format!("stack{number}");
         create_user(&mut root, &format!("user{number}"), &stack, "deployer");
-        root.post(&format!("/shoal/stacks/{stack}/allow"), &json!({"capability": ["CAP_SYS_NICE"]})).ok();
+        root.post(&format!("/shoal/stacks/{stack}/allow"), &json!({"capability": ["SYS_NICE"]})).ok();
         let container = json!({
             "Image": format!("{}/web:1", swarm.registry()), "Env": ["ROUND=0"], "CapabilityAdd": ["CAP_SYS_NICE"],
             "Mounts": [{"Type": "volume", "Source": format!("{stack}_data"), "Target": "/data"}],
