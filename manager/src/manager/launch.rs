@@ -72,13 +72,22 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
         stop: stop.clone(),
         state,
     };
-    let supervisor = Supervisor { driver: spawn_driver(driver)?, server, handle: handle.clone(), stop: stop.clone() };
+    let supervisor = Supervisor {
+        driver: spawn_driver(driver, config.on_idle)?,
+        server,
+        handle: handle.clone(),
+        stop: stop.clone(),
+    };
     Ok(Manager { handle, address, stop, supervisor: tokio::spawn(supervisor.run()) })
 }
 
 /// Runs the driver on a dedicated thread, where it may block.
-fn spawn_driver(driver: Driver) -> Result<oneshot::Receiver<DriverExit>, ManagerError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().map_err(ManagerError::Thread)?;
+fn spawn_driver(driver: Driver, on_idle: fn()) -> Result<oneshot::Receiver<DriverExit>, ManagerError> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .on_thread_park(on_idle)
+        .build()
+        .map_err(ManagerError::Thread)?;
     let (ended, end) = oneshot::channel();
     std::thread::Builder::new()
         .name("shoal-manager".to_owned())

@@ -125,6 +125,7 @@ impl Swarm {
 
     pub(crate) fn config(&self, host: &Host) -> ManagerConfig {
         ManagerConfig {
+            on_idle: || (),
             other_protocol: None,
             node: host.node,
             cluster: self.authority.cluster,

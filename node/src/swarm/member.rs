@@ -169,6 +169,7 @@ impl Member {
     fn manager_config(&self) -> Result<ManagerConfig, SwarmError> {
         let holder = self.identity.current().holder;
         Ok(ManagerConfig {
+            on_idle: crate::allocator::release_unused_memory,
             node: holder.node,
             cluster: holder.cluster,
             listen: self.state.listen,

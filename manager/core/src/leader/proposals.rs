@@ -85,7 +85,8 @@ impl LeaderState {
                     .map_err(|_| LeadershipLost)?;
             }
         }
-        codec::encode(&prepared.command).map_err(|_| LeadershipLost)
+        // The entry stays in memory until the next snapshot. The copy has none of the encoder's spare capacity.
+        Ok(codec::encode(&prepared.command).map_err(|_| LeadershipLost)?.as_slice().to_vec())
     }
 
     /// Returns the changes of a committed entry if this leader proposed it in this term.

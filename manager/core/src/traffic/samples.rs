@@ -104,7 +104,7 @@ impl Samples {
         if settings.needs_proxy() {
             if let Some(node) = self.silent_proxy {
                 return Some(format!(
-                    "the proxy on {} sends no samples: check `shoal doctor` and the version there",
+                    "the proxy on {} sends no samples: if that lasts, check `shoal doctor` and the version there",
                     node_name(tables, node)
                 ));
             }
