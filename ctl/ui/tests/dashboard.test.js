@@ -93,6 +93,12 @@ async function open(path, title) {
   await screenLoaded(page, title);
 }
 
+/** Leaves the screen first, because Chromium logs an error for a request about a service that was just removed. */
+async function removeService(name) {
+  await page.goto('about:blank');
+  await sandbox.shoal('service', 'rm', name);
+}
+
 async function confirm(action) {
   await button(page.getByRole('dialog'), action).click();
   await page.getByRole('dialog').waitFor({ state: 'hidden' });
@@ -228,7 +234,7 @@ describe('the dashboard', () => {
     await problem.waitFor();
     await sandbox.shoal('volume', 'forget', 'rows', '--node=host3');
     await problem.waitFor({ state: 'detached' });
-    await sandbox.shoal('service', 'rm', 'db');
+    await removeService('db');
   });
 
   it('reports tasks that keep failing, and a paused update', async () => {
@@ -238,6 +244,9 @@ describe('the dashboard', () => {
     await sees(region(page, 'Problems'), 'non-zero exit (1)');
     await sandbox.shoal('service', 'update', '--detach', '--args=missing-program', 'flaky');
     await sees(region(page, 'Problems'), 'The update of flaky is paused');
+    // Unlike the overview, the list sends no requests about single services.
+    await open('/services', 'Services');
+    await sees(page, 'flaky');
     await sandbox.shoal('service', 'rm', 'flaky');
     await page.getByText('flaky').first().waitFor({ state: 'detached' });
   });
@@ -270,7 +279,7 @@ describe('the dashboard', () => {
       await region(page, 'Canary').waitFor({ state: 'detached' });
       await waitFor(image, async () => (await tasks('wiki', 'Image')).join() === `${REGISTRY}/${image}`);
     }
-    await sandbox.shoal('service', 'rm', 'wiki');
+    await removeService('wiki');
   });
 
   it('reports a cron job whose last run failed', async () => {
@@ -281,7 +290,7 @@ describe('the dashboard', () => {
     await region(page, 'Problems').getByRole('link', { name: 'The last run of report failed' }).click();
     await sees(region(page, 'Schedule'), '@yearly');
     assert.equal(await region(page, 'Rollout').count(), 0);
-    await sandbox.shoal('service', 'rm', 'report');
+    await removeService('report');
   });
 
   it("shows a service's command and update policy", async () => {
