@@ -14,6 +14,7 @@ use std::{fs, io};
 use serde::{Deserialize, Serialize};
 use shoal_api::types::EventMessage;
 use shoal_manager::{LocalStatus, ManagerHandle};
+use shoal_proto::model::STACK_LABEL;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -108,7 +109,11 @@ impl SwarmEvents {
         loop {
             tokio::select! {
                 received = changes.recv() => match received {
-                    Ok(set) => self.bus.publish(Some(set.index), swarm_events(&set, now())),
+                    Ok(set) => {
+                        let mut events = swarm_events(&set, now());
+                        add_stack_labels(manager, &mut events).await;
+                        self.bus.publish(Some(set.index), events);
+                    }
                     Err(RecvError::Lagged(missed)) => {
                         tracing::warn!(missed, "the event publisher lagged; some swarm changes produced no events");
                         self.bus.disconnect_subscribers();
@@ -239,6 +244,25 @@ async fn manager_events(manager: &ManagerHandle, [before, after]: [&LocalStatus;
         }
     }
     events
+}
+
+/// Labels the events about a service's volumes with its stack, so that the stack's users receive them.
+async fn add_stack_labels(manager: &ManagerHandle, events: &mut [EventMessage]) {
+    // These three actions belong to cluster volumes, whose attributes are their own labels.
+    let is_about_service = |event: &EventMessage| {
+        event.kind == "volume" && !matches!(event.action.as_str(), "create" | "update" | "remove")
+    };
+    if !events.iter().any(is_about_service) {
+        return;
+    }
+    let Some(tables) = manager.tables().await else { return };
+    for event in events.iter_mut().filter(|event| is_about_service(event)) {
+        let attributes = &mut event.actor.attributes;
+        let service = attributes.get("service").and_then(|name| tables.service_named(name));
+        if let Some(stack) = service.and_then(|service| service.spec.stack()) {
+            attributes.insert(STACK_LABEL.to_owned(), stack.to_owned());
+        }
+    }
 }
 
 fn is_same_manager(one: Option<&ManagerHandle>, other: Option<&ManagerHandle>) -> bool {

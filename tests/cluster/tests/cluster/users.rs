@@ -34,6 +34,10 @@ fn a_team_shares_a_swarm() {
         deployer.wait_output("docker events --since 1h --until 0s -f type=service", &format!("shoal.author={author}"));
     }
     deployer.wait_output("shoal stack history shop --format '<{{.Author}}>'", "<ci>");
+    deployer
+        .run("docker service update -d --constraint-rm node.role==worker --constraint-add node.role==manager shop_web")
+        .ok();
+    deployer.wait_output("docker events --since 1h --until 0s -f type=volume", "left_behind");
 
     swarm.hosts[0].restart_with_all([]);
     deployer.wait_output("docker service ls", "shop_web");
