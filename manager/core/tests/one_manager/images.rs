@@ -11,7 +11,7 @@ use shoal_proto::model::{
     ImageSource, NodeDescription, NodeId, PeerFault, Platform, Role, Rollback, ServiceMode, ServiceSpec,
 };
 
-use super::host::{Host, description, get};
+use super::host::{Host, SESSION, description, get, node};
 
 const IMAGE: ImageDigest = ImageDigest([1; 32]);
 
@@ -203,4 +203,25 @@ fn two_nodes_keep_the_image_and_the_rollback_image_until_they_are_pushed() {
     report(&mut host, 0, &[(IMAGE, pushed), (newer, HeldImage::default())], None);
     assert_eq!((keepers(&host, IMAGE).len(), keepers(&host, newer).len()), (0, 2));
     assert!(plan(&host, 0).grants.is_empty());
+}
+
+#[test]
+fn a_node_keeps_the_image_of_a_sleeping_service_although_a_registry_has_it() {
+    let mut host = swarm(2, ServiceMode::Replicated { replicas: 0 });
+    host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
+    let empty = ImageReport { held: Some(BTreeMap::new()), ..ImageReport::default() };
+    host.input(Input::Images { node: node(), session: SESSION, report: empty });
+    hold(&mut host, 0, true);
+    report(&mut host, 1, &[], None);
+    for (range, kept) in [("0-1", 1), ("1-1", 0)] {
+        let service = get(&mut host).service;
+        let mut spec = Box::new(service.spec.clone());
+        spec.labels.insert("shoal.route".to_owned(), "http://web.test:80".to_owned());
+        spec.labels.insert("shoal.autoscale".to_owned(), range.to_owned());
+        let version = service.meta.version;
+        let request = ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No };
+        host.input(Input::Request { id: RequestId(2000 + version.0), request });
+        host.advance(Duration::from_millis(200));
+        assert_eq!([0, 1].map(|number| plan(&host, number).keep.unwrap().len()), [kept, 0]);
+    }
 }

@@ -1,9 +1,11 @@
 //! Canaries, sleeping services, and what the proxy reports about them.
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shoal_proto::model::{CanaryRoute, LoadReport, ServiceRecord, Share, Version};
 use shoal_proxy::control::Request;
+use tokio::task::JoinSet;
 
-use crate::fixture::{Proxy, get};
+use crate::fixture::{Proxy, assert_has, get};
 
 const SHOP: &str = "http://shop.test";
 
@@ -94,6 +96,29 @@ async fn only_an_admitted_request_wakes_a_service_and_it_waits_for_the_task() {
     task.read_until("ab\n").await;
     task.write("HTTP/1.1 204 No Content\n\n").await;
     client.response(204).await;
+}
+
+#[tokio::test]
+async fn a_thousand_requests_wait_for_a_sleeping_service_and_the_next_is_refused() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let mut proxy = Proxy::start(SHOP).await;
+    let record = |tasks| ServiceRecord { is_measured: true, can_sleep: true, ..proxy.record(1, SHOP, tasks) };
+    let asleep = record(&[]);
+    let awake = record(&[3]);
+    proxy.put(1, asleep).await;
+    let mut responses = JoinSet::new();
+    for _ in 0..1001 {
+        let mut client = proxy.send(&get("/", "")).await;
+        responses.spawn(async move { client.head().await });
+    }
+    assert_has(&responses.join_next().await.unwrap().unwrap(), " 503 ");
+
+    // The task refuses connections, so that the result does not depend on its listen backlog.
+    proxy.put(1, awake).await;
+    for head in responses.join_all().await {
+        assert_has(&head, " 502 ");
+    }
 }
 
 #[tokio::test]
