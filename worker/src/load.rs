@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_engine::Engine;
+use shoal_engine::{ContainerUsage, Engine};
 use shoal_proto::model::{AssignmentSet, LoadReport, RouteTable, Share, TaskId};
 use shoal_proxy::control::Request;
 use tokio::sync::{broadcast, watch};
@@ -55,7 +55,9 @@ impl LoadSampler {
             }
             must_repeat = report.requests.as_ref().is_some_and(|active| !active.is_empty());
             if has_cpu && sampled_at >= cpu.at + LOAD_PERIOD.mul_f32(0.8) {
-                let next = self.read_cpu().await;
+                let usage = self.read_usage().await;
+                let next = CpuReading::new(&usage);
+                report.anonymous_volumes = usage.iter().filter_map(anonymous_volume).collect();
                 report.cpu = next.millicores_since(&cpu);
                 cpu = next;
             }
@@ -66,14 +68,18 @@ impl LoadSampler {
         }
     }
 
-    async fn read_cpu(&self) -> CpuReading {
+    async fn read_usage(&self) -> Vec<ContainerUsage> {
         let set = Arc::clone(&self.assignments.borrow());
         let usage =
             self.engine.usage(move |record| set.tasks.get(&task_of(record.key)).is_some_and(|it| it.reports_cpu)).await;
-        let usage = usage.inspect_err(|error| tracing::debug!(%error, "failed to read the CPU use of tasks"));
-        let nanos = usage.iter().flatten().map(|it| (task_of(it.record.key), it.cgroup.cpu_total)).collect();
-        CpuReading { at: Instant::now(), nanos }
+        usage.inspect_err(|error| tracing::debug!(%error, "failed to read the CPU use of tasks")).unwrap_or_default()
     }
+}
+
+fn anonymous_volume(usage: &ContainerUsage) -> Option<(TaskId, String)> {
+    let record = &usage.record;
+    let mount = record.mounts.iter().find(|mount| mount.writable && mount.is_anonymous_volume_of(record.key))?;
+    Some((task_of(record.key), mount.target.clone()))
 }
 
 fn proxy_period(routes: &RouteTable) -> Option<Duration> {
@@ -90,6 +96,11 @@ struct CpuReading {
 }
 
 impl CpuReading {
+    fn new(usage: &[ContainerUsage]) -> Self {
+        let nanos = usage.iter().map(|it| (task_of(it.record.key), it.cgroup.cpu_total)).collect();
+        Self { at: Instant::now(), nanos }
+    }
+
     fn millicores_since(&self, earlier: &Self) -> BTreeMap<TaskId, u64> {
         let micros = (self.at - earlier.at).as_micros() as u64;
         let rate = |(task, nanos): (&TaskId, &u64)| {

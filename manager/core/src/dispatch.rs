@@ -293,7 +293,7 @@ impl Dispatcher {
         let versions = [service.before.as_deref(), service.after.as_deref()];
         let networks: BTreeSet<NetworkId> =
             versions.into_iter().flatten().flat_map(|service| assignments::networks_of(tables, service)).collect();
-        if versions.into_iter().flatten().filter(|service| assignments::scales_by_cpu(service)).count() == 1 {
+        if versions.into_iter().flatten().filter(|service| assignments::needs_task_samples(service)).count() == 1 {
             for (task, node) in tables.service_tasks(id).filter_map(|task| Some((task.id, task.node?))) {
                 self.mark_stale(node, |stale| stale.tasks.insert(task));
             }

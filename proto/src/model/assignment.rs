@@ -70,7 +70,7 @@ pub struct TaskAssignment {
     /// The task may have failed over to a standby copy, so the node must not start it from saved assignments.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_standby: bool,
-    /// The leader wants its CPU use, for autoscaling.
+    /// The node reports its CPU use and its anonymous volumes, for autoscaling.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_cpu: bool,
 }

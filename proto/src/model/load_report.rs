@@ -14,6 +14,9 @@ pub struct LoadReport {
     pub requests: Option<BTreeMap<ServiceId, u64>>,
     /// Thousandths of a core.
     pub cpu: BTreeMap<TaskId, u64>,
+    /// For the tasks in `cpu` that have a writable anonymous volume, its mount point. Only the node knows those that an
+    /// image declares.
+    pub anonymous_volumes: BTreeMap<TaskId, String>,
     /// The counts since the last report, by service and [`Canary::id`](super::Canary::id).
     pub canaries: Vec<(ServiceId, Version, CanaryCounts)>,
 }

@@ -151,6 +151,21 @@ fn a_service_that_waits_for_a_dependency_wakes_only_for_a_request() {
 }
 
 #[test]
+fn a_service_with_an_anonymous_volume_shrinks_but_does_not_sleep() {
+    let mut site = grown(12);
+    site.anonymous_volume = Some("/data");
+    site.requests = 0;
+    site.swarm.update(|spec| set_labels(spec, "autoscale=0-20 autoscale.idle=1s"));
+    site.run(5);
+    site.swarm.inject(site.swarm.world.leader().unwrap(), Fault::Kill, Duration::from_secs(2));
+    site.run(330);
+    site.expect("1");
+    assert_has(&site.swarm.explain(), "has an anonymous volume at \"/data\", which would be deleted");
+    site.anonymous_volume = None;
+    site.expect("");
+}
+
+#[test]
 fn an_update_of_a_sleeping_service_is_judged() {
     let mut site = Site::new(8, routed(1, "autoscale=0-4 autoscale.idle=5s canary=50%"));
     site.expect("");

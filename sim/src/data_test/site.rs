@@ -49,6 +49,8 @@ pub(super) struct Site {
     pub(super) requests: u64,
     /// The demand of all tasks together. Each can use one core.
     pub(super) millicores: u64,
+    /// The mount point of a volume that the image declares.
+    pub(super) anonymous_volume: Option<&'static str>,
     /// It sends no samples, like a node of an earlier release.
     pub(super) silent: Option<HostId>,
     /// The versions that have had ordinary traffic, through a route or a published port.
@@ -67,6 +69,7 @@ impl Site {
             rng: SimRng::new(seed),
             requests: 0,
             millicores: 0,
+            anonymous_volume: None,
             silent: None,
             served: BTreeSet::new(),
             splits: BTreeMap::new(),
@@ -128,7 +131,8 @@ impl Site {
         for _ in 0..4 * seconds {
             self.elapsed += TICK;
             for host in (0..HOSTS).map(HostId) {
-                if let Some(report) = self.report(host.0).filter(|_| self.silent != Some(host))
+                if let Some(report) = self.report(host.0)
+                    && self.silent != Some(host)
                     && let Some(session) = self.swarm.world.session_of(host)
                 {
                     self.swarm.world.send_up(session, Up::Load(report));
@@ -157,6 +161,9 @@ impl Site {
         let assigned = &self.swarm.world.hosts[host].agent.as_ref()?.core.assignments().tasks;
         for task in record.backends.keys().filter(|task| assigned.get(task).is_some_and(|it| it.reports_cpu)) {
             report.cpu.insert(*task, (self.millicores / record.backends.len() as u64).min(1000));
+            if let Some(target) = self.anonymous_volume {
+                report.anonymous_volumes.insert(*task, target.to_owned());
+            }
         }
         if let Some(canary) = &record.canary
             && let Some(task) = canary.backends.keys().next()

@@ -36,6 +36,12 @@ impl MountPoint {
         self.name.as_deref().filter(|_| self.kind == "volume")
     }
 
+    /// Returns whether this is a volume that was created for the container, and is removed with it.
+    #[must_use]
+    pub fn is_anonymous_volume_of(&self, key: ContainerKey) -> bool {
+        self.volume().is_some_and(|name| name == anonymous_name(key, &self.target))
+    }
+
     pub(crate) fn is_bind(&self) -> bool {
         self.kind == "bind"
     }

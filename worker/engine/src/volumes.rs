@@ -251,9 +251,8 @@ impl Mounts {
             let mounts_it = |other: &ContainerView| other.record.mounts.iter().any(|it| it.volume() == Some(name));
             self.containers.all().iter().any(|other| other.record.id != record.id && mounts_it(other))
         };
-        for mount in &record.mounts {
-            let name = mount.volume().filter(|name| *name == anonymous_name(record.key, &mount.target));
-            let Some(name) = name.filter(|name| !is_shared(name)) else { continue };
+        for mount in record.mounts.iter().filter(|mount| mount.is_anonymous_volume_of(record.key)) {
+            let Some(name) = mount.volume().filter(|name| !is_shared(name)) else { continue };
             self.volumes.discard_plugin_volume(name);
             match self.volumes.remove(name) {
                 Err(error @ (VolumeError::Unreadable { .. } | VolumeError::ContainsMount { .. })) => {

@@ -50,11 +50,11 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
 }
 
 pub(super) fn reports_cpu(tables: &Tables, task: &Task) -> bool {
-    tables.service(task.service).is_some_and(|service| scales_by_cpu(service))
+    tables.service(task.service).is_some_and(|service| needs_task_samples(service))
 }
 
-pub(super) fn scales_by_cpu(service: &Service) -> bool {
-    service.autoscale().is_some_and(|settings| settings.cpu.is_some())
+pub(super) fn needs_task_samples(service: &Service) -> bool {
+    service.autoscale().is_some_and(|settings| settings.cpu.is_some() || settings.idle.is_some())
 }
 
 /// Returns the cluster volumes that a node must mount or unmount.

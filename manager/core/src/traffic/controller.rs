@@ -180,6 +180,7 @@ impl Controller {
             let load = self.samples.load(tables, service, &settings, now);
             notes.push(format!("the load is {}", load.describe(&settings)));
             notes.extend(load.obstacle.map(|obstacle| format!("it does not scale down while {obstacle}")));
+            notes.extend(load.sleep_obstacle.map(|obstacle| format!("it does not sleep while {obstacle}")));
         }
         notes
     }

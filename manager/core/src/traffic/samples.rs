@@ -8,6 +8,7 @@ use shoal_proto::model::{
 };
 
 use super::scaler::Load;
+use crate::admission::truncate_middle;
 use crate::explain::task_name;
 use crate::limits::{CPU_WARM_UP, SAMPLE_AGE_MAX};
 use crate::local_volumes::mounts::has_local_volumes;
@@ -18,7 +19,7 @@ use crate::store::Tables;
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     proxies: BTreeMap<NodeId, (Timestamp, BTreeMap<ServiceId, u64>)>,
-    cpu: BTreeMap<TaskId, (Timestamp, u64)>,
+    tasks: BTreeMap<TaskId, TaskSample>,
     /// The sums of `proxies` as of the last refresh.
     requests: BTreeMap<ServiceId, f64>,
     /// A node that should serve routes and has not reported.
@@ -26,21 +27,32 @@ pub(super) struct Samples {
     oldest_report: Timestamp,
 }
 
+#[derive(Debug)]
+struct TaskSample {
+    at: Timestamp,
+    millicores: u64,
+    /// The mount point of a writable anonymous volume.
+    anonymous_volume: Option<String>,
+}
+
 impl Samples {
-    pub(super) fn add(&mut self, tables: &Tables, node: NodeId, report: LoadReport, now: Timestamp) {
+    pub(super) fn add(&mut self, tables: &Tables, node: NodeId, mut report: LoadReport, now: Timestamp) {
         if let Some(mut requests) = report.requests {
             requests.retain(|service, _| tables.service(*service).is_some());
             self.proxies.insert(node, (now, requests));
         }
-        let own =
-            report.cpu.into_iter().filter(|(task, _)| tables.task(*task).is_some_and(|task| task.node == Some(node)));
-        self.cpu.extend(own.map(|(task, millicores)| (task, (now, millicores))));
+        for (id, millicores) in report.cpu {
+            if tables.task(id).is_some_and(|task| task.node == Some(node)) {
+                let anonymous_volume = report.anonymous_volumes.remove(&id).map(truncate_middle);
+                self.tasks.insert(id, TaskSample { at: now, millicores, anonymous_volume });
+            }
+        }
     }
 
     /// Drops the old samples, and adds up the others.
     pub(super) fn refresh(&mut self, tables: &Tables, now: Timestamp) {
         self.proxies.retain(|_, (at, _)| now.since(*at) < SAMPLE_AGE_MAX);
-        self.cpu.retain(|_, (at, _)| now.since(*at) < SAMPLE_AGE_MAX);
+        self.tasks.retain(|_, sample| now.since(sample.at) < SAMPLE_AGE_MAX);
         self.requests.clear();
         for (service, thousandths) in self.proxies.values().flat_map(|(_, requests)| requests) {
             *self.requests.entry(*service).or_default() += *thousandths as f64 / 1000.0;
@@ -67,6 +79,7 @@ impl Samples {
             cores: settings.cpu.map_or(0.0, |target| self.cores(&running, target, now)),
             reported_at: self.oldest_report,
             obstacle: self.obstacle(tables, service, settings, &running),
+            sleep_obstacle: running.iter().find_map(|task| self.sleep_obstacle(settings, task)),
         }
     }
 
@@ -75,10 +88,25 @@ impl Samples {
         let mut new = Vec::new();
         for task in running {
             let list = if now.since(task.status.timestamp) < CPU_WARM_UP { &mut new } else { &mut warm };
-            list.extend(self.cpu.get(&task.id).map(|(_, millicores)| *millicores as f64 / 1000.0));
+            list.extend(self.tasks.get(&task.id).map(|sample| sample.millicores as f64 / 1000.0));
         }
         let ceiling = warm.iter().copied().reduce(f64::max).unwrap_or(target);
         warm.iter().chain(&new).fold(0.0, |sum, cores| sum + cores.min(ceiling))
+    }
+
+    /// A service sleeps by removing its tasks, which deletes their anonymous volumes.
+    fn sleep_obstacle(&self, settings: &AutoscaleSettings, task: &Task) -> Option<String> {
+        if settings.min > 0 {
+            return None;
+        }
+        let Some(sample) = self.tasks.get(&task.id) else {
+            return Some(format!("the node of {} has not reported its volumes", task_name(task)));
+        };
+        let target = sample.anonymous_volume.as_ref()?;
+        Some(format!(
+            "{} has an anonymous volume at {target:?}, which would be deleted: mount a named volume or a tmpfs there",
+            task_name(task)
+        ))
     }
 
     fn obstacle(
@@ -113,7 +141,7 @@ impl Samples {
             }
         }
         settings.cpu?;
-        let unsampled = running.iter().find(|task| !self.cpu.contains_key(&task.id))?;
+        let unsampled = running.iter().find(|task| !self.tasks.contains_key(&task.id))?;
         Some(format!("the CPU use of {} is unknown", task_name(unsampled)))
     }
 }

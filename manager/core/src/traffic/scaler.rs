@@ -17,6 +17,8 @@ pub struct Load {
     pub reported_at: Timestamp,
     /// Why the service must not shrink now.
     pub obstacle: Option<String>,
+    /// Why the service must keep its last task.
+    pub sleep_obstacle: Option<String>,
 }
 
 impl Load {
@@ -71,6 +73,7 @@ impl Scaler {
         }
         let peak = self.record(needed, now);
         if let Some(idle) = settings.idle
+            && load.sleep_obstacle.is_none()
             && load.reported_at.since(self.active_at) >= idle
         {
             return Some((0, format!("no request for {idle:?}")));

@@ -84,6 +84,22 @@ fn a_request_at_another_node_wakes_a_service_with_its_data() {
     assert_eq!(curl(&swarm, 0, "http://test").ok(), page.ok());
 }
 
+#[test]
+fn a_volume_that_the_image_declares_keeps_a_service_awake_until_it_has_a_name() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    project.write("Dockerfile", &format!("FROM {}\nVOLUME /data\n", registry.push_web("web", "1")));
+    project.shoal("build -t wiki .").ok();
+    swarm.cli_ok(
+        "service create -d --name wiki --update-monitor 100ms --label shoal.route=http://test:80 \
+         --label shoal.autoscale=0-1 --label shoal.autoscale.idle=1s wiki",
+    );
+    wait_has("does not sleep while wiki.1 has an anonymous volume at \"/data\"", || project.shoal("explain wiki"));
+    swarm.cli_ok("service update -d --mount-add src=data,dst=/data wiki");
+    wait_has("0/0 (asleep)", || project.shoal("service ls"));
+}
+
 fn wait_sleeping(swarm: &Swarm) {
     wait_has("0/0 (asleep)", || swarm.cli(0, &["service", "ls"]));
     wait_until_eq("the list of containers", TIMEOUT, &"", || swarm.cli(1, &["ps", "-aq"]).ok().to_owned());
