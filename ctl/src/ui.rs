@@ -6,7 +6,7 @@
 //! the page's requests or return a `failure`. `ctl/ui/src/types.js` describes the JSON.
 //!
 //! The server is not a proxy: each route makes fixed calls, and none returns environment variables, the data of secrets
-//! and configs, or join tokens. Only a terminal's user can read what its task can.
+//! and configs, or join tokens. A terminal is the exception: its shell can read the task's secrets.
 
 mod access;
 mod actions;

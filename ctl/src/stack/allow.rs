@@ -20,7 +20,7 @@ fn parse(text: &str) -> Result<(Allowance, String), String> {
     Ok((kind.parse::<Allowance>().map_err(|error| error.to_string())?, value.to_owned()))
 }
 
-/// `verb` is `allow` or `disallow`. It prints what is allowed afterwards.
+/// `verb` is `allow` or `disallow`. Prints the resulting allowances.
 pub(super) async fn change(verb: &str, args: AllowArgs, client: &Client) -> Result<u8, Error> {
     let path = format!("/shoal/stacks/{}", args.stack);
     let mut given = Allowances::new();

@@ -64,8 +64,10 @@ impl ConnectionFlags {
         let mut paths = None;
         let endpoint = self.endpoint_with(|tls| {
             let beside_ca = |ca: &PathBuf| ["cert.pem", "key.pem"].map(|name| ca.with_file_name(name));
-            paths =
-                tls.identity.take().map(Into::into).or_else(|| tls.ca.as_ref().map(beside_ca)).filter(|_| tls.verify);
+            let identity = tls.identity.take();
+            if tls.verify {
+                paths = identity.map(Into::into).or_else(|| tls.ca.as_ref().map(beside_ca));
+            }
         })?;
         Ok((
             endpoint,
@@ -105,13 +107,13 @@ impl ConnectionFlags {
             }
         };
         let host = Host::parse(&address).map_err(|source| invalid_address(&address, &origin, source))?;
-        let tls = tls
-            .filter(|_| matches!(host, Host::Tcp(..)))
-            .map(|mut settings| {
+        let tls = match tls {
+            Some(mut settings) if matches!(host, Host::Tcp(..)) => {
                 adjust(&mut settings);
-                settings.load()
-            })
-            .transpose()?;
+                Some(settings.load()?)
+            }
+            _ => None,
+        };
         Ok(Endpoint { host, origin, tls, config })
     }
 

@@ -226,7 +226,7 @@ impl Change {
     }
 }
 
-/// Returns what must stay the same between the preview of a service's change and its confirmation.
+/// Returns the fields that must stay the same between the preview of a service's change and its confirmation.
 fn service_change(current: &Service, spec: &ServiceSpec) -> Value {
     let mut specs = [current.spec.clone(), spec.clone()];
     if current.autoscale.is_some() {

@@ -89,7 +89,7 @@ fn timestamp(time: OffsetDateTime) -> Timestamp {
     Timestamp(time.unix_timestamp().saturating_mul(1_000_000_000))
 }
 
-/// What a verified certificate says.
+/// The user and the expiry time in a verified certificate.
 #[derive(Debug, Clone)]
 pub struct Holder {
     pub name: String,

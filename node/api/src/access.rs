@@ -11,7 +11,7 @@ use shoal_syntax::access::{Allowances, Right, Rights};
 use crate::types::{AuditEntry, AuditLog, LoginRequest, Timestamp, User, UserCredentials};
 use crate::{ApiError, Caller, RemoteNode};
 
-/// What a new connection has proved. Certificates are verified, and in DER.
+/// The credentials of a new connection. Certificates are verified, and in DER.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Credential {
     /// The user ID on one of the daemon's Unix sockets.

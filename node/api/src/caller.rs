@@ -122,7 +122,7 @@ impl Caller {
     }
 }
 
-/// Returns the result of `work`, and what it has noted.
+/// Returns the result of `work`, and the audit entry that it has filled in.
 pub(crate) async fn with_notes<F: Future>(work: F) -> (F::Output, AuditEntry) {
     let noted = async {
         let output = work.await;

@@ -130,10 +130,11 @@ impl ServiceBackend for Daemon {
         }
         Caller::note(|entry| {
             entry.object.clone_from(&current.spec.name);
-            entry.fields = convert::changed_service_fields(
-                &current.spec,
-                current.previous_spec.as_deref().filter(|_| query.rollback).unwrap_or(&spec),
-            );
+            let next = match current.previous_spec.as_deref() {
+                Some(previous) if query.rollback => previous,
+                _ => &spec,
+            };
+            entry.fields = convert::changed_service_fields(&current.spec, next);
         });
         let rollback = if query.rollback { Rollback::Previous } else { Rollback::No };
         let request = ControlRequest::UpdateService {
@@ -312,12 +313,10 @@ pub(super) fn kept_credentials(stored: &model::ServiceSpec, new: &model::Service
     let registry = |spec: &model::ServiceSpec| {
         shoal_image::Reference::parse(&spec.task.container.image).ok().map(|image| image.registry().to_owned())
     };
-    stored
-        .task
-        .container
-        .pull_credentials
-        .clone()
-        .filter(|_| Caller::current().is_admin() || registry(stored) == registry(new))
+    if !Caller::current().is_admin() && registry(stored) != registry(new) {
+        return None;
+    }
+    stored.task.container.pull_credentials.clone()
 }
 
 /// The inverse of [`credentials`].

@@ -115,7 +115,7 @@ impl UserBackend for Users {
             types::User {
                 name: user.name.clone(),
                 rights,
-                oidc: user.oidc.clone().filter(|_| caller.is_admin()),
+                oidc: if caller.is_admin() { user.oidc.clone() } else { None },
                 expires: user.expires.map(convert::timestamp),
             }
         };

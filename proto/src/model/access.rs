@@ -20,14 +20,14 @@ pub struct User {
     pub oidc: Option<OidcTrust>,
 }
 
-/// What a user's certificate proves.
+/// Ties a certificate to a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserKey {
     pub id: UserId,
     pub serial: u64,
 }
 
-/// What the deployers of a stack may use outside it. It outlives the stack.
+/// The resources outside a stack that its deployers may use. The policy outlives the stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackPolicy {
     pub id: StackPolicyId,

@@ -25,7 +25,7 @@ pub enum CanaryStage {
     /// It gets no share of the requests until all its tasks run.
     Starting,
     Ready,
-    /// There has been too little traffic for a verdict. The comparison goes on.
+    /// There has been too little traffic for a verdict. The comparison continues.
     Inconclusive,
 }
 

@@ -21,7 +21,7 @@ pub enum UserRole {
     Admin,
 }
 
-/// What a request needs.
+/// The permission that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Right {

@@ -1,4 +1,4 @@
-//! What the permission check adds to the daemon's CPU time per request, with 1,000 users and 1,000 stacks.
+//! Measures the CPU time of the permission check per request, with 1,000 users and 1,000 stacks.
 //!
 //! The baseline is a user who administers the whole swarm, for whom the leader skips the check. The callers take turns on
 //! persistent TLS connections, and each figure is the median of the rounds. A deployer of one stack lists only that stack.

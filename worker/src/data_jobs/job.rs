@@ -68,10 +68,10 @@ impl Job {
         &self.assignment.job.trees
     }
 
-    /// Checks what the managers cannot: who owns the volumes, and that the expanded names can be file names.
+    /// Checks the owners of the volumes, and that the expanded names can be file names. The managers know neither.
     pub(super) fn check_names(&self) -> Result<(), StepError> {
-        if let Some(confinement) =
-            self.assignment.confinement.as_ref().filter(|_| self.assignment.job.work.activity().is_some())
+        if let Some(confinement) = &self.assignment.confinement
+            && self.assignment.job.work.activity().is_some()
         {
             let check = |tree: &Tree| match tree {
                 Tree::Volume(name) => check_volume(&self.host.copies.volumes, confinement, name),

@@ -45,7 +45,7 @@ pub(crate) fn authorize<'a>(
     Check { tables, name, rights }.request(request).map(|()| Some(rights))
 }
 
-/// Checks a user's right for a task's container. For `Exec`, returns what the task's node has yet to check.
+/// Checks a user's right for a task's container. For `Exec`, returns the confinement that its node must check.
 ///
 /// # Errors
 /// Fails with the refusal. `Exec` is refused for a task that the user could not have deployed.
@@ -212,7 +212,7 @@ impl Check<'_> {
         self.unless(self.rights.has(right, Some(stack)), right, "stack", stack)
     }
 
-    /// Only administrators change what is in no stack.
+    /// Only administrators can change objects outside a stack.
     fn object(&self, right: Right, kind: &str, name: &str, labels: &Labels) -> Checked {
         let stack = stack_of(labels);
         let right =
@@ -311,7 +311,7 @@ impl Check<'_> {
             .allowed(&release.stack, |list| specs.iter().for_each(|spec| list.service(spec)))
     }
 
-    /// Checks access to a service's data. Whoever replaces or moves that must be able to deploy the service.
+    /// Checks access to a service's data. To replace or move the data, a user must be able to deploy the service.
     fn data(&self, right: Right, service: Option<&Service>) -> Checked {
         let Some(service) = service else { return self.swarm(Right::Administer) };
         self.service(right, service)?;

@@ -1,4 +1,4 @@
-//! What a deployer may put in a spec.
+//! The allow-list for the specs of deployers.
 //!
 //! The patterns are exhaustive on purpose: a new field does not compile until it is listed, and a new `shoal.*` label is
 //! refused. Bind a field to `_` only if no value of it can affect the host or another stack.
@@ -29,7 +29,7 @@ const HARMLESS_LABELS: &str = "at-most-one autoscale autoscale.cpu autoscale.idl
 /// The most problems that one refusal lists.
 const PROBLEMS_MAX: usize = 20;
 
-/// Collects what the deployers of one stack may not use.
+/// Collects the settings that the deployers of one stack may not use.
 pub(crate) struct AllowList<'a> {
     tables: &'a Tables,
     stack: &'a str,

@@ -51,7 +51,7 @@ fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
     }
 }
 
-/// Checks that the stable version goes on working under the routes, ports and networks of a canary's spec.
+/// Checks that the stable version still works with the routes, ports and networks of a canary's spec.
 pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     let mut refuse = |reason: String| {

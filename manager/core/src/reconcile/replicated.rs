@@ -27,7 +27,7 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
             dead.insert(slot);
         }
     }
-    // The slots of a canary are filled besides the replicas.
+    // The slots of a canary do not count as replicas.
     if let Some(canary) = &service.canary
         && replicas > 0
     {
@@ -64,7 +64,11 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
         while taken.next_if(|taken| taken < slot).is_some() {}
         taken.next_if_eq(slot).is_none()
     });
-    let woken = service.scale.as_ref().filter(|_| kept == 0).and_then(|scale| scale.last_slot).map(Slot::Number);
+    // A service wakes in the slot that has its data.
+    let woken = match &service.scale {
+        Some(scale) if kept == 0 => scale.last_slot.map(Slot::Number),
+        _ => None,
+    };
     for slot in woken.into_iter().chain(free.filter(|slot| Some(*slot) != woken)).filter(is_replica).take(missing) {
         let desired = if must_wait(tables, service, slot) { TaskState::Ready } else { desired };
         plan.push(Step::Create { service: service.id, slot, run: None, desired });

@@ -259,9 +259,10 @@ impl Update<'_> {
         }
         let monitor_ends = self.monitor_ends();
         for (position, slot) in waiting.into_iter().take(limit).enumerate() {
-            match monitor_ends.iter().min().filter(|_| runs(&slot) && position + monitor_ends.len() >= limit) {
-                Some(end) => plan.wake_at(*end),
-                None => self.start_slot(slot, plan),
+            let must_wait = runs(&slot) && position + monitor_ends.len() >= limit;
+            match monitor_ends.iter().min() {
+                Some(end) if must_wait => plan.wake_at(*end),
+                _ => self.start_slot(slot, plan),
             }
         }
         let ends = self.slots.iter().filter_map(|slot| slot.ran_or_exited_at(self)).map(|at| at + self.config.delay);

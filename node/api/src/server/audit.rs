@@ -26,21 +26,21 @@ pub(super) fn note_body(route: &Route, body: &[u8]) {
     fn decode<T: serde::de::DeserializeOwned + Default>(body: &[u8]) -> T {
         decode_partial(body, UNREADABLE_FIELDS_MAX).map(|(value, _)| value).unwrap_or_default()
     }
-    let (command, privileged, user, image) =
-        match route.path.rsplit('/').next().filter(|_| route.method == Method::POST) {
-            Some("exec") => {
-                let ExecCreateRequest { cmd, privileged, user, .. } = decode(body);
-                (cmd, privileged, user, String::new())
-            }
-            Some("run") => {
-                let OneOffSpec { args, privileged, user, image, .. } = decode(body);
-                (args, privileged, user, image)
-            }
-            Some("create" | "users") if route.path != "/containers/create" => {
-                return Caller::note(|entry| entry.object = decode::<Named>(body).name);
-            }
-            _ => return,
-        };
+    let verb = if route.method == Method::POST { route.path.rsplit('/').next() } else { None };
+    let (command, privileged, user, image) = match verb {
+        Some("exec") => {
+            let ExecCreateRequest { cmd, privileged, user, .. } = decode(body);
+            (cmd, privileged, user, String::new())
+        }
+        Some("run") => {
+            let OneOffSpec { args, privileged, user, image, .. } = decode(body);
+            (args, privileged, user, image)
+        }
+        Some("create" | "users") if route.path != "/containers/create" => {
+            return Caller::note(|entry| entry.object = decode::<Named>(body).name);
+        }
+        _ => return,
+    };
     Caller::note(|entry| {
         entry.detail = command.join(" ");
         let options = [("Privileged", privileged), ("User", !user.is_empty()), ("Image", !image.is_empty())];

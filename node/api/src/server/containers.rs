@@ -26,7 +26,7 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResul
     query.filters.allow_values("is-task", &["true", "false", "1", "0"])?;
     let caller = Caller::current();
     let query = ContainerListQuery {
-        limit: limit.filter(|_| caller.is_admin()),
+        limit: if caller.is_admin() { limit } else { None },
         all: query.all || (limit.is_some() && !caller.is_admin()),
         ..query
     };

@@ -17,7 +17,7 @@ pub(super) struct Route {
     pub(super) handler: fn(App, Request) -> BoxFuture<'static, Response>,
 }
 
-/// What a request is about. This decides where the caller needs the right, and which node serves it.
+/// The object of a request. This decides where the caller needs the right, and which node serves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     /// Needs no certificate.
@@ -40,7 +40,7 @@ pub(super) enum Target {
     Exec(Exchange),
 }
 
-/// What the relay needs to know about a request.
+/// The kinds of request that the relay treats differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exchange {
     Plain,

@@ -19,7 +19,7 @@ pub struct User {
     pub expires: Option<Timestamp>,
 }
 
-/// What a client needs to connect as a user, in PEM. A new user with OIDC gets no certificate and no key.
+/// A user's TLS credentials, in PEM. A new user with OIDC gets no certificate and no key.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UserCredentials {
