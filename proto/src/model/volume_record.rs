@@ -2,7 +2,7 @@
 //!
 //! docs/internals/volume-records.md describes when records are created, changed and dropped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,15 @@ impl WaitForVolumes {
         }
     }
 }
+
+/// Tells the data in a volume or a directory from any other data that takes its place. It survives moves, restores and
+/// failovers of a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct DataIdentity(pub i64);
+
+/// Identities by the name of their volume or tree.
+pub type DataIdentities = BTreeMap<String, DataIdentity>;
 
 /// One copy of a named local volume, and one slot that has used it. A copy that several slots share has several records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,8 +133,12 @@ impl VolumeStorage {
     }
 }
 
-/// The most volumes in one report. With the longest names, it stays below the limit of a message from a worker.
+/// The most volumes in one report, in which one with an identity counts twice. With the longest names, it stays below the limit of a message from a worker.
 pub const REPORTED_VOLUMES_MAX: usize = 50_000;
+
+/// The removals that a node remembers. The managers take an earlier one that they have missed for a loss of data, and ask
+/// the user.
+const REPORTED_REMOVALS_MAX: usize = 4096;
 
 /// The named volumes that a node has.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,6 +146,12 @@ pub struct VolumeReport {
     pub volumes: BTreeMap<String, VolumeStorage>,
     /// The node has more than [`REPORTED_VOLUMES_MAX`] volumes, or could not read them all.
     pub is_partial: bool,
+    /// What the node found when it last examined each volume: after its start, and for each task and snapshot.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub identities: DataIdentities,
+    /// The volumes that were removed or set aside on purpose since the daemon started, oldest first.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub removed: VecDeque<DataIdentity>,
 }
 
 impl VolumeReport {
@@ -145,11 +164,36 @@ impl VolumeReport {
 
     /// Adds a volume, or marks the report as partial if it is full.
     pub fn insert(&mut self, name: &str, storage: VolumeStorage) {
-        if self.volumes.len() < REPORTED_VOLUMES_MAX {
+        if self.has_room() {
             self.volumes.insert(name.to_owned(), storage);
         } else {
             self.is_partial = true;
         }
+    }
+
+    /// Sets the identity of a listed volume. Returns whether the report has changed.
+    pub fn identify(&mut self, name: &str, identity: DataIdentity) -> bool {
+        let known = self.identities.get(name);
+        if known == Some(&identity) || !self.volumes.contains_key(name) || (known.is_none() && !self.has_room()) {
+            return false;
+        }
+        // A move or a restore can bring a removed volume back.
+        self.removed.retain(|removed| *removed != identity);
+        self.identities.insert(name.to_owned(), identity);
+        true
+    }
+
+    /// Drops a volume that was removed on purpose. Returns whether it was listed.
+    pub fn remove(&mut self, name: &str) -> bool {
+        self.removed.extend(self.identities.remove(name));
+        if self.removed.len() > REPORTED_REMOVALS_MAX {
+            self.removed.pop_front();
+        }
+        self.volumes.remove(name).is_some()
+    }
+
+    fn has_room(&self) -> bool {
+        self.volumes.len() + self.identities.len() < REPORTED_VOLUMES_MAX
     }
 
     /// Returns whether the report proves that the node has no such volume.

@@ -35,7 +35,7 @@ impl<S: Scenario> World<S> {
             return;
         }
         let volumes = host.kernel.data.copies.keys().map(|name| (name.clone(), VolumeStorage::DataRoot)).collect();
-        let report = VolumeReport { volumes, is_partial: false };
+        let report = VolumeReport { volumes, ..VolumeReport::default() };
         if session.volumes.as_ref() != Some(&report) {
             session.volumes = Some(report.clone());
             let id = session.id;

@@ -11,6 +11,7 @@ mod copy;
 mod error;
 mod file_system;
 mod hung_mounts;
+mod identity;
 mod limits;
 mod mounts;
 mod moves;
@@ -24,6 +25,7 @@ mod report;
 mod store;
 
 pub use error::VolumeError;
+pub use identity::directory_identity;
 pub use mounts::MountSpec;
 pub use moves::{VolumeDefinition, VolumeLock};
 pub use options::DriverOptions;

@@ -25,6 +25,7 @@ pub struct VolumeDefinition {
     /// Not validated, because a plugin has its own.
     pub options: DriverOptions,
     pub labels: Labels,
+    /// For local data, this is also its identity.
     pub created_at: Timestamp,
     pub anonymous: bool,
 }
@@ -82,7 +83,12 @@ impl Volumes {
                 ..Default::default()
             });
         }
-        let Volume { name, labels, options, created_at, anonymous, .. } = self.inspect(name)?;
+        let Volume { name, labels, options, mut created_at, anonymous, .. } = self.inspect(name)?;
+        if options.is_empty()
+            && let Some(identity) = self.read_identity(&name)?
+        {
+            created_at = Timestamp(identity.0);
+        }
         Ok(VolumeDefinition { name, plugin: None, options, labels, created_at, anonymous })
     }
 
@@ -133,8 +139,8 @@ impl Volumes {
             self.directory(&volume.name)?;
             let VolumeDefinition { labels, options, created_at, anonymous, .. } = volume.clone();
             let directory = staging.join(&volume.name);
-            create_volume_directory(&directory, &VolumeMetadata { labels, options, created_at, anonymous })
-                .map_err(failed)?;
+            let metadata = VolumeMetadata { labels, options, created_at, anonymous, data_directory: None };
+            create_volume_directory(&directory, &metadata).map_err(failed)?;
             directories.extend(volume.has_local_data().then(|| directory.join(DATA)));
         }
         sync_directory(self.root()).map_err(failed)?;

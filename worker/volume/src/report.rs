@@ -1,8 +1,8 @@
 //! Keeps the list of this node's named volumes that the worker reports to the managers.
 //!
-//! The managers drop the record of a volume that the list lacks, so a volume that cannot be read is still listed.
+//! The managers take a volume that the list lacks for lost, so a volume that cannot be read is still listed.
 
-use shoal_proto::model::{VolumeReport, VolumeStorage};
+use shoal_proto::model::{DataIdentity, VolumeReport, VolumeStorage};
 use tokio::sync::watch;
 
 use super::{VolumeError, Volumes};
@@ -37,11 +37,30 @@ impl Volumes {
             Err(VolumeError::NotFound(_)) => VolumeStorage::Host,
             Err(_) => VolumeStorage::DataRoot,
         };
-        self.shared.report.send_modify(|report| report.insert(name, storage));
+        self.shared.report.send_modify(|report| {
+            report.identities.remove(name);
+            report.insert(name, storage);
+        });
     }
 
-    pub(super) fn report_absent(&self, name: &str) {
-        self.shared.report.send_if_modified(|report| report.volumes.remove(name).is_some());
+    pub(super) fn report_identity(&self, name: &str, identity: DataIdentity) {
+        // The volume was missing, and has been put back.
+        if self.shared.report.borrow().lacks(name) {
+            self.report_present(name);
+        }
+        self.shared.report.send_if_modified(|report| report.identify(name, identity));
+    }
+
+    /// Reports a volume that has vanished.
+    pub(super) fn report_missing(&self, name: &str) {
+        self.shared.report.send_if_modified(|report| {
+            report.identities.remove(name);
+            report.volumes.remove(name).is_some()
+        });
+    }
+
+    pub(super) fn report_removed(&self, name: &str) {
+        self.shared.report.send_if_modified(|report| report.remove(name));
     }
 }
 

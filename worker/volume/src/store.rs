@@ -17,6 +17,7 @@ use shoal_proto::model::{Labels, Timestamp, VolumeReport};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::identity::DataDirectory;
 use super::mounts::MountUsers;
 use super::moves::VolumeLocks;
 use super::plugin_mounts::PluginMounts;
@@ -81,6 +82,9 @@ pub(super) struct VolumeMetadata {
     pub(super) options: DriverOptions,
     pub(super) created_at: Timestamp,
     pub(super) anonymous: bool,
+    /// `None` until the volume has been examined for a swarm.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) data_directory: Option<DataDirectory>,
 }
 
 /// Image content that populates an empty volume.
@@ -151,7 +155,7 @@ impl Volumes {
         if action == "create" {
             self.report_present(name);
         } else {
-            self.report_absent(name);
+            self.report_removed(name);
         }
         if let Some(Listener(listener)) = self.shared.listener.get() {
             let driver = self.shared.records.get(name).ok().flatten().map(|volume| volume.driver);
@@ -192,7 +196,7 @@ impl Volumes {
             Ok(directory) if volume_exists(&directory)? => directory,
             _ => return Err(VolumeError::NotFound(name.to_owned())),
         };
-        let VolumeMetadata { mut labels, options, created_at, anonymous } = read_metadata(name, &directory)?;
+        let VolumeMetadata { mut labels, options, created_at, anonymous, .. } = read_metadata(name, &directory)?;
         if anonymous {
             labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
         }
@@ -232,6 +236,7 @@ impl Volumes {
                 options: request.options.clone(),
                 created_at: now(),
                 anonymous: request.anonymous,
+                data_directory: None,
             };
             create_volume_directory(&directory, &metadata)
                 .map_err(|error| VolumeError::file("create volume", &directory, error))?;
@@ -320,7 +325,7 @@ pub fn subpath(volume: &Path, subpath: &str) -> Result<PathBuf, VolumeError> {
 }
 
 /// Reads `volume.json`. A volume without that file is a plain local directory.
-fn read_metadata(name: &str, directory: &Path) -> Result<VolumeMetadata, VolumeError> {
+pub(super) fn read_metadata(name: &str, directory: &Path) -> Result<VolumeMetadata, VolumeError> {
     let path = directory.join(METADATA_FILE);
     match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(VolumeMetadata::default()),
