@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use shoal_proto::model::{Node, NodeId, Protection, Service, ServiceId, Task, TaskState, VolumeId};
+use shoal_proto::model::{Node, NodeId, Protection, Service, ServiceId, Task, TaskState, VolumeId, VolumeRecord};
 
 use crate::limits::SWEEP_WORK;
 use crate::local_volumes::mounts::has_local_volumes;
@@ -102,6 +102,8 @@ impl Dirty {
                     it.as_ref().map(|it| (it.home, it.switch.as_ref().map(|switch| switch.stage)))
                 };
                 self.schedule |= placement(&object.before) != placement(&object.after);
+                let jobs = object.before.iter().flat_map(|it| &it.jobs);
+                self.volume_nodes.extend(jobs.filter(|job| job.work.renames_trees()).map(|job| job.node));
             }
             // No reconciler is triggered by these.
             Change::SecretOrConfig(_)
@@ -114,6 +116,7 @@ impl Dirty {
                 // The swarm's labels set whether tasks wait for their volumes.
                 let with_volumes = tables.services().filter(|service| has_local_volumes(&service.spec.task));
                 self.services.extend(with_volumes.map(|service| service.id));
+                self.mark_faults(tables.volume_records());
                 self.schedule = true;
                 let limit = |it: &shoal_proto::model::Cluster| it.spec.task_history_retention_limit;
                 if cluster.before.as_deref().map(limit) != cluster.after.as_deref().map(limit) {
@@ -123,6 +126,11 @@ impl Dirty {
         }
     }
 
+    /// A label may now let tasks start without the data that these records miss.
+    fn mark_faults<'a>(&mut self, records: impl Iterator<Item = &'a Arc<VolumeRecord>>) {
+        self.volume_nodes.extend(records.filter(|record| record.fault.is_some()).map(|record| record.node));
+    }
+
     fn mark_task(&mut self, difference: &Difference<Task>, tables: &Tables) {
         let (before, after) = (difference.before.as_deref(), difference.after.as_deref());
         let Some(task) = after.or(before) else { return };
@@ -130,7 +138,10 @@ impl Dirty {
             && before.desired == after.desired
             && after.status.state < TaskState::Running
         {
-            // The task is starting. Until it runs or exits, only allocation and scheduling have work to do.
+            // The task is starting. Until it runs or exits, there is little to do.
+            if after.status.state >= TaskState::Ready && has_local_volumes(&task.spec) {
+                self.volume_nodes.extend(task.node);
+            }
             self.allocate |= after.status.state == TaskState::New;
             self.schedule |= after.status.state == TaskState::Pending;
             // An update reports why its new task is blocked, which may be a resource held by the task that it replaces.
@@ -172,6 +183,7 @@ impl Dirty {
             return;
         }
         self.nodes.insert(id);
+        self.volume_nodes.insert(id);
         self.volumes.extend(tables.node_volumes(id).map(|volume| volume.id));
         self.schedule = true;
         self.rebalance = true;
@@ -191,7 +203,10 @@ impl Dirty {
             let counted = tables.service_tasks(id).filter(|task| exited_on_its_own(task) || task.node.is_none());
             self.slots.extend(counted.map(|task| (id, Slot::of(task))));
         }
-        self.volume_upgrade |= difference.after.as_ref().is_some_and(|it| has_local_volumes(&it.spec.task));
+        if let Some(service) = difference.after.as_ref().filter(|it| has_local_volumes(&it.spec.task)) {
+            self.volume_upgrade = true;
+            self.mark_faults(tables.service_volume_records(&service.spec.name));
+        }
         // A removed service may have freed ports.
         self.allocate = true;
         self.schedule = true;

@@ -6,6 +6,7 @@
 
 pub(crate) mod advice;
 pub(crate) mod changes;
+pub(crate) mod identity;
 pub(crate) mod mounts;
 pub(crate) mod records;
 pub(crate) mod reports;

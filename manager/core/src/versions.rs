@@ -23,6 +23,11 @@ pub(crate) fn in_use(tables: &Tables) -> FormatVersion {
     tables.cluster().map_or(FormatVersion::V1, |cluster| cluster.format_version)
 }
 
+/// Returns whether the leader may store data that requires this version.
+pub(crate) fn can_store(tables: &Tables, required: FormatVersion) -> bool {
+    check_managers(tables, in_use(tables), required).is_ok()
+}
+
 /// Checks that the swarm can move from version `in_use` to `required`. Managers that are down count too, because they
 /// replay the log when they return.
 pub(crate) fn check_managers(

@@ -94,5 +94,7 @@ pub(crate) fn volume_record() -> VolumeRecord {
         is_written: true,
         is_current: true,
         device: None,
+        identity: None,
+        fault: None,
     }
 }

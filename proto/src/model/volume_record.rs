@@ -3,6 +3,7 @@
 //! docs/internals/volume-records.md describes when records are created, changed and dropped.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +67,29 @@ pub struct VolumeRecord {
     pub is_current: bool,
     /// The host's directory or block device that holds the data, if that is not in the data root.
     pub device: Option<String>,
+    /// `None` until the node has reported it, and for a volume that the slot only reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<DataIdentity>,
+    /// Set while the node does not find the data with that identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<VolumeFault>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeFault {
+    Missing,
+    /// Other data is in its place, such as the empty mount point of a disk that is not mounted.
+    Replaced,
+}
+
+/// Completes a sentence about the volume.
+impl fmt::Display for VolumeFault {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Missing => "is missing",
+            Self::Replaced => "has been replaced, or its disk is not mounted",
+        })
+    }
 }
 
 impl VolumeRecord {
@@ -96,7 +120,7 @@ pub struct VolumeRecordView {
     /// The user's service exists, and its spec mounts the volume.
     pub is_in_use: bool,
     pub is_node_removed: bool,
-    /// If the copy was left behind, says so and gives the commands that resolve it. Otherwise empty.
+    /// If the copy was left behind or has a fault, says so and gives the commands that resolve it. Otherwise empty.
     pub problem: String,
     /// What the loss of the node would cost, if this is a current copy that has been written. Otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]

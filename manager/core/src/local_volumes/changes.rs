@@ -60,7 +60,8 @@ fn use_copy(tables: &Tables, task: &Task, record: VolumeRecord) -> Step {
     match own.or_else(without_user) {
         Some(known) => {
             let is_written = known.is_written || record.is_written;
-            set(VolumeRecord { id: known.id, meta: known.meta, is_written, ..record.clone() })
+            let VolumeRecord { id, meta, identity, fault, .. } = **known;
+            set(VolumeRecord { id, meta, is_written, identity, fault, ..record.clone() })
         }
         None => Step::CreateVolumeRecord(Box::new(record.clone())),
     }
@@ -95,12 +96,13 @@ pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step
     if !was_committed && after.phase == MovePhase::Committed {
         steps.extend(records_on(after.source).map(|record| set(on(record, after.target))));
     } else if was_committed && after.phase == MovePhase::Abandoned {
-        // Both nodes keep a copy.
+        // Both nodes keep what they have, which may be nothing.
         for record in records_on(after.target).filter(|record| record.is_current) {
             let is_back = after.home == after.source;
-            let on_source = VolumeRecord { is_current: is_back, ..on(record, after.source) };
+            let record = VolumeRecord { identity: None, fault: None, ..VolumeRecord::clone(record) };
+            let on_source = VolumeRecord { is_current: is_back, ..on(&record, after.source) };
             steps.push(Step::CreateVolumeRecord(Box::new(on_source)));
-            steps.push(set(VolumeRecord { is_current: !is_back, ..VolumeRecord::clone(record) }));
+            steps.push(set(VolumeRecord { is_current: !is_back, ..record }));
         }
     }
     steps

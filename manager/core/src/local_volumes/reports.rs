@@ -12,7 +12,7 @@ use shoal_proto::model::{
 
 use super::mounts::has_local_volumes;
 use super::records::tasks_on_copy;
-use super::{changes, upgrade};
+use super::{changes, identity, upgrade};
 use crate::limits::{LOCAL_VOLUME_NAME_LENGTH, VOLUME_RECORDS_MAX};
 use crate::protection::slot::is_being_renamed;
 use crate::reconcile::constraint::display_name;
@@ -55,7 +55,7 @@ pub(crate) fn is_upgrade_due(tables: &Tables, reported: &ReportedVolumes) -> boo
     !tables.has_volume_records() && upgrade::can_store_records(tables) && has_volumes()
 }
 
-/// Drops the records of the volumes that a node no longer has, and records those that it had from the start.
+/// Updates the records of a node's volumes, and records those that it had from the start.
 pub(crate) fn decide(tables: &Tables, reported: &ReportedVolumes, node: NodeId) -> Plan {
     let mut plan = Plan::default();
     let (Some(node), Some(report)) = (tables.node(node), reported.reports.get(&node)) else { return plan };
@@ -63,11 +63,7 @@ pub(crate) fn decide(tables: &Tables, reported: &ReportedVolumes, node: NodeId) 
         return plan;
     }
     for record in tables.node_volume_records(node.id) {
-        // A mount without options gets the share of that name if the node already has one.
-        let is_share = report.volumes.get(&record.name) == Some(&VolumeStorage::Anywhere);
-        if is_share || (report.lacks(&record.name) && !may_be_created(tables, record)) {
-            plan.steps.extend(changes::for_removal(tables, record));
-        }
+        plan.steps.extend(follow_report(tables, node, report, record));
     }
     if !node.has_recorded_volumes && stored_volumes(report).next().is_some() {
         if !reported.started_empty.contains(&node.id) {
@@ -83,17 +79,31 @@ pub(crate) fn decide(tables: &Tables, reported: &ReportedVolumes, node: NodeId) 
     plan
 }
 
+/// Drops the record of a volume that was removed on purpose. That of one that has vanished stays, and gets a fault.
+fn follow_report(tables: &Tables, node: &Node, report: &VolumeReport, record: &VolumeRecord) -> Vec<Step> {
+    // A mount without options gets the share of that name if the node already has one.
+    if report.volumes.get(&record.name) == Some(&VolumeStorage::Anywhere) {
+        return changes::for_removal(tables, record);
+    }
+    if is_being_moved(tables, record) || is_being_renamed(tables, record.node, &record.name) {
+        return Vec::new();
+    }
+    let updated = identity::compare(tables, node, report, record);
+    let is_gone = updated.identity.is_none() && report.lacks(&record.name);
+    // A task may yet create the volume.
+    if is_gone && tasks_on_copy(tables, record).next().is_none() {
+        changes::for_removal(tables, record)
+    } else if updated != *record {
+        vec![Step::SetVolumeRecord(Box::new(updated))]
+    } else {
+        Vec::new()
+    }
+}
+
 /// Returns the names of the volumes whose data is in the node's data root.
 fn stored_volumes(report: &VolumeReport) -> impl Iterator<Item = &String> {
     let stored = report.volumes.iter().filter(|(_, storage)| **storage == VolumeStorage::DataRoot);
     stored.map(|(name, _)| name).filter(|name| name.len() <= LOCAL_VOLUME_NAME_LENGTH)
-}
-
-/// Returns whether a task, a move or a restore may yet create the record's volume.
-fn may_be_created(tables: &Tables, record: &VolumeRecord) -> bool {
-    tasks_on_copy(tables, record).next().is_some()
-        || is_being_moved(tables, record)
-        || is_being_renamed(tables, record.node, &record.name)
 }
 
 /// Returns whether the record's node has yet to finish its part in a move of the volume.
@@ -112,5 +122,7 @@ fn record_without_user(node: &Node, name: &str) -> Step {
         is_written: true,
         is_current: true,
         device: None,
+        identity: None,
+        fault: None,
     }))
 }

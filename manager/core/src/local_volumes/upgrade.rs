@@ -13,11 +13,11 @@ use super::mounts::{LocalMount, has_local_volumes, local_mounts};
 use crate::reconcile::predicates::node_name;
 use crate::reconcile::{Plan, Step};
 use crate::store::{Slot, SlotKey, Tables};
-use crate::versions::{check_managers, in_use};
+use crate::versions::can_store;
 
 /// Returns whether every manager can read volume records.
 pub(crate) fn can_store_records(tables: &Tables) -> bool {
-    check_managers(tables, in_use(tables), FormatVersion::V6).is_ok()
+    can_store(tables, FormatVersion::V6)
 }
 
 /// Stores the first records. The last step makes them count, so the next leader starts over if this one is interrupted.
@@ -79,5 +79,7 @@ pub(crate) fn new_record(tables: &Tables, task: &Task, mount: LocalMount<'_>, no
         is_written: mount.is_writable,
         is_current: true,
         device: mount.device.cloned(),
+        identity: None,
+        fault: None,
     }
 }

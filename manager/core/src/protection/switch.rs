@@ -292,8 +292,14 @@ fn move_records(draft: &mut Draft<'_>, trees: &[Tree], target: NodeId) {
             let is_own = records::is_user(record, next);
             if record.is_current && is_numbered && (is_own || Some(record.node) == draft.object.home) {
                 has_own |= is_own;
-                let moved =
-                    VolumeRecord { node: target, hostname: node_name(tables, target), ..VolumeRecord::clone(record) };
+                // A backup may be of an earlier volume, so the target reports the identity anew.
+                let moved = VolumeRecord {
+                    node: target,
+                    hostname: node_name(tables, target),
+                    identity: None,
+                    fault: None,
+                    ..VolumeRecord::clone(record)
+                };
                 draft.steps.push(Step::SetVolumeRecord(Box::new(moved)));
             } else if record.node == target {
                 draft.steps.push(Step::DeleteVolumeRecord { id: record.id });

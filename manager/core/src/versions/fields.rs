@@ -106,7 +106,7 @@ checked_fields! {
     VolumeUse { node, mounts, writes }
     Publication { state, since, node_handle, context }
     Move { id, meta, subject, source, target, home, phase, error, source_done, target_done, holds_slot, stopped }
-    VolumeRecord { id, meta, name, node, hostname, user, is_written, is_current, device }
+    VolumeRecord { id, meta, name, node, hostname, user, is_written, is_current, device, identity, fault }
     VolumeUser { service, service_name, slot }
     StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure }
     RevisionEntry { id, meta, revision, name, before, after, hooks, stage }

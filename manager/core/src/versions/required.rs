@@ -29,6 +29,7 @@ const V8: FormatVersion = FormatVersion::V8;
 const V9: FormatVersion = FormatVersion::V9;
 const V10: FormatVersion = FormatVersion::V10;
 const V11: FormatVersion = FormatVersion::V11;
+const V12: FormatVersion = FormatVersion::V12;
 
 fn has_route_settings(labels: &Labels) -> bool {
     labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(AcmeSettings::PREFIX))
@@ -141,6 +142,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
         Write::Cluster { object, .. } if object.has_volume_records => V6,
         Write::Node { object, .. } if object.has_recorded_volumes => V6,
+        Write::VolumeRecord { object, .. } if object.identity.is_some() => V12,
         Write::VolumeRecord { .. } => V6,
         Write::Certificate { .. } => V8,
         Write::Protection { .. } => V9,
