@@ -142,6 +142,6 @@ pub use volume::{
     VolumeSpec, VolumeUse,
 };
 pub use volume_record::{
-    DataIdentities, DataIdentity, REPORTED_VOLUMES_MAX, VolumeFault, VolumeRecord, VolumeRecordView, VolumeReport,
-    VolumeStorage, VolumeUser, WAIT_FOR_VOLUMES, WaitForVolumes,
+    DataIdentities, DataIdentity, REPORTED_VOLUMES_MAX, RecordedVolume, VolumeFault, VolumeRecord, VolumeRecordView,
+    VolumeReport, VolumeStorage, VolumeUser, WAIT_FOR_VOLUMES, WaitForVolumes,
 };

@@ -194,7 +194,11 @@ impl Membership {
             volumes: self.parts.volumes.clone(),
             data_root: self.config.data_root.clone(),
             exec_root: self.config.exec_root.clone(),
+            assignments: self.parts.assignments.subscribe(),
         });
+        let volumes = self.parts.volumes.clone();
+        // Unlike a blocking task, a thread that waits for a network share does not delay the daemon's exit.
+        std::thread::spawn(move || volumes.identify_all());
         let runner = ActionRunner::new(
             Arc::new(images),
             Arc::new(endpoints.clone()),

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     NetworkId, Node, NodeId, NodeState, Protection, Revision, SecretOrConfigId, Service, ServiceId, Task, Timestamp,
-    Volume,
+    Volume, VolumeRecord,
 };
 
 use crate::output::CloseReason;
@@ -187,11 +187,16 @@ impl Dispatcher {
         match change {
             Change::Task(task) => self.on_task_change(task, tables),
             Change::Service(service) => self.on_service_change(service, tables),
-            Change::Network(_) | Change::Cluster(_) => self.discovery.stale.networks = true,
+            Change::Network(_) => self.discovery.stale.networks = true,
+            Change::Cluster(_) => {
+                self.discovery.stale.networks = true;
+                // The swarm's labels set whether tasks wait for their volumes.
+                self.mark_local_volumes(tables.volume_records());
+            }
             // The data is immutable, and an object that tasks refer to cannot be removed.
             Change::SecretOrConfig(_) => {}
-            Change::VolumeRecord(_)
-            | Change::StackRevision(_)
+            Change::VolumeRecord(record) => self.mark_local_volumes(record.before.iter().chain(&record.after)),
+            Change::StackRevision(_)
             | Change::RevisionEntry(_)
             | Change::Certificate(_)
             | Change::User(_)
@@ -223,6 +228,12 @@ impl Dispatcher {
         }
         for node in with_stale_tasks {
             self.mark_stale(node, |stale| stale.tasks.extend(tables.node_tasks(node).map(|task| task.id)));
+        }
+    }
+
+    fn mark_local_volumes<'a>(&mut self, records: impl Iterator<Item = &'a Arc<VolumeRecord>>) {
+        for record in records {
+            self.mark_stale(record.node, |stale| stale.local_volumes = true);
         }
     }
 
@@ -297,6 +308,12 @@ impl Dispatcher {
             for (task, node) in tables.service_tasks(id).filter_map(|task| Some((task.id, task.node?))) {
                 self.mark_stale(node, |stale| stale.tasks.insert(task));
             }
+        }
+        let [before, after] = versions.map(|service| service.map(|service| &service.spec));
+        if before != after
+            && let Some(spec) = after.or(before)
+        {
+            self.mark_local_volumes(tables.service_volume_records(&spec.name));
         }
         self.discovery.stale.services.insert(id);
         self.discovery.stale.names.extend(networks.iter().map(|network| (*network, id)));

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AttachmentId, Cidr, DataJobAssignment, DataJobId, EndpointDigest, Listening, LocalNetwork, MoveAssignment, MoveId,
-    NetworkId, NetworkSpec, NodeId, PeerTable, PerHost, PortConfig, RouteDiff, RouteTable, SecretOrConfigId,
-    SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId, TaskStatus, TemplateDriver,
-    TunnelKey, VolumeAssignment, VolumeId,
+    NetworkId, NetworkSpec, NodeId, PeerTable, PerHost, PortConfig, RecordedVolume, RouteDiff, RouteTable,
+    SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId, TaskStatus,
+    TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
 };
 
 /// Sequence number of the assignment sets within one session, starting at 1.
@@ -45,6 +45,9 @@ pub struct AssignmentSet {
     /// [`ImagePlan::keep`](super::ImagePlan::keep), and diffs leave them unchanged.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub kept_images: BTreeSet<String>,
+    /// The volumes on this worker that services have written or mount, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub local_volumes: BTreeMap<String, RecordedVolume>,
 }
 
 /// Every node has acknowledged that the task is out of load balancing.
@@ -263,6 +266,8 @@ pub struct AssignmentDiff {
     #[serde(rename = "names")]
     pub discovery: BTreeMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
     pub drained: BTreeMap<TaskId, Option<Drained>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub local_volumes: BTreeMap<String, Option<RecordedVolume>>,
     /// Changes that concern standalone containers.
     #[serde(rename = "guests")]
     pub attachments: Box<AttachmentDiff>,
@@ -310,6 +315,7 @@ impl AssignmentDiff {
             && self.services.is_empty()
             && self.discovery.is_empty()
             && self.drained.is_empty()
+            && self.local_volumes.is_empty()
             && self.attachments.allocated.is_empty()
             && self.attachments.attachable.is_empty()
             && self.verify.is_none()
@@ -331,6 +337,7 @@ impl AssignmentDiff {
             services,
             discovery,
             drained,
+            local_volumes,
             attachments,
             secrets_and_configs,
             volumes,
@@ -350,6 +357,7 @@ impl AssignmentDiff {
         }
         self.discovery.extend(discovery);
         self.drained.extend(drained);
+        self.local_volumes.extend(local_volumes);
         self.attachments.allocated.extend(attachments.allocated);
         self.attachments.attachable.extend(attachments.attachable);
         self.secrets_and_configs.extend(secrets_and_configs);
@@ -374,6 +382,7 @@ impl AssignmentSet {
             services: map_difference(&self.services, &newer.services),
             discovery: map_difference(&self.discovery, &newer.discovery),
             drained: map_difference(&self.drained, &newer.drained),
+            local_volumes: map_difference(&self.local_volumes, &newer.local_volumes),
             attachments: Box::new(AttachmentDiff {
                 allocated: map_difference(&self.attachments, &newer.attachments),
                 attachable: map_difference(&self.attachable, &newer.attachable),
@@ -419,6 +428,7 @@ impl AssignmentSet {
         map_apply(&mut self.services, diff.services);
         map_apply(&mut self.discovery, diff.discovery);
         map_apply(&mut self.drained, diff.drained);
+        map_apply(&mut self.local_volumes, diff.local_volumes);
         map_apply(&mut self.attachments, diff.attachments.allocated);
         map_apply(&mut self.attachable, diff.attachments.attachable);
     }
@@ -440,12 +450,13 @@ fn inherit_ports(entry: &mut Option<Arc<ServiceEndpoints>>, previous: Option<&Ar
     }
 }
 
-fn map_difference<K: Ord + Copy, V: PartialEq + Clone>(
+fn map_difference<K: Ord + Clone, V: PartialEq + Clone>(
     old: &BTreeMap<K, V>,
     new: &BTreeMap<K, V>,
 ) -> BTreeMap<K, Option<V>> {
-    let changed = new.iter().filter(|(key, value)| old.get(key) != Some(value)).map(|(k, v)| (*k, Some(v.clone())));
-    let removed = old.keys().filter(|key| !new.contains_key(key)).map(|key| (*key, None));
+    let changed =
+        new.iter().filter(|(key, value)| old.get(key) != Some(value)).map(|(k, v)| (k.clone(), Some(v.clone())));
+    let removed = old.keys().filter(|key| !new.contains_key(key)).map(|key| (key.clone(), None));
     changed.chain(removed).collect()
 }
 

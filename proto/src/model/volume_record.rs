@@ -130,6 +130,27 @@ pub struct VolumeRecordView {
     pub safe_until: Option<Timestamp>,
 }
 
+/// What the managers tell a node about one of its volumes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedVolume {
+    /// If set, no task may start on other data.
+    pub identity: Option<DataIdentity>,
+    /// A service mounts it, although it may have no task.
+    pub is_in_use: bool,
+}
+
+impl RecordedVolume {
+    /// Compares what the node has found, which is `None` if the volume is missing.
+    #[must_use]
+    pub fn fault(&self, found: Option<DataIdentity>) -> Option<VolumeFault> {
+        match (self.identity?, found) {
+            (_, None) => Some(VolumeFault::Missing),
+            (expected, Some(found)) if expected != found => Some(VolumeFault::Replaced),
+            (_, Some(_)) => None,
+        }
+    }
+}
+
 /// Where a volume keeps its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeStorage {

@@ -219,7 +219,10 @@ impl ActionRunner {
             _ => return None,
         };
         Some(outcome.unwrap_or_else(|failure| {
-            tracing::warn!(%task, reason = %failure.message, "failed to {}", describe(operation));
+            // An early attempt is repeated every second, and the task's status has the reason.
+            if failure.kind != FailureKind::Early {
+                tracing::warn!(%task, reason = %failure.message, "failed to {}", describe(operation));
+            }
             Input::OperationFailed { task, operation, failure }
         }))
     }

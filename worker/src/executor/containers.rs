@@ -1,5 +1,6 @@
 //! Connects the agent to the container engine: runs the containers of tasks and reads their logs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,12 +9,13 @@ use shoal_engine::events::LocalEventKind;
 use shoal_engine::{
     ContainerError, ContainerRecord, Engine, ExitInfo, HealthStatus, LogQuery, Notification, Owner, RunState,
 };
-use shoal_proto::model::{Confinement, LogTarget, TaskExit, TaskId, container_id};
+use shoal_proto::model::{AssignmentSet, Confinement, LogTarget, TaskExit, TaskId, container_id};
 use shoal_worker_core::{AdoptedState, ContainerExit, Failure, Input};
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::failure::{fatal, temporary};
+use super::local_volumes;
 use super::task_spec::{SERVICE_LABEL, container_spec, task_of};
 use super::traits::{Containers, CreateRequest, ExistingContainer, Started};
 use crate::confinement::{confine, mount_socket};
@@ -27,6 +29,20 @@ pub(crate) struct TaskContainers {
     pub(crate) volumes: shoal_volume::Volumes,
     pub(crate) data_root: std::path::PathBuf,
     pub(crate) exec_root: std::path::PathBuf,
+    pub(crate) assignments: watch::Receiver<Arc<AssignmentSet>>,
+}
+
+impl TaskContainers {
+    async fn check_volumes(&self, names: &[String], assignments: &Arc<AssignmentSet>) -> Result<(), Failure> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let volumes = self.volumes.clone();
+        let names = names.to_vec();
+        let assignments = Arc::clone(assignments);
+        let checked = tokio::task::spawn_blocking(move || local_volumes::check(&volumes, &names, &assignments));
+        checked.await.map_err(|error| temporary(&error))?
+    }
 }
 
 #[async_trait]
@@ -66,6 +82,9 @@ impl Containers for TaskContainers {
     }
 
     async fn create(&self, request: CreateRequest) -> Result<(), Failure> {
+        let assignments = Arc::clone(&self.assignments.borrow());
+        let recorded = local_volumes::recorded_names(&request.task, &assignments);
+        self.check_volumes(&recorded, &assignments).await?;
         let confinement = Confinement::from_labels(&request.task.service_labels);
         let mut spec = container_spec(request).map_err(|error| fatal(&error))?;
         mount_socket(&mut spec, &self.exec_root);
@@ -73,7 +92,10 @@ impl Containers for TaskContainers {
             confine(&mut spec, &self.volumes, &confinement, [&self.data_root, &self.exec_root])
                 .map_err(|reason| fatal(&ContainerError::InvalidRequest(reason)))?;
         }
-        self.engine.create(spec).await.map(drop).map_err(failure)
+        self.engine.create(spec).await.map_err(failure)?;
+        // This reports the identities of the volumes that the engine has just created.
+        let _checked_before = self.check_volumes(&recorded, &assignments).await;
+        Ok(())
     }
 
     async fn start(&self, container: &str) -> Result<Started, Failure> {

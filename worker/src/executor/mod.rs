@@ -14,6 +14,7 @@ mod containers;
 mod driver;
 mod failure;
 mod images;
+mod local_volumes;
 mod task_spec;
 mod traits;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, DataJobAssignment, DataJobId, Drained, MoveAssignment, MoveId, NetworkAssignment,
-    NetworkAttachment, NetworkId, NodeId, Revision, RouteKey, SecretOrConfigAssignment, SecretOrConfigId, ServiceId,
-    StandaloneAttachment, Task, TaskId, TaskState, VolumeAssignment, VolumeId,
+    NetworkAttachment, NetworkId, NodeId, RecordedVolume, Revision, RouteKey, SecretOrConfigAssignment,
+    SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskId, TaskState, VolumeAssignment, VolumeId,
 };
 
 use super::assignments::{self, is_assigned};
@@ -17,6 +17,7 @@ use super::moves::node_moves;
 use super::routes::{Routes, hosts_key};
 use super::secret_driver::DriverRequests;
 use super::secrets::SessionSecrets;
+use crate::local_volumes::identity::recorded_on;
 use crate::protection::assignments::node_jobs;
 use crate::protection::slot::has_standby;
 use crate::routes::PROXY_VERSION;
@@ -41,6 +42,7 @@ pub(super) struct Session {
     secrets: SessionSecrets,
     has_routes: bool,
     volumes: BTreeMap<VolumeId, Arc<VolumeAssignment>>,
+    local_volumes: BTreeMap<String, RecordedVolume>,
     moves: BTreeMap<MoveId, Arc<MoveAssignment>>,
     data_jobs: BTreeMap<DataJobId, Arc<DataJobAssignment>>,
     attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
@@ -54,6 +56,7 @@ pub(super) struct StaleAssignments {
     pub(super) drained: BTreeSet<TaskId>,
     pub(super) networks: bool,
     pub(super) volumes: bool,
+    pub(super) local_volumes: bool,
     pub(super) moves: bool,
     pub(super) data_jobs: bool,
     /// The sequence number of a data-path verification to request from the worker.
@@ -107,6 +110,7 @@ impl Session {
             secrets: SessionSecrets::default(),
             has_routes: false,
             volumes: BTreeMap::new(),
+            local_volumes: BTreeMap::new(),
             moves: BTreeMap::new(),
             data_jobs: BTreeMap::new(),
             attachments: BTreeMap::new(),
@@ -203,6 +207,10 @@ impl Session {
             let before = std::mem::replace(&mut self.volumes, assignments::volumes(flush.tables, node));
             diff.volumes = changes(&before, &self.volumes);
         }
+        if stale.local_volumes && self.format_version >= FormatVersion::V12 {
+            let before = std::mem::replace(&mut self.local_volumes, recorded_on(flush.tables, node));
+            diff.local_volumes = changes(&before, &self.local_volumes);
+        }
         if stale.moves && self.format_version >= FormatVersion::V5 {
             let before = std::mem::replace(&mut self.moves, node_moves(flush.tables, node));
             diff.moves = changes(&before, &self.moves);
@@ -271,15 +279,24 @@ impl Session {
     }
 }
 
-fn changes<K: Ord + Copy, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTreeMap<K, V>) -> BTreeMap<K, Option<V>> {
-    let removed = was.keys().filter(|key| !is.contains_key(key)).map(|key| (*key, None));
+fn changes<K: Ord + Clone, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTreeMap<K, V>) -> BTreeMap<K, Option<V>> {
+    let removed = was.keys().filter(|key| !is.contains_key(key)).map(|key| (key.clone(), None));
     let new = is.iter().filter(|(key, value)| was.get(key) != Some(value));
-    removed.chain(new.map(|(key, value)| (*key, Some(value.clone())))).collect()
+    removed.chain(new.map(|(key, value)| (key.clone(), Some(value.clone())))).collect()
 }
 
 fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
     let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();
     let drained = tasks.iter().copied().filter(|task| flush.drains.drained(*task).is_some()).collect();
-    StaleAssignments { tasks, drained, networks: true, volumes: true, moves: true, data_jobs: true, verify: None }
+    StaleAssignments {
+        tasks,
+        drained,
+        networks: true,
+        volumes: true,
+        local_volumes: true,
+        moves: true,
+        data_jobs: true,
+        verify: None,
+    }
 }

@@ -3,11 +3,15 @@
 //! Invariant: a record gives up an identity only for a command that names the volume, a restore or a failover, or because
 //! its services may start without their data.
 
+use std::collections::BTreeMap;
+
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{Node, Service, TaskState, VolumeFault, VolumeRecord, VolumeReport, WaitForVolumes};
+use shoal_proto::model::{
+    Node, NodeId, RecordedVolume, Service, TaskState, VolumeFault, VolumeRecord, VolumeReport, WaitForVolumes,
+};
 
 use super::mounts::{chosen_setting, wait_policy};
-use super::records::tasks_on_copy;
+use super::records::{is_in_use, tasks_on_copy};
 use crate::store::Tables;
 use crate::versions::can_store;
 
@@ -41,7 +45,7 @@ fn can_learn(tables: &Tables, record: &VolumeRecord) -> bool {
 
 /// Returns whether tasks must not start on other data in place of this copy. That takes the consent of every service that
 /// has a record of it.
-pub(crate) fn is_required(tables: &Tables, record: &VolumeRecord) -> bool {
+fn is_required(tables: &Tables, record: &VolumeRecord) -> bool {
     let accepts_other_data = |service: &Service| {
         // Users replace the host's own directories themselves, such as with each deploy.
         let has_consented = record.device.is_some() || chosen_setting(tables, &service.spec.labels).is_some();
@@ -50,4 +54,17 @@ pub(crate) fn is_required(tables: &Tables, record: &VolumeRecord) -> bool {
     let users = tables.copy_records(record.node, &record.name).filter_map(|other| other.user.as_ref());
     let mut services = users.filter_map(|user| tables.service_named(&user.service_name)).peekable();
     services.peek().is_none() || !services.all(|service| accepts_other_data(service))
+}
+
+/// Returns what a node must know to check its volumes and to keep them from a prune, also without a manager.
+pub(crate) fn recorded_on(tables: &Tables, node: NodeId) -> BTreeMap<String, RecordedVolume> {
+    let mut volumes: BTreeMap<String, RecordedVolume> = BTreeMap::new();
+    for record in tables.node_volume_records(node).filter(|record| record.user.is_some()) {
+        let volume = volumes.entry(record.name.clone()).or_default();
+        volume.is_in_use = volume.is_in_use || is_in_use(tables, record);
+        if volume.identity.is_none() && record.identity.is_some() && is_required(tables, record) {
+            volume.identity = record.identity;
+        }
+    }
+    volumes
 }
