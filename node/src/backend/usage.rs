@@ -15,7 +15,7 @@ use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerError, Owner};
 use shoal_image::{CacheEntry, CachePrune};
 use shoal_proto::model::Timestamp;
-use shoal_volume::VolumeError;
+use shoal_volume::{VolumeError, is_kept_copy};
 use tokio::task::spawn_blocking;
 
 use super::Daemon;
@@ -108,8 +108,12 @@ impl UsageBackend for Daemon {
         self.check_volume_users_are_known()?;
         let volumes = self.worker.volumes().clone();
         let found = volumes.list().map_err(volume_error)?;
-        let used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();
-        let unused = found.into_iter().filter(|volume| (all || volume.anonymous) && !used.contains(&volume.name));
+        let mut used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();
+        // A service that sleeps or is scaled to zero has no container.
+        let assignments = self.worker.assignments();
+        used.extend(assignments.local_volumes.iter().filter(|(_, it)| it.is_in_use).map(|(name, _)| name.clone()));
+        let is_kept = |name: &String| used.contains(name) || is_kept_copy(name);
+        let unused = found.into_iter().filter(|volume| (all || volume.anonymous) && !is_kept(&volume.name));
         let selected = unused.filter(|volume| {
             matches_prune_query(volume.created_at, volume.labels.clone().into_iter().collect(), &query)
         });

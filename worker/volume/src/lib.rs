@@ -31,6 +31,7 @@ pub use moves::{VolumeDefinition, VolumeLock};
 pub use options::DriverOptions;
 pub use plugin_records::PluginVolume;
 pub use plugin_volumes::PluginVolumeView;
+pub use replacement::is_kept_copy;
 pub use store::{ANONYMOUS_LABEL, ImageContent, VolumeRequest, subpath};
 pub use store::{Volume, Volumes};
 

@@ -13,6 +13,13 @@ use super::{VolumeDefinition, VolumeError, Volumes};
 /// Leaves room for the suffix in a name of 255 bytes.
 const STEM_BYTES_MAX: usize = 220;
 
+/// Returns whether this is the name of a volume that was set aside, or of a standby copy that became a volume. Either may
+/// be the last copy of its data.
+#[must_use]
+pub fn is_kept_copy(name: &str) -> bool {
+    name.contains(".set-aside-") || name.contains(".standby-")
+}
+
 impl Volumes {
     /// Returns the directory for snapshots and copies. It is on the volumes' file system, and may not exist.
     #[must_use]
