@@ -167,7 +167,8 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
         &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
     {
         let Protection { subject, node, standby_node, .. } = slot;
-        let consequence = if slot.node_up {
+        let loses_writes = !slot.node_up || slot.data_missing;
+        let consequence = if !loses_writes {
             format!("{node} is up, and sends its later writes first")
         } else {
             "Later writes will be lost".to_owned()
@@ -177,7 +178,7 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
             age(copy),
             utc(copy.time)
         ))?;
-        if !slot.node_up && !is_forced {
+        if loses_writes && !is_forced {
             let question = match slot.fence_reason.as_str() {
                 "" => "Fail over?".to_owned(),
                 reason => format!("WARNING: {reason}.\nIs {node} powered off, and do you want to fail over?"),
@@ -187,7 +188,7 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
                     message: "the failover was not confirmed: answer y, or use --force".to_owned(),
                 });
             }
-            is_forced = !slot.fence_reason.is_empty();
+            is_forced = slot.node_up || !slot.fence_reason.is_empty();
         }
     }
     let call = client.post(format!("{path}/failover"), "fail over").query_if("force", is_forced.then_some("1"));

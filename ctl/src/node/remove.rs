@@ -60,7 +60,9 @@ async fn warn(client: &Client, name: &str, records: &[VolumeRecord]) -> Result<(
     note(&format!("WARNING: removing node {name} abandons the data in these local volumes:"));
     for record in records {
         let service = services.iter().find(|service| service.spec.name.eq_ignore_ascii_case(&record.service));
-        let waits = service.is_some_and(|service| always_waits(&service.spec.labels, &swarm.cluster.spec.labels));
+        // A daemon of an earlier release does not say whether the task waits.
+        let waits = record.always_waits
+            || service.is_some_and(|service| always_waits(&service.spec.labels, &swarm.cluster.spec.labels));
         note(&format!("  {}: {}", describe(record), consequence(record, waits)));
     }
     note(&format!(
@@ -77,7 +79,7 @@ fn always_waits(service: &StringMap, swarm: &StringMap) -> bool {
 
 /// Says what the removal of the copy's node means for its user.
 fn consequence(record: &VolumeRecord, waits: bool) -> String {
-    let VolumeRecord { name, user, hostname, .. } = record;
+    let VolumeRecord { name, user, hostname, recovery, .. } = record;
     if !record.in_use {
         "no service mounts it".to_owned()
     } else if record.slot == 0 {
@@ -86,6 +88,9 @@ fn consequence(record: &VolumeRecord, waits: bool) -> String {
         format!("{user} only reads it, and gets the volume of that name on its next node")
     } else if !record.current {
         format!("{user} has already started without this data, and can no longer return to it")
+    } else if !recovery.is_empty() {
+        let outcome = if waits { "stays pending" } else { "starts on another node without this data" };
+        format!("{user} {outcome}; {recovery}")
     } else if waits {
         format!("{user} stays pending until you give up the data with: shoal volume forget {name} --node {hostname}")
     } else {

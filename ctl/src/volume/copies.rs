@@ -104,7 +104,9 @@ fn current(records: &[VolumeRecord]) -> &'static str {
 fn status(volume: &NodeVolume) -> Vec<&'static str> {
     let records = &volume.records;
     let mut status = Vec::new();
-    if records.iter().any(|record| !record.problem.is_empty()) {
+    if records.iter().any(|record| record.missing) {
+        status.push("data missing");
+    } else if records.iter().any(|record| !record.problem.is_empty()) {
         status.push("left behind");
     }
     if volume.containers.is_empty() && !records.iter().any(|record| record.in_use) {

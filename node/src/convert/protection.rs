@@ -7,7 +7,17 @@ use super::timestamp;
 
 #[must_use]
 pub fn protection(view: ProtectionView) -> types::Protection {
-    let ProtectionView { object, now, home_name, standby_name, is_home_up, fence_reason, running, problems } = view;
+    let ProtectionView {
+        object,
+        now,
+        home_name,
+        standby_name,
+        is_home_up,
+        is_data_missing,
+        fence_reason,
+        running,
+        problems,
+    } = view;
     let point = |point: RecoveryPoint| types::RecoveryPoint {
         time: timestamp(point.at),
         age_seconds: now.since(point.at).as_secs_f64().ceil() as u64,
@@ -18,6 +28,7 @@ pub fn protection(view: ProtectionView) -> types::Protection {
         service: object.service,
         node: home_name,
         node_up: is_home_up,
+        data_missing: is_data_missing,
         fence_reason,
         repository: object.repository.map(|(location, _)| location).unwrap_or_default(),
         backup: object.backup.map(point),

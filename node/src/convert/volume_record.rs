@@ -5,7 +5,17 @@ use shoal_proto::model::VolumeRecordView;
 
 #[must_use]
 pub fn volume_record(view: VolumeRecordView) -> types::VolumeRecord {
-    let VolumeRecordView { record, user_name, is_in_use, is_node_removed, problem, at_risk, safe_until } = view;
+    let VolumeRecordView {
+        record,
+        user_name,
+        is_in_use,
+        is_node_removed,
+        problem,
+        at_risk,
+        safe_until,
+        recovery,
+        always_waits,
+    } = view;
     let (service, slot) = record.user.map(|user| (user.service_name, user.slot)).unwrap_or_default();
     types::VolumeRecord {
         name: record.name,
@@ -20,6 +30,9 @@ pub fn volume_record(view: VolumeRecordView) -> types::VolumeRecord {
         written: record.is_written,
         device: record.device.unwrap_or_default(),
         problem,
+        missing: record.fault.is_some(),
+        recovery,
+        always_waits,
         at_risk,
         safe_until: safe_until.map(super::timestamp),
     }

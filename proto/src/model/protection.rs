@@ -185,6 +185,9 @@ pub struct ProtectionView {
     pub home_name: String,
     pub standby_name: String,
     pub is_home_up: bool,
+    /// The home does not find the current data, so a failover cannot send its last changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_data_missing: bool,
     /// Why a failover needs the user's word that the old host runs nothing. Empty if it does not.
     pub fence_reason: String,
     pub running: BTreeMap<Activity, ActivityView>,

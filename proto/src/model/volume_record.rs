@@ -128,6 +128,12 @@ pub struct VolumeRecordView {
     /// A backup or a standby copy has the writes before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safe_until: Option<Timestamp>,
+    /// The commands that start the user from its standby copy or a backup. Empty if it has neither.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub recovery: String,
+    /// The user waits for the copy even if its node is removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub always_waits: bool,
 }
 
 /// What the managers tell a node about one of its volumes.

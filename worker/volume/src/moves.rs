@@ -149,7 +149,7 @@ impl Volumes {
 
     /// Makes the staged volumes visible. It can be repeated after a crash.
     pub fn publish_staged(&self, id: MoveId, volumes: &[VolumeDefinition]) -> Result<(), VolumeError> {
-        let _create_guard = self.lock_names();
+        let create_guard = self.lock_names();
         for volume in volumes.iter().filter(|volume| volume.plugin.is_none()) {
             let (directory, staged) = (self.directory(&volume.name)?, self.staging(id).join(&volume.name));
             if staged.exists() && (volume.has_local_data() || !directory.exists()) {
@@ -157,6 +157,11 @@ impl Volumes {
                     .map_err(|error| VolumeError::file("create volume", &directory, error))?;
                 self.notify(&volume.name, "create");
             }
+        }
+        drop(create_guard);
+        for volume in volumes.iter().filter(|volume| volume.has_local_data()) {
+            // The user may have removed it since an earlier attempt.
+            let _reported = self.identify(&volume.name);
         }
         sync_directory(self.root()).map_err(|error| VolumeError::file("sync", self.root(), error))
     }

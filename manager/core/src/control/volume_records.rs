@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Availability, ControlError, ControlErrorKind, ControlReply, NodeId, NodeState, Task, TaskState, VolumeRecord,
-    VolumeRecordView,
+    Availability, ControlError, ControlErrorKind, ControlReply, NodeId, NodeState, Task, TaskState, VolumeFault,
+    VolumeRecord, VolumeRecordView, WaitForVolumes,
 };
 
 use super::lookup::find_node_strictly;
 use crate::admission::truncate_middle;
+use crate::local_volumes::mounts::wait_policy;
 use crate::local_volumes::reports::is_being_moved;
 use crate::local_volumes::{advice, changes, records};
-use crate::protection::risk;
+use crate::protection::labels::STANDBY;
+use crate::protection::{risk, view};
 use crate::random::Random;
 use crate::reconcile::predicates::is_live;
 use crate::reconcile::{Step, execute};
@@ -40,11 +42,19 @@ fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
         user_name: records::user_name(tables, record),
         is_in_use: records::is_in_use(tables, record),
         is_node_removed: tables.node(record.node).is_none(),
-        problem: if record.is_left_behind() { advice::left_behind(tables, record) } else { String::new() },
+        problem: advice::problem(tables, record).unwrap_or_default(),
+        recovery: view::record_remedy(tables, record).unwrap_or_default(),
+        always_waits: always_waits(tables, record),
     }
 }
 
-/// Drops the records of one copy, and replaces the tasks that use it. The volume itself is not touched.
+fn always_waits(tables: &Tables, record: &VolumeRecord) -> bool {
+    let service = record.user.as_ref().and_then(|user| tables.service_named(&user.service_name));
+    service.is_some_and(|service| wait_policy(tables, service, &service.spec.task) == WaitForVolumes::Always)
+}
+
+/// Drops the records of one copy, and replaces the tasks that use it. If other data has replaced the copy, the records stay
+/// and accept that. The volume itself is not touched.
 pub(super) fn forget(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -79,14 +89,19 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
     if is_being_moved(tables, record) && tables.node(record.node).is_some() {
         return Err("a move of it has not finished: see shoal move ls".to_owned());
     }
-    let mut steps = changes::for_removal(tables, record);
+    let mut steps = if is_replaced(tables, record) {
+        vec![Step::SetVolumeRecord(Box::new(VolumeRecord { identity: None, fault: None, ..record.clone() }))]
+    } else {
+        changes::for_removal(tables, record)
+    };
+    let has_fault = tables.copy_records(record.node, &record.name).any(|other| other.fault.is_some());
     let node = tables.node(record.node);
     let is_serving =
         node.is_some_and(|node| node.status.state == NodeState::Ready && node.spec.availability != Availability::Drain);
     let tasks = records::tasks_on_copy(tables, record).filter(|task| is_live(task) && records::is_user(record, task));
     for task in tasks {
         // The replacement could be assigned to the same node, which would record the copy again.
-        if is_serving && changes::earlier_copy(tables, record).is_none() {
+        if is_serving && !has_fault && changes::earlier_copy(tables, record).is_none() {
             return Err(format!("task {} uses it: scale the service down, or drain the node", task.name()));
         }
         steps.extend(replace(tables, task));
@@ -94,11 +109,17 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
     Ok(steps)
 }
 
+fn is_replaced(tables: &Tables, record: &VolumeRecord) -> bool {
+    let is_up = tables.node(record.node).is_some_and(|node| node.status.state == NodeState::Ready);
+    is_up && record.is_current && record.fault == Some(VolumeFault::Replaced)
+}
+
 fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
     let slot = Slot::of(task);
     let mut steps = vec![Step::SetDesired { task: task.id, state: TaskState::Shutdown }];
-    let is_replaced = tables.slot_tasks((task.service, slot)).iter().any(|other| other.id != task.id && is_live(other));
-    if task.slot > 0 && !is_replaced {
+    let has_successor =
+        tables.slot_tasks((task.service, slot)).iter().any(|other| other.id != task.id && is_live(other));
+    if task.slot > 0 && !has_successor {
         steps.push(Step::Create { service: task.service, slot, run: task.job_iteration, desired: TaskState::Ready });
     }
     steps
@@ -113,10 +134,18 @@ fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
     copies.extend(records::unused_copies(tables, &task, &dropped.name));
     let hosts: BTreeSet<String> = copies.iter().map(|record| advice::location(tables, record)).collect();
     let user = records::user_name(tables, dropped);
-    Some(match Vec::from_iter(hosts).join(" or ").as_str() {
-        "" => format!("{user} starts with an empty volume {}", dropped.name),
-        hosts => format!("{user} gets the copy of volume {} on {hosts}", dropped.name),
-    })
+    let name = &dropped.name;
+    let hosts = Vec::from_iter(hosts).join(" or ");
+    if is_replaced(tables, dropped) {
+        return Some(format!("{user} goes on with what is in volume {name} on {hosts} now"));
+    }
+    if !hosts.is_empty() {
+        return Some(format!("{user} gets the copy of volume {name} on {hosts}"));
+    }
+    let waits = view::standby_remedy(tables, &task).is_some() && task.service_labels.contains_key(STANDBY);
+    let outcome = if waits { "waits, because its standby copy has" } else { "starts with an empty" };
+    let remedy = view::remedy(tables, &task).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+    Some(format!("{user} {outcome} volume {name}{remedy}"))
 }
 
 /// Resolves the node of a copy. It may have been removed, so records are matched by host name and ID first.

@@ -130,7 +130,7 @@ fn crash_loop_note(tables: &Tables, service: &Service, now: Timestamp) -> Option
 }
 
 fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> Vec<String> {
-    let mut notes = advice::left_behind_by(tables, service);
+    let mut notes = advice::problems_of(tables, service);
     notes.extend(crate::protection::view::notes(tables, service, now));
     if service.is_held {
         notes.push(match dependencies(tables, &service.spec) {

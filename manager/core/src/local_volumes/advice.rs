@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{Service, ServiceMode, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes};
+use shoal_proto::model::{Service, ServiceMode, VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes};
 use shoal_syntax::human::counted;
 
 use super::mounts::{chosen_setting, local_mounts, wait_policy};
 use super::records::{host_name, user_name};
 use crate::limits::LOSSES_MAX;
+use crate::protection::view::record_remedy;
 use crate::store::Tables;
 
 /// Returns the command that drops the records of a copy.
@@ -36,6 +37,26 @@ pub(crate) fn give_up(tables: &Tables, records: &[Arc<VolumeRecord>]) -> String 
     format!("to lose the data and start with an empty volume: {}", commands.join(", and "))
 }
 
+/// Describes what is wrong with a copy, if anything, and how to resolve that.
+pub(crate) fn problem(tables: &Tables, record: &VolumeRecord) -> Option<String> {
+    if record.is_left_behind() {
+        return Some(left_behind(tables, record));
+    }
+    let fault = record.fault?;
+    let mut remedies = vec!["mount its disk or put its directory back, and the task starts by itself".to_owned()];
+    remedies.extend(record_remedy(tables, record));
+    let outcome = match fault {
+        VolumeFault::Missing => "to give up the data",
+        VolumeFault::Replaced => "to go on with what is there now",
+    };
+    remedies.push(format!("{outcome}: {}", forget_command(tables, record)));
+    Some(format!("{}: {}", describe_fault(tables, record, fault), remedies.join("; ")))
+}
+
+pub(crate) fn describe_fault(tables: &Tables, record: &VolumeRecord, fault: VolumeFault) -> String {
+    format!("volume {} of {} on {} {fault}", record.name, user_name(tables, record), location(tables, record))
+}
+
 /// Describes a copy that was left behind, and how to return to it or give it up.
 pub(crate) fn left_behind(tables: &Tables, record: &VolumeRecord) -> String {
     let user = record.user.iter();
@@ -52,16 +73,19 @@ pub(crate) fn left_behind(tables: &Tables, record: &VolumeRecord) -> String {
         text += &format!("; to return to that data and lose what was written on {host}: ");
         text += &forget_command(tables, current);
     }
+    if let Some(remedy) = record_remedy(tables, record) {
+        text += &format!("; {remedy}");
+    }
     format!("{text}; to give up the old data: {}", forget_command(tables, record))
 }
 
-/// Describes the copies that a service has left behind.
-pub(crate) fn left_behind_by(tables: &Tables, service: &Service) -> Vec<String> {
-    let left: Vec<_> = tables.service_volume_records(&service.spec.name).filter(|it| it.is_left_behind()).collect();
-    let mut notes: Vec<String> = left.iter().take(LOSSES_MAX).map(|record| left_behind(tables, record)).collect();
-    if left.len() > LOSSES_MAX {
-        let more = counted(left.len() - LOSSES_MAX, "more volume");
-        notes.push(format!("{more} left behind: see shoal volume ls --swarm"));
+/// Describes the copies that a service has left behind, or that its nodes no longer find.
+pub(crate) fn problems_of(tables: &Tables, service: &Service) -> Vec<String> {
+    let mut problems = tables.service_volume_records(&service.spec.name).filter_map(|record| problem(tables, record));
+    let mut notes: Vec<String> = problems.by_ref().take(LOSSES_MAX).collect();
+    let omitted = problems.count();
+    if omitted > 0 {
+        notes.push(format!("{} left behind or missing: see shoal volume ls --swarm", counted(omitted, "more volume")));
     }
     notes
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{NodeId, RecoveryPoint, Timestamp, VolumeRecord};
+use shoal_proto::model::{NodeId, Protection, RecoveryPoint, Timestamp, VolumeRecord};
 
 use super::slot::is_up;
 use crate::reconcile::predicates::node_name;
@@ -36,6 +36,12 @@ pub(crate) fn recovery(tables: &Tables, record: &VolumeRecord, lost: &BTreeSet<N
         }
     }
     copies.into_iter().max().map(|(at, place)| (at, format!("writes since {} ({place})", utc(at))))
+}
+
+/// Says how to start a slot from a backup, if it has a repository.
+pub(super) fn restore_remedy(object: &Protection) -> Option<String> {
+    object.repository.as_ref()?;
+    Some(format!("to start it from its last backup: shoal backup restore {}", object.subject()))
 }
 
 /// Formats a time as in RFC 3339, rounded down to a second.

@@ -12,7 +12,7 @@ use shoal_proto::model::{
 
 use super::labels::{BINDS, Settings};
 use crate::local_volumes::mounts::{local_mounts, volume_name, wait_policy};
-use crate::local_volumes::records;
+use crate::local_volumes::{advice, records};
 use crate::reconcile::constraint::display_name;
 use crate::reconcile::moves::next_task;
 use crate::reconcile::predicates::{is_live, node_name};
@@ -116,6 +116,17 @@ impl<'a> Subject<'a> {
             Some(tree) => Err(format!("node {} no longer has volume {}", node_name(self.tables, home), tree.name())),
             None => Ok(()),
         }
+    }
+
+    /// Like [`Self::check_complete`], but also fails if the home does not find a volume. Snapshots are still tried then,
+    /// because they make the node look again.
+    pub(super) fn check_intact(&self, object: &Protection) -> Result<(), String> {
+        for record in self.next.iter().flat_map(|next| records::needed_by(self.tables, next)) {
+            if let Some(fault) = record.fault {
+                return Err(advice::describe_fault(self.tables, &record, fault));
+            }
+        }
+        self.check_complete(object)
     }
 
     /// Returns the tasks that may be writing to the trees on a node, including those of other slots.
@@ -224,6 +235,12 @@ pub(super) fn is_up(tables: &Tables, node: NodeId) -> bool {
     tables.node(node).is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))
 }
 
+/// Names a node that has data, also if it has been removed.
+pub(super) fn home_name(tables: &Tables, node: NodeId) -> String {
+    let record = tables.node_volume_records(node).next();
+    record.map_or_else(|| node_name(tables, node), |record| records::host_name(tables, record))
+}
+
 /// Returns when the home became unreachable, if it is.
 pub(super) fn lost_at(tables: &Tables, object: &Protection, now: Timestamp) -> Option<Timestamp> {
     let home = object.home.filter(|home| !is_up(tables, *home))?;
@@ -238,7 +255,7 @@ pub(crate) fn lacks_volume(tables: &Tables, task: &Task) -> bool {
 
 /// Checks that a node can be given jobs.
 pub(super) fn check_node(tables: &Tables, id: NodeId) -> Result<&Arc<Node>, String> {
-    let node = tables.node(id).ok_or_else(|| format!("node {id} has been removed"))?;
+    let node = tables.node(id).ok_or_else(|| format!("node {} has been removed", home_name(tables, id)))?;
     if !is_up(tables, id) {
         Err(format!("node {} is unreachable", display_name(node)))
     } else if node.description.format_version < FormatVersion::V9 {

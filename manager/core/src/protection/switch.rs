@@ -12,8 +12,8 @@ use shoal_proto::model::{
 
 use super::draft::Draft;
 use super::labels::MAX_AGE;
-use super::risk::{age, utc};
-use super::slot::{self, Subject, is_up, uses};
+use super::risk::{age, restore_remedy, utc};
+use super::slot::{self, Subject, home_name, is_up, uses};
 use super::standby::check_fit;
 use crate::limits::PROTECTION_RETRY_MAX;
 use crate::local_volumes::mounts::local_mounts;
@@ -32,12 +32,12 @@ pub(super) fn fence_reason(subject: &Subject<'_>, object: &Protection) -> Option
     } else {
         "the task".to_owned()
     };
-    Some(format!("node {} is unreachable, but may still be running {task}", node_name(tables, home)))
+    Some(format!("node {} is unreachable, but may still be running {task}", home_name(tables, home)))
 }
 
 /// Returns why a last snapshot from a reachable home would not have all data.
 fn check_last_sync(subject: &Subject<'_>, object: &Protection) -> Result<(), String> {
-    subject.check_complete(object)?;
+    subject.check_intact(object)?;
     let mut writers = object.home.into_iter().flat_map(|home| subject.writers_on(home));
     match writers.find(|task| task.service_name != object.service || task.slot != object.slot) {
         Some(other) => Err(format!("task {} also writes to its data", other.name())),
@@ -52,9 +52,10 @@ pub(super) fn plan_failover(subject: &Subject<'_>, object: &Protection, cause: S
     let needed = subject.next.iter().flat_map(|next| records::needed_by(tables, next));
     let missing: Vec<_> = needed.filter(|it| !standby.point.trees.iter().any(|tree| tree.name() == it.name)).collect();
     if let Some(record) = missing.first() {
-        return Err(format!("the standby copy lacks volume {}; {}", record.name, advice::give_up(tables, &missing)));
+        let remedies = restore_remedy(object).into_iter().chain([advice::give_up(tables, &missing)]);
+        return Err(format!("the standby copy lacks volume {}; {}", record.name, Vec::from_iter(remedies).join("; ")));
     }
-    let stage = if object.home.is_some_and(|home| is_up(tables, home)) && subject.check_complete(object).is_ok() {
+    let stage = if object.home.is_some_and(|home| is_up(tables, home)) && subject.check_intact(object).is_ok() {
         SwitchStage::LastSync
     } else {
         SwitchStage::Preparing

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use shoal_proto::model::{
     Activity, ActivityView, DataJob, DataJobReports, Protection, ProtectionView, Service, Switch, SwitchStage, Task,
-    Timestamp,
+    Timestamp, VolumeRecord,
 };
 
 use super::assignments::repository;
 use super::labels::late_after;
-use super::risk::{age, utc};
-use super::slot::{Subject, check_node, is_up};
+use super::risk::{age, restore_remedy, utc};
+use super::slot::{Subject, check_node, home_name, is_up};
 use super::{standby, switch};
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
+use crate::local_volumes::records;
 use crate::reconcile::predicates::node_name;
 use crate::store::Tables;
 
@@ -35,15 +36,17 @@ pub(super) fn view(tables: &Tables, reports: &DataJobReports, object: &Protectio
         let status = obstacle.clone().unwrap_or_else(|| stage(tables, switch));
         running.entry(switch.activity()).or_insert(ActivityView { status, progress: Default::default() });
     }
+    let subject = Subject::new(tables, object);
     let mut problems = problems(tables, object, now);
     problems.extend(obstacle.map(|text| (Activity::Standby, text)));
     ProtectionView {
         object: object.clone(),
         now,
-        home_name: object.home.map(|node| node_name(tables, node)).unwrap_or_default(),
+        home_name: object.home.map(|node| home_name(tables, node)).unwrap_or_default(),
+        is_data_missing: subject.check_intact(object).is_err(),
         standby_name: object.standby.as_ref().map(|standby| node_name(tables, standby.copy.node)).unwrap_or_default(),
         is_home_up: object.home.is_some_and(|home| is_up(tables, home)),
-        fence_reason: switch::fence_reason(&Subject::new(tables, object), object).unwrap_or_default(),
+        fence_reason: switch::fence_reason(&subject, object).unwrap_or_default(),
         running,
         problems,
     }
@@ -75,7 +78,8 @@ fn failure(object: &Protection, activity: Activity, what: &str) -> Option<String
 
 fn backup_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -> Option<String> {
     let settings = subject.settings.backup.as_ref()?;
-    if let Err(reason) = check_node(subject.tables, object.home?).and(repository(subject.tables, object)) {
+    let is_possible = check_node(subject.tables, object.home?).and(subject.check_intact(object));
+    if let Err(reason) = is_possible.and(repository(subject.tables, object)) {
         return Some(format!("backups are not possible: {reason}"));
     }
     let late = || {
@@ -119,7 +123,7 @@ fn standby_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -
     let age = age(now, standby.point.at);
     if let Err(reason) = check_node(subject.tables, home)
         .and(check_node(subject.tables, standby.copy.node))
-        .and(subject.check_complete(object))
+        .and(subject.check_intact(object))
     {
         return Some(format!("the standby copy is {age} old and gets no snapshots: {reason}"));
     }
@@ -142,11 +146,15 @@ pub(crate) fn notes(tables: &Tables, service: &Service, now: Timestamp) -> Vec<S
 /// Says how a task whose node is lost can start with a copy of its data.
 pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
     let object = tables.protection_of(&task.service_name, task.slot)?;
-    let restore = object
-        .repository
-        .is_some()
-        .then(|| format!("to start it from its last backup: shoal backup restore {}", object.subject()));
-    standby_remedy(tables, task).into_iter().chain(restore).reduce(|first, second| format!("{first}; {second}"))
+    standby_remedy(tables, task)
+        .into_iter()
+        .chain(restore_remedy(object))
+        .reduce(|first, second| format!("{first}; {second}"))
+}
+
+/// Like [`remedy`], for the slot that uses a volume.
+pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<String> {
+    remedy(tables, &records::next_task(tables, record.user.as_ref()?, record.node)?)
 }
 
 /// Like [`remedy`], but only for a standby copy that has a volume or a directory of the task.

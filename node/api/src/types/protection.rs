@@ -17,6 +17,8 @@ pub struct Protection {
     /// The name of the node that has the current data.
     pub node: String,
     pub node_up: bool,
+    /// A volume is missing there, has been replaced or is not mounted.
+    pub data_missing: bool,
     /// Why the managers cannot prove that the node has stopped writing. Usually empty.
     pub fence_reason: String,
     pub repository: String,

@@ -28,7 +28,16 @@ pub struct VolumeRecord {
     /// The host's directory or block device that holds the data, if that is not in the data root.
     #[serde(skip_serializing_if = "unset")]
     pub device: String,
-    /// Set if the slot was started without this data. It includes the commands that resolve that.
+    /// The node does not find the data: the volume is missing, has been replaced or is not mounted.
+    #[serde(skip_serializing_if = "unset")]
+    pub missing: bool,
+    /// The commands that start the slot from its standby copy or a backup, if it has either.
+    #[serde(skip_serializing_if = "unset")]
+    pub recovery: String,
+    /// The slot waits for the copy even if its node is removed.
+    #[serde(skip_serializing_if = "unset")]
+    pub always_waits: bool,
+    /// Set if the data is missing, or the slot was started without it. It includes the commands that resolve that.
     #[serde(skip_serializing_if = "unset")]
     pub problem: String,
     /// What the loss of the node would cost: `everything`, or the writes since a time. Empty unless the copy is current.

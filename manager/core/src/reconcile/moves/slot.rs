@@ -67,7 +67,9 @@ pub(crate) fn volumes_to_move(tables: &Tables, next: &Task, source: &Node) -> Re
         let name = &record.name;
         let is_mounted = is_mounted(tables, next, record);
         let is_needed = is_mounted && record.is_written;
-        if let Some(device) = &record.device {
+        if let Some(problem) = advice::problem(tables, record) {
+            return Err(problem);
+        } else if let Some(device) = &record.device {
             let forget = advice::forget_command(tables, record);
             obstacle =
                 format!("volume {name} is {device} on {node}, which a move does not copy: copy it, then {forget}");

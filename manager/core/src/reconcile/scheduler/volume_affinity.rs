@@ -107,7 +107,7 @@ impl<'a> Search<'a, '_> {
             && let Some(remedy) = protection::view::standby_remedy(self.tables, self.task)
         {
             let remedy =
-                format!("{remedy}; to lose the data and start with an empty volume, remove the label {STANDBY}");
+                format!("{remedy}; to start with an empty volume and set the copy aside, remove the label {STANDBY}");
             return Err(VolumeAffinity::blocked("only its standby copy has its data".to_owned(), remedy));
         }
         Ok(())
@@ -369,7 +369,10 @@ impl DataNode<'_> {
         if self.running_move().is_some() || is_assumed_lost(self.node) {
             return safe;
         }
-        format!("{safe}; {}", advice::give_up(tables, &self.copies))
+        // For a node that is down, the safe remedy has named the copies already.
+        let copies = protection::view::remedy(tables, task).filter(|remedy| !safe.contains(remedy));
+        let remedies = [Some(safe), copies, Some(advice::give_up(tables, &self.copies))];
+        remedies.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 
     /// Says how to start the task with its data. Fixes that involve another node would lose the data.
