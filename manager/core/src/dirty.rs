@@ -99,7 +99,8 @@ impl Dirty {
             }
             Change::Protection(object) => {
                 let placement = |it: &Option<Arc<Protection>>| {
-                    it.as_ref().map(|it| (it.home, it.switch.as_ref().map(|switch| switch.stage)))
+                    it.as_ref()
+                        .map(|it| (it.home, it.lost_at, it.standby.is_some(), it.switch.as_ref().map(|it| it.stage)))
                 };
                 self.schedule |= placement(&object.before) != placement(&object.after);
                 let jobs = object.before.iter().flat_map(|it| &it.jobs);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Activity, Confinement, DataJobId, MoveProgress, NodeId, Sensitive, Timestamp};
+use super::{Activity, Confinement, DataIdentities, DataJobId, MoveProgress, NodeId, Sensitive, Timestamp};
 
 /// A directory tree that a snapshot holds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +63,8 @@ pub enum DataWork {
     Verify,
     /// Send a snapshot. The copy's node gets the job too, and accepts the snapshot only while it has the job.
     Sync { to: StagedCopy },
+    /// Check that the node has the data of which the standby copy is, so that the copy is not the last one.
+    Confirm { of: StagedCopy },
     /// Write the last backup up to `at` into a new copy, and prepare that.
     Restore { copy: DataJobId, at: Option<Timestamp> },
     /// Check that the copy is complete and can be published.
@@ -85,7 +87,7 @@ impl DataWork {
             Self::Check => Some(Activity::Check),
             Self::Backup { .. } => Some(Activity::Backup),
             Self::Verify => Some(Activity::Verify),
-            Self::Sync { .. } => Some(Activity::Standby),
+            Self::Sync { .. } | Self::Confirm { .. } => Some(Activity::Standby),
             Self::Restore { .. } => Some(Activity::Restore),
             Self::Prepare { .. } => Some(Activity::Failover),
             Self::Publish { .. } | Self::SetAside { .. } | Self::Discard { .. } | Self::Release { .. } => None,
@@ -124,6 +126,9 @@ pub struct DataJobAssignment {
     pub address: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confinement: Option<Confinement>,
+    /// The job fails unless these trees and volumes have these identities.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub identities: DataIdentities,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,4 +171,16 @@ pub struct DataJobSuccess {
     pub sent: u64,
     /// Something failed that did not affect the result, such as the removal of old backups.
     pub warning: String,
+    /// Those of the trees in the snapshot. The leader moves them to the recovery point.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub identities: DataIdentities,
+}
+
+impl DataJobSuccess {
+    pub fn warn(&mut self, text: &str) {
+        if !self.warning.is_empty() && !text.is_empty() {
+            self.warning.push_str("; ");
+        }
+        self.warning.push_str(text);
+    }
 }

@@ -6,8 +6,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DataJob, DataJobSuccess, Meta, MoveProgress, NodeId, ProtectionId, Reference, SecretOrConfigId, StagedCopy,
-    Timestamp, Tree,
+    DataIdentities, DataJob, DataJobSuccess, Meta, MoveProgress, NodeId, ProtectionId, Reference, SecretOrConfigId,
+    StagedCopy, Timestamp, Tree,
 };
 
 /// Like a volume record, it names its service and may outlive it.
@@ -61,10 +61,13 @@ impl Protection {
 }
 
 /// A copy has every write to these trees that was made before this time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryPoint {
     pub at: Timestamp,
     pub trees: Vec<Tree>,
+    /// Empty for a copy that an earlier release has made, and after a restore.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub identities: DataIdentities,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -52,7 +52,7 @@ impl<S: Scenario> World<S> {
             DataWork::Prepare { copy } if !host.kernel.data.staged.contains_key(copy) => {
                 return Err("the copy is missing");
             }
-            DataWork::Check | DataWork::Verify | DataWork::Prepare { .. } => {}
+            DataWork::Check | DataWork::Verify | DataWork::Confirm { .. } | DataWork::Prepare { .. } => {}
             DataWork::Backup { .. } => {
                 host.kernel.data.backups.push((subject.clone(), job.issued_at.unwrap_or_default(), snapshot?))
             }

@@ -132,7 +132,7 @@ impl Backup<'_> {
     fn of_slot(&self, workspace: &LockedDirectory) -> Result<(Vec<String>, DataJobSuccess), StepError> {
         let job = self.job;
         let source = Source::find(job)?;
-        let origin = |tree: &Tree| format!("{:x}", source.manifest.origins[tree.name()]);
+        let origin = |tree: &Tree| format!("{:x}", source.manifest.identities[tree.name()].0);
         // A directory gets a new origin in a restore or a failover, so only volumes identify the data, if there are any.
         let (identifying, others): (Vec<_>, Vec<_>) =
             job.trees().iter().partition(|tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty());
@@ -156,7 +156,12 @@ impl Backup<'_> {
         let mut command = self.restic.command(&["backup", "--force", "."]);
         // With the lock, restic keeps the next daemon from deleting the snapshot while it reads it.
         command.current_dir(&directory).stdin(workspace.lock.try_clone()?);
-        let success = DataJobSuccess { frozen: taken.frozen, warning, ..self.upload(command, &series, time)? };
+        let success = DataJobSuccess {
+            frozen: taken.frozen,
+            identities: taken.identities,
+            warning,
+            ..self.upload(command, &series, time)?
+        };
         Ok((series, success))
     }
 

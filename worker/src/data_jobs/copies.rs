@@ -1,6 +1,5 @@
 //! The directories of this node's standby copies, restored copies and snapshots, and their manifests.
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -8,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use shoal_fs::remove_tree;
-use shoal_proto::model::{DataJobId, Tree};
+use shoal_proto::model::{DataIdentities, DataJobId, Tree};
 use shoal_transfer::{Progress, Replica, copy_tree};
 use shoal_volume::{VolumeDefinition, Volumes};
 use tokio_util::sync::CancellationToken;
@@ -25,8 +24,8 @@ pub(super) struct Manifest {
     pub(super) job: DataJobId,
     pub(super) trees: Vec<Tree>,
     pub(super) volumes: Vec<VolumeDefinition>,
-    /// When each tree was created, in nanoseconds since 1970. Zero if its file system does not record that.
-    pub(super) origins: BTreeMap<String, i64>,
+    #[serde(rename = "origins")]
+    pub(super) identities: DataIdentities,
 }
 
 impl Manifest {

@@ -1,14 +1,13 @@
 //! Takes a snapshot of a slot's trees at one instant: runs its commands, and freezes the containers that write to them.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Instant, UNIX_EPOCH};
+use std::time::Instant;
 
 use shoal_engine::{MountPoint, Owner};
-use shoal_proto::model::{DataJobSuccess, Timestamp, Tree};
+use shoal_proto::model::{DataIdentities, DataIdentity, DataJobSuccess, Timestamp, Tree, VolumeFault};
 use shoal_transfer::{LIVE_PASSES_MAX, Sink, Size, Snapshotter, TransferError, check_space};
-use shoal_volume::Volumes;
+use shoal_volume::{Volumes, directory_identity};
 
 use super::copies::{Copies, LockedDirectory, Manifest, at};
 use super::job::Job;
@@ -35,10 +34,11 @@ pub(super) trait Destination {
 
 impl Source {
     pub(super) fn find(job: &Job) -> Result<Self, StepError> {
+        check_identities(job)?;
         let store = &job.host.copies.volumes;
         let mut volumes = Vec::new();
         let mut roots = Vec::new();
-        let mut origins = BTreeMap::new();
+        let mut identities = DataIdentities::new();
         for tree in job.trees() {
             let root = match tree {
                 Tree::Directory { path, .. } => PathBuf::from(path),
@@ -49,7 +49,6 @@ impl Source {
                             "volume {name} has a driver or options: add them to the service's mount"
                         )));
                     }
-                    origins.insert(name.clone(), volume.created_at.0);
                     volumes.push(volume);
                     store.inspect(name)?.mountpoint
                 }
@@ -61,13 +60,18 @@ impl Source {
                     root.display()
                 )));
             }
-            let created = root.metadata()?.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-            origins.entry(tree.name().to_owned()).or_insert(created.unwrap_or_default().as_nanos() as i64);
+            identities.extend(identify(job, tree)?.map(|identity| (tree.name().to_owned(), identity)));
             roots.push(root);
         }
         let subject = job.assignment.subject.clone();
         Ok(Self {
-            manifest: Manifest { subject, job: job.assignment.job.id, trees: job.trees().to_vec(), volumes, origins },
+            manifest: Manifest {
+                subject,
+                job: job.assignment.job.id,
+                trees: job.trees().to_vec(),
+                volumes,
+                identities,
+            },
             roots,
         })
     }
@@ -118,7 +122,35 @@ impl Source {
         for (index, tree) in trees.iter_mut().enumerate() {
             tree.finish(&mut to.sink(index), &job.progress).map_err(|error| to.explain(error))?;
         }
-        Ok((DataJobSuccess { frozen, sent: job.progress.sent(), ..Default::default() }, time))
+        let identities = self.manifest.identities.clone();
+        Ok((DataJobSuccess { frozen, sent: job.progress.sent(), identities, ..Default::default() }, time))
+    }
+}
+
+/// Fails unless this host has the data that the managers expect. That includes volumes that the job no longer copies.
+pub(super) fn check_identities(job: &Job) -> Result<(), StepError> {
+    for (name, expected) in &job.assignment.identities {
+        let tree = job.trees().iter().find(|tree| tree.name() == name).cloned();
+        let tree = tree.unwrap_or_else(|| Tree::Volume(name.clone()));
+        if identify(job, &tree)? == Some(*expected) {
+            continue;
+        }
+        return Err(StepError(match tree {
+            Tree::Volume(_) => format!("volume {name} {}", VolumeFault::Replaced),
+            Tree::Directory { path, .. } => format!(
+                "directory {path} {}: mount it, or use a restore or a failover; to go on with what is there now, run shoal \
+                 backup create, and remove and add the label shoal.standby",
+                VolumeFault::Replaced
+            ),
+        }));
+    }
+    Ok(())
+}
+
+fn identify(job: &Job, tree: &Tree) -> Result<Option<DataIdentity>, StepError> {
+    match tree {
+        Tree::Volume(name) => Ok(job.host.copies.volumes.identify(name)?),
+        Tree::Directory { path, .. } => directory_identity(Path::new(path)).map(Some).map_err(at(Path::new(path))),
     }
 }
 

@@ -169,11 +169,11 @@ fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), 
     let directory = job.lock_copy(to.id)?;
     let replica = Replica::open(directory.path.clone())?;
     let own = Manifest::of(&replica)?;
-    for (name, origin) in &offer.manifest.origins {
-        if own.as_ref().and_then(|own| own.origins.get(name)).is_some_and(|own| own != origin) {
+    for (name, identity) in &offer.manifest.identities {
+        if own.as_ref().and_then(|own| own.identities.get(name)).is_some_and(|own| own != identity) {
             return Err(StepError(format!(
                 "{name} was created again, and the standby copy keeps its earlier data: return to that with shoal service failover \
-                 --force, or discard it by removing and adding the label shoal.standby"
+                 --force, or set it aside by removing and adding the label shoal.standby"
             )));
         }
     }

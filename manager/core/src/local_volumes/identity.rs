@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Node, NodeId, RecordedVolume, Service, TaskState, VolumeFault, VolumeRecord, VolumeReport, WaitForVolumes,
+    DataIdentity, Node, NodeId, RecordedVolume, Service, TaskState, VolumeFault, VolumeRecord, VolumeReport,
+    WaitForVolumes,
 };
 
 use super::mounts::{chosen_setting, wait_policy};
@@ -62,9 +63,13 @@ pub(crate) fn recorded_on(tables: &Tables, node: NodeId) -> BTreeMap<String, Rec
     for record in tables.node_volume_records(node).filter(|record| record.user.is_some()) {
         let volume = volumes.entry(record.name.clone()).or_default();
         volume.is_in_use = volume.is_in_use || is_in_use(tables, record);
-        if volume.identity.is_none() && record.identity.is_some() && is_required(tables, record) {
-            volume.identity = record.identity;
-        }
+        volume.identity = volume.identity.or_else(|| required_identity(tables, node, &record.name));
     }
     volumes
+}
+
+/// Returns the identity that a node's volume must have, if any.
+pub(crate) fn required_identity(tables: &Tables, node: NodeId, name: &str) -> Option<DataIdentity> {
+    let record = tables.copy_records(node, name).find(|record| record.identity.is_some())?;
+    if is_required(tables, record) { record.identity } else { None }
 }

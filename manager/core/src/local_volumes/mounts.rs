@@ -92,7 +92,10 @@ pub(crate) fn chosen_setting(tables: &Tables, service_labels: &Labels) -> Option
 /// Returns when the service's tasks with this spec may start without their data.
 pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -> WaitForVolumes {
     // A task that started empty would replace the copies of its data with its own.
-    if is_requested(&service.spec.labels) && setting(&service.spec.labels) != Some(WaitForVolumes::No) {
+    // Without the labels, it still waits while the copies may be all that is left.
+    let is_protected = is_requested(&service.spec.labels)
+        || tables.service_protections(&service.spec.name).any(|it| it.standby.is_some() || it.lost_at.is_some());
+    if is_protected && setting(&service.spec.labels) != Some(WaitForVolumes::No) {
         return WaitForVolumes::Always;
     }
     if let Some(own) = setting(&service.spec.labels) {

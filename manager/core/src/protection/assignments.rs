@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Confinement, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository, SnapshotOptions,
+    Confinement, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository,
+    SnapshotOptions, Tree,
 };
 
 use super::credentials;
 use super::labels::{BACKUP_SECRET, BACKUP_TO};
 use super::slot::Subject;
+use crate::local_volumes::identity::required_identity;
 use crate::store::Tables;
 
 pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
@@ -30,11 +32,43 @@ fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAss
     DataJobAssignment {
         job: job.clone(),
         confinement: labels.and_then(Confinement::from_labels),
+        identities: expected_identities(tables, object, job),
         subject: object.subject(),
         snapshot: SnapshotOptions { commands, max_freeze: settings.max_freeze, interval },
         repository: if uses_repository { repository(tables, object).ok() } else { None },
         address: receiver.and_then(|node| node.description.peer_address.clone()).unwrap_or_default(),
     }
+}
+
+/// Returns the data that a job may accept as the continuation of a copy.
+fn expected_identities(tables: &Tables, object: &Protection, job: &DataJob) -> DataIdentities {
+    let mut expected = DataIdentities::new();
+    match job.work {
+        DataWork::Sync { .. } | DataWork::Confirm { .. } => {
+            expected.extend(object.standby.iter().flat_map(|standby| standby.point.identities.clone()));
+        }
+        DataWork::Backup { may_begin_series: false } => {
+            // A directory has no volume record.
+            expected.extend(object.backup.iter().flat_map(|point| point.identities.clone()));
+            expected
+                .retain(|name, _| job.trees.iter().any(|it| matches!(it, Tree::Directory { .. }) && it.name() == name));
+        }
+        DataWork::Backup { .. } => {}
+        DataWork::Check
+        | DataWork::Verify
+        | DataWork::Restore { .. }
+        | DataWork::Prepare { .. }
+        | DataWork::Publish { .. }
+        | DataWork::SetAside { .. }
+        | DataWork::Discard { .. }
+        | DataWork::Release { .. } => return expected,
+    }
+    for name in job.trees.iter().map(Tree::name) {
+        if let Some(identity) = required_identity(tables, job.node, name) {
+            expected.entry(name.to_owned()).or_insert(identity);
+        }
+    }
+    expected
 }
 
 /// Returns a slot's repository with its credentials.

@@ -1,6 +1,6 @@
 //! Decides when a slot's repository is checked and when it gets a backup.
 
-use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, RecoveryPoint, SwitchStage, Timestamp, Tree};
+use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, SwitchStage, Timestamp, Tree};
 
 use super::credentials;
 use super::draft::Draft;
@@ -54,16 +54,17 @@ pub(super) fn decide(draft: &mut Draft<'_>, wall: Timestamp) {
         draft.object.outcomes.get(&Activity::Backup).is_none_or(|last| draft.now >= last.at + PROTECTION_RETRY);
     if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_RETRY_MAX) {
         let trees = draft.subject.trees_on(node);
-        // A directory, unlike a volume, gets a new identity when it is restored.
-        let may_begin_series =
-            draft.object.backup.is_some() && !trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
+        // A directory, unlike a volume, gets a new identity in a restore or a failover, which drop the old one.
+        let may_begin_series = draft.object.backup.as_ref().is_some_and(|point| point.identities.is_empty())
+            && !trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
         draft.add_job(node, DataWork::Backup { may_begin_series }, trees);
     }
 }
 
-pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, details: DataJobSuccess, wall: Timestamp) {
-    let at = job.issued_at.unwrap_or_default();
-    draft.object.backup = Some(RecoveryPoint { at, trees: job.trees });
+pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, mut details: DataJobSuccess, wall: Timestamp) {
+    let point = draft.recovery_point(job, &mut details);
+    let at = point.at;
+    draft.object.backup = Some(point);
     // Schedules go by the wall clock, which may be behind the swarm's time.
     draft.object.scheduled_until = Timestamp(at.0 - (draft.now.0 - wall.0));
     let id = details.backup.as_ref().map_or("", |(id, _)| id);

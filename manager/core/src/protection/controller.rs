@@ -156,7 +156,9 @@ fn is_obsolete(draft: &Draft<'_>) -> bool {
     let Draft { object, subject, .. } = draft;
     let exists = object.slot <= 1 || object.home.is_some() || subject.tasks.iter().any(|task| is_live(task));
     let is_wanted = exists && subject.labels.is_some_and(is_requested);
-    !is_wanted && object.jobs.is_empty() && object.switch.is_none() && object.copies().next().is_none()
+    // The record keeps the task waiting for a node that was lost while it had copies.
+    let is_awaited = object.lost_at.is_some() && subject.service.is_some();
+    !is_wanted && !is_awaited && object.jobs.is_empty() && object.switch.is_none() && object.copies().next().is_none()
 }
 
 /// Removes the jobs that have ended or have lost a node, and acts on their results.
@@ -185,6 +187,7 @@ fn on_result(draft: &mut Draft<'_>, job: DataJob, result: Result<DataJobSuccess,
     let Some(activity) = job.work.activity() else { return };
     let error = result.clone().err();
     match (result, &job.work) {
+        (result, &DataWork::Confirm { of }) => standby::on_confirmation(draft, of, result.is_ok()),
         (Err(reason), _) => draft.fail(activity, reason),
         (Ok(details), DataWork::Check) => draft.succeed(activity, String::new(), details),
         (Ok(details), DataWork::Verify) => {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, ActivityOutcome, DataJob, DataJobSuccess, DataWork, MovePhase, NodeId, Protection, ProtectionId,
-    StagedCopy, SwitchCause, Timestamp, Tree,
+    RecoveryPoint, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
 };
 
 use super::slot::{Subject, lost_at};
@@ -13,6 +14,7 @@ use crate::limits::PROTECTION_RETRY;
 use crate::random::Random;
 use crate::reconcile::{Step, execute};
 use crate::store::{PendingState, Tables};
+use crate::versions::can_store;
 
 pub(super) struct Draft<'a> {
     pub(super) tables: &'a Tables,
@@ -92,6 +94,24 @@ impl<'a> Draft<'a> {
         self.object.next_standby.take_if(|next| *next == copy);
         self.object.jobs.retain(|job| job.work != DataWork::Sync { to: copy });
         self.add_job(copy.node, DataWork::Discard { copy: copy.id }, Vec::new());
+    }
+
+    /// Turns the standby copy into volumes that no task uses, because it may be the last copy of its data.
+    pub(super) fn release_standby(&mut self) {
+        let Some(Standby { copy, .. }) = self.object.standby.take() else { return };
+        self.withdraw(Activity::Standby);
+        self.object.outcomes.remove(&Activity::Standby);
+        self.add_job(copy.node, DataWork::Release { copy: copy.id }, Vec::new());
+    }
+
+    /// Describes the snapshot that a job has taken.
+    pub(super) fn recovery_point(&self, job: DataJob, details: &mut DataJobSuccess) -> RecoveryPoint {
+        let mut identities = std::mem::take(&mut details.identities);
+        identities.retain(|name, _| job.trees.iter().any(|tree| tree.name() == name));
+        if !can_store(self.tables, FormatVersion::V12) {
+            identities.clear();
+        }
+        RecoveryPoint { at: job.issued_at.unwrap_or_default(), trees: job.trees, identities }
     }
 
     pub(super) fn succeed(&mut self, activity: Activity, message: String, details: DataJobSuccess) {

@@ -162,7 +162,7 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
         stage: SwitchStage::Preparing,
         from: draft.object.home,
         to: draft.new_copy(node),
-        point: RecoveryPoint { at: Timestamp::default(), trees: draft.subject.trees() },
+        point: RecoveryPoint { trees: draft.subject.trees(), ..RecoveryPoint::default() },
         is_lossless: false,
     };
     switch::check(&draft.subject, &draft.object, &planned)?;

@@ -1,13 +1,14 @@
 //! Chooses the node of a slot's standby copy, and decides when it gets a snapshot.
 //!
-//! Invariant: a complete copy is discarded only when its successor is complete, or the current data is on a node that is
-//! up, or the user has given up both the data and the label.
+//! Invariant: a complete copy is deleted only when its successor has the same data, or the home has just confirmed that it
+//! has. Any other copy that is no longer wanted becomes a volume.
 
 use std::collections::BTreeMap;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, Availability, DataJob, DataJobSuccess, DataWork, Node, NodeId, RecoveryPoint, StagedCopy, Standby,
-    TaskState,
+    TaskState, Tree,
 };
 
 use super::draft::Draft;
@@ -25,7 +26,7 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
     if draft.object.switch.is_some() {
         return;
     }
-    discard_unwanted(draft);
+    retire_unwanted(draft);
     let (Some(settings), Ok(home)) = (draft.subject.settings.standby, draft.snapshot_node()) else { return };
     let is_due = match &draft.object.standby {
         Some(standby) => draft.now >= standby.point.at + settings.interval,
@@ -50,18 +51,65 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
     }
 }
 
-fn discard_unwanted(draft: &mut Draft<'_>) {
-    let is_wanted = draft.subject.settings.standby.is_some();
-    let home = draft.object.home;
-    let is_safe = home.is_none_or(|home| is_up(draft.tables, home)) && draft.subject.move_phase().is_none();
+fn retire_unwanted(draft: &mut Draft<'_>) {
     for copy in draft.object.copies().collect::<Vec<_>>() {
-        if draft.tables.node(copy.node).is_none() || (is_safe && (!is_wanted || Some(copy.node) == home)) {
+        let is_incomplete = draft.object.next_standby == Some(copy);
+        if draft.tables.node(copy.node).is_none() || (is_incomplete && is_unwanted(draft, copy)) {
             draft.discard(copy);
         }
     }
-    if !is_wanted {
+    if draft.subject.settings.standby.is_none() {
         draft.object.outcomes.remove(&Activity::Standby);
     }
+    let Some(Standby { copy, point }) = draft.object.standby.clone() else { return };
+    if is_unwanted(draft, copy) {
+        let home = draft.object.home.and_then(|home| draft.tables.node(home));
+        let is_confirming = draft.object.jobs.iter().any(|job| job.work == DataWork::Confirm { of: copy });
+        match home {
+            _ if is_confirming => {}
+            Some(home) if home.description.format_version >= FormatVersion::V12 && !point.identities.is_empty() => {
+                draft.withdraw(Activity::Standby);
+                draft.add_job(home.id, DataWork::Confirm { of: copy }, point.trees);
+            }
+            Some(_) | None => draft.release_standby(),
+        }
+    } else if is_settled(draft) && is_of_other_data(draft, &point) {
+        draft.release_standby();
+    }
+}
+
+/// Returns false while a failover to the copy may yet be needed.
+fn is_settled(draft: &Draft<'_>) -> bool {
+    draft.object.home.is_none_or(|home| is_up(draft.tables, home)) && draft.subject.move_phase().is_none()
+}
+
+fn is_unwanted(draft: &Draft<'_>, copy: StagedCopy) -> bool {
+    is_settled(draft) && (draft.subject.settings.standby.is_none() || draft.object.home == Some(copy.node))
+}
+
+/// Returns whether the slot has gone on without some data of the copy, which the next snapshot would therefore destroy.
+fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
+    let Some(home) = draft.object.home else { return false };
+    let mounted = draft.subject.trees();
+    point.trees.iter().any(|tree| {
+        let Some(copied) = point.identities.get(tree.name()) else { return false };
+        let records = || draft.tables.copy_records(home, tree.name());
+        let is_replaced = records().any(|record| record.identity.is_some_and(|identity| identity != *copied));
+        let is_present = match tree {
+            Tree::Volume(_) => records().any(|record| record.identity.is_some() && record.fault.is_none()),
+            // Nothing tells whether the host still has a directory that the service no longer mounts.
+            Tree::Directory { .. } => false,
+        };
+        is_replaced || (!is_present && !mounted.contains(tree))
+    })
+}
+
+pub(super) fn on_confirmation(draft: &mut Draft<'_>, copy: StagedCopy, is_confirmed: bool) {
+    // The label may be back, or the home may be down.
+    if !is_unwanted(draft, copy) {
+        return;
+    }
+    if is_confirmed { draft.discard(copy) } else { draft.release_standby() }
 }
 
 /// Begins a new copy if there is none, its node no longer suits, or another node is in a more distant failure domain.
@@ -130,13 +178,17 @@ fn shared_domains(subject: &Subject<'_>, home: NodeId, node: &Node) -> Vec<bool>
     preferences.map(|preference| preference.spread.as_str()).chain(DOMAIN_LABELS).map(is_shared).collect()
 }
 
-pub(super) fn on_sync(draft: &mut Draft<'_>, job: DataJob, to: StagedCopy, details: DataJobSuccess) {
+pub(super) fn on_sync(draft: &mut Draft<'_>, job: DataJob, to: StagedCopy, mut details: DataJobSuccess) {
     draft.object.next_standby.take_if(|next| *next == to);
-    let point = RecoveryPoint { at: job.issued_at.unwrap_or_default(), trees: job.trees };
-    if let Some(earlier) = draft.object.standby.replace(Standby { copy: to, point })
-        && earlier.copy != to
-    {
-        draft.discard(earlier.copy);
+    let point = draft.recovery_point(job, &mut details);
+    if let Some(earlier) = draft.object.standby.clone().filter(|earlier| earlier.copy != to) {
+        // The sender has compared the identities, unless an earlier release took one of the two snapshots.
+        if earlier.point.identities.is_empty() || point.identities.is_empty() {
+            draft.release_standby();
+        } else {
+            draft.discard(earlier.copy);
+        }
     }
+    draft.object.standby = Some(Standby { copy: to, point });
     draft.succeed(Activity::Standby, String::new(), details);
 }

@@ -261,10 +261,9 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
         let volumes = trees.iter().filter(|tree| matches!(tree, Tree::Volume(_))).cloned().collect();
         draft.add_job(source, DataWork::SetAside { suffix }, volumes);
     }
-    let is_old_data_kept = draft.object.home.is_some_and(|home| is_up(tables, home))
-        && draft.subject.check_complete(&draft.object).is_ok();
-    if let Some(last) = draft.object.standby.take_if(|standby| standby.copy != switch.to && !is_old_data_kept) {
-        draft.add_job(last.copy.node, DataWork::Release { copy: last.copy.id }, Vec::new());
+    // The copy is newer than a backup, and the old data may have been lost unnoticed.
+    if draft.object.standby.as_ref().is_some_and(|standby| standby.copy != switch.to) {
+        draft.release_standby();
     }
     // Publishing leaves only the manifest of the copy. The other copies are of data that is no longer current.
     draft.discard(switch.to);
@@ -277,6 +276,9 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     }
     if switch.cause == SwitchCause::Restore {
         draft.object.backup = Some(switch.point.clone());
+    } else if let Some(backup) = &mut draft.object.backup {
+        // The target's directories are new.
+        backup.identities.clear();
     }
     draft.set_home(Some(target));
     draft.object.switch = Some(Switch { stage: SwitchStage::Committed, ..switch });

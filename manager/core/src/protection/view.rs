@@ -8,7 +8,7 @@ use shoal_proto::model::{
 };
 
 use super::assignments::repository;
-use super::labels::late_after;
+use super::labels::{STANDBY, late_after};
 use super::risk::{age, restore_remedy, utc};
 use super::slot::{Subject, check_node, home_name, is_up};
 use super::{standby, switch};
@@ -100,8 +100,14 @@ fn backup_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) ->
 }
 
 fn standby_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -> Option<String> {
-    let settings = subject.settings.standby?;
     let home = object.home?;
+    let Some(settings) = subject.settings.standby else {
+        let age = age(now, object.standby.as_ref()?.point.at);
+        let reason = check_node(subject.tables, home).err()?;
+        return Some(format!(
+            "the label {STANDBY} was removed, but the copy is kept because {reason}; it is {age} old"
+        ));
+    };
     if let Some(lost_at) = switch::lost_at(subject, object, now) {
         let refusal = switch::plan_automatic(subject, object, lost_at)
             .err()

@@ -124,11 +124,11 @@ checked_fields! {
     StackPolicy { id, meta, stack, allowed }
     Standby { copy, point }
     StagedCopy { id, node }
-    RecoveryPoint { at, trees }
+    RecoveryPoint { at, trees, identities }
     Switch { cause, stage, from, to, point, is_lossless }
     DataJob { id, node, work, trees, issued_at }
     ActivityOutcome { at, failures, message, details }
-    DataJobSuccess { backup, frozen, sent, warning }
+    DataJobSuccess { backup, frozen, sent, warning, identities }
     RouteSpec { routes, strip_prefix, redirect, basic_auth, certificate, allow, max_body, sticky, h2c }
     OneOff { image, args, user, dir, env, privileged, tty, open_stdin }
 }

@@ -8,9 +8,9 @@
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AUTOSCALE, AssignmentDiff, CANARY, CONFINED, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON,
-    EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, ROUTE,
-    ReleaseTarget, Resources, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec,
-    Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
+    EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings,
+    ROUTE, ReleaseTarget, Resources, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode,
+    ServiceSpec, Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
 };
 use shoal_syntax::host_access::{API, HostAccess};
 
@@ -145,7 +145,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::VolumeRecord { object, .. } if object.identity.is_some() => V12,
         Write::VolumeRecord { .. } => V6,
         Write::Certificate { .. } => V8,
-        Write::Protection { .. } => V9,
+        Write::Protection { object, .. } => for_protection(object),
         Write::StackRevision { .. } | Write::RevisionEntry { .. } => V7,
         Write::Service { object, .. } if object.is_held => V7,
         Write::Cluster { object, .. } => for_cluster(&object.spec),
@@ -173,6 +173,11 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             ObjectKey::StackRevision(_) | ObjectKey::RevisionEntry(_) => V7,
         },
     }
+}
+
+fn for_protection(object: &Protection) -> FormatVersion {
+    let standby = object.standby.iter().map(|standby| &standby.point);
+    if standby.chain(&object.backup).any(|point| !point.identities.is_empty()) { V12 } else { V9 }
 }
 
 /// Removes the assignments that a worker of version `supported` cannot read.
