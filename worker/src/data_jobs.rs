@@ -5,6 +5,7 @@
 
 mod backups;
 mod copies;
+mod history;
 mod job;
 mod peer_service;
 mod publish;
@@ -24,11 +25,12 @@ use shoal_worker_core::{DataJobInput, Input};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 pub(crate) use self::copies::Copies;
+pub use self::history::BackupEntry;
 pub use self::job::SwarmState;
 use self::job::{Host, Job};
 pub use self::peer_service::list_backups_on;
 pub(crate) use self::restic::Restic;
-pub use self::restic::{BackupEntry, has_restic};
+pub use self::restic::has_restic;
 use crate::connection::{StepError, blocking};
 use crate::executor::DataJobs;
 use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, SNAPSHOTS_AT_ONCE};
@@ -114,7 +116,9 @@ async fn run(
 fn perform(job: &Job, senders: &Arc<standby::Senders>) -> Result<DataJobSuccess, StepError> {
     job.check_names()?;
     match &job.assignment.job.work {
-        DataWork::Backup { may_begin_series } => return backups::create(job, *may_begin_series),
+        &DataWork::Backup { may_begin_series, is_scheduled } => {
+            return backups::create(job, may_begin_series, is_scheduled);
+        }
         DataWork::Restore { copy, at } => return backups::restore(job, *copy, *at),
         DataWork::Sync { to } => return standby::send(job, senders, *to),
         DataWork::Confirm { .. } => snapshot::check_identities(job)?,

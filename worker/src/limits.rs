@@ -193,3 +193,7 @@ pub(crate) const LOAD_REPORT_GAP: Duration = Duration::from_millis(10);
 
 /// The load reports that wait for the session. A session that falls further behind is ended.
 pub(crate) const LOAD_QUEUE_CAPACITY: usize = 128;
+
+/// Retention never removes a scheduled backup that is at least this many times as large as the next. A database that was
+/// wiped shrinks more, and ordinary deletions shrink it less.
+pub(crate) const BACKUP_SHRINK_FACTOR: u64 = 2;

@@ -50,9 +50,10 @@ pub(super) async fn backups(client: &Client, path: Option<String>, format: &List
             .with("ID", &backup.id)
             .with("Name", &backup.subject)
             .with("Time", utc(backup.time))
+            .with("Kind", if backup.other_swarm { "of another swarm" } else { backup.kind.as_str() })
             .with("CreatedSince", format!("{} ago", age_unix(backup.time.0.unix_timestamp(), now)))
     };
-    let table = vec![("ID", "ID"), ("Name", "NAME"), ("Time", "TIME"), ("CreatedSince", "CREATED")];
+    let table = vec![("ID", "ID"), ("Name", "NAME"), ("Time", "TIME"), ("CreatedSince", "CREATED"), ("Kind", "KIND")];
     format.print(&Listing {
         table,
         extra_columns: Vec::new(),

@@ -11,7 +11,8 @@ use protobuf::Message as _;
 use raft::eraftpb::HardState;
 use shoal_proto::codec::CodecError;
 use shoal_proto::model::{
-    Availability, ManagerStatus, Move, MovePhase, Node, NodeDescription, NodeId, NodeState, NodeStatus, Role, Timestamp,
+    Availability, Cluster, ManagerStatus, Move, MovePhase, Node, NodeDescription, NodeId, NodeState, NodeStatus, Role,
+    Timestamp,
 };
 
 use crate::leader::new_node;
@@ -127,6 +128,10 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
         };
         // The node may have received volumes since the backup was taken.
         pending_state.put(Node { status, has_recorded_volumes: false, ..node });
+    }
+    let has_backups = pending_state.tables().protections().any(|object| object.repository.is_some());
+    if has_backups && let Some(cluster) = pending_state.tables().cluster() {
+        pending_state.put(Cluster { restored_at: Some(now), ..Cluster::clone(cluster) });
     }
     let mut own = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);
     own.description = restore_node.description.clone();

@@ -25,6 +25,7 @@ fn snapshot() -> StoreSnapshot {
         format_version: Default::default(),
         has_volume_records: false,
         user_ca: None,
+        restored_at: None,
     });
     pending_state.prepare();
     StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new())

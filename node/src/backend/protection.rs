@@ -7,7 +7,7 @@ use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
 use shoal_manager::{ManagerHandle, backup, protection};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, ProtectionRequest, Timestamp};
-use shoal_worker::{WorkerHandle, list_backups_on};
+use shoal_worker::{BackupEntry, WorkerHandle, list_backups_on};
 
 use super::backup::SNAPSHOT_TIMEOUT;
 use super::control_of;
@@ -60,6 +60,7 @@ impl ProtectionBackend for Protections {
         let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else { return Ok(Vec::new()) };
         let tables = control.tables().await?;
         let repository = protection::repository(&tables, &view.object).map_err(ApiError::invalid_parameter)?;
+        let swarm = repository.swarm.clone();
         let subjects: Vec<String> = views.iter().map(|view| view.object.subject()).collect();
         let home = view.object.home.filter(|home| view.is_home_up && *home != control.manager().node());
         let listed = match home.and_then(|home| tables.node(home)) {
@@ -68,10 +69,14 @@ impl ProtectionBackend for Protections {
                 .map_err(|reason| format!("node {}: {reason}", view.home_name)),
             None => self.worker.list_backups(repository, &subjects).await,
         };
-        let entries = listed.map_err(ApiError::conflict)?.into_iter();
-        Ok(entries
-            .map(|entry| StoredBackup { id: entry.id, subject: entry.subject, time: convert::timestamp(entry.time) })
-            .collect())
+        let stored = |entry: BackupEntry| StoredBackup {
+            kind: entry.kind().to_owned(),
+            other_swarm: entry.is_of_other_swarm(&swarm),
+            id: entry.id,
+            subject: entry.subject,
+            time: convert::timestamp(entry.time),
+        };
+        Ok(listed.map_err(ApiError::conflict)?.into_iter().map(stored).collect())
     }
 
     async fn protect(&self, subject: &str, action: ProtectionAction) -> Result<Vec<Protection>, ApiError> {

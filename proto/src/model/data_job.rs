@@ -52,12 +52,15 @@ pub struct DataJob {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataWork {
-    /// Open the repository, and create it if there is none.
+    /// Open the repository, and create it if it is new.
     Check,
     Backup {
         /// Back up even if the slot's earlier backups are of other volumes. Otherwise an empty database in a new swarm
         /// would become the latest backup.
         may_begin_series: bool,
+        /// Retention removes only scheduled backups, and runs only after them.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_scheduled: bool,
     },
     /// Read all data in the repository.
     Verify,
@@ -97,6 +100,17 @@ impl DataWork {
     #[must_use]
     pub fn locks_repository(&self) -> bool {
         matches!(self, Self::Check | Self::Backup { .. } | Self::Verify)
+    }
+
+    /// Returns whether the two cannot use one repository at once. The retention after a backup could prune what a restore
+    /// reads.
+    #[must_use]
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        let prunes_during =
+            |one: &Self, other: &Self| matches!((one, other), (Self::Backup { .. }, Self::Restore { .. }));
+        (self.locks_repository() && other.locks_repository())
+            || prunes_during(self, other)
+            || prunes_during(other, self)
     }
 
     #[must_use]
@@ -147,6 +161,12 @@ pub struct Repository {
     pub environment: BTreeMap<String, Sensitive>,
     /// Options of `restic forget`, each without `--keep-`, such as `daily=7`. If empty, every backup is kept.
     pub keep: Vec<String>,
+    /// Tells this swarm's backups from those of another that uses the repository, such as in a restore drill.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub swarm: String,
+    /// The managers know of a backup in it, so it must exist.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_backups: bool,
 }
 
 /// A node's reports on all of its jobs.

@@ -1,22 +1,23 @@
 //! Creates, verifies and restores backups. restic sees only a snapshot or a new copy, never a live volume.
 //!
-//! A backup's series tags name the volumes that it was made from. Retention applies within a series, so the backups of a
-//! new, empty database never displace those of a lost one.
+//! A backup's series tags name the volumes that it was made from. Retention applies only to the scheduled backups of one
+//! series and one swarm, so the backups of a new, empty database or of a restore drill never displace others.
 
 use std::fs::{self, File};
 use std::io::{Seek, Write};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
-use shoal_proto::model::{DataJobId, DataJobSuccess, Protection, Timestamp, Tree};
+use shoal_proto::model::{DataJobId, DataJobSuccess, Protection, Repository, Timestamp, Tree};
 use shoal_transfer::{Receiver, Replica, Sink, Size, Snapshotter, check_space, measure};
 use time::OffsetDateTime;
 use tokio::process::Command;
 
 use super::copies::{LockedDirectory, Manifest};
+use super::history::{self, BackupEntry, KEPT, MANUAL, SCHEDULED, TAG};
 use super::job::Job;
 use super::publish;
-use super::restic::{BackupEntry, Restic, TAG};
+use super::restic::Restic;
 use super::snapshot::{Destination, Source, run_commands};
 use crate::connection::StepError;
 use crate::limits::{MANIFEST_BYTES_MAX, RESTIC_STALL};
@@ -31,7 +32,7 @@ fn list(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
     job.wait(restic.list(std::slice::from_ref(&job.assignment.subject)))?
 }
 
-/// Like `list`, but creates a missing repository. restic refuses to create one over another.
+/// Like `list`, but creates a new repository. restic refuses to create one over another.
 fn open(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
     let is_missing = |reason: &str| {
         reason.contains("unable to open config file")
@@ -40,6 +41,11 @@ fn open(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
                 .any(|text| reason.contains(text))
     };
     match list(job, restic) {
+        Err(StepError(reason)) if is_missing(&reason) && restic.repository.has_backups => Err(StepError(format!(
+            "repository {} had backups, but is missing now: mount or repair its storage; to begin without them, create it \
+             with restic init",
+            restic.repository.location
+        ))),
         Err(StepError(reason)) if is_missing(&reason) => Ok(job.wait(restic.query(&["init"]))?.map(|_| Vec::new())?),
         listed => listed,
     }
@@ -76,27 +82,16 @@ fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError>
     Ok(Size { bytes: stats.total_size, entries: stats.total_file_count })
 }
 
-pub(super) fn create(job: &Job, may_begin_series: bool) -> Result<DataJobSuccess, StepError> {
+pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> Result<DataJobSuccess, StepError> {
     let restic = restic(job)?;
-    let backup = Backup { job, earlier: open(job, &restic)?, restic, may_begin_series };
+    let backup = Backup { job, earlier: open(job, &restic)?, restic, may_begin_series, is_scheduled };
     // This removes only the locks of processes that have died.
     job.wait(backup.restic.query(&["unlock"]))??;
-    let subject = &job.assignment.subject;
-    let (series, mut success) = if subject == Protection::SWARM {
-        backup.of_swarm()?
+    if job.assignment.subject == Protection::SWARM {
+        backup.of_swarm()
     } else {
-        job.with_workspace("backup", |workspace| backup.of_slot(workspace))?
-    };
-    let restic = &backup.restic;
-    if !restic.repository.keep.is_empty() {
-        let mut forget = restic.command(&["forget", "--prune", "--group-by", "host", "--host", subject]);
-        forget.arg(format!("--tag={TAG},{}", series.join(",")));
-        forget.args(restic.repository.keep.iter().map(|rule| format!("--keep-{rule}")));
-        if let Err(failure) = job.wait(restic.run(forget, RESTIC_STALL, drop))? {
-            success.warning = format!("old backups were not removed: {}", failure.reason);
-        }
+        job.with_workspace("backup", |workspace| backup.of_slot(workspace))
     }
-    Ok(success)
 }
 
 struct Backup<'a> {
@@ -104,6 +99,22 @@ struct Backup<'a> {
     restic: Restic,
     earlier: Vec<BackupEntry>,
     may_begin_series: bool,
+    is_scheduled: bool,
+}
+
+/// The last line of restic's output for a backup.
+#[derive(Deserialize)]
+struct Summary {
+    snapshot_id: String,
+    data_added: u64,
+}
+
+/// A snapshot that is ready for restic.
+struct Upload {
+    command: Command,
+    series: Vec<String>,
+    time: Timestamp,
+    bytes: u64,
 }
 
 impl Destination for Vec<Receiver> {
@@ -113,32 +124,34 @@ impl Destination for Vec<Receiver> {
 }
 
 impl Backup<'_> {
-    fn of_swarm(&self) -> Result<(Vec<String>, DataJobSuccess), StepError> {
+    fn of_swarm(&self) -> Result<DataJobSuccess, StepError> {
         let export =
             self.job.host.swarm_state.0.get().ok_or_else(|| StepError("the manager is starting".to_owned()))?;
         let time = shoal_engine::events::now();
         let (cluster, state) = self.job.wait(export())?.map_err(StepError)?;
-        let series = self.series([cluster])?;
+        let mut success = DataJobSuccess::default();
+        let series = self.series([cluster], &mut success)?;
         // The keys must not reach the disk, and a pipe would make a truncated backup if the daemon died.
         let mut file = File::from(memfd_create("swarm", MemfdFlags::CLOEXEC)?);
         file.write_all(&state)?;
         file.rewind()?;
         let mut command = self.restic.command(&["backup", "--stdin", "--stdin-filename", "swarm.backup"]);
         command.stdin(file);
-        let success = self.upload(command, &series, time)?;
-        Ok((series, success))
+        self.store(Upload { command, series, time, bytes: state.len() as u64 }, success)
     }
 
-    fn of_slot(&self, workspace: &LockedDirectory) -> Result<(Vec<String>, DataJobSuccess), StepError> {
+    fn of_slot(&self, workspace: &LockedDirectory) -> Result<DataJobSuccess, StepError> {
         let job = self.job;
         let source = Source::find(job)?;
         let origin = |tree: &Tree| format!("{:x}", source.manifest.identities[tree.name()].0);
         // A directory gets a new origin in a restore or a failover, so only volumes identify the data, if there are any.
         let (identifying, others): (Vec<_>, Vec<_>) =
             job.trees().iter().partition(|tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty());
-        let mut series = self.series(identifying.into_iter().map(origin))?;
+        let mut success = DataJobSuccess::default();
+        let mut series = self.series(identifying.into_iter().map(origin), &mut success)?;
         series.extend(others.into_iter().map(|tree| format!("directory-{}", origin(tree))));
         let (warning, commands) = run_commands(job)?;
+        success.warn(&warning);
         let mut trees = source.snapshotters(&workspace.path)?;
         check_space(&workspace.path, trees.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?)?;
         let directory = workspace.path.join("snapshot");
@@ -151,67 +164,75 @@ impl Backup<'_> {
         let (taken, time) = source.take(job, &mut trees, &mut receivers)?;
         drop((trees, commands));
         fs::write(directory.join(Replica::MANIFEST), serde_json::to_vec_pretty(&source.manifest)?)?;
-        job.progress.restart(measure(&directory)?.bytes);
+        let bytes = measure(&directory)?.bytes;
+        job.progress.restart(bytes);
         // Every file of a snapshot is new, so restic has nothing to gain from comparing times.
         let mut command = self.restic.command(&["backup", "--force", "."]);
         // With the lock, restic keeps the next daemon from deleting the snapshot while it reads it.
         command.current_dir(&directory).stdin(workspace.lock.try_clone()?);
-        let success = DataJobSuccess {
-            frozen: taken.frozen,
-            identities: taken.identities,
-            warning,
-            ..self.upload(command, &series, time)?
-        };
-        Ok((series, success))
+        success.warn(&taken.warning);
+        success.frozen = taken.frozen;
+        success.identities = taken.identities;
+        self.store(Upload { command, series, time, bytes }, success)
     }
 
     /// Returns the series tags. Fails if they would begin a series without the user's request.
-    fn series(&self, origins: impl IntoIterator<Item = String>) -> Result<Vec<String>, StepError> {
+    fn series(
+        &self,
+        origins: impl IntoIterator<Item = String>,
+        success: &mut DataJobSuccess,
+    ) -> Result<Vec<String>, StepError> {
         let tags: Vec<String> = origins.into_iter().map(|origin| format!("series-{origin}")).collect();
-        // Volumes may have been added or removed, but not replaced.
-        let is_continued = |earlier: &BackupEntry| {
-            tags.iter().all(|tag| earlier.tags.contains(tag))
-                || earlier.tags.iter().all(|tag| !tag.starts_with("series-") || tags.contains(tag))
-        };
-        if self.may_begin_series || self.earlier.is_empty() || self.earlier.iter().any(is_continued) {
+        let subject = &self.job.assignment.subject;
+        if self.earlier.is_empty() || self.earlier.iter().any(|earlier| history::continues(&tags, earlier)) {
             return Ok(tags);
         }
-        Err(StepError(format!(
-            "the repository's backups of {} are of other data: restore one, or run shoal backup create once to go on with this data",
-            self.job.assignment.subject
-        )))
+        if !self.may_begin_series {
+            return Err(StepError(format!(
+                "the repository's backups of {subject} are of other data: restore one, or run shoal backup create once to go on with this data"
+            )));
+        }
+        if !self.is_scheduled {
+            success.warn("the earlier backups are of other data, so restoring one of them now needs --at");
+        }
+        Ok(tags)
     }
 
-    fn upload(&self, mut command: Command, series: &[String], time: Timestamp) -> Result<DataJobSuccess, StepError> {
-        #[derive(Deserialize)]
-        struct Summary {
-            snapshot_id: String,
-            data_added: u64,
+    /// Uploads the snapshot, and applies retention if it is scheduled.
+    fn store(&self, upload: Upload, mut success: DataJobSuccess) -> Result<DataJobSuccess, StepError> {
+        let Repository { swarm, keep, .. } = &self.restic.repository;
+        let mut tags = upload.series.clone();
+        tags.push(TAG.to_owned());
+        // A leader of an earlier release names no swarm, and marks no backup as scheduled.
+        if !swarm.is_empty() {
+            tags.push(history::swarm_tag(swarm));
+            tags.push(if self.is_scheduled { SCHEDULED } else { MANUAL }.to_owned());
         }
+        let has_retention = self.is_scheduled && !keep.is_empty();
+        // This comes first, so that a crash cannot leave the smaller backup beside one that is not kept.
+        if has_retention && let Some(last) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
+            self.job.wait(self.restic.query(&["tag", "--remove", SCHEDULED, "--add", KEPT, &last.id]))??;
+            success.warn("the data has shrunk to half or less, so retention keeps the backup before this one for good");
+        }
+        let time = upload.time;
+        let uploaded = self.upload(upload, &tags);
+        // Also after a failure, because the repository may be full.
+        if has_retention && let Err(StepError(reason)) = self.apply_retention(&tags) {
+            success.warn(&format!("old backups were not removed: {reason}"));
+        }
+        let Summary { snapshot_id, data_added } = uploaded?;
+        Ok(DataJobSuccess { backup: Some((format!("{snapshot_id:.8}"), time)), sent: data_added, ..success })
+    }
+
+    fn upload(&self, upload: Upload, tags: &[String]) -> Result<Summary, StepError> {
         let Self { job, restic, .. } = self;
+        let Upload { mut command, time, bytes, .. } = upload;
         let utc = OffsetDateTime::from_unix_timestamp_nanos(time.0.into())?;
         let text = format!("{} {:02}:{:02}:{:02}", utc.date(), utc.hour(), utc.minute(), utc.second());
-        command.args([
-            "--json",
-            "--cleanup-cache",
-            "--host",
-            &job.assignment.subject,
-            "--time",
-            &text,
-            "--tag",
-            TAG,
-            "--tag",
-            &series.join(","),
-        ]);
+        command.args(["--json", "--cleanup-cache", "--host", &job.assignment.subject, "--time", &text]);
+        command.args(["--tag", &tags.join(","), "--tag", &history::bytes_tag(bytes)]);
         match job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))? {
-            Ok(output) => {
-                let Summary { snapshot_id, data_added } = serde_json::from_str(&output)?;
-                Ok(DataJobSuccess {
-                    backup: Some((format!("{snapshot_id:.8}"), time)),
-                    sent: data_added,
-                    ..Default::default()
-                })
-            }
+            Ok(output) => Ok(serde_json::from_str(&output)?),
             Err(failure) => {
                 // restic saves a backup even if it could not read some files.
                 if let Ok(partial) = serde_json::from_str::<Summary>(&failure.output) {
@@ -221,12 +242,24 @@ impl Backup<'_> {
             }
         }
     }
+
+    /// Removes the backups that have all of these tags, and that no rule keeps.
+    fn apply_retention(&self, tags: &[String]) -> Result<(), StepError> {
+        let Self { job, restic, .. } = self;
+        let mut forget =
+            restic.command(&["forget", "--prune", "--group-by", "host", "--host", &job.assignment.subject]);
+        forget.arg(format!("--tag={}", tags.join(",")));
+        forget.args(restic.repository.keep.iter().map(|rule| format!("--keep-{rule}")));
+        job.wait(restic.run(forget, RESTIC_STALL, drop))??;
+        Ok(())
+    }
 }
 
 pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Result<DataJobSuccess, StepError> {
     publish::check_replaceable(job.trees())?;
     let restic = restic(job)?;
-    let Some(backup) = list(job, &restic)?.into_iter().rfind(|backup| at.is_none_or(|at| backup.time <= at)) else {
+    let backups = list(job, &restic)?;
+    let Some(backup) = history::choose(&backups, &restic.repository.swarm, at) else {
         let when = if at.is_some() { " from that time or earlier" } else { "" };
         return Err(StepError(format!(
             "the repository has no backup of {}{when}: see shoal backup ls",
@@ -255,5 +288,5 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     rustix::fs::syncfs(&copy.lock)?;
     Replica::open(copy.path.clone())?.set_manifest(&serde_json::to_vec(&described)?)?;
     publish::prepare(job, &copy)?;
-    Ok(DataJobSuccess { backup: Some((backup.id, backup.time)), ..Default::default() })
+    Ok(DataJobSuccess { backup: Some((backup.id.clone(), backup.time)), ..Default::default() })
 }

@@ -7,7 +7,8 @@ use shoal_proto::model::{Node, Repository};
 use tokio::time::timeout;
 
 use super::copies::Copies;
-use super::restic::{BackupEntry, Restic};
+use super::history::BackupEntry;
+use super::restic::Restic;
 use crate::connection::{Reply, StepError};
 use crate::limits::MOVE_REQUEST_TIMEOUT;
 

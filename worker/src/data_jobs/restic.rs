@@ -9,34 +9,21 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use shoal_proto::model::{Repository, Timestamp};
 use time::OffsetDateTime;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::Command;
 
+use super::history::{BackupEntry, TAG};
 use crate::connection::StepError;
 use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, RESTIC_ACTIVITY_BYTES, RESTIC_LINE_BYTES_MAX, RESTIC_OPEN_STALL};
-
-/// Every backup has this tag. Others in the repository are never touched.
-pub(super) const TAG: &str = "shoal";
 
 const PROGRAM: &str = "restic";
 const INHERITED: [&str; 6] = ["PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
 /// The lines of its errors that are kept.
 const LINES_KEPT: usize = 4;
-
-/// One backup in a repository.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackupEntry {
-    /// restic's short ID.
-    pub id: String,
-    pub time: Timestamp,
-    /// `SERVICE.SLOT` or `swarm`, which restic calls the host.
-    pub subject: String,
-    pub tags: Vec<String>,
-}
 
 #[derive(Debug)]
 pub(crate) struct Restic {

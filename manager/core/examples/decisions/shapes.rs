@@ -168,6 +168,7 @@ fn cluster() -> Cluster {
         format_version: Default::default(),
         has_volume_records: false,
         user_ca: None,
+        restored_at: None,
         unlock_key: None,
     }
 }

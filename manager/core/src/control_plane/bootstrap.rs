@@ -69,6 +69,7 @@ impl ControlPlane {
             format_version: FormatVersion::V1,
             has_volume_records: false,
             user_ca: None,
+            restored_at: None,
         });
         let mut node: Node = new_node(self.config.node, Role::Manager, swarm.availability, self.now);
         node.description = swarm.description;

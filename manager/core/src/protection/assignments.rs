@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Confinement, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository,
     SnapshotOptions, Tree,
@@ -10,7 +11,7 @@ use shoal_proto::model::{
 
 use super::credentials;
 use super::labels::{BACKUP_SECRET, BACKUP_TO};
-use super::slot::Subject;
+use super::slot::{Subject, users_of};
 use crate::local_volumes::identity::required_identity;
 use crate::store::Tables;
 
@@ -29,13 +30,19 @@ fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAss
     let interval = settings.standby.map(|standby| standby.interval).unwrap_or_default();
     let uses_repository = job.work.locks_repository() || matches!(job.work, DataWork::Restore { .. });
     let receiver = job.nodes().nth(1).and_then(|node| tables.node(node));
+    let mut repository = if uses_repository { repository(tables, object).ok() } else { None };
+    // An older node would apply retention to manual backups, and to those of other swarms.
+    let is_old = tables.node(job.node).is_some_and(|node| node.description.format_version < FormatVersion::V12);
+    if is_old && let Some(repository) = &mut repository {
+        repository.keep.clear();
+    }
     DataJobAssignment {
         job: job.clone(),
         confinement: labels.and_then(Confinement::from_labels),
         identities: expected_identities(tables, object, job),
         subject: object.subject(),
         snapshot: SnapshotOptions { commands, max_freeze: settings.max_freeze, interval },
-        repository: if uses_repository { repository(tables, object).ok() } else { None },
+        repository,
         address: receiver.and_then(|node| node.description.peer_address.clone()).unwrap_or_default(),
     }
 }
@@ -47,7 +54,7 @@ fn expected_identities(tables: &Tables, object: &Protection, job: &DataJob) -> D
         DataWork::Sync { .. } | DataWork::Confirm { .. } => {
             expected.extend(object.standby.iter().flat_map(|standby| standby.point.identities.clone()));
         }
-        DataWork::Backup { may_begin_series: false } => {
+        DataWork::Backup { may_begin_series: false, .. } => {
             // A directory has no volume record.
             expected.extend(object.backup.iter().flat_map(|point| point.identities.clone()));
             expected
@@ -84,7 +91,17 @@ pub fn repository(tables: &Tables, object: &Protection) -> Result<Repository, St
     let secret = secret.ok_or_else(|| format!("its secret {} was not found: create it", backup.secret))?;
     Ok(Repository {
         environment: credentials::environment(&secret.spec, &backup.to)?,
+        swarm: swarm_name(tables),
+        has_backups: users_of(tables, &backup.to).any(|user| user.backup.is_some()),
         location: backup.to,
         keep: backup.keep,
     })
+}
+
+fn swarm_name(tables: &Tables) -> String {
+    let Some(cluster) = tables.cluster() else { return String::new() };
+    match cluster.restored_at {
+        Some(at) => format!("{}-{:x}", cluster.id, at.0),
+        None => cluster.id.to_string(),
+    }
 }

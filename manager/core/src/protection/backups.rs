@@ -1,10 +1,12 @@
 //! Decides when a slot's repository is checked and when it gets a backup.
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, SwitchStage, Timestamp, Tree};
 
 use super::credentials;
 use super::draft::Draft;
 use crate::limits::{BACKUP_RETRY_MAX, PROTECTION_RETRY, PROTECTION_RETRY_MAX};
+use crate::versions::can_store;
 
 /// Forgets what is known about a repository that the labels no longer name.
 pub(super) fn follow_labels(draft: &mut Draft<'_>) {
@@ -57,7 +59,8 @@ pub(super) fn decide(draft: &mut Draft<'_>, wall: Timestamp) {
         // A directory, unlike a volume, gets a new identity in a restore or a failover, which drop the old one.
         let may_begin_series = draft.object.backup.as_ref().is_some_and(|point| point.identities.is_empty())
             && !trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
-        draft.add_job(node, DataWork::Backup { may_begin_series }, trees);
+        let is_scheduled = can_store(draft.tables, FormatVersion::V12);
+        draft.add_job(node, DataWork::Backup { may_begin_series, is_scheduled }, trees);
     }
 }
 

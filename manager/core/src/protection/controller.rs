@@ -12,7 +12,7 @@ use shoal_proto::model::{
 
 use super::draft::Draft;
 use super::labels::is_requested;
-use super::slot::check_node;
+use super::slot::{check_node, users_of};
 use super::{backups, standby, switch};
 use crate::limits::{BATCH_WEIGHT, PROTECTION_POLL, STATUS_TEXT_BYTES};
 use crate::random::Random;
@@ -215,7 +215,9 @@ fn issue_jobs(draft: &mut Draft<'_>) {
             continue;
         }
         let must_wait = if job.work.locks_repository() {
-            earlier.clone().any(|other| other.work.locks_repository()) || is_locked_by_other(draft)
+            earlier.clone().any(|other| other.work.locks_repository()) || is_repository_busy(draft, &job.work)
+        } else if matches!(job.work, DataWork::Restore { .. }) {
+            is_repository_busy(draft, &job.work)
         } else {
             job.work.activity().is_none()
                 && earlier.clone().any(|other| other.node == job.node && other.work.activity().is_none())
@@ -232,9 +234,9 @@ fn issue_jobs(draft: &mut Draft<'_>) {
     }
 }
 
-fn is_locked_by_other(draft: &Draft<'_>) -> bool {
-    let Some((own, _)) = &draft.object.repository else { return false };
-    let others = draft.tables.protections().filter(|other| other.id != draft.object.id);
-    let sharing = others.filter(|other| other.repository.as_ref().is_some_and(|(to, _)| to == own));
-    sharing.flat_map(|other| &other.jobs).any(|job| job.issued_at.is_some() && job.work.locks_repository())
+fn is_repository_busy(draft: &Draft<'_>, work: &DataWork) -> bool {
+    let Some((location, _)) = &draft.object.repository else { return false };
+    let others = users_of(draft.tables, location).filter(|other| other.id != draft.object.id);
+    let mut jobs = others.flat_map(|other| &other.jobs).chain(&draft.object.jobs);
+    jobs.any(|job| job.issued_at.is_some() && job.work.conflicts_with(work))
 }

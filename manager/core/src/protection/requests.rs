@@ -116,7 +116,11 @@ fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), Strin
             let node = draft.snapshot_node()?;
             // A backup that is running lacks the latest writes, so this one follows it.
             draft.object.jobs.retain(|job| job.issued_at.is_some() || job.work.activity() != Some(Activity::Backup));
-            draft.add_job(node, DataWork::Backup { may_begin_series: true }, draft.subject.trees_on(node));
+            draft.add_job(
+                node,
+                DataWork::Backup { may_begin_series: true, is_scheduled: false },
+                draft.subject.trees_on(node),
+            );
         }
         ProtectionRequest::Verify if draft.object.job(Activity::Verify).is_some() => {}
         ProtectionRequest::Verify => {

@@ -230,6 +230,11 @@ pub(crate) fn home_of_binds(tables: &Tables, task: &Task) -> Option<NodeId> {
     if waits { object.home } else { None }
 }
 
+/// Returns the records of the slots that use a repository.
+pub(super) fn users_of<'a>(tables: &'a Tables, location: &'a str) -> impl Iterator<Item = &'a Arc<Protection>> {
+    tables.protections().filter(move |object| object.repository.as_ref().is_some_and(|(to, _)| to == location))
+}
+
 /// Returns whether the node is ready, or has yet to report to a new leader.
 pub(super) fn is_up(tables: &Tables, node: NodeId) -> bool {
     tables.node(node).is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))

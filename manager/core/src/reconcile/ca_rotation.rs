@@ -70,6 +70,7 @@ mod tests {
             format_version: Default::default(),
             has_volume_records: false,
             user_ca: None,
+            restored_at: None,
         });
         for (number, issuer) in [(1, "f2"), (2, "f1")] {
             let mut node = new_node(NodeId::from_random(number), Role::Worker, Availability::Active, Timestamp(1));

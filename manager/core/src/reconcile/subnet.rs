@@ -151,6 +151,7 @@ mod tests {
             format_version: Default::default(),
             has_volume_records: false,
             user_ca: None,
+            restored_at: None,
         });
         for (number, subnet) in (1..).zip(taken) {
             pending_state.put(Network {

@@ -7,7 +7,7 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AUTOSCALE, AssignmentDiff, CANARY, CONFINED, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON,
+    AUTOSCALE, AssignmentDiff, CANARY, CONFINED, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON, DataWork,
     EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings,
     ROUTE, ReleaseTarget, Resources, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode,
     ServiceSpec, Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
@@ -139,6 +139,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
         Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => V11,
         Write::User { .. } | Write::StackPolicy { .. } => V10,
+        Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
         Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
         Write::Cluster { object, .. } if object.has_volume_records => V6,
         Write::Node { object, .. } if object.has_recorded_volumes => V6,
@@ -177,7 +178,9 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
 
 fn for_protection(object: &Protection) -> FormatVersion {
     let standby = object.standby.iter().map(|standby| &standby.point);
-    if standby.chain(&object.backup).any(|point| !point.identities.is_empty()) { V12 } else { V9 }
+    let has_identities = standby.chain(&object.backup).any(|point| !point.identities.is_empty());
+    let is_scheduled = |work: &DataWork| matches!(work, DataWork::Backup { is_scheduled: true, .. });
+    if has_identities || object.jobs.iter().any(|job| is_scheduled(&job.work)) { V12 } else { V9 }
 }
 
 /// Removes the assignments that a worker of version `supported` cannot read.

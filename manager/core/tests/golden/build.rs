@@ -70,6 +70,7 @@ impl Fixture {
             format_version: Default::default(),
             has_volume_records: false,
             user_ca: None,
+            restored_at: None,
         });
         Self { pending_state, leader: LeaderView::default(), now, names: BTreeMap::new(), count: 0 }
     }

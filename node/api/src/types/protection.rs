@@ -71,4 +71,7 @@ pub struct StoredBackup {
     pub id: String,
     pub subject: String,
     pub time: Timestamp,
+    /// `scheduled`, `manual`, or `kept` for the last scheduled one before a shrink. Empty if an earlier release made it.
+    pub kind: String,
+    pub other_swarm: bool,
 }

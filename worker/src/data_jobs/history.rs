@@ -1,0 +1,129 @@
+//! The tags of backups, and what follows from them: which backup a restore takes, and which ones retention may remove.
+//!
+//! | Tag | Meaning |
+//! |---|---|
+//! | `shoal` | Shoal made it. Others in the repository are never touched. |
+//! | `swarm-ID` | The swarm that made it. Earlier releases set neither this tag nor the next two. |
+//! | `scheduled`, `manual` or `kept` | Retention removes only the first kind. A scheduled one becomes `kept` before a shrink. |
+//! | `bytes-N` | The disk space of its snapshot. |
+//! | `series-ID`, `directory-ID` | The identities of its trees. |
+
+use serde::{Deserialize, Serialize};
+use shoal_proto::model::Timestamp;
+
+use crate::limits::BACKUP_SHRINK_FACTOR;
+
+pub(super) const TAG: &str = "shoal";
+pub(super) const SCHEDULED: &str = "scheduled";
+pub(super) const MANUAL: &str = "manual";
+pub(super) const KEPT: &str = "kept";
+
+const SWARM: &str = "swarm-";
+const BYTES: &str = "bytes-";
+
+/// One backup in a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupEntry {
+    /// restic's short ID.
+    pub id: String,
+    pub time: Timestamp,
+    /// `SERVICE.SLOT` or `swarm`, which restic calls the host.
+    pub subject: String,
+    pub tags: Vec<String>,
+}
+
+impl BackupEntry {
+    /// Returns `scheduled`, `manual` or `kept`, or nothing for a backup of an earlier release.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        [SCHEDULED, MANUAL, KEPT].into_iter().find(|kind| self.has(kind)).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn is_of_other_swarm(&self, own: &str) -> bool {
+        !own.is_empty() && self.value(SWARM).is_some_and(|swarm| swarm != own)
+    }
+
+    pub(super) fn bytes(&self) -> Option<u64> {
+        self.value(BYTES)?.parse().ok()
+    }
+
+    pub(super) fn has(&self, tag: &str) -> bool {
+        self.tags.iter().any(|own| own == tag)
+    }
+
+    fn value(&self, prefix: &str) -> Option<&str> {
+        self.tags.iter().find_map(|tag| tag.strip_prefix(prefix))
+    }
+}
+
+pub(super) fn swarm_tag(swarm: &str) -> String {
+    format!("{SWARM}{swarm}")
+}
+
+pub(super) fn bytes_tag(bytes: u64) -> String {
+    format!("{BYTES}{bytes}")
+}
+
+/// Returns whether a backup with these series tags continues an earlier one. Volumes may have been added or removed, but
+/// not replaced.
+pub(super) fn continues(series: &[String], earlier: &BackupEntry) -> bool {
+    series.iter().all(|tag| earlier.has(tag))
+        || earlier.tags.iter().all(|tag| !tag.starts_with("series-") || series.contains(tag))
+}
+
+/// Returns the latest backup that has all of these tags, if a new one of this size is suddenly much smaller.
+pub(super) fn before_shrink<'a>(backups: &'a [BackupEntry], tags: &[String], bytes: u64) -> Option<&'a BackupEntry> {
+    let last = backups.iter().rfind(|backup| tags.iter().all(|tag| backup.has(tag)))?;
+    (last.bytes()? > bytes && last.bytes()? >= bytes.saturating_mul(BACKUP_SHRINK_FACTOR)).then_some(last)
+}
+
+/// Returns the last backup up to a time. Once this swarm has made backups, that of another is chosen only by its exact
+/// time, or if this swarm has none that is old enough.
+pub(super) fn choose<'a>(backups: &'a [BackupEntry], swarm: &str, at: Option<Timestamp>) -> Option<&'a BackupEntry> {
+    let candidates = || backups.iter().filter(|backup| at.is_none_or(|at| backup.time <= at));
+    let last = candidates().next_back()?;
+    let has_own = backups.iter().any(|backup| backup.has(&swarm_tag(swarm)));
+    let last_own = candidates().rfind(|backup| has_own && !backup.is_of_other_swarm(swarm));
+    match last_own {
+        Some(own) if Some(last.time) != at || own.time == last.time => Some(own),
+        Some(_) | None => Some(last),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each backup is given by its tags, and has its position as its time.
+    fn backups(all: &[&str]) -> Vec<BackupEntry> {
+        let entry = |(time, tags): (i64, &&str)| BackupEntry {
+            id: time.to_string(),
+            time: Timestamp(time * 10),
+            subject: "db.1".to_owned(),
+            tags: tags.split(' ').map(str::to_owned).collect(),
+        };
+        (0..).zip(all).map(entry).collect()
+    }
+
+    #[test]
+    fn a_restore_prefers_the_backups_of_its_own_swarm() {
+        let all = backups(&["shoal", "swarm-main", "swarm-drill", "swarm-main", "swarm-drill"]);
+        let chosen = |swarm, at: Option<i64>| choose(&all, swarm, at.map(Timestamp)).map(|backup| backup.id.as_str());
+        assert_eq!(chosen("main", None), Some("3"));
+        assert_eq!(chosen("main", Some(25)), Some("1"));
+        assert_eq!(chosen("main", Some(20)), Some("2"));
+        assert_eq!(chosen("main", Some(5)), Some("0"));
+        assert_eq!(chosen("main", Some(-1)), None);
+        assert_eq!(chosen("new", None), Some("4"));
+    }
+
+    #[test]
+    fn only_the_last_backup_of_a_series_can_precede_a_shrink() {
+        let all =
+            backups(&["scheduled series-a bytes-900", "scheduled series-a bytes-100", "manual series-a bytes-900"]);
+        let tags = ["scheduled", "series-a"].map(str::to_owned);
+        assert_eq!(before_shrink(&all, &tags, 51), None);
+        assert_eq!(before_shrink(&all, &tags, 50), Some(&all[1]));
+    }
+}
