@@ -62,10 +62,9 @@ pub(super) fn verify(job: &Job) -> Result<(), StepError> {
     }
     // This fails for some damage, which the check then describes better.
     job.progress.restart(stats(job, &restic, "--mode=raw-data").unwrap_or_default().bytes);
-    job.wait(restic.query(&["unlock"]))??;
-    job.wait(
-        restic.run(restic.command(&["check", "--read-data"]), RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)),
-    )??;
+    // The managers run no backup meanwhile, and the lock of a dead host must not pass for damage.
+    let check = restic.command(&["check", "--read-data", "--no-lock"]);
+    job.wait(restic.run(check, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))??;
     Ok(())
 }
 
@@ -268,12 +267,19 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     };
     let copy = job.lock_copy(copy)?;
     copy.clear()?;
-    let size = stats(job, &restic, &backup.id)?;
+    let mut size = stats(job, &restic, &backup.id)?;
+    let is_sparse = job.wait(restic.can_restore_sparse())??;
+    if is_sparse && let Some(allocated) = backup.bytes() {
+        size.bytes = size.bytes.min(allocated);
+    }
     check_space(&copy.path, size)?;
     job.progress.restart(size.bytes);
     let download = copy.path.join("download");
     let mut command = restic.command(&["restore", "--no-lock", &backup.id, "--target"]);
     command.arg(&download).stdin(copy.lock.try_clone()?);
+    if is_sparse {
+        command.arg("--sparse");
+    }
     job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.written)))??;
     // Whoever has the password can put anything into a backup, such as symlinks in these two places.
     let [data, manifest] = [Replica::DATA, Replica::MANIFEST].map(|name| download.join(name));

@@ -22,7 +22,8 @@ use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, RESTIC_ACTIVITY_BYTES, RESTIC_LI
 const PROGRAM: &str = "restic";
 const INHERITED: [&str; 6] = ["PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
-/// The lines of its errors that are kept.
+/// How many of the first lines of its output are kept, and how many of the last. A check names the damage first, and the
+/// repair last.
 const LINES_KEPT: usize = 4;
 
 #[derive(Debug)]
@@ -129,7 +130,8 @@ impl Restic {
         };
         let text = errors.into_iter().map(message).collect::<Vec<_>>().join(" ").replace(char::is_control, " ");
         let mut text = match text.rsplit_once("Fatal: ") {
-            Some((_, fatal)) => format!("restic: {fatal}"),
+            Some(("", fatal)) => format!("restic: {fatal}"),
+            Some((details, fatal)) => format!("restic: {fatal}: {}", details.trim_end()),
             None if text.is_empty() => summary,
             None => format!("{summary}: {text}"),
         };
@@ -148,6 +150,11 @@ impl Restic {
     /// Runs a command that transfers little.
     pub(super) async fn query(&self, args: &[&str]) -> Result<String, Failure> {
         self.run(self.command(args), RESTIC_OPEN_STALL, drop).await
+    }
+
+    /// Returns whether a restore can create sparse files, which needs version 0.15.
+    pub(super) async fn can_restore_sparse(&self) -> Result<bool, Failure> {
+        Ok(!self.query(&["version"]).await?.starts_with("restic 0.14."))
     }
 
     /// Returns the backups of these slots, oldest first.
@@ -175,7 +182,7 @@ impl Restic {
     }
 }
 
-/// Keeps the last lines, without those of a Go stack trace.
+/// Keeps the first and the last lines, without those of a Go stack trace.
 async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque<String>) -> io::Result<()> {
     let Some(mut stream) = stream.map(BufReader::new) else { return Ok(()) };
     loop {
@@ -189,8 +196,8 @@ async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque
             _ if line.trim_ascii().is_empty() || line.starts_with(br#"{"message_type":"status""#) => {}
             _ => lines.push_back(String::from_utf8_lossy(line.trim_ascii()).into_owned()),
         }
-        if lines.len() > LINES_KEPT {
-            lines.pop_front();
+        if lines.len() > 2 * LINES_KEPT {
+            lines.remove(LINES_KEPT);
         }
     }
 }
