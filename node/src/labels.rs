@@ -37,6 +37,7 @@ const REGISTRY: &[(&str, &[LabelTarget])] = &[
     ("shoal.backup.secret", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.backup.timezone", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.backup.to", &[LabelTarget::Service, LabelTarget::Swarm]),
+    ("shoal.backup.verify-schedule", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.canary", &[LabelTarget::Service]),
     ("shoal.confined", &[LabelTarget::Service]),
     ("shoal.depends-on", &[LabelTarget::Service]),
@@ -127,6 +128,7 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
         found.push(format!("label {option:?} has no effect without the label {ROUTE}"));
     }
     found.extend(autoscale_warning(&spec.labels));
+    found.extend(shoal_manager::protection::warnings::of_spec(spec));
     found.extend(warnings(&spec.task.container.labels, LabelTarget::ServiceContainer));
     found
 }

@@ -16,6 +16,7 @@ pub(crate) mod slot;
 mod standby;
 pub(crate) mod switch;
 pub(crate) mod view;
+pub mod warnings;
 
 pub use assignments::repository;
 pub use view::problems;

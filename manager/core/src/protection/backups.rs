@@ -1,10 +1,12 @@
-//! Decides when a slot's repository is checked and when it gets a backup.
+//! Decides when a slot's repository is checked, when it gets a backup, and when that is verified.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, SwitchStage, Timestamp, Tree};
 
 use super::credentials;
 use super::draft::Draft;
+use super::risk::has_failed_verification;
+use super::slot::ready_manager;
 use crate::limits::{BACKUP_RETRY_MAX, PROTECTION_RETRY, PROTECTION_RETRY_MAX};
 use crate::versions::can_store;
 
@@ -37,6 +39,35 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
 }
 
 pub(super) fn decide(draft: &mut Draft<'_>, wall: Timestamp) {
+    schedule_backup(draft, wall);
+    // Without a node, the next poll tries again.
+    if is_verification_due(draft, wall) {
+        let _no_node = begin_verification(draft);
+    }
+}
+
+/// The first slot verifies the repository for all. A failure is not retried, because each attempt reads all data.
+fn is_verification_due(draft: &Draft<'_>, wall: Timestamp) -> bool {
+    let object = &draft.object;
+    let settings = draft.subject.settings.backup.as_ref();
+    let Some(schedule) = settings.and_then(|backup| backup.verify_schedule.as_ref()) else { return false };
+    let last = object.outcomes.get(&Activity::Verify).map_or(object.meta.created_at, |outcome| outcome.at);
+    let is_due = schedule.after(wall_time(draft, last, wall)).is_some_and(|due| due <= wall);
+    is_due && object.slot <= 1 && object.backup.is_some() && object.job(Activity::Verify).is_none()
+}
+
+pub(super) fn begin_verification(draft: &mut Draft<'_>) -> Result<(), String> {
+    let node = draft.usable_home().or_else(|| ready_manager(draft.tables, None)).ok_or("no node is ready")?;
+    draft.add_job(node, DataWork::Verify, Vec::new());
+    Ok(())
+}
+
+/// Schedules go by the wall clock, which may be behind the swarm's time.
+fn wall_time(draft: &Draft<'_>, at: Timestamp, wall: Timestamp) -> Timestamp {
+    Timestamp(at.0 - (draft.now.0 - wall.0))
+}
+
+fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
     let schedule = draft.subject.settings.backup.as_ref().and_then(|backup| backup.schedule.as_ref());
     let until = &mut draft.object.scheduled_until;
     if schedule.is_none() || draft.object.home.is_none() {
@@ -68,8 +99,13 @@ pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, mut details: DataJo
     let point = draft.recovery_point(job, &mut details);
     let at = point.at;
     draft.object.backup = Some(point);
-    // Schedules go by the wall clock, which may be behind the swarm's time.
-    draft.object.scheduled_until = Timestamp(at.0 - (draft.now.0 - wall.0));
+    draft.object.scheduled_until = wall_time(draft, at, wall);
+    if has_failed_verification(draft.tables, &draft.object) {
+        details.warn(
+            "the repository failed its last verification, and this backup may reuse damaged data: repair or replace the \
+             repository, and run shoal backup verify",
+        );
+    }
     let id = details.backup.as_ref().map_or("", |(id, _)| id);
     draft.succeed(Activity::Backup, format!("created backup {id}"), details);
     draft.succeed(Activity::Check, String::new(), DataJobSuccess::default());

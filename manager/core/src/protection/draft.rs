@@ -8,7 +8,7 @@ use shoal_proto::model::{
     RecoveryPoint, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
 };
 
-use super::slot::{Subject, lost_at};
+use super::slot::{Subject, check_node, lost_at};
 use crate::admission::truncate_middle;
 use crate::limits::PROTECTION_RETRY;
 use crate::random::Random;
@@ -74,6 +74,10 @@ impl<'a> Draft<'a> {
         }
         self.subject.check_complete(&self.object)?;
         self.subject.check_node(home).map(|node| node.id)
+    }
+
+    pub(super) fn usable_home(&self) -> Option<NodeId> {
+        self.object.home.filter(|home| check_node(self.tables, *home).is_ok())
     }
 
     pub(super) fn new_copy(&mut self, node: NodeId) -> StagedCopy {

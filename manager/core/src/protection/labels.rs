@@ -9,9 +9,10 @@ use crate::limits::{FREEZE_DEFAULT, STANDBY_INTERVAL_MIN, STANDBY_SLACK};
 
 pub(crate) const BACKUP_TO: &str = "shoal.backup.to";
 pub(crate) const BACKUP_SECRET: &str = "shoal.backup.secret";
-const BACKUP_SCHEDULE: &str = "shoal.backup.schedule";
+pub(super) const BACKUP_SCHEDULE: &str = "shoal.backup.schedule";
 const BACKUP_TIMEZONE: &str = "shoal.backup.timezone";
-const BACKUP_KEEP: &str = "shoal.backup.keep";
+pub(super) const BACKUP_KEEP: &str = "shoal.backup.keep";
+pub(super) const VERIFY_SCHEDULE: &str = "shoal.backup.verify-schedule";
 pub(crate) const BACKUP_COMMAND: &str = "shoal.backup.command";
 pub(crate) const STANDBY: &str = "shoal.standby";
 pub(crate) const MAX_AGE: &str = "shoal.standby.max-age";
@@ -19,13 +20,17 @@ pub(crate) const BINDS: &str = "shoal.snapshot.binds";
 const COMMAND: &str = "shoal.snapshot.command";
 const MAX_FREEZE: &str = "shoal.snapshot.max-freeze";
 
+/// The value of `BACKUP_SCHEDULE` with which the user takes care of making backups.
+pub(super) const MANUAL: &str = "manual";
+
 /// Each label that has no effect without one of some others.
-const REQUIREMENTS: [(&str, &[&str]); 11] = [
+const REQUIREMENTS: [(&str, &[&str]); 12] = [
     (BACKUP_TO, &[BACKUP_SECRET]),
     (BACKUP_SECRET, &[BACKUP_TO]),
     (BACKUP_SCHEDULE, &[BACKUP_TO]),
     (BACKUP_TIMEZONE, &[BACKUP_SCHEDULE]),
     (BACKUP_KEEP, &[BACKUP_TO]),
+    (VERIFY_SCHEDULE, &[BACKUP_TO]),
     (BACKUP_COMMAND, &[BACKUP_TO]),
     (FAILOVER_AFTER, &[STANDBY]),
     (MAX_AGE, &[FAILOVER_AFTER]),
@@ -49,6 +54,9 @@ pub(crate) struct BackupSettings {
     pub(crate) to: String,
     pub(crate) secret: String,
     pub(crate) schedule: Option<Schedule>,
+    /// The user has chosen to have no schedule.
+    pub(crate) is_manual: bool,
+    pub(crate) verify_schedule: Option<Schedule>,
     /// See `Repository::keep`.
     pub(crate) keep: Vec<String>,
     pub(crate) command: Option<String>,
@@ -64,6 +72,15 @@ pub(crate) struct StandbySettings {
 
 pub(crate) fn is_requested(labels: &Labels) -> bool {
     labels.contains_key(BACKUP_TO) || labels.contains_key(STANDBY)
+}
+
+/// Returns whether a leader of format version 11 would ignore or refuse one of the settings.
+pub(crate) fn needs_version_12(labels: &Labels) -> bool {
+    labels.contains_key(VERIFY_SCHEDULE) || is_manual(labels)
+}
+
+fn is_manual(labels: &Labels) -> bool {
+    labels.get(BACKUP_SCHEDULE).is_some_and(|text| text.trim() == MANUAL)
 }
 
 /// Returns whether two sets of labels have the same settings.
@@ -118,18 +135,23 @@ fn standby(labels: &Labels) -> Result<Option<StandbySettings>, String> {
 
 fn backup(labels: &Labels) -> Result<Option<BackupSettings>, String> {
     let (Some(to), Some(secret)) = (labels.get(BACKUP_TO), labels.get(BACKUP_SECRET)) else { return Ok(None) };
-    let renamed = [(cron::SCHEDULE, BACKUP_SCHEDULE), (cron::TIMEZONE, BACKUP_TIMEZONE)];
-    let as_job = renamed.iter().filter_map(|(theirs, ours)| Some(((*theirs).to_owned(), labels.get(*ours)?.clone())));
-    let schedule = Schedule::from_labels(&as_job.collect()).map_err(|problems| {
-        problems.join("; ").replace(cron::TIMEZONE, BACKUP_TIMEZONE).replace(cron::SCHEDULE, BACKUP_SCHEDULE)
-    })?;
     Ok(Some(BackupSettings {
         to: location(to.trim())?,
         secret: secret.trim().to_owned(),
-        schedule,
+        schedule: if is_manual(labels) { None } else { schedule(labels, BACKUP_SCHEDULE)? },
+        is_manual: is_manual(labels),
+        verify_schedule: schedule(labels, VERIFY_SCHEDULE)?,
         keep: labels.get(BACKUP_KEEP).map_or(Ok(Vec::new()), |text| retention(text))?,
         command: labels.get(BACKUP_COMMAND).cloned(),
     }))
+}
+
+fn schedule(labels: &Labels, key: &str) -> Result<Option<Schedule>, String> {
+    let Some(expression) = labels.get(key) else { return Ok(None) };
+    let mut as_job = Labels::from([(cron::SCHEDULE.to_owned(), expression.clone())]);
+    as_job.extend(labels.get(BACKUP_TIMEZONE).map(|zone| (cron::TIMEZONE.to_owned(), zone.clone())));
+    Schedule::from_labels(&as_job)
+        .map_err(|problems| problems.join("; ").replace(cron::TIMEZONE, BACKUP_TIMEZONE).replace(cron::SCHEDULE, key))
 }
 
 /// The types `sftp` and `rclone` are missing because restic runs a command for them.
@@ -194,7 +216,7 @@ mod tests {
 
     #[test]
     fn an_invalid_value_is_refused_with_its_label() {
-        let cases: [(&str, &[&str]); 8] = [
+        let cases: [(&str, &[&str]); 9] = [
             (
                 BACKUP_TO,
                 &[
@@ -210,6 +232,7 @@ mod tests {
             ),
             (BACKUP_KEEP, &["0", "", "-1", "daily=0", "tag=1", "5m", "7,8", "7 --prune"]),
             (BACKUP_SCHEDULE, &["daily", "0 3 * *"]),
+            (VERIFY_SCHEDULE, &["true", "manual"]),
             (BACKUP_TIMEZONE, &["UTC"]),
             (STANDBY, &["true", "0s", "10ms", "60"]),
             (FAILOVER_AFTER, &["", "-1s"]),

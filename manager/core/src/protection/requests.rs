@@ -10,7 +10,7 @@ use shoal_proto::model::{
 use super::assignments::repository;
 use super::draft::Draft;
 use super::labels::{BACKUP_TO, STANDBY};
-use super::slot::{Subject, check_node, ready_manager};
+use super::slot::Subject;
 use super::{backups, standby, switch, view};
 use crate::admission::truncate_middle;
 use crate::control::{find_node, find_service};
@@ -125,8 +125,7 @@ fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), Strin
         ProtectionRequest::Verify if draft.object.job(Activity::Verify).is_some() => {}
         ProtectionRequest::Verify => {
             repository(draft.tables, &draft.object)?;
-            let node = usable_home(draft).or_else(|| ready_manager(draft.tables, None)).ok_or("no node is ready")?;
-            draft.add_job(node, DataWork::Verify, Vec::new());
+            backups::begin_verification(draft)?;
         }
         ProtectionRequest::Restore { at, node } => begin_restore(draft, *at, node.as_deref())?,
         &ProtectionRequest::Failover { is_forced } => {
@@ -144,10 +143,6 @@ fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), Strin
     Ok(())
 }
 
-fn usable_home(draft: &Draft<'_>) -> Option<NodeId> {
-    draft.object.home.filter(|home| check_node(draft.tables, *home).is_ok())
-}
-
 fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str>) -> Result<(), String> {
     if draft.object.service.is_empty() {
         return Err("use restic dump and shoal swarm restore".to_owned());
@@ -156,7 +151,7 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     if draft.object.jobs.len() >= DATA_JOBS_MAX {
         return Err("too many old copies wait for nodes that are down: remove those nodes".to_owned());
     }
-    let node = match (node, usable_home(draft)) {
+    let node = match (node, draft.usable_home()) {
         (Some(reference), _) => find_node(draft.tables, reference).map_err(|error| error.message)?.id,
         (None, Some(home)) => home,
         (None, None) => standby::best_node(&draft.subject, draft.object.home.unwrap_or(NodeId::from_random(0)))?.id,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{NodeId, Protection, RecoveryPoint, Timestamp, VolumeRecord};
+use shoal_proto::model::{Activity, NodeId, Protection, RecoveryPoint, Timestamp, VolumeRecord};
 
-use super::slot::is_up;
+use super::slot::{is_up, users_of};
 use crate::reconcile::predicates::node_name;
 use crate::store::Tables;
 
@@ -26,6 +26,7 @@ pub(crate) fn recovery(tables: &Tables, record: &VolumeRecord, lost: &BTreeSet<N
         }
         if let (Some(point), Some((location, _))) = (&object.backup, &object.repository)
             && covers(point)
+            && !has_failed_verification(tables, object)
         {
             let place = if location.starts_with('/') {
                 format!("backup, if {location} outlives the host")
@@ -36,6 +37,13 @@ pub(crate) fn recovery(tables: &Tables, record: &VolumeRecord, lost: &BTreeSet<N
         }
     }
     copies.into_iter().max().map(|(at, place)| (at, format!("writes since {} ({place})", utc(at))))
+}
+
+/// Returns whether the slot's repository may be damaged. Any slot that shares it may have verified it.
+pub(super) fn has_failed_verification(tables: &Tables, object: &Protection) -> bool {
+    let Some((location, _)) = &object.repository else { return false };
+    let outcomes = users_of(tables, location).filter_map(|user| user.outcomes.get(&Activity::Verify));
+    outcomes.max_by_key(|outcome| outcome.at).is_some_and(|outcome| outcome.failures > 0)
 }
 
 /// Says how to start a slot from a backup, if it has a repository.

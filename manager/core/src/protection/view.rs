@@ -11,7 +11,7 @@ use super::assignments::repository;
 use super::labels::{STANDBY, late_after};
 use super::risk::{age, restore_remedy, utc};
 use super::slot::{Subject, check_node, home_name, is_up};
-use super::{standby, switch};
+use super::{standby, switch, warnings};
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
 use crate::local_volumes::records;
 use crate::reconcile::predicates::node_name;
@@ -97,6 +97,7 @@ fn backup_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) ->
         .or_else(|| failure(object, Activity::Verify, "the last verification failed"))
         .or_else(late)
         .or_else(warning)
+        .or_else(|| warnings::no_schedule(settings))
 }
 
 fn standby_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -> Option<String> {

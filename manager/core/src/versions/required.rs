@@ -16,7 +16,7 @@ use shoal_syntax::host_access::{API, HostAccess};
 
 use crate::ObjectKey;
 use crate::admission::is_encrypted_by_yaml_boolean;
-use crate::protection::labels::is_requested;
+use crate::protection::labels::{is_requested, needs_version_12};
 use crate::routes::AcmeSettings;
 use crate::store::{Tables, Write};
 
@@ -57,6 +57,7 @@ fn has_service(request: &ControlRequest, matches: impl Fn(&ServiceSpec) -> bool)
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        _ if has_labels(request, needs_version_12, needs_version_12) => V12,
         // An older leader would give a canary all traffic, and reset the number of replicas.
         Request::PromoteService { .. } => V11,
         _ if has_service(request, |spec| spec.labels.contains_key(CANARY) || spec.labels.contains_key(AUTOSCALE)) => {
