@@ -71,6 +71,7 @@ const REGISTRY: &[(&str, &[LabelTarget])] = &[
     ("shoal.snapshot.binds", &[LabelTarget::Service]),
     ("shoal.snapshot.command", &[LabelTarget::Service]),
     ("shoal.snapshot.max-freeze", &[LabelTarget::Service]),
+    ("shoal.snapshot.skip", &[LabelTarget::Service]),
     ("shoal.standby", &[LabelTarget::Service]),
     ("shoal.standby.failover-after", &[LabelTarget::Service]),
     ("shoal.standby.max-age", &[LabelTarget::Service]),

@@ -3,6 +3,7 @@
 //! Every job can be repeated. A node performs it while it is assigned, and stores nothing about it.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -152,6 +153,28 @@ pub struct SnapshotOptions {
     pub max_freeze: Duration,
     /// The time between two snapshots for the standby copy. Zero without one.
     pub interval: Duration,
+    /// The targets of the writable mounts that the user has chosen to leave out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<String>,
+}
+
+impl SnapshotOptions {
+    /// The label that holds `skipped`.
+    pub const SKIP: &str = "shoal.snapshot.skip";
+
+    /// Returns a warning if any of these targets of writable mounts, which no snapshot holds, is not skipped.
+    #[must_use]
+    pub fn left_out_warning(skipped: &[String], mut targets: Vec<&str>) -> Option<String> {
+        targets.retain(|target| !skipped.iter().any(|path| Path::new(path) == Path::new(target)));
+        (!targets.is_empty()).then(|| {
+            format!(
+                "snapshots leave out {}: mount a named local volume there, list a bind mount in the label \
+                 shoal.snapshot.binds, or list what needs no copy in {}",
+                targets.join(", "),
+                Self::SKIP
+            )
+        })
+    }
 }
 
 /// A restic repository. The managers have validated all of it.

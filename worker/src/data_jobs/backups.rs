@@ -151,6 +151,9 @@ impl Backup<'_> {
         series.extend(others.into_iter().map(|tree| format!("directory-{}", origin(tree))));
         let (warning, commands) = run_commands(job)?;
         success.warn(&warning);
+        if let Err(StepError(reason)) = publish::check_replaceable(job.trees()) {
+            success.warn(&format!("a restore would be refused: {reason}"));
+        }
         let mut trees = source.snapshotters(&workspace.path)?;
         check_space(&workspace.path, trees.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?)?;
         let directory = workspace.path.join("snapshot");

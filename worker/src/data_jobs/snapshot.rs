@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use shoal_engine::{MountPoint, Owner};
-use shoal_proto::model::{DataIdentities, DataIdentity, DataJobSuccess, Timestamp, Tree, VolumeFault};
+use shoal_proto::model::{DataIdentities, DataIdentity, DataJobSuccess, SnapshotOptions, Timestamp, Tree, VolumeFault};
 use shoal_transfer::{LIVE_PASSES_MAX, Sink, Size, Snapshotter, TransferError, check_space};
 use shoal_volume::{Volumes, directory_identity};
 
@@ -123,7 +123,22 @@ impl Source {
             tree.finish(&mut to.sink(index), &job.progress).map_err(|error| to.explain(error))?;
         }
         let identities = self.manifest.identities.clone();
-        Ok((DataJobSuccess { frozen, sent: job.progress.sent(), identities, ..Default::default() }, time))
+        let warning = self.left_out(job).unwrap_or_default();
+        Ok((DataJobSuccess { frozen, sent: job.progress.sent(), identities, warning, backup: None }, time))
+    }
+
+    /// Returns a warning if the slot's newest container writes to a directory that the snapshot does not hold.
+    fn left_out(&self, job: &Job) -> Option<String> {
+        let prefix = format!("{}.", job.assignment.subject);
+        let mut tasks = job.host.engine.list().into_iter().filter(|view| view.record.owner == Owner::Client);
+        let task = tasks.find(|view| view.record.name.starts_with(&prefix))?;
+        let is_held =
+            |mount: &MountPoint| self.roots.iter().any(|root| reaches(&job.host.copies.volumes, mount, root, false));
+        // A tmpfs has no source, and a bind mount may be of a socket.
+        let has_data = |mount: &MountPoint| mount.writable && (mount.name.is_some() || mount.source.is_dir());
+        let mounts = task.record.mounts.iter().filter(|mount| has_data(mount) && !is_held(mount));
+        let targets = mounts.map(|mount| mount.target.as_str()).collect();
+        SnapshotOptions::left_out_warning(&job.assignment.snapshot.skipped, targets)
     }
 }
 

@@ -24,7 +24,7 @@ const HARMLESS_LABELS: &str = "at-most-one autoscale autoscale.cpu autoscale.idl
     canary backup.command backup.keep backup.schedule backup.timezone backup.verify-schedule one-off-of pre-start \
     rebalance reschedule-after route.allow route.h2c route.max-body route.redirect route.sticky route.strip-prefix schedule \
     schedule.concurrency schedule.history schedule.missed schedule.timezone snapshot.command \
-    snapshot.max-freeze standby standby.failover-after standby.max-age wait-for-volumes watch-image";
+    snapshot.max-freeze snapshot.skip standby standby.failover-after standby.max-age wait-for-volumes watch-image";
 
 /// The most problems that one refusal lists.
 const PROBLEMS_MAX: usize = 20;

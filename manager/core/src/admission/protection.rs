@@ -5,7 +5,7 @@ use std::path::Path;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, FAILOVER_AFTER, Labels, MountKind, SecretOrConfig, Service, ServiceMode, ServiceSpec,
-    WAIT_FOR_VOLUMES, WaitForVolumes,
+    SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 
 use super::Problems;
@@ -81,6 +81,13 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
         problems.add(format!(
             "label {label}: mount {source:?} would have another name on another node: remove .Node from its template"
         ));
+    }
+    let is_written = |path: &&String| {
+        local_mounts(&spec.task).any(|mount| mount.is_writable && Path::new(mount.target) == Path::new(path))
+    };
+    for path in settings.skipped.iter().filter(is_written) {
+        let label = SnapshotOptions::SKIP;
+        problems.add(format!("label {label}: a snapshot always holds the named volume at {path:?}: remove that path"));
     }
     let written: Vec<_> = local_mounts(&spec.task).filter(|mount| mount.is_writable).collect();
     for device in written.iter().filter_map(|mount| mount.device).filter(|device| device.starts_with("/dev/")) {

@@ -14,6 +14,7 @@ use crate::store::Tables;
 pub(crate) struct LocalMount<'a> {
     /// The volume's name, which may be a template.
     source: &'a str,
+    pub(crate) target: &'a str,
     pub(crate) is_writable: bool,
     /// The host's directory or block device, if the data is not in the data root.
     pub(crate) device: Option<&'a String>,
@@ -31,7 +32,7 @@ impl<'a> LocalMount<'a> {
             VolumeStorage::Host => options.driver_options.get("device"),
             VolumeStorage::Anywhere => return None,
         };
-        Some(Self { source, is_writable: !mount.read_only, device })
+        Some(Self { source, target: &mount.target, is_writable: !mount.read_only, device })
     }
 
     /// Returns the name that the volume has if the task runs on the node.

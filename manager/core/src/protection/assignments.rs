@@ -41,7 +41,7 @@ fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAss
         confinement: labels.and_then(Confinement::from_labels),
         identities: expected_identities(tables, object, job),
         subject: object.subject(),
-        snapshot: SnapshotOptions { commands, max_freeze: settings.max_freeze, interval },
+        snapshot: SnapshotOptions { commands, max_freeze: settings.max_freeze, interval, skipped: settings.skipped },
         repository,
         address: receiver.and_then(|node| node.description.peer_address.clone()).unwrap_or_default(),
     }
@@ -89,10 +89,11 @@ pub fn repository(tables: &Tables, object: &Protection) -> Result<Repository, St
         .ok_or_else(|| format!("it has no repository: set the labels {BACKUP_TO} and {BACKUP_SECRET}"))?;
     let secret = labels.and_then(|labels| credentials::secret(tables, labels));
     let secret = secret.ok_or_else(|| format!("its secret {} was not found: create it", backup.secret))?;
+    let has_backups = users_of(tables, &backup.to).any(|user| user.backup.is_some());
     Ok(Repository {
         environment: credentials::environment(&secret.spec, &backup.to)?,
         swarm: swarm_name(tables),
-        has_backups: users_of(tables, &backup.to).any(|user| user.backup.is_some()),
+        has_backups,
         location: backup.to,
         keep: backup.keep,
     })

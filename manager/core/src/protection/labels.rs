@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_proto::model::{FAILOVER_AFTER, Labels};
+use shoal_proto::model::{FAILOVER_AFTER, Labels, SnapshotOptions};
 
 use crate::cron::{self, Schedule, parse_duration};
 use crate::limits::{FREEZE_DEFAULT, STANDBY_INTERVAL_MIN, STANDBY_SLACK};
@@ -24,7 +24,7 @@ const MAX_FREEZE: &str = "shoal.snapshot.max-freeze";
 pub(super) const MANUAL: &str = "manual";
 
 /// Each label that has no effect without one of some others.
-const REQUIREMENTS: [(&str, &[&str]); 12] = [
+const REQUIREMENTS: [(&str, &[&str]); 13] = [
     (BACKUP_TO, &[BACKUP_SECRET]),
     (BACKUP_SECRET, &[BACKUP_TO]),
     (BACKUP_SCHEDULE, &[BACKUP_TO]),
@@ -35,6 +35,7 @@ const REQUIREMENTS: [(&str, &[&str]); 12] = [
     (FAILOVER_AFTER, &[STANDBY]),
     (MAX_AGE, &[FAILOVER_AFTER]),
     (BINDS, &[BACKUP_TO, STANDBY]),
+    (SnapshotOptions::SKIP, &[BACKUP_TO, STANDBY]),
     (COMMAND, &[BACKUP_TO, STANDBY]),
     (MAX_FREEZE, &[BACKUP_TO, STANDBY]),
 ];
@@ -45,6 +46,8 @@ pub(crate) struct Settings {
     pub(crate) standby: Option<StandbySettings>,
     /// The sources or targets of the bind mounts that snapshots include.
     pub(crate) binds: Vec<String>,
+    /// See `SnapshotOptions::skipped`.
+    pub(crate) skipped: Vec<String>,
     pub(crate) command: Option<String>,
     pub(crate) max_freeze: Duration,
 }
@@ -103,15 +106,19 @@ impl Settings {
                 ));
             }
         }
-        let binds = labels.get(BINDS).into_iter().flat_map(|list| list.split(','));
         Ok(Self {
             backup: backup(labels)?,
             standby: standby(labels)?,
-            binds: binds.map(|path| path.trim().to_owned()).collect(),
+            binds: paths(labels, BINDS),
+            skipped: paths(labels, SnapshotOptions::SKIP),
             command: labels.get(COMMAND).cloned(),
             max_freeze: duration(labels, MAX_FREEZE, Duration::from_millis(1))?.unwrap_or(FREEZE_DEFAULT),
         })
     }
+}
+
+fn paths(labels: &Labels, key: &str) -> Vec<String> {
+    labels.get(key).into_iter().flat_map(|list| list.split(',')).map(|path| path.trim().to_owned()).collect()
 }
 
 fn duration(labels: &Labels, key: &str, least: Duration) -> Result<Option<Duration>, String> {

@@ -76,6 +76,11 @@ fn failure(object: &Protection, activity: Activity, what: &str) -> Option<String
     Some(format!("{what}: {}", outcome.message))
 }
 
+fn warning(object: &Protection, activity: Activity) -> Option<String> {
+    let text = &object.outcomes.get(&activity)?.details.warning;
+    (!text.is_empty()).then(|| text.clone())
+}
+
 fn backup_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -> Option<String> {
     let settings = subject.settings.backup.as_ref()?;
     let is_possible = check_node(subject.tables, object.home?).and(subject.check_intact(object));
@@ -90,13 +95,11 @@ fn backup_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) ->
         let is_late = object.scheduled_until != Timestamp::default() && now > deadline + BACKUP_SLACK;
         is_late.then(|| format!("the backup that was due at {} is late", utc(due)))
     };
-    let warning =
-        || Some(object.outcomes.get(&Activity::Backup)?.details.warning.clone()).filter(|text| !text.is_empty());
     failure(object, Activity::Check, "backups are not possible")
         .or_else(|| failure(object, Activity::Backup, "the last backup failed"))
         .or_else(|| failure(object, Activity::Verify, "the last verification failed"))
         .or_else(late)
-        .or_else(warning)
+        .or_else(|| warning(object, Activity::Backup))
         .or_else(|| warnings::no_schedule(settings))
 }
 
@@ -134,10 +137,9 @@ fn standby_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -
     {
         return Some(format!("the standby copy is {age} old and gets no snapshots: {reason}"));
     }
-    failed.or_else(|| {
-        (now.since(standby.point.at) > late_after(settings.interval))
-            .then(|| format!("the standby copy is late: it is {age} old"))
-    })
+    let is_late = now.since(standby.point.at) > late_after(settings.interval);
+    let late = is_late.then(|| format!("the standby copy is late: it is {age} old"));
+    failed.or(late).or_else(|| warning(object, Activity::Standby))
 }
 
 /// Returns the notes for the explanation of a service.
