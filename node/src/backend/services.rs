@@ -128,12 +128,13 @@ impl ServiceBackend for Daemon {
                 spec.name, scale.replicas
             ));
         }
+        let next = match current.previous_spec.as_deref() {
+            Some(previous) if query.rollback => previous,
+            _ => &spec,
+        };
+        label_warnings.extend(shoal_manager::protection::warnings::of_change(&current.spec, next));
         Caller::note(|entry| {
             entry.object.clone_from(&current.spec.name);
-            let next = match current.previous_spec.as_deref() {
-                Some(previous) if query.rollback => previous,
-                _ => &spec,
-            };
             entry.fields = convert::changed_service_fields(&current.spec, next);
         });
         let rollback = if query.rollback { Rollback::Previous } else { Rollback::No };

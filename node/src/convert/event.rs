@@ -52,7 +52,7 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         | Change::Certificate(_)
         | Change::User(_)
         | Change::StackPolicy(_) => None,
-        Change::Protection(difference) => protection_event(difference),
+        Change::Protection(difference) => unprotected_event(difference, now).or_else(|| protection_event(difference)),
         Change::VolumeRecord(difference) => left_behind_event(difference, now),
         Change::Cluster(_) | Change::Move(_) => None,
     };
@@ -143,6 +143,21 @@ fn message(kind: &str, action: &str, actor: EventActor, time: Timestamp) -> Even
         time_nano: time.0,
         ..EventMessage::default()
     }
+}
+
+/// Returns an event if a slot no longer has backups, or any copy. An automatic rollback has no client to warn.
+fn unprotected_event(difference: &Difference<Protection>, now: Timestamp) -> Option<EventMessage> {
+    let before = difference.before.as_ref()?;
+    let text = match &difference.after {
+        None => "it no longer has backups or a standby copy",
+        Some(after) if before.repository.is_some() && after.repository.is_none() => "its backups have ended",
+        Some(_) => return None,
+    };
+    let mut attributes = Attributes(StringMap::new());
+    attributes.set("name", before.subject());
+    attributes.set("service", &before.service);
+    attributes.set("message", text);
+    Some(message("volume", "unprotected", EventActor { id: before.subject(), attributes: attributes.0 }, now))
 }
 
 /// Returns an event if a failover, a restore or a backup has ended.
