@@ -337,7 +337,26 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
         }
     };
     draft.object.switch = None;
-    draft.succeed(switch.activity(), message, DataJobSuccess::default());
+    let details = DataJobSuccess { warning: left_on_source(draft, switch).unwrap_or_default(), ..Default::default() };
+    draft.succeed(switch.activity(), message, details);
+}
+
+/// Names the volumes that stayed on the source, although their users have followed a shared volume to the target.
+fn left_on_source(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let tables = draft.tables;
+    let source = switch.from.filter(|source| *source != switch.to.node)?;
+    let shared = switch.point.trees.iter().flat_map(|tree| tables.copy_records(switch.to.node, tree.name()));
+    let users = shared.filter_map(|record| record.user.as_ref()).filter(|user| user.slot > 0);
+    let own = users.flat_map(|user| tables.slot_volume_records(&user.service_name, user.slot));
+    let is_left = |record: &&Arc<VolumeRecord>| record.node == source && record.is_written;
+    let left: Vec<_> = own.filter(is_left).filter(|record| records::is_in_use(tables, record)).cloned().collect();
+    (!left.is_empty()).then(|| {
+        format!(
+            "these volumes are still on {}, so their tasks wait or start without them: {}; see shoal explain",
+            home_name(tables, source),
+            advice::volume_list(tables, &left).join(", ")
+        )
+    })
 }
 
 /// For a dry run: commits the automatic failovers from nodes that are down, without waiting.
