@@ -4,6 +4,7 @@
 mod autoscaling;
 mod canaries;
 mod generated;
+mod last_copy;
 mod moves;
 mod placement;
 mod protection;

@@ -330,7 +330,7 @@ fn a_record_is_dropped_when_its_volume_is_deleted() {
     swarm.run_for(SETTLE);
     assert_eq!(swarm.records(), [format!("data h{} db.1", home.0)]);
     swarm.acknowledged.clear();
-    swarm.world.hosts[home.0].kernel.data.copies.clear();
+    swarm.world.hosts[home.0].kernel.data.remove("data");
     swarm.run_for(Duration::from_secs(2));
     assert_eq!(swarm.records(), [""; 0]);
 }

@@ -12,26 +12,27 @@ use super::swarm::{Fault, HOSTS, MANAGERS, PER_SLOT, Swarm, forget, mount, servi
 use crate::network::HostId;
 use crate::rng::SimRng;
 
-const MANUAL: &[(&str, &str)] = &[("shoal.standby", "2s")];
+pub(super) const MANUAL: &[(&str, &str)] = &[("shoal.standby", "2s")];
 const AUTOMATIC: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
-const BACKUPS: &[(&str, &str)] = &[("shoal.backup.to", "rest:http://backups/db"), ("shoal.backup.secret", "keys")];
+pub(super) const BACKUPS: &[(&str, &str)] =
+    &[("shoal.backup.to", "rest:http://backups/db"), ("shoal.backup.secret", "keys")];
 const FAILOVER: ProtectionRequest = ProtectionRequest::Failover { is_forced: false };
-const FORCED: ProtectionRequest = ProtectionRequest::Failover { is_forced: true };
-const RESTORE: ProtectionRequest = ProtectionRequest::Restore { at: None, node: None };
-const FAULTS: [Fault; 3] = [Fault::Kill, Fault::Reboot, Fault::Partition];
+pub(super) const FORCED: ProtectionRequest = ProtectionRequest::Failover { is_forced: true };
+pub(super) const RESTORE: ProtectionRequest = ProtectionRequest::Restore { at: None, node: None };
+pub(super) const FAULTS: [Fault; 3] = [Fault::Kill, Fault::Reboot, Fault::Partition];
 
-fn seconds(count: u64) -> Duration {
+pub(super) fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-fn labelled(labels: &[(&str, &str)]) -> ServiceSpec {
+pub(super) fn labelled(labels: &[(&str, &str)]) -> ServiceSpec {
     let mut spec = service("data");
     spec.labels.extend(labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
     spec
 }
 
 /// Starts the service, and waits for its standby copy if it has one.
-fn start(seed: u64, spec: ServiceSpec, case: &str) -> Swarm {
+pub(super) fn start(seed: u64, spec: ServiceSpec, case: &str) -> Swarm {
     let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, case);
     let secret = SecretOrConfigSpec {
         name: "keys".to_owned(),
@@ -46,28 +47,28 @@ fn start(seed: u64, spec: ServiceSpec, case: &str) -> Swarm {
     swarm
 }
 
-fn record(swarm: &Swarm) -> Option<&Protection> {
+pub(super) fn record(swarm: &Swarm) -> Option<&Protection> {
     swarm.tables()?.protection_of("db", 1).map(AsRef::as_ref)
 }
 
-fn request(swarm: &mut Swarm, request: ProtectionRequest) -> Result<ControlReply, ControlError> {
+pub(super) fn request(swarm: &mut Swarm, request: ProtectionRequest) -> Result<ControlReply, ControlError> {
     swarm.request(ControlRequest::Protect { reference: "db".to_owned(), request })
 }
 
 /// Performs a request, and returns its outcome.
-fn perform(swarm: &mut Swarm, wanted: ProtectionRequest, activity: Activity) -> String {
+pub(super) fn perform(swarm: &mut Swarm, wanted: ProtectionRequest, activity: Activity) -> String {
     request(swarm, wanted).unwrap();
     swarm
         .run_while("it ends", |swarm| record(swarm).is_none_or(|it| it.switch.is_some() || it.job(activity).is_some()));
     record(swarm).unwrap().outcomes[&activity].message.clone()
 }
 
-fn standbys(swarm: &Swarm) -> Vec<HostId> {
+pub(super) fn standbys(swarm: &Swarm) -> Vec<HostId> {
     swarm.world.hosts.iter().flat_map(|host| host.kernel.data.staged.keys().map(|_| host.id)).collect()
 }
 
 /// Waits until a task runs on the only current copy, and the only other copy is a fresh standby if the service has one.
-fn settle(swarm: &mut Swarm) {
+pub(super) fn settle(swarm: &mut Swarm) {
     let began = swarm.world.now();
     swarm.run_while("the slot settles", |swarm| {
         let Some(object) = record(swarm) else { return true };
@@ -84,7 +85,7 @@ fn settle(swarm: &mut Swarm) {
 }
 
 #[track_caller]
-fn assert_has(text: &str, part: &str) {
+pub(super) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "expected {part:?} in {text:?}");
 }
 

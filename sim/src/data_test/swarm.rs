@@ -17,7 +17,7 @@ use shoal_proto::model::{
 use shoal_worker_core::{Action, WorkerCore};
 
 use crate::event::{Outcome, Reply, RequestBody};
-use crate::host::moves::VolumeMount;
+use crate::host::moves::{Content, IDENTITY, VolumeMount, identities};
 use crate::host::{Host, Requester};
 use crate::network::{Cut, HostId, HostSet};
 use crate::rng::SimRng;
@@ -98,6 +98,10 @@ pub(super) struct Swarm {
     history: BTreeMap<(u64, String), Vec<(u64, Timestamp)>>,
     /// A restore or a failover has reported that it loses the writes to a volume since this time.
     reported_losses: BTreeMap<(u64, String), Timestamp>,
+    /// The data on disks that are not mounted, with their hosts.
+    pub(super) unmounted: Vec<(HostId, String, Content)>,
+    /// For a volume that a test has destroyed: the last write in its standby copy, which is now the last copy.
+    pub(super) survivors: BTreeMap<(u64, String), u64>,
     /// How often a task has started without such writes.
     pub(super) losses: usize,
     /// Two tasks of a slot may write to one volume, because an update has started the new one first.
@@ -191,6 +195,8 @@ impl Swarm {
             writes: 0,
             history: BTreeMap::new(),
             reported_losses: BTreeMap::new(),
+            unmounted: Vec::new(),
+            survivors: BTreeMap::new(),
             losses: 0,
             allows_overlap: false,
             empty_starts: None,
@@ -261,13 +267,66 @@ impl Swarm {
             }
             mounts.into_iter().for_each(|mount| self.use_volume(host, mount));
         }
-        for ((slot, name), last) in &self.acknowledged {
-            let has_it = |host: &Host| {
-                let data = &host.kernel.data;
-                let set_aside = data.set_aside.iter().map(|(_, content)| content);
-                data.copies.get(name).into_iter().chain(set_aside).any(|it| it.get(slot) == Some(last))
-            };
-            assert!(self.world.hosts.iter().any(has_it), "{}: writes to {name} were lost", self.case);
+        self.check_last_copies();
+    }
+
+    /// Checks that nothing has deleted or overwritten the last copy of any data.
+    fn check_last_copies(&self) {
+        let hosts = || self.world.hosts.iter().map(|host| &host.kernel.data);
+        let set_aside = || hosts().flat_map(|data| &data.set_aside).map(|(name, content)| (name, content));
+        let unmounted = || self.unmounted.iter().map(|(_, name, content)| (name, content));
+        let volumes = || hosts().flat_map(|data| &data.copies).chain(set_aside()).chain(unmounted());
+        for (key @ (slot, name), last) in &self.acknowledged {
+            let has_it = volumes().any(|(of, content)| of == name && content.get(slot) == Some(last));
+            assert!(has_it || self.survivors.contains_key(key), "{}: writes to {name} were lost", self.case);
+        }
+        for ((slot, name), last) in &self.survivors {
+            let mut all = volumes().chain(hosts().flat_map(|data| data.staged.values().flatten()));
+            let has_it = all.any(|(of, content)| of == name && content.get(slot) >= Some(last));
+            assert!(has_it, "{}: the last copy of {name} was deleted", self.case);
+        }
+    }
+
+    /// Takes the volume `data` away while the host's tasks are not running, and without its daemon noticing. With
+    /// `is_replaced`, an empty directory takes its place.
+    pub(super) fn unmount(&mut self, host: HostId, is_replaced: bool) {
+        self.fail_containers(host);
+        let data = &mut self.world.hosts[host.0].kernel.data;
+        data.unnoticed.extend(identities(&data.copies));
+        let content = data.copies.remove("data").unwrap();
+        if is_replaced {
+            data.copies.insert("data".to_owned(), Content::from([(IDENTITY, !content[&IDENTITY])]));
+        }
+        self.unmounted.push((host, "data".to_owned(), content));
+    }
+
+    pub(super) fn mount_again(&mut self) {
+        for (host, name, content) in std::mem::take(&mut self.unmounted) {
+            self.world.hosts[host.0].kernel.data.copies.insert(name, content);
+        }
+    }
+
+    /// Like [`Self::unmount`], but only the standby copy is left of the data.
+    pub(super) fn destroy(&mut self, host: HostId, is_replaced: bool) {
+        let copy = self.tables().unwrap().protection_of("db", 1).unwrap().standby.as_ref().unwrap().copy.id;
+        let staged = self.world.hosts.iter().find_map(|host| host.kernel.data.staged.get(&copy)).unwrap();
+        self.survivors.insert((1, "data".to_owned()), staged["data"].get(&1).copied().unwrap_or_default());
+        self.unmount(host, is_replaced);
+        self.unmounted.clear();
+    }
+
+    /// Does what `volume prune --all` does on every host whose daemon runs.
+    pub(super) fn prune(&mut self) {
+        for Host { agent, kernel, .. } in &mut self.world.hosts {
+            let Some(agent) = agent else { continue };
+            let mounts = kernel.containers.keys().filter_map(|task| kernel.data.mounts.get(task)).flatten();
+            let mut kept: BTreeSet<String> = mounts.map(|mount| mount.name.clone()).collect();
+            kept.extend(kernel.data.records.values().flat_map(|stored| stored.record.subject.volumes()).cloned());
+            let recorded = agent.core.assignments().local_volumes.iter();
+            kept.extend(recorded.filter(|(_, volume)| volume.is_in_use).map(|(name, _)| name.clone()));
+            for name in Vec::from_iter(kernel.data.copies.keys().filter(|name| !kept.contains(*name)).cloned()) {
+                kernel.data.remove(&name);
+            }
         }
     }
 
@@ -311,6 +370,7 @@ impl Swarm {
             self.writes += 1;
             history.push((self.writes, now));
             content.insert(key.0, self.writes);
+            self.survivors.remove(&key);
             self.acknowledged.insert(key, self.writes);
             self.pause = self.pause.max(now.since(self.last_write.replace(now).unwrap_or(now)));
         }

@@ -3,13 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_proto::model::{DataJobId, MountKind, MoveId, MoveSubject, Task, TaskId, Timestamp};
+use shoal_proto::model::{
+    DataIdentities, DataIdentity, DataJobId, MountKind, MoveId, MoveSubject, Task, TaskId, Timestamp,
+};
 use shoal_worker_core::MoveRecord;
 
 use crate::network::HostId;
 
-/// The content of a volume: for each slot, the number of its last write.
+/// The content of a volume: for each slot, the number of its last write. The key [`IDENTITY`] holds its identity.
 pub(crate) type Content = BTreeMap<u64, u64>;
+
+pub(crate) const IDENTITY: u64 = u64::MAX;
+
+pub(crate) fn identities(copies: &Copies) -> DataIdentities {
+    let identity =
+        |(name, content): (&String, &Content)| Some((name.clone(), DataIdentity(*content.get(&IDENTITY)? as i64)));
+    copies.iter().filter_map(identity).collect()
+}
 
 /// Volumes by name.
 pub(crate) type Copies = BTreeMap<String, Content>;
@@ -19,6 +29,10 @@ pub(crate) type Copies = BTreeMap<String, Content>;
 pub(crate) struct HostData {
     /// The visible volumes.
     pub(crate) copies: Copies,
+    /// What the daemon still reports of volumes that have changed since it examined them.
+    pub(crate) unnoticed: DataIdentities,
+    /// The volumes that were removed on purpose.
+    pub(crate) removed: Vec<DataIdentity>,
     /// The volumes of each task's container.
     pub(crate) mounts: BTreeMap<TaskId, Vec<VolumeMount>>,
     /// The standalone containers that run. They restart with their host.
@@ -26,7 +40,7 @@ pub(crate) struct HostData {
     pub(crate) records: BTreeMap<MoveId, StoredMove>,
     /// The standby copies and the restored ones.
     pub(crate) staged: BTreeMap<DataJobId, Copies>,
-    /// The volumes that a restore or a failover has replaced.
+    /// The volumes that a restore or a failover has replaced, and the standby copies that have become volumes.
     pub(crate) set_aside: Vec<(String, Content)>,
     /// The backups that this host has made, each with its subject and time. Every host can read them at any time.
     pub(crate) backups: Vec<(String, Timestamp, Copies)>,
@@ -49,13 +63,30 @@ impl HostData {
             if let MountKind::Volume { source, .. } = &mount.kind
                 && !source.is_empty()
             {
-                self.copies.entry(source.clone()).or_default();
+                let identity = task.id.bits() as u64 ^ mounts.len() as u64;
+                self.copies.entry(source.clone()).or_default().entry(IDENTITY).or_insert(identity);
+                self.examine(source);
                 mounts.push(VolumeMount { slot: task.slot, name: source.clone(), is_writable: !mount.read_only });
             }
         }
         if !mounts.is_empty() {
             self.mounts.insert(task.id, mounts);
         }
+    }
+
+    /// Returns a volume's identity, or `None` if it is missing.
+    pub(crate) fn examine(&mut self, name: &str) -> Option<DataIdentity> {
+        self.unnoticed.remove(name);
+        let identity = DataIdentity(*self.copies.get(name)?.get(&IDENTITY)? as i64);
+        self.removed.retain(|removed| *removed != identity);
+        Some(identity)
+    }
+
+    /// Removes a volume on purpose.
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Content> {
+        let identity = self.examine(name);
+        self.removed.extend(identity);
+        self.copies.remove(name)
     }
 
     /// Returns the volumes that a move transfers, or `None` if one is missing.

@@ -2,20 +2,25 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{DataJob, DataJobAssignment, DataJobId, DataJobSuccess, DataWork};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{DataJob, DataJobAssignment, DataJobId, DataJobSuccess, DataWork, Tree};
 use shoal_worker_core::{Action, DataJobInput, Input};
 
 use super::World;
 use crate::host::Host;
-use crate::host::moves::Copies;
+use crate::host::moves::{Copies, identities};
 use crate::network::HostId;
 use crate::scenario::Scenario;
 
 impl<S: Scenario> World<S> {
     pub(super) fn begin_data_job(&mut self, host: HostId, assignment: Arc<DataJobAssignment>) {
         let Host { agent: Some(agent), kernel, .. } = &mut self.hosts[host.0] else { return };
+        let mut expected = assignment.identities.iter();
+        let is_expected = expected.all(|(name, identity)| kernel.data.examine(name) == Some(*identity));
         let read = |name: &str| Some((name.to_owned(), kernel.data.copies.get(name)?.clone()));
-        agent.data_jobs.insert(assignment.job.id, assignment.job.trees.iter().map(|tree| read(tree.name())).collect());
+        let snapshot =
+            if is_expected { assignment.job.trees.iter().map(|tree| read(tree.name())).collect() } else { None };
+        agent.data_jobs.insert(assignment.job.id, snapshot);
         self.begin_operation(host, Action::BeginDataJob(assignment));
     }
 
@@ -35,8 +40,9 @@ impl<S: Scenario> World<S> {
         let id = assignment.job.id;
         let snapshot =
             self.hosts[host.0].agent.as_mut().and_then(|agent| agent.data_jobs.remove(&id)).ok_or("cancelled");
-        let result =
-            snapshot.and_then(|snapshot| self.perform_data_job(host, assignment, snapshot.ok_or("no such volume")));
+        let result = snapshot.and_then(|snapshot| {
+            self.perform_data_job(host, assignment, snapshot.ok_or("a volume is missing or was replaced"))
+        });
         Input::DataJob(id, DataJobInput::Done(result.map_err(str::to_owned)))
     }
 
@@ -48,11 +54,18 @@ impl<S: Scenario> World<S> {
     ) -> Result<DataJobSuccess, &'static str> {
         let DataJobAssignment { job, subject, .. } = assignment;
         let host = &mut self.hosts[id.0];
+        let mut success = DataJobSuccess::default();
+        if host.description.format_version >= FormatVersion::V12
+            && matches!(job.work, DataWork::Backup { .. } | DataWork::Sync { .. })
+        {
+            success.identities = snapshot.as_ref().map(identities).unwrap_or_default();
+        }
         match &job.work {
             DataWork::Prepare { copy } if !host.kernel.data.staged.contains_key(copy) => {
                 return Err("the copy is missing");
             }
-            DataWork::Check | DataWork::Verify | DataWork::Confirm { .. } | DataWork::Prepare { .. } => {}
+            DataWork::Check | DataWork::Verify | DataWork::Prepare { .. } => {}
+            DataWork::Confirm { .. } => drop(snapshot?),
             DataWork::Backup { .. } => {
                 host.kernel.data.backups.push((subject.clone(), job.issued_at.unwrap_or_default(), snapshot?))
             }
@@ -86,9 +99,13 @@ impl<S: Scenario> World<S> {
                 }
             }
             DataWork::SetAside { .. } => set_aside(host, job)?,
-            DataWork::Discard { copy } | DataWork::Release { copy } => drop(host.kernel.data.staged.remove(copy)),
+            DataWork::Discard { copy } => drop(host.kernel.data.staged.remove(copy)),
+            DataWork::Release { copy } => {
+                let data = &mut host.kernel.data;
+                data.set_aside.extend(data.staged.remove(copy).unwrap_or_default());
+            }
         }
-        Ok(DataJobSuccess::default())
+        Ok(success)
     }
 }
 
@@ -105,6 +122,9 @@ fn set_aside(host: &mut Host, job: &DataJob) -> Result<(), &'static str> {
         return Err("a container or a move uses the volume");
     }
     let data = &mut host.kernel.data;
-    data.set_aside.extend(job.trees.iter().filter_map(|tree| data.copies.remove_entry(tree.name())));
+    for name in job.trees.iter().map(Tree::name) {
+        let content = data.remove(name);
+        data.set_aside.extend(content.map(|content| (name.to_owned(), content)));
+    }
     Ok(())
 }

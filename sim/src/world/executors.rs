@@ -99,6 +99,11 @@ impl<S: Scenario> World<S> {
         if let Action::Move { id, step } = action {
             return self.apply_move_step(host, *id, step);
         }
+        if let Action::CreateContainer { task, .. } = action
+            && let Some(failed) = self.check_volumes(host, task)
+        {
+            return Some(failed);
+        }
         if let Some(input) = self.end_download(host, action) {
             return Some(input);
         }

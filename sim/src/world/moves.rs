@@ -2,11 +2,14 @@
 //! wrong decision loses data.
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{MoveAssignment, MoveId, MoveReports, MoveSubject, VolumeReport, VolumeStorage};
-use shoal_worker_core::{Action, Input, MoveInput, MoveRecord, MoveStage, MoveStep};
+use shoal_proto::model::{
+    MountKind, MoveAssignment, MoveId, MoveReports, MoveSubject, Task, VolumeReport, VolumeStorage,
+};
+use shoal_worker_core::{Action, Failure, FailureKind, Input, MoveInput, MoveRecord, MoveStage, MoveStep, Operation};
 
 use super::World;
-use crate::host::moves::{Copies, StoredMove, Transfer, volume_names};
+use crate::host::Host;
+use crate::host::moves::{Copies, StoredMove, Transfer, identities, volume_names};
 use crate::network::HostId;
 use crate::scenario::Scenario;
 use crate::stream::Up;
@@ -26,6 +29,21 @@ impl<S: Scenario> World<S> {
         }
     }
 
+    /// Examines the recorded volumes of a task whose container is to be created. Returns the failure if it must wait.
+    pub(super) fn check_volumes(&mut self, host: HostId, task: &Task) -> Option<Input> {
+        let Host { agent: Some(agent), kernel, .. } = &mut self.hosts[host.0] else { return None };
+        let mut fault = None;
+        for mount in &task.spec.container.mounts {
+            if let MountKind::Volume { source, .. } = &mount.kind
+                && let Some(recorded) = agent.core.assignments().local_volumes.get(source)
+            {
+                fault = recorded.fault(kernel.data.examine(source)).or(fault);
+            }
+        }
+        let failure = Failure { message: format!("a volume {}", fault?), kind: FailureKind::Early };
+        Some(Input::OperationFailed { task: task.id, operation: Operation::CreateContainer, failure })
+    }
+
     /// Sends the list of the host's volumes if it has changed in this session.
     pub(crate) fn report_volumes(&mut self, host: HostId) {
         let host = &mut self.hosts[host.0];
@@ -34,8 +52,16 @@ impl<S: Scenario> World<S> {
         if !S::REPORTS_VOLUMES || host.description.format_version < FormatVersion::V6 {
             return;
         }
-        let volumes = host.kernel.data.copies.keys().map(|name| (name.clone(), VolumeStorage::DataRoot)).collect();
-        let report = VolumeReport { volumes, ..VolumeReport::default() };
+        let data = &host.kernel.data;
+        let names = data.copies.keys().chain(data.unnoticed.keys());
+        let volumes = names.map(|name| (name.clone(), VolumeStorage::DataRoot)).collect();
+        let mut report = VolumeReport { volumes, ..VolumeReport::default() };
+        if host.description.format_version >= FormatVersion::V12 {
+            report.removed.extend(&data.removed);
+            for (name, identity) in identities(&data.copies).iter().chain(&data.unnoticed) {
+                report.identify(name, *identity);
+            }
+        }
         if session.volumes.as_ref() != Some(&report) {
             session.volumes = Some(report.clone());
             let id = session.id;
@@ -137,8 +163,9 @@ impl<S: Scenario> World<S> {
                 data.standalone.insert(name);
             }
             MoveStep::DropOld => {
-                let names = volume_names(&stored.record.subject);
-                data.copies.retain(|name, _| !names.contains(name));
+                for name in volume_names(&stored.record.subject) {
+                    data.remove(&name);
+                }
             }
             _ => {}
         }

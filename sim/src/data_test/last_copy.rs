@@ -1,0 +1,307 @@
+//! Volumes that vanish, are replaced or lose their disk, among label changes, rollbacks, prunes and drains.
+//!
+//! The swarm checks after every event that no task runs on other data, and that the last copy of the data still exists.
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Activity, Availability, ControlReply, ControlRequest, ProtectionRequest, Rollback, ServiceMode, ServiceSpec,
+    WAIT_FOR_VOLUMES,
+};
+
+use super::protection::{
+    BACKUPS, FAULTS, FORCED, MANUAL, RESTORE, assert_has, labelled, perform, record, request, seconds, settle,
+    standbys, start,
+};
+use super::swarm::{Fault, HOSTS, Swarm, drain_with_volumes, forget, mount, service, waiting};
+use crate::host::moves::IDENTITY;
+use crate::network::HostId;
+use crate::rng::SimRng;
+
+const EVERY_MINUTE: &[(&str, &str)] = &[("shoal.backup.schedule", "* * * * *")];
+
+fn scale(swarm: &mut Swarm, replicas: u64) {
+    swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas });
+}
+
+fn set_aside_count(swarm: &Swarm) -> usize {
+    swarm.world.hosts.iter().map(|host| host.kernel.data.set_aside.len()).sum()
+}
+
+/// Checks that every backup is of the slot's first volume.
+fn check_backups(swarm: &Swarm, identity: u64) {
+    let mut backups = swarm.world.hosts.iter().flat_map(|host| &host.kernel.data.backups);
+    assert!(backups.all(|(.., volumes)| volumes["data"][&IDENTITY] == identity), "{}", swarm.case);
+}
+
+fn identity_on(swarm: &Swarm, host: HostId) -> u64 {
+    swarm.world.hosts[host.0].kernel.data.copies["data"][&IDENTITY]
+}
+
+#[test]
+fn a_task_and_its_copies_wait_for_a_disk_that_is_not_mounted() {
+    for is_replaced in [true, false] {
+        let mut swarm = start(1, labelled(&[MANUAL, BACKUPS, EVERY_MINUTE].concat()), &format!("{is_replaced}"));
+        let [home, standby] = swarm.source_and_target();
+        let identity = identity_on(&swarm, home);
+        swarm.unmount(home, is_replaced);
+        swarm.run_for(seconds(70));
+        let advice = swarm.explain();
+        assert_has(&advice, if is_replaced { "its disk is not mounted" } else { "is missing" });
+        let order = ["mount its disk", "shoal service failover", "shoal backup restore", "shoal volume forget"];
+        assert!(order.map(|remedy| advice.find(remedy).unwrap()).is_sorted(), "{advice}");
+        assert_has(&swarm.request(swarm.move_request(home, standby)).unwrap_err().message, "mount its disk");
+        assert_has(&perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup), "missing or was replaced");
+        swarm.mount_again();
+        settle(&mut swarm);
+        check_backups(&swarm, identity);
+        assert_eq!((swarm.writers(), set_aside_count(&swarm)), (vec![home], 0));
+    }
+}
+
+#[test]
+fn a_host_that_boots_without_its_disk_and_without_a_manager_waits() {
+    let mut swarm = Swarm::new(2, Some(waiting("always")), "");
+    let [home, _] = swarm.source_and_target();
+    swarm.run_for(seconds(2));
+    swarm.begin_fault(home, Fault::Reboot);
+    swarm.begin_fault(home, Fault::Partition);
+    swarm.unmount(home, true);
+    swarm.world.boot(home);
+    swarm.run_for(seconds(20));
+    swarm.mount_again();
+    swarm.expect_writers(&[home]);
+}
+
+#[test]
+fn only_the_user_lets_a_task_start_on_other_data() {
+    for (is_replaced, uses_label) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut swarm = Swarm::new(3, Some(service("data")), &format!("{is_replaced} {uses_label}"));
+        let [home, _] = swarm.source_and_target();
+        swarm.run_for(seconds(2));
+        swarm.unmount(home, is_replaced);
+        swarm.run_for(seconds(30));
+        swarm.acknowledged.clear();
+        if uses_label {
+            swarm.update(|spec| spec.labels = waiting("false").labels);
+        } else {
+            let Ok(ControlReply::VolumeForgotten { notes }) = swarm.request(forget("data", home)) else { panic!() };
+            assert_has(&notes[0], if is_replaced { "goes on with what is in" } else { "starts with an empty" });
+        }
+        swarm.run_while("the task runs", |swarm| swarm.writers().is_empty());
+        swarm.run_for(seconds(5));
+        assert!(!swarm.explain().contains("volume"), "{}", swarm.case);
+    }
+}
+
+#[test]
+fn the_standby_copy_of_a_volume_that_was_given_up_becomes_a_volume() {
+    let mut swarm = start(4, labelled(MANUAL), "");
+    let [home, standby] = swarm.source_and_target();
+    swarm.destroy(home, true);
+    swarm.run_for(seconds(20));
+    swarm.acknowledged.clear();
+    swarm.request(forget("data", home)).unwrap();
+    settle(&mut swarm);
+    assert_eq!(swarm.world.hosts[standby.0].kernel.data.set_aside.len(), 1);
+}
+
+#[test]
+fn a_drain_does_not_replace_the_last_copy() {
+    let mut swarm = start(5, labelled(MANUAL), "");
+    swarm.update(|spec| spec.task.placement.constraints.clear());
+    settle(&mut swarm);
+    let [home, standby] = [swarm.copies()[0], standbys(&swarm)[0]];
+    swarm.destroy(home, true);
+    swarm.set_availability(standby, Availability::Drain);
+    swarm.run_for(seconds(90));
+    swarm.set_availability(standby, Availability::Active);
+    assert_has(&perform(&mut swarm, FORCED, Activity::Failover), "without the writes since");
+    swarm.expect_writers(&[standby]);
+}
+
+#[test]
+fn a_deploy_without_the_labels_keeps_the_task_waiting_for_its_dead_host() {
+    let mut swarm = start(6, labelled(MANUAL), "");
+    let [home, standby] = swarm.source_and_target();
+    swarm.begin_fault(home, Fault::Reboot);
+    swarm.update(|spec| spec.labels.clear());
+    swarm.run_for(seconds(60));
+    assert_has(&swarm.explain(), "the label shoal.standby was removed, but the copy is kept");
+    swarm.lose_and_remove(home);
+    swarm.run_for(seconds(10));
+    assert_has(&swarm.explain(), "shoal service failover db.1");
+    perform(&mut swarm, FORCED, Activity::Failover);
+    swarm.expect_writers(&[standby]);
+}
+
+#[test]
+fn a_copy_is_deleted_with_its_label_only_if_the_home_has_the_data() {
+    for is_lost in [false, true] {
+        let mut swarm = start(7, labelled(MANUAL), &format!("{is_lost}"));
+        let [home, _] = swarm.source_and_target();
+        // Neither a task nor a snapshot examines the volume before the label goes.
+        swarm.update(|spec| spec.labels = labelled(&[("shoal.standby", "1h")]).labels);
+        scale(&mut swarm, 0);
+        swarm.run_for(seconds(5));
+        if is_lost {
+            swarm.destroy(home, false);
+        }
+        swarm.update(|spec| spec.labels.clear());
+        swarm.run_while("the copy is gone", |swarm| record(swarm).is_some());
+        assert_eq!(set_aside_count(&swarm), usize::from(is_lost));
+    }
+}
+
+#[test]
+fn a_prune_takes_a_volume_only_after_its_service() {
+    let mut swarm = Swarm::new(8, Some(service("data")), "");
+    let [home, _] = swarm.source_and_target();
+    scale(&mut swarm, 0);
+    swarm.run_while("the container is gone", |swarm| !swarm.world.hosts[home.0].kernel.containers.is_empty());
+    swarm.prune();
+    swarm.request(ControlRequest::RemoveService { reference: "db".to_owned() }).unwrap();
+    swarm.run_for(seconds(2));
+    assert_eq!(swarm.copies(), [home]);
+    swarm.acknowledged.clear();
+    swarm.prune();
+    swarm.run_for(seconds(2));
+    assert_eq!((swarm.copies(), swarm.records()), (vec![], vec![]));
+}
+
+#[test]
+fn a_failover_names_the_own_volume_of_a_second_writer() {
+    let mut swarm = start(9, labelled(MANUAL), "");
+    let [home, _] = swarm.source_and_target();
+    swarm.allows_overlap = true;
+    swarm.empty_starts = Some(0);
+    swarm.set_availability(swarm.source_and_target()[1], Availability::Pause);
+    let mut other = ServiceSpec { name: "other".to_owned(), ..waiting("always") };
+    other.task.container.mounts.push(mount("own", "/own"));
+    swarm.request(ControlRequest::CreateService { spec: Box::new(other) }).unwrap();
+    swarm.expect_writers(&[home, home]);
+    swarm.set_availability(swarm.source_and_target()[1], Availability::Active);
+    perform(&mut swarm, FORCED, Activity::Failover);
+    assert_has(&record(&swarm).unwrap().outcomes[&Activity::Failover].details.warning, "own of other.1");
+}
+
+#[test]
+fn a_repository_is_verified_on_a_schedule_and_needs_one_for_backups() {
+    let mut swarm = start(10, labelled(&[BACKUPS, &[("shoal.backup.verify-schedule", "* * * * *")]].concat()), "");
+    assert_has(&swarm.explain(), "no backup is scheduled");
+    perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup);
+    let verified_at = |swarm: &Swarm| record(swarm).unwrap().outcomes.get(&Activity::Verify).map(|it| it.at);
+    swarm.run_while("it is verified", |swarm| verified_at(swarm).is_none());
+    let first = verified_at(&swarm);
+    swarm.run_while("it is verified again", |swarm| verified_at(swarm) == first);
+    assert!(verified_at(&swarm).unwrap().since(first.unwrap()) > seconds(50));
+}
+
+#[test]
+fn a_swarm_with_an_older_manager_stores_no_identities() {
+    let mut swarm = Swarm::form(11, FormatVersion::V11, "");
+    swarm.request(ControlRequest::CreateService { spec: Box::new(labelled(MANUAL)) }).unwrap();
+    settle(&mut swarm);
+    swarm.update(|spec| spec.labels.clear());
+    swarm.run_while("the copy is gone", |swarm| record(swarm).is_some());
+    assert!(swarm.tables().unwrap().cluster().unwrap().format_version < FormatVersion::V12);
+    assert_eq!(set_aside_count(&swarm), 1);
+}
+
+/// Returns the home, if it runs the task and the managers know the identity of its data.
+fn healthy_home(swarm: &Swarm) -> Option<HostId> {
+    let tables = swarm.tables()?;
+    let is_switching = record(swarm).is_some_and(|object| object.switch.is_some());
+    let is_settled = !is_switching && tables.moves().all(|object| object.is_finished());
+    let host = *swarm.writers().first()?;
+    let recorded = swarm.world.hosts[host.0].agent.as_ref()?.core.assignments().local_volumes.get("data")?;
+    (is_settled && recorded.identity.is_some()).then_some(host)
+}
+
+fn has_complete_standby(swarm: &Swarm) -> bool {
+    // A deletion that the home has confirmed may be on its way.
+    let is_wanted = swarm.tables().unwrap().service_named("db").unwrap().spec.labels.contains_key("shoal.standby");
+    is_wanted && record(swarm).is_some_and(|it| it.standby.as_ref().is_some_and(|copy| Some(copy.copy.node) != it.home))
+}
+
+/// Performs one random operation. Admission refuses some of them, which changes nothing.
+fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
+    swarm.run_until("there is a leader", |_| true);
+    let service = swarm.tables().unwrap().service_named("db").unwrap().clone();
+    let involved = [swarm.copies(), standbys(swarm), vec![HostId(rng.index(HOSTS))]].concat();
+    let host = involved[rng.index(involved.len())];
+    let mut spec = Box::new(service.spec.clone());
+    let mut rollback = Rollback::No;
+    match (rng.index(16), healthy_home(swarm)) {
+        (0..=2, Some(home)) if has_complete_standby(swarm) && rng.chance(600) => {
+            swarm.destroy(home, rng.chance(500));
+            return format!("destroy on {home:?}");
+        }
+        (0..=2, Some(home)) => {
+            swarm.unmount(home, rng.chance(500));
+            return format!("unmount on {home:?}");
+        }
+        (0..=2, None) if swarm.unmounted.is_empty() => return format!("{:?}", request(swarm, FORCED).err()),
+        (0..=2, None) => {
+            swarm.mount_again();
+            return "mount".to_owned();
+        }
+        (3, _) => {
+            swarm.prune();
+            return "prune".to_owned();
+        }
+        (4 | 5, _) => {
+            let availability = [Availability::Active, Availability::Drain][rng.index(2)];
+            swarm.set_availability(host, availability);
+            return format!("{availability:?} {host:?}");
+        }
+        (6, _) => return format!("drain {host:?} with volumes: {:?}", swarm.request(drain_with_volumes(host)).err()),
+        (7, _) => {
+            let fault = FAULTS[rng.index(FAULTS.len())];
+            swarm.inject(host, fault, rng.millis(0..8000));
+            return format!("{fault:?} {host:?}");
+        }
+        (8, _) if swarm.unmounted.is_empty() && swarm.survivors.is_empty() => {
+            return format!("restore: {:?}", request(swarm, RESTORE).err());
+        }
+        (8 | 9, _) => spec.mode = ServiceMode::Replicated { replicas: u64::from(rng.chance(700)) },
+        (10, _) => rollback = Rollback::Previous,
+        _ => {
+            spec.labels = labels([&[][..], BACKUPS, MANUAL, &[MANUAL, BACKUPS, EVERY_MINUTE].concat()][rng.index(4)]);
+        }
+    }
+    let description = format!("{:?} {:?} {rollback:?}", spec.mode, spec.labels.keys());
+    let update = ControlRequest::UpdateService { service: service.id, version: service.meta.version, spec, rollback };
+    format!("{description}: {:?}", swarm.request(update).err())
+}
+
+fn labels(pairs: &[(&str, &str)]) -> shoal_proto::model::Labels {
+    labelled(&[pairs, &[(WAIT_FOR_VOLUMES, "always")]].concat()).labels
+}
+
+/// Returns whether a standby copy was the last copy of the data at some time.
+fn run(seed: u64) -> bool {
+    let mut rng = SimRng::new(!seed);
+    let mut spec = ServiceSpec { labels: labels(&[MANUAL, BACKUPS, EVERY_MINUTE].concat()), ..service("data") };
+    spec.task.placement.constraints.clear();
+    let mut swarm = start(seed, spec, "generated");
+    let identity = identity_on(&swarm, swarm.copies()[0]);
+    let mut had_last_copy = false;
+    for _ in 0..20 {
+        // The test harness shows this if the test fails.
+        println!("seed {seed} at {:?}: {}", swarm.world.now(), step(&mut swarm, &mut rng));
+        had_last_copy |= !swarm.survivors.is_empty();
+        let longest = [50, 1000, 8000][rng.index(3)];
+        swarm.run_for(rng.millis(0..longest));
+    }
+    swarm.run_for(seconds(10));
+    check_backups(&swarm, identity);
+    had_last_copy
+}
+
+#[test]
+fn no_task_runs_on_other_data_and_no_last_copy_is_deleted() {
+    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| "0..16".to_owned());
+    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
+    let runs: Vec<bool> = (first.parse().unwrap()..end.parse().unwrap()).map(run).collect();
+    assert!(runs.contains(&true), "no volume was destroyed");
+}
