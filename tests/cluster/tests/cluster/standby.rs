@@ -152,13 +152,14 @@ fn planned_switches_lose_nothing_and_an_unplanned_one_asks_first() {
     manager.wait_fresh_standby("db.1");
     check_writes(&swarm, home, None, &mut BTreeSet::new());
 
-    // An empty volume must not replace the standby copy.
+    // An empty volume must neither get a task nor replace the standby copy.
     swarm.hosts[home].power_off();
     run_ok("rm", &["-r", &swarm.hosts[home].data_root().join("volumes/data").to_string_lossy()]);
     fs::create_dir_all(swarm.hosts[home].data_root().join("volumes/data/_data")).unwrap();
     swarm.hosts[home].power_on();
     let manager = &swarm.hosts[0];
-    manager.wait_protection("db.1", |slot| slot["Problems"].to_string().contains("was created again"));
+    manager.wait_protection("db.1", |slot| slot["DataMissing"] == true);
+    assert_eq!(swarm.cli(home, &["ps", "-q"]).ok(), "");
     swarm.hosts[home].partition();
     swarm.hosts[home].power_off();
     let manager = &swarm.hosts[0];

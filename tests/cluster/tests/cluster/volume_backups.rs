@@ -1,8 +1,11 @@
 //! Backups of volumes and bind mounts: retention, restores, and failures that must damage nothing.
 
+#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
+
 use std::fs;
 use std::time::Duration;
 
+use serde_json::Value;
 use shoal_cluster_tests::{Client, Swarm, run_ok, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,7 +59,7 @@ fn a_restore_takes_a_shared_volume_and_a_bind_mount_to_another_node() {
             .ok();
         assert_has(manager.shoal_line("backup create app").ok(), "app.1: created backup");
     }
-    assert_eq!(manager.shoal_line("backup ls -q app").ok().lines().count(), 1);
+    assert_eq!(manager.shoal_line("backup ls --format {{.Kind}} app").ok(), "manual\nmanual");
     assert_has(&risks(), "data@host2=writes since 20");
     assert_has(&manager.shoal_line("survive").out, "volume data of worker.1 loses the writes since");
     swarm.exec_in_task("app", 1, "echo three | tee /data/rows /files/dump").ok();
@@ -77,19 +80,78 @@ fn a_restore_takes_a_shared_volume_and_a_bind_mount_to_another_node() {
     assert_has(&manager.shoal_line("service move app host2").expect_failure(), "does not copy its bind mounts");
 }
 
+/// Adds two old backups to the repository, with the tags of its last one: one of this swarm, and one of a restore drill.
+fn add_old_backups(swarm: &Swarm) {
+    let restic = |arguments: &str| {
+        let script = format!("cd $0 && RESTIC_PASSWORD=password restic -r repository --no-cache {arguments}");
+        run_ok("sh", &["-c", &script, &swarm.directory().to_string_lossy()])
+    };
+    let listed: Value = serde_json::from_str(&restic("snapshots --json --no-lock --tag scheduled")).unwrap();
+    let tags: Vec<&str> = listed[0]["tags"].as_array().unwrap().iter().map(|tag| tag.as_str().unwrap()).collect();
+    for tags in [tags.join(","), tags.join(",").replace("swarm-", "swarm-drill")] {
+        restic(&format!("backup --stdin --host app.1 --time '2020-01-01 00:00:00' --tag {tags} < repository/config"));
+    }
+}
+
 #[test]
-fn retention_keeps_the_backups_of_a_volume_that_was_lost() {
+fn no_good_backup_is_given_up() {
     let swarm = Swarm::new(Client::Docker, 1, 1);
     let manager = &swarm.hosts[0];
-    start(&swarm, "--mount src=lost,dst=/lost -l shoal.backup.keep=1");
-    manager.shoal_line("backup create app").ok();
+    start(&swarm, "--mount dst=/data/inner -l shoal.backup.keep=1 --restart-delay 0s");
+    swarm.cli_ok("service rm worker");
+    let update = |flags: &str| swarm.cli(0, &format!("service update -d {flags} app").split(' ').collect::<Vec<_>>());
+    let schedule = |expression: &str| {
+        swarm
+            .cli(0, &["service", "update", "-d", "--label-add", &format!("shoal.backup.schedule={expression}"), "app"])
+            .ok();
+    };
+    swarm.exec_in_task("app", 1, "head -c 2000000 /dev/urandom > /data/rows").ok();
+    assert_has(&manager.shoal_line("backup status").err, "no backup is scheduled");
+    schedule("* * * * *");
+    manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("snapshots leave out /data/inner"));
+    schedule("manual");
+    manager.wait_protection("app.1", |slot| slot["Running"]["backup"].is_null());
+    add_old_backups(&swarm);
+    assert_has(&manager.shoal_line("backup create app").err, "snapshots leave out /data/inner");
+    schedule("* * * * *");
+    update("--label-add shoal.snapshot.skip=/data/inner").ok();
+
     swarm.cli_ok("service scale -d app=0");
-    wait_until_eq("the container is gone", TIMEOUT, &0, || swarm.cli(1, &["ps", "-aqf", "name=app"]).ok().len());
-    swarm.cli(1, &["volume", "rm", "lost"]).ok();
+    wait_until_eq("the container is gone", TIMEOUT, &0, || swarm.cli(1, &["ps", "-aq"]).ok().len());
+    swarm.hosts[1].shoal_line("volume prune --all --force").ok();
+    let data = swarm.hosts[1].data_root().join("volumes/data/_data").display().to_string();
+    run_ok("mount", &["-t", "tmpfs", "none", &data]);
     swarm.cli_ok("service scale -d app=1");
-    swarm.wait_running(0, "app", 1, &[]);
-    manager.shoal_line("backup create app").ok();
-    assert_eq!(manager.shoal_line("backup ls -q app").ok().lines().count(), 2);
+    wait_until_eq("the task waits", TIMEOUT, &true, || {
+        manager.shoal_line("explain app").out.contains("mount its disk")
+    });
+    assert_has(&manager.shoal_line("backup create app").expect_failure(), "its disk is not mounted");
+    assert_has(&manager.shoal_line("volume ls --swarm").out, "data missing");
+    assert_eq!(swarm.cli(1, &["ps", "-q"]).ok(), "");
+    run_ok("umount", &[&data]);
+    assert_eq!(swarm.exec_in_task("app", 1, "stat -c %s /data/rows; rm /data/rows").ok(), "2000000");
+
+    manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("shrunk to half"));
+    assert_has(&update("--label-rm shoal.backup.schedule").err, "ends its scheduled backups");
+    let kinds = manager.shoal_line("backup ls --format {{.Kind}} app");
+    let mut kinds: Vec<&str> = kinds.ok().lines().collect();
+    kinds.sort_unstable();
+    assert_eq!(kinds, ["kept", "manual", "of another swarm", "scheduled"]);
+}
+
+#[test]
+fn a_directory_that_has_lost_its_mount_begins_no_series() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    let manager = &swarm.hosts[0];
+    let disk = manager.log().with_file_name("disk").display().to_string();
+    run_ok("sh", &["-c", "mkdir $0 && mount -t tmpfs none $0", &disk]);
+    start(&swarm, &format!("--mount type=bind,src={disk},dst=/files -l shoal.snapshot.binds=/files"));
+    swarm.cli_ok("service update -d --mount-rm /data app");
+    assert_has(&manager.shoal_line("backup create app").err, "a restore would be refused");
+    run_ok("umount", &["--lazy", &disk]);
+    swarm.cli(0, &["service", "update", "-d", "--label-add", "shoal.backup.schedule=* * * * *", "app"]).ok();
+    manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("its disk is not mounted"));
+    assert_eq!(manager.shoal_line("backup ls -q app").ok().lines().count(), 1);
 }
 
 #[test]
@@ -125,7 +187,15 @@ fn failures_are_explained_and_damage_nothing() {
             &swarm.directory().to_string_lossy(),
         ],
     );
-    refused("backup verify app", "repository contains errors");
+    let damage = manager.shoal_line("backup verify app").expect_failure();
+    assert_has(&damage, "repository contains errors");
+    assert_has(&damage.to_lowercase(), "pack");
+    assert_has(&manager.shoal_line("volume ls --swarm --format {{.AtRisk}}").out, "everything");
+    let repository = swarm.directory().join("repository");
+    let away = repository.with_extension("away");
+    fs::rename(&repository, &away).unwrap();
+    refused("backup create app", "had backups, but is missing now");
+    fs::rename(&away, &repository).unwrap();
     manager.create_secret("wrong", "RESTIC_PASSWORD=other");
     label("shoal.backup.secret=wrong");
     manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("wrong password"));
