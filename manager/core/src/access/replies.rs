@@ -123,6 +123,7 @@ fn redact_cluster(cluster: &mut Cluster) {
         data_path_port: _,
         format_version: _,
         has_volume_records: _,
+        restored_at: _,
     } = cluster;
     let RootCa { key_pem, next_root, certificate_pem: _, cross_signed_pem: _ } = root_ca;
     for secret in [key_pem, &mut join_tokens.worker, &mut join_tokens.manager] {
