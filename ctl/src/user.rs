@@ -13,8 +13,8 @@ use self::context::ContextFlags;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::input::read_text;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
-use crate::output::console::print_line;
-use crate::output::{ListFormat, Listing, Row};
+use crate::output::console::{note, print_line};
+use crate::output::{ListFormat, Listing, Row, escape};
 use crate::transport::Client;
 
 #[derive(Subcommand, Debug)]
@@ -155,7 +155,11 @@ impl UserCommand {
             }
             Self::Ls(format) => {
                 let users: Vec<User> = client.get("/shoal/users", "list the users").fetch().await?;
-                format.print(&listing(&users, 3))
+                format.print(&listing(&users, 3))?;
+                for [problem, fix] in users.iter().filter_map(|user| user.oidc.as_ref()?.warning(&user.name)) {
+                    note(&escape::line(&format!("WARNING: {problem}: {fix}")));
+                }
+                Ok(())
             }
             Self::Rm { names } => {
                 let mut errors = Vec::new();

@@ -66,16 +66,40 @@ impl Issuers {
 async fn fetch(trust: &OidcTrust) -> Result<Vec<Value>, Failure> {
     let configuration =
         get(trust, &format!("{}/.well-known/openid-configuration", trust.issuer.trim_end_matches('/'))).await?;
-    let set = get(trust, configuration["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?).await?;
+    let set = get(trust, keys_url(&configuration, &trust.issuer)?).await?;
     Ok(set["keys"].as_array().ok_or("it lists no keys")?.clone())
+}
+
+/// The configuration must be that of the issuer itself (OpenID Connect Discovery 1.0, section 4.3).
+fn keys_url<'a>(configuration: &'a Value, issuer: &str) -> Result<&'a str, Failure> {
+    if configuration["issuer"] != issuer {
+        return Err(format!("its configuration is for the issuer {}", configuration["issuer"]).into());
+    }
+    Ok(configuration["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?)
 }
 
 async fn get(trust: &OidcTrust, url: &str) -> Result<Value, Failure> {
     let client = Client::builder(TokioExecutor::new()).build(https_connector(&trust.roots).await?);
     let request = hyper::Request::get(url).header("user-agent", "shoal").body(Empty::<Bytes>::new())?;
     let (head, body) = client.request(request).await?.into_parts();
-    if !head.status.is_success() {
+    if head.status != hyper::StatusCode::OK {
         return Err(format!("{url} returned {}", head.status).into());
     }
     Ok(serde_json::from_slice(&Limited::new(body, OIDC_RESPONSE_BYTES_MAX).collect().await?.to_bytes())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_issuers_own_configuration_is_used() {
+        let url = |issuer: Value| {
+            keys_url(&json!({"issuer": issuer, "jwks_uri": "https://keys"}), "https://ci").ok().map(str::to_owned)
+        };
+        assert_eq!(url(json!("https://ci")).as_deref(), Some("https://keys"));
+        assert_eq!([json!("https://ci/"), json!("https://other"), Value::Null].map(url), [None, None, None]);
+    }
 }

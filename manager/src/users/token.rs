@@ -1,4 +1,7 @@
-//! Verifies an OIDC token with its issuer's keys. Only RS256 and ES256 are accepted.
+//! Verifies an ID token with its issuer's keys, by OpenID Connect Core 1.0, sections 2 and 3.1.3.7.
+//!
+//! Only RS256 and ES256 are accepted. Shoal sends no authentication request, so there is no `nonce`, `acr` or
+//! `auth_time` to compare.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -17,6 +20,8 @@ pub enum TokenError {
     Time,
     #[error("the token's claim {0:?} does not have the value that the user requires")]
     Claim(String),
+    #[error("the token lacks the claim {0:?}: use an OpenID Connect ID token")]
+    Missing(&'static str),
     #[error("the issuer's keys could not be fetched: see the manager's log")]
     Issuer,
 }
@@ -24,20 +29,31 @@ pub enum TokenError {
 /// Returns the token's subject. `keys` are JSON Web Keys, and `now` is in seconds since 1970.
 pub(super) fn verify(token: &str, keys: &[Value], trust: &OidcTrust, now: f64) -> Result<String, TokenError> {
     let claims = signed_claims(token, keys).ok_or(TokenError::Signature)?;
-    if claims["exp"].as_f64().is_none_or(|end| end + OIDC_CLOCK_SKEW < now)
-        || claims["nbf"].as_f64().is_some_and(|start| start - OIDC_CLOCK_SKEW > now)
+    let has_begun = |name: &str| claims[name].as_f64().is_some_and(|start| start - OIDC_CLOCK_SKEW <= now);
+    if claims["iat"].is_null() {
+        return Err(TokenError::Missing("iat"));
+    }
+    if claims["exp"].as_f64().is_none_or(|end| end + OIDC_CLOCK_SKEW <= now)
+        || !has_begun("iat")
+        || !(claims["nbf"].is_null() || has_begun("nbf"))
     {
         return Err(TokenError::Time);
     }
-    let own = trust.claims.iter().map(|(name, value)| (name.as_str(), value));
-    match [("iss", &trust.issuer), ("aud", &trust.audience)]
-        .into_iter()
-        .chain(own)
-        .find(|(name, wanted)| !has(&claims[name], wanted))
-    {
-        Some((name, _)) => Err(TokenError::Claim(name.to_owned())),
-        None => Ok(claims["sub"].as_str().unwrap_or_default().to_owned()),
+    let subject = claims["sub"].as_str().filter(|subject| !subject.is_empty()).ok_or(TokenError::Missing("sub"))?;
+    let require = |name: &str, is_met: bool| if is_met { Ok(()) } else { Err(TokenError::Claim(name.to_owned())) };
+    require("iss", claims["iss"] == trust.issuer)?;
+    // Any other audience could use the token here, so the user's claims must name it.
+    let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+    let is_own = |audience: &Value| *audience == trust.audience;
+    let is_named = |audience: &Value| trust.claims.get("aud").is_some_and(|named| audience == named);
+    require("aud", audiences.iter().any(is_own) && audiences.iter().all(|it| is_own(it) || is_named(it)))?;
+    // The party that requested the token. A service account requests its own.
+    let party = &claims["azp"];
+    require("azp", party.is_null() || is_own(party) || party == subject || trust.claims.contains_key("azp"))?;
+    for (name, wanted) in &trust.claims {
+        require(name, has(&claims[name], wanted))?;
     }
+    Ok(subject.to_owned())
 }
 
 fn has(claim: &Value, wanted: &str) -> bool {
@@ -57,14 +73,15 @@ fn signed_claims(token: &str, keys: &[Value]) -> Option<Value> {
         serde_json::from_slice(&decode(header)?).ok().filter(|header: &Value| header["crit"].is_null())?;
     let signature = decode(signature)?;
     keys.iter()
-        .filter(|key| key["use"] != "enc" && (header["kid"].is_null() || key["kid"] == header["kid"]))
+        .filter(|key| header["kid"].is_null() || key["kid"] == header["kid"])
+        .filter(|key| may_verify(key, &header["alg"]))
         .find_map(|key| {
             let part = |name: &str| decode(key[name].as_str()?);
             match (header["alg"].as_str()?, key["kty"].as_str()?) {
                 ("RS256", "RSA") => RsaPublicKeyComponents { n: part("n")?, e: part("e")? }
                     .verify(&RSA_PKCS1_2048_8192_SHA256, message.as_bytes(), &signature)
                     .ok(),
-                ("ES256", "EC") => {
+                ("ES256", "EC") if key["crv"] == "P-256" => {
                     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, [vec![4], part("x")?, part("y")?].concat())
                         .verify(message.as_bytes(), &signature)
                         .ok()
@@ -73,6 +90,13 @@ fn signed_claims(token: &str, keys: &[Value]) -> Option<Value> {
             }
         })?;
     serde_json::from_slice(&decode(claims)?).ok()
+}
+
+/// Returns whether the issuer has published the key for signatures with this algorithm (RFC 7517, section 4).
+fn may_verify(key: &Value, algorithm: &Value) -> bool {
+    (key["use"].is_null() || key["use"] == "sig")
+        && (key["key_ops"].is_null() || has(&key["key_ops"], "verify"))
+        && (key["alg"].is_null() || key["alg"] == *algorithm)
 }
 
 #[cfg(test)]
@@ -98,7 +122,7 @@ mod tests {
         )
         .unwrap();
         let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
-        let keys = [json!({"kty": "EC", "kid": "1", "x": encode(x), "y": encode(y)})];
+        let keys = [json!({"kty": "EC", "crv": "P-256", "kid": "1", "x": encode(x), "y": encode(y)})];
         let trust = OidcTrust {
             issuer: "https://ci".into(),
             audience: "shoal".into(),
@@ -107,7 +131,7 @@ mod tests {
         };
         let token = |algorithm: &str, name: &str, value: Value| {
             let mut claims =
-                json!({"iss": "https://ci", "aud": ["other", "shoal"], "exp": 1000, "project": 7, "sub": "job"});
+                json!({"iss": "https://ci", "aud": ["shoal"], "iat": 890, "exp": 1000, "project": 7, "sub": "job"});
             claims[name] = value;
             let message =
                 format!("{}.{}", encode(json!({"alg": algorithm, "kid": "1"}).to_string()), encode(claims.to_string()));
@@ -116,13 +140,43 @@ mod tests {
         let check = |token: &str| verify(token, &keys, &trust, 900.0);
         let good = token("ES256", "nbf", json!(910));
         assert_eq!(check(&good), Ok("job".to_owned()));
-        for (name, value) in [("exp", json!(800)), ("exp", Value::Null), ("nbf", json!(990))] {
-            assert_eq!(check(&token("ES256", name, value)), Err(TokenError::Time));
-        }
+        let with = |name: &str, value: Value| check(&token("ES256", name, value));
         for (name, value) in
-            [("iss", json!("https://ci/")), ("aud", json!("other")), ("project", json!("70")), ("project", Value::Null)]
+            [("exp", json!(800)), ("exp", Value::Null), ("nbf", json!(990)), ("nbf", json!("0")), ("iat", json!(990))]
         {
-            assert_eq!(check(&token("ES256", name, value)), Err(TokenError::Claim(name.to_owned())));
+            assert_eq!(with(name, value), Err(TokenError::Time), "{name}");
+        }
+        for (name, value) in [("iat", Value::Null), ("sub", Value::Null), ("sub", json!(""))] {
+            assert_eq!(with(name, value), Err(TokenError::Missing(name)));
+        }
+        for (name, value) in [
+            ("iss", json!("https://ci/")),
+            ("iss", json!(["https://ci"])),
+            ("aud", json!("other")),
+            ("aud", json!([])),
+            ("aud", json!(["other", "shoal"])),
+            ("azp", json!("other")),
+            ("project", json!("70")),
+            ("project", Value::Null),
+        ] {
+            assert_eq!(with(name, value), Err(TokenError::Claim(name.to_owned())));
+        }
+        for (name, value) in [("aud", "shoal"), ("azp", "shoal"), ("azp", "job")] {
+            assert_eq!(with(name, json!(value)), Ok("job".to_owned()));
+        }
+        for (name, value) in [("aud", json!(["other", "shoal"])), ("azp", json!("other"))] {
+            let trust = OidcTrust { claims: [(name.into(), "other".into())].into(), ..trust.clone() };
+            assert_eq!(verify(&token("ES256", name, value), &keys, &trust, 900.0), Ok("job".to_owned()));
+        }
+        for (name, value) in [
+            ("use", json!("enc")),
+            ("key_ops", json!(["encrypt"])),
+            ("alg", json!("ES384")),
+            ("crv", json!("secp256k1")),
+        ] {
+            let mut keys = keys.clone();
+            keys[0][name] = value;
+            assert_eq!(verify(&good, &keys, &trust, 900.0), Err(TokenError::Signature), "{name}");
         }
         for algorithm in ["none", "HS256", "RS256"] {
             assert_eq!(check(&token(algorithm, "nbf", Value::Null)), Err(TokenError::Signature));

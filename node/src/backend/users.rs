@@ -178,6 +178,9 @@ impl UserBackend for Users {
         Caller::note(|entry| entry.object.clone_from(&name));
         let trust = user.oidc.as_ref().ok_or_else(|| refused(TokenError::Signature))?;
         let subject = self.issuers.verify(trust, token.trim()).await.map_err(refused)?;
+        if let Some([problem, fix]) = trust.warning(&name) {
+            tracing::warn!(?subject, "{problem}: {fix}");
+        }
         Caller::note(|entry| {
             entry.user.clone_from(&name);
             entry.detail = subject;

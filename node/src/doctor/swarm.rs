@@ -35,6 +35,11 @@ pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
                         slot.problems.iter().map(|problem| warning(&name, problem, "see 'shoal backup status'")),
                     );
                 }
+                for user in backend.users().list_users().await.unwrap_or_default() {
+                    if let Some([problem, fix]) = user.oidc.and_then(|trust| trust.warning(&user.name)) {
+                        checks.push(warning(&format!("user {}", user.name), problem, fix));
+                    }
+                }
             }
             Err(failure) => {
                 let fix = "bring back a majority of the managers, or run 'shoal swarm recover'";

@@ -142,6 +142,39 @@ pub struct OidcTrust {
     pub roots: String,
 }
 
+/// The claims of common issuers whose value a stranger cannot choose. Any other, such as `ref`, `environment`,
+/// `repository_visibility` or the `job_workflow_ref` of a shared workflow, can be the same in another's repository.
+const OWNER_CLAIMS: &str = "sub repo repository repository_id repository_owner repository_owner_id workflow_ref \
+    project project_id project_path namespace_id namespace_path job_project_id job_project_path \
+    repositoryUuid workspaceUuid organization_id organization_slug pipeline_id \
+    oidc.circleci.com/org-id oidc.circleci.com/project-id oidc.circleci.com/vcs-origin \
+    terraform_organization_id terraform_organization_name terraform_workspace_id email oid tid";
+
+impl OidcTrust {
+    /// Returns whether the claims say whose jobs may sign in. An issuer serves all of its customers.
+    #[must_use]
+    pub fn names_owner(&self) -> bool {
+        OWNER_CLAIMS.split(' ').any(|name| self.claims.contains_key(name))
+    }
+
+    /// Returns the problem and its fix, if an earlier release has accepted claims that name no owner.
+    #[must_use]
+    pub fn warning(&self, user: &str) -> Option<[String; 2]> {
+        if self.names_owner() {
+            return None;
+        }
+        Some([
+            format!(
+                "no claim of user {user} names a repository, so any customer of {} may be able to sign in",
+                self.issuer
+            ),
+            format!(
+                "run 'shoal user rm {user}', and create it again with a claim such as repository_id, project_id or sub"
+            ),
+        ])
+    }
+}
+
 macro_rules! display_as_serialized {
     ($($name:ident),+) => {$(
         impl fmt::Display for $name {

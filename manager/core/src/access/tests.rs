@@ -1,7 +1,7 @@
 //! Tries every dangerous field as a deployer, on every path by which a spec can take effect.
 
 use shoal_proto::model::*;
-use shoal_syntax::access::{DENIED, Right, Rights, UserRole};
+use shoal_syntax::access::{DENIED, OidcTrust, Right, Rights, UserRole};
 
 use super::{authorize, authorize_task};
 use crate::control::write;
@@ -391,4 +391,43 @@ fn an_operator_can_promote_only_a_restart() {
         };
         assert_eq!(["viewer", "operator", "deployer"].map(may), [false, is_allowed, true]);
     }
+}
+
+#[test]
+fn a_new_oidc_rule_must_name_an_owner_and_an_existing_one_is_reported() {
+    let user = |claims: &str| {
+        let claims = claims.split(' ').map(|name| (name.to_owned(), "1".to_owned())).collect();
+        let trust = OidcTrust { issuer: "https://ci".into(), audience: "shoal".into(), claims, roots: String::new() };
+        User {
+            id: UserId::from_random(9),
+            meta: Meta::default(),
+            name: "ci".to_owned(),
+            rights: Rights::default(),
+            serial: 0,
+            expires: None,
+            oidc: Some(trust),
+        }
+    };
+    let access = |request| ControlRequest::Access { request: Box::new(request) };
+    for (claims, is_accepted) in [
+        ("ref environment", false),
+        ("ref repository_visibility job_workflow_ref", false),
+        ("repository_id aud", false),
+        ("repository_id ref", true),
+        ("project_path ref", true),
+        ("sub", true),
+    ] {
+        assert_eq!(
+            Swarm::new().apply(access(AccessRequest::CreateUser(user(claims)))).is_ok(),
+            is_accepted,
+            "{claims}"
+        );
+    }
+    let warns = |claims| user(claims).oidc.unwrap().warning("ci").is_some();
+    assert_eq!(["ref environment", "repository_id ref"].map(warns), [true, false]);
+
+    let mut swarm = Swarm::new();
+    swarm.0.put(user("ref environment"));
+    let rights = Rights::of(UserRole::Viewer, "shop");
+    swarm.apply(access(AccessRequest::Grant { name: "ci".to_owned(), rights })).unwrap();
 }

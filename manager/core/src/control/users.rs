@@ -31,6 +31,7 @@ pub(super) fn apply(
             if tables.users().count() >= USERS_MAX {
                 return Err(invalid(format!("a swarm can have at most {USERS_MAX} users: remove one")));
             }
+            user.oidc.iter().try_for_each(check_oidc)?;
             put_user(pending, User { meta: Meta { created_at: pending.now(), ..Meta::default() }, ..user })?;
         }
         AccessRequest::RemoveUser { name } => pending.remove(ObjectKey::User(find(&name)?.id)),
@@ -77,7 +78,6 @@ fn put_user(pending: &mut PendingState, user: User) -> Result<(), ControlError> 
             "a role's stack differs from the stack {known} only in case: use that name, or another"
         )));
     }
-    user.oidc.iter().try_for_each(check_oidc)?;
     check_size(&user)?;
     pending.put(user);
     Ok(())
@@ -107,12 +107,12 @@ fn check_size(object: &impl serde::Serialize) -> Result<(), ControlError> {
 fn check_oidc(trust: &OidcTrust) -> Result<(), ControlError> {
     let OidcTrust { issuer, audience, claims, roots: _ } = trust;
     let own_claims = claims.keys().filter(|name| !matches!(name.as_str(), "iss" | "aud")).count();
-    Err(invalid(if !issuer.starts_with("https://") {
-        format!("invalid OIDC issuer {issuer:?}: give its https:// URL")
+    Err(invalid(if !issuer.starts_with("https://") || issuer.contains(['?', '#']) {
+        format!("invalid OIDC issuer {issuer:?}: give its https:// URL, without a query or a fragment")
     } else if audience.is_empty() || claims.values().any(String::is_empty) {
         "the OIDC audience or a claim is empty: give it a value".to_owned()
-    } else if !claims.contains_key("sub") && own_claims < 2 {
-        "an issuer serves all of its customers: require the claim sub, or one for the repository and one for the branch"
+    } else if !trust.names_owner() || (!claims.contains_key("sub") && own_claims < 2) {
+        "an issuer serves all of its customers: require the claim sub, or one for the repository, such as repository_id or project_id, and one for the branch"
             .to_owned()
     } else {
         return Ok(());

@@ -22,8 +22,8 @@ const SERVE: &str = r#"cd "$0"; mkdir -p issuer/.well-known
 
 /// Returns a script that signs a token with `key` and logs in. `changes` replace claims of a valid token.
 fn login(key: &str, changes: &Value) -> String {
-    let expiry = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() + 300;
-    let mut claims = json!({"iss": ISSUER, "aud": "shoal", "exp": expiry, "sub": "job-7", "repo": "42", "ref": "main"});
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut claims = json!({"iss": ISSUER, "aud": "shoal", "iat": now, "exp": now + 300, "sub": "job-7", "repo": "42", "ref": "main"});
     for (name, value) in changes.as_object().into_iter().flatten() {
         claims[name] = value.clone();
     }
