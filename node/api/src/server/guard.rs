@@ -50,7 +50,7 @@ fn reject(app: &App, request: Request, error: ApiError) -> ApiError {
 }
 
 async fn serve(route: &Route, app: &App, caller: &Arc<Caller>, object: &str, mut request: Request) -> HandlerResult {
-    if let Err(error) = check_route(route, app, caller) {
+    if let Err(error) = check_route(route, app, caller, object) {
         return Err(reject(app, request, error));
     }
     if route.mode != Mode::Streamed {
@@ -75,7 +75,7 @@ async fn serve(route: &Route, app: &App, caller: &Arc<Caller>, object: &str, mut
     }
 }
 
-fn check_route(route: &Route, app: &App, caller: &Caller) -> Result<(), ApiError> {
+fn check_route(route: &Route, app: &App, caller: &Caller, object: &str) -> Result<(), ApiError> {
     let is_served = match app.origin {
         Origin::Client => true,
         Origin::Manager => matches!(route.target, Target::Node | Target::Container(_) | Target::Exec(_)),
@@ -100,6 +100,9 @@ fn check_route(route: &Route, app: &App, caller: &Caller) -> Result<(), ApiError
         }
     };
     if !is_allowed {
+        if let Some(missing) = hidden_object(route, caller, object) {
+            return Err(missing);
+        }
         let place = if route.target == Target::Swarm && route.right == Right::View {
             "the whole swarm".to_owned()
         } else {
@@ -112,6 +115,17 @@ fn check_route(route: &Route, app: &App, caller: &Caller) -> Result<(), ApiError
         app.backend.audit().check_writable()?;
     }
     Ok(())
+}
+
+/// `docker inspect NAME` tries images and plugins before other kinds of object, and goes on only after a 404.
+fn hidden_object(route: &Route, caller: &Caller, object: &str) -> Option<ApiError> {
+    let name = object.strip_suffix("/json").filter(|_| caller.rights.has_anywhere(Right::View))?;
+    let kind = match route.action().as_str() {
+        "GET /images/{*rest}" => "image",
+        "GET /plugins/{*rest}" => "plugin",
+        _ => return None,
+    };
+    Some(ApiError::not_found(format!("No such {kind}: {name}: the roles of {} show no {kind}s", caller.name)))
 }
 
 /// Checks the right for a container. Returns the caller with which the request goes on, and the other node that serves it.

@@ -23,6 +23,7 @@ fn a_team_shares_a_swarm() {
     deployer.wait_output("shoal whoami", "deployer of shop");
 
     check_deploys(&swarm, &deployer, &image);
+    check_inspect(&operator);
     check_host_access(&swarm, &deployer, &image);
     check_existing_volumes(&swarm, &deployer, &image);
     let revoked = check_revocation(&swarm);
@@ -89,6 +90,15 @@ configs: {{settings: {{file: ./content}}}}
     assert_eq!(tasks.ok().lines().count(), 1, "the second deploy replaced the task");
     deployer.run("cd shop; sed -i s/1d]/2d]/ compose.yaml; shoal up").ok();
     assert_ne!(container(swarm, "shop_web"), web);
+}
+
+/// Both clients try images and plugins on their way.
+fn check_inspect(user: &UserShell) {
+    for client in ["docker", "shoal"] {
+        let names = user.run(&format!("{client} inspect -f '{{{{.Spec.Name}}}}' shop_web shop_key"));
+        assert_eq!(names.ok(), "shop_web\nshop_key");
+        user.run(&format!("{client} inspect $(docker service ps -q shop_web)")).ok();
+    }
 }
 
 fn check_host_access(swarm: &Swarm, deployer: &UserShell, image: &str) {
