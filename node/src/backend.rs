@@ -37,6 +37,7 @@ mod swarm_usage;
 mod system;
 mod unreadable;
 mod usage;
+mod user_execs;
 mod user_port;
 mod users;
 mod volumes;
@@ -69,6 +70,7 @@ use protection::Protections;
 use releases::Releases;
 use remote::NodeQueries;
 use routes::Routes;
+use user_execs::UserExecs;
 pub(crate) use user_port::serve_users;
 use users::Users;
 
@@ -117,7 +119,12 @@ impl Daemon {
         let buildkit = BuildKit::new(builder.clone());
         let nodes = NodeQueries { swarm: swarm.clone(), peers: peers.clone() };
         Self {
-            access: Access { nodes: nodes.clone(), worker: worker.clone(), is_current: Default::default() },
+            access: Access {
+                nodes: nodes.clone(),
+                worker: worker.clone(),
+                is_current: Default::default(),
+                execs: UserExecs::open(settings.exec_root.join("user-execs.json")),
+            },
             audit: Audit {
                 nodes: nodes.clone(),
                 files: Arc::new(Mutex::new(AuditFiles::new(settings.data_root.join("audit")))),

@@ -210,6 +210,9 @@ pub(crate) const ANONYMOUS_CONNECTION_LIFETIME: Duration = Duration::from_secs(2
 /// A manager that has had no leader for this long stops serving users, because it would not learn of a revocation.
 pub(crate) const LEADERLESS_USERS_MAX: Duration = Duration::from_secs(5);
 
+/// How often a node on which a user's exec runs checks that user. On a worker, each check costs a TLS handshake.
+pub(crate) const USER_EXEC_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 pub(crate) const USER_PORT_RETRY: Duration = Duration::from_secs(2);
 
 /// The default and the longest lifetime of a user's certificate.

@@ -46,6 +46,9 @@ pub trait AccessBackend: Send + Sync + 'static {
     /// Checks that a container on this node mounts only the stack's own volumes and the `allowed` ones.
     fn check_volumes(&self, reference: &str, stack: &str, allowed: &[String]) -> Result<(), ApiError>;
 
+    /// Makes an exec that has started on this node end when the current user loses the right to run it.
+    fn track_exec(&self, id: &str);
+
     /// On a worker, returns a manager that answers the discovery requests of its tasks.
     fn manager(&self) -> Option<Arc<dyn RemoteNode>>;
 }

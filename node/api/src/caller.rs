@@ -40,6 +40,9 @@ pub enum CallerKind {
     Admitted {
         stack: String,
         volumes: Vec<String>,
+        /// The `id` and the `serial` of the user. A manager before format version 12 does not send them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        user: Option<(u128, u64)>,
     },
     Anonymous {
         reason: String,

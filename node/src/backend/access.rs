@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use shoal_api::{AccessBackend, ApiError, Caller, CallerKind, Credential, Identity, RemoteNode};
-use shoal_engine::RunState;
+use shoal_engine::{ExecView, RunState};
 use shoal_manager::access::authorize_task;
 use shoal_manager::users::Holder;
 use shoal_proto::format::FormatVersion;
@@ -20,6 +20,7 @@ use super::containers::container_error;
 use super::control::to_api_error;
 use super::control_of;
 use super::remote::{AnyManager, NodeQueries, task_of_container};
+use super::user_execs::UserExecs;
 use crate::convert::label;
 use crate::limits::ANONYMOUS_CONNECTION_LIFETIME;
 use crate::swarm::now;
@@ -30,6 +31,7 @@ pub(super) struct Access {
     pub(super) worker: WorkerHandle,
     /// Whether this manager would learn of a revocation. It is also notified whenever a user changes.
     pub(super) is_current: watch::Sender<bool>,
+    pub(super) execs: UserExecs,
 }
 
 #[async_trait]
@@ -79,12 +81,13 @@ impl AccessBackend for Access {
             return Err(ApiError::unavailable("the task's node is too old to limit a user's rights: upgrade it"));
         }
         let stack = task.service_labels.get(STACK_LABEL).cloned().unwrap_or_default();
+        let user = if let CallerKind::User { id, serial } = caller.kind { Some((id, serial)) } else { None };
         Ok(Caller {
             name: caller.name.clone(),
             address: caller.address.clone(),
             // The key is never the whole swarm's, whatever the task's label says.
             rights: caller.rights.role(Some(&stack)).map(|role| Rights::of(role, "")).unwrap_or_default(),
-            kind: CallerKind::Admitted { stack, volumes: confinement.unwrap_or_default().allowed_volumes },
+            kind: CallerKind::Admitted { stack, volumes: confinement.unwrap_or_default().allowed_volumes, user },
         })
     }
 
@@ -96,6 +99,12 @@ impl AccessBackend for Access {
         named
             .try_for_each(|name| check_volume(self.worker.volumes(), &confinement, name))
             .map_err(|reason| ApiError::forbidden(format!("{DENIED}{reason}")))
+    }
+
+    fn track_exec(&self, id: &str) {
+        if let Ok(ExecView { container, pid: Some(pid), .. }) = self.worker.containers().execs().inspect(id) {
+            self.execs.add(container, pid);
+        }
     }
 
     fn manager(&self) -> Option<Arc<dyn RemoteNode>> {

@@ -14,22 +14,24 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Daemon;
+use super::user_execs::end_revoked_execs;
 use super::users::{port_settings, user_ca};
 use crate::limits::{LEADERLESS_USERS_MAX, USER_PORT_RETRY};
 
 /// Runs until the swarm actor stops.
 pub(crate) async fn serve_users(daemon: Arc<Daemon>) {
     let daemon = &daemon;
-    daemon
-        .swarm
-        .with_each_manager(|manager| async move {
-            let is_current = ResetOnDrop(&daemon.access.is_current);
-            tokio::select! {
-                () = follow_store(daemon, &manager) => {}
-                () = follow_leader(is_current.0, &manager) => {}
-            }
-        })
-        .await;
+    let as_manager = daemon.swarm.with_each_manager(|manager| async move {
+        let is_current = ResetOnDrop(&daemon.access.is_current);
+        tokio::select! {
+            () = follow_store(daemon, &manager) => {}
+            () = follow_leader(is_current.0, &manager) => {}
+        }
+    });
+    tokio::select! {
+        () = as_manager => {}
+        () = end_revoked_execs(&daemon.access) => {}
+    }
 }
 
 struct ResetOnDrop<'a>(&'a watch::Sender<bool>);

@@ -3,7 +3,7 @@
 //! Each is created, started at most once, and remembered after it exits. An exit that arrives before the keeper's reply
 //! to the start is not lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,6 +12,7 @@ use std::{fmt, io};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use nix::unistd::{Pid, getsid};
 use rand::Rng;
 use shoal_runtime::client::{ExecHandle, Keeper, KeeperError, Stdio};
 use shoal_runtime::failure::Failure;
@@ -30,6 +31,7 @@ use crate::history::History;
 use crate::keeper::runtime_id;
 use crate::limits::EXEC_HISTORY;
 use crate::plan::all_capabilities;
+use crate::ps::list_processes;
 use crate::threads::{Threads, Work};
 use crate::{ContainerError, ContainerView, RunState};
 
@@ -223,6 +225,22 @@ impl Execs {
                 outcome => Ok(outcome?),
             })
             .await
+    }
+
+    /// Returns the processes in the session of an exec that had the PID `leader`, and their descendants. It also works
+    /// after the exec has exited, and for the execs of an earlier daemon.
+    pub async fn session_processes(&self, container: &str, leader: i32) -> Result<BTreeSet<u32>, ContainerError> {
+        let Some(RunState::Running { pid, .. }) = self.containers.get(container).map(|view| view.state) else {
+            return Ok(BTreeSet::new());
+        };
+        let mut all = self.threads.run(&container.to_owned(), move |id| list_processes(id, pid)).await?;
+        all.retain(|process| process.state != 'Z');
+        let is_member = |pid: &u32| getsid(Some(Pid::from_raw(pid.cast_signed()))) == Ok(Pid::from_raw(leader));
+        let mut found: BTreeSet<u32> = all.iter().map(|process| process.pid).filter(is_member).collect();
+        while let Some(child) = all.iter().find(|it| found.contains(&it.parent) && !found.contains(&it.pid)) {
+            found.insert(child.pid);
+        }
+        Ok(found)
     }
 
     /// The IDs of a container's running execs.

@@ -55,7 +55,9 @@ pub(super) async fn start(
         hijack.check_stdin(exec.open_stdin)?;
         detach_keys = DetachKeys::parse(&exec.detach_keys);
     }
-    let streams = match app.backend.start_exec(&id, request).await? {
+    let started = app.backend.start_exec(&id, request).await?;
+    app.backend.access().track_exec(&id);
+    let streams = match started {
         ExecStarted::Failed(reason) if detach => return Err(ApiError::invalid_parameter(reason)),
         ExecStarted::Failed(reason) => failure_output(&reason),
         ExecStarted::Attached(streams) => streams,

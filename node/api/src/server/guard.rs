@@ -119,7 +119,10 @@ fn check_route(route: &Route, app: &App, caller: &Caller, object: &str) -> Resul
 
 /// `docker inspect NAME` tries images and plugins before other kinds of object, and goes on only after a 404.
 fn hidden_object(route: &Route, caller: &Caller, object: &str) -> Option<ApiError> {
-    let name = object.strip_suffix("/json").filter(|_| caller.rights.has_anywhere(Right::View))?;
+    if !caller.rights.has_anywhere(Right::View) {
+        return None;
+    }
+    let name = object.strip_suffix("/json")?;
     let kind = match route.action().as_str() {
         "GET /images/{*rest}" => "image",
         "GET /plugins/{*rest}" => "plugin",
@@ -150,7 +153,7 @@ async fn locate(
         caller = Arc::new(access.admit_to_container(&container, route.right).await?);
     }
     let relay = if may_relay { Relay::find(app, route, object).await? } else { None };
-    if let (None, Right::Exec, CallerKind::Admitted { stack, volumes }) = (&relay, route.right, &caller.kind) {
+    if let (None, Right::Exec, CallerKind::Admitted { stack, volumes, user: _ }) = (&relay, route.right, &caller.kind) {
         access.check_volumes(&container, stack, volumes)?;
     }
     Ok((caller, relay))

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Follower, Swarm, UserShell, run_ok};
+use shoal_cluster_tests::{Client, Follower, Swarm, UserShell, run_ok, wait_for, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The value of the secret and of every environment variable.
@@ -27,6 +27,7 @@ fn a_team_shares_a_swarm() {
     check_host_access(&swarm, &deployer, &image);
     check_existing_volumes(&swarm, &deployer, &image);
     let revoked = check_revocation(&swarm);
+    check_detached_execs(&mut swarm);
     operator.run("docker service scale -d shop_web=2; docker service update -d --force shop_web").ok();
     let update = format!("docker service update -d --image {} shop_web", registry.push_shell("shell", "2"));
     operator.assert_refused(&[(&update, "'deploy'"), ("docker service rm shop_web", "'deploy'")]);
@@ -129,7 +130,7 @@ fn check_existing_volumes(swarm: &Swarm, deployer: &UserShell, image: &str) {
 
 /// Returns the context of a user who was removed and created again.
 fn check_revocation(swarm: &Swarm) -> UserShell {
-    let exec = format!("exec docker exec {} sh -c 'echo shop_web; sleep 1d'", container(swarm, "shop_web"));
+    let exec = format!("exec docker exec {} sh -c 'echo shop_web; sleep 1h'", container(swarm, "shop_web"));
     let open_streams = |user: &UserShell| {
         ["exec docker events --since 1h", exec.as_str()].map(|script| {
             let mut stream = Follower::start(&mut user.command(script));
@@ -142,6 +143,7 @@ fn check_revocation(swarm: &Swarm) -> UserShell {
             stream.wait_exit(Duration::from_secs(5));
         }
         user.assert_refused(&[("docker service ls", "revoked")]);
+        wait_for_sleeps(swarm, &container(swarm, "shop_web"), "1h", 0);
     };
     let create = "create alice --role deployer --stack shop";
     let first = UserShell::import(swarm, create);
@@ -156,6 +158,33 @@ fn check_revocation(swarm: &Swarm) -> UserShell {
         user.assert_refused(&[("docker service ls", "revoked")]);
     }
     renewed
+}
+
+fn wait_for_sleeps(swarm: &Swarm, container: &str, time: &str, count: usize) {
+    wait_until_eq(&format!("the number of processes that sleep {time}"), TIMEOUT, &count, || {
+        let listed = swarm.hosts[1].docker(&["top", container]);
+        listed.ok().lines().filter(|line| line.ends_with(&format!(" sleep {time}"))).count()
+    });
+}
+
+/// The execs have no connection, their first processes have exited, and their node's daemon has restarted.
+fn check_detached_execs(swarm: &mut Swarm) {
+    let web = container(swarm, "shop_web");
+    for (name, role, time) in
+        [("bob", "deployer --stack shop", "2h"), ("eve", "admin", "2h"), ("kim", "deployer", "3h")]
+    {
+        let user = UserShell::import(swarm, &format!("create {name} --role {role}"));
+        user.run(&format!("docker exec -d {web} sh -c 'sleep {time} &'")).ok();
+    }
+    wait_for_sleeps(swarm, &web, "2h", 2);
+    swarm.hosts[1].stop();
+    swarm.cli_ok("user rm eve");
+    swarm.cli_ok("user grant bob --role operator --stack shop");
+    swarm.cli_ok("user grant kim --build");
+    swarm.hosts[1].start_daemon();
+    swarm.wait_ready(2);
+    wait_for_sleeps(swarm, &web, "2h", 0);
+    wait_for_sleeps(swarm, &web, "3h", 1);
 }
 
 fn check_audit(swarm: &Swarm) {

@@ -23,6 +23,8 @@ impl AccessBackend for Fake {
         unreachable!("administrators may use any volume")
     }
 
+    fn track_exec(&self, _: &str) {}
+
     fn manager(&self) -> Option<Arc<dyn RemoteNode>> {
         None
     }

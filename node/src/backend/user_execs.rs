@@ -1,0 +1,216 @@
+//! Ends the processes that a user has started with exec on this node, once that user may no longer run them.
+//!
+//! An exec leads its own session. While any such session has a process, the node asks a manager about its user, over the
+//! peer service `users` unless it is one itself. The sessions are saved in the exec root, because they outlive the daemon.
+//! A process that has left both the session and its parent cannot be told from the container's own.
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fs, io};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, getsid};
+use serde::{Deserialize, Serialize};
+use shoal_api::{Caller, CallerKind};
+use shoal_engine::Engine;
+use shoal_fs::{Durability, state_file};
+use shoal_manager::Tables;
+use shoal_peer::{Handler, Stream};
+use shoal_proto::model::{Id, UserId, UserKey};
+use shoal_syntax::access::Right;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::access::Access;
+use crate::limits::{AUTHORIZATION_TIMEOUT, USER_EXEC_CHECK_INTERVAL};
+use crate::swarm::SwarmView;
+
+const SERVICE: &str = "users";
+
+/// What let a user start an exec.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Permit {
+    user: UserKey,
+    /// The task's stack, or `None` for an administrator, who may have entered anything.
+    stack: Option<String>,
+}
+
+impl Permit {
+    fn of(caller: &Caller) -> Option<Self> {
+        let ((id, serial), stack) = match &caller.kind {
+            CallerKind::User { id, serial } => ((*id, *serial), None),
+            CallerKind::Admitted { stack, user, volumes: _ } => ((*user)?, Some(stack.clone())),
+            CallerKind::Host | CallerKind::Task | CallerKind::Anonymous { .. } => return None,
+        };
+        Some(Self { user: UserKey { id: UserId::from_random(id), serial }, stack })
+    }
+
+    fn is_valid(&self, tables: &Tables) -> bool {
+        let right = if self.stack.is_some() { Right::Exec } else { Right::Administer };
+        tables.user_with(self.user).is_some_and(|user| user.rights.has(right, self.stack.as_deref()))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Session {
+    permit: Permit,
+    container: String,
+    /// The exec's process ID on the host, which is also the session's ID.
+    leader: i32,
+}
+
+impl Session {
+    async fn has_ended(&self, engine: &Engine) -> bool {
+        let leader = Pid::from_raw(self.leader);
+        // This saves listing all processes.
+        if getsid(Some(leader)) == Ok(leader) {
+            return false;
+        }
+        engine.execs().session_processes(&self.container, self.leader).await.is_ok_and(|found| found.is_empty())
+    }
+
+    /// The next check finds any process that is forked meanwhile.
+    async fn end(&self, engine: &Engine) {
+        for pid in engine.execs().session_processes(&self.container, self.leader).await.unwrap_or_default() {
+            tracing::info!(container = self.container, pid, "killing a process of a revoked user");
+            let _already_gone = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
+        }
+    }
+}
+
+/// The sessions that may still have a process. Clones share them.
+#[derive(Debug, Clone)]
+pub(super) struct UserExecs {
+    path: PathBuf,
+    sessions: watch::Sender<Vec<Session>>,
+}
+
+impl UserExecs {
+    pub(super) fn open(path: PathBuf) -> Self {
+        let read = || match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            bytes => io::Result::Ok(serde_json::from_slice(&bytes?)?),
+        };
+        let sessions = read().unwrap_or_else(|error| {
+            tracing::warn!(path = %path.display(), %error, "failed to read which execs users have started");
+            Vec::new()
+        });
+        Self { path, sessions: watch::Sender::new(sessions) }
+    }
+
+    /// Does nothing unless the current caller is a user.
+    pub(super) fn add(&self, container: String, leader: i32) {
+        if let Some(permit) = Permit::of(&Caller::current()) {
+            self.change(|sessions| sessions.push(Session { permit, container, leader }));
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Vec<Session>)) {
+        self.sessions.send_modify(|sessions| {
+            change(sessions);
+            // A power cut ends the processes too.
+            let save = || state_file::replace(&self.path, &serde_json::to_vec(sessions)?, Durability::Unsynced);
+            if let Err(error) = save() {
+                tracing::warn!(path = %self.path.display(), %error, "failed to save which execs users have started");
+            }
+        });
+    }
+}
+
+/// Runs until it is dropped.
+pub(super) async fn end_revoked_execs(access: &Access) {
+    let permits = Permits { view: access.nodes.swarm.watch(), is_current: access.is_current.subscribe() };
+    access.nodes.peers.serve(SERVICE, Arc::new(permits.clone()));
+    let engine = access.worker.containers();
+    let mut sessions = access.execs.sessions.subscribe();
+    while sessions.wait_for(|sessions| !sessions.is_empty()).await.is_ok() {
+        tokio::time::sleep(USER_EXEC_CHECK_INTERVAL).await;
+        let known = sessions.borrow().clone();
+        let mut running = Vec::new();
+        let mut ended = Vec::new();
+        for session in known {
+            if session.has_ended(engine).await {
+                ended.push(session);
+            } else {
+                running.push(session);
+            }
+        }
+        if !ended.is_empty() {
+            access.execs.change(|sessions| sessions.retain(|session| !ended.contains(session)));
+        }
+        if running.is_empty() {
+            continue;
+        }
+        let held: Vec<Permit> = running.iter().map(|session| session.permit.clone()).collect();
+        let revoked = match permits.revoked(&held).await {
+            Some(revoked) => revoked,
+            None => ask_managers(access, &held).await,
+        };
+        for session in running.iter().filter(|session| revoked.contains(&session.permit)) {
+            session.end(engine).await;
+        }
+    }
+}
+
+/// Returns the revoked permits. A node that reaches no manager ends nothing, and asks again.
+async fn ask_managers(access: &Access, held: &[Permit]) -> Vec<Permit> {
+    for address in access.nodes.swarm.view().managers.clone() {
+        let exchange = async {
+            let mut stream = access.nodes.peers.connect_to_manager(&address, SERVICE).await?;
+            stream.send(held).await?;
+            stream.receive().await
+        };
+        if let Ok(Ok(revoked)) = timeout(AUTHORIZATION_TIMEOUT, exchange).await {
+            return revoked;
+        }
+    }
+    Vec::new()
+}
+
+/// Checks permits against this node's store.
+#[derive(Clone)]
+struct Permits {
+    view: watch::Receiver<Arc<SwarmView>>,
+    is_current: watch::Receiver<bool>,
+}
+
+impl Permits {
+    /// Returns `None` unless this is a manager that has a leader.
+    async fn revoked(&self, held: &[Permit]) -> Option<Vec<Permit>> {
+        let manager = self.view.borrow().manager.clone()?;
+        if !*self.is_current.borrow() {
+            return None;
+        }
+        let mut tables = manager.tables().await?;
+        if held.iter().any(|permit| !permit.is_valid(&tables)) {
+            // This manager may have yet to apply a new user or role.
+            tables = manager.snapshot(AUTHORIZATION_TIMEOUT).await.ok()?.into_tables();
+        }
+        Some(held.iter().filter(|permit| !permit.is_valid(&tables)).cloned().collect())
+    }
+}
+
+/// Any node may ask, because it learns only about the users who have run a command on it.
+#[async_trait::async_trait]
+impl Handler for Permits {
+    async fn handle(&self, _: shoal_peer::Caller, mut stream: Stream) {
+        let exchange = async {
+            let held: Vec<Permit> = stream.receive().await?;
+            let revoked = self.revoked(&held).await.ok_or("this node cannot check users")?;
+            Ok::<_, Box<dyn Error + Send + Sync>>(stream.send(&revoked).await?)
+        };
+        let _asks_again = timeout(AUTHORIZATION_TIMEOUT, exchange).await;
+    }
+}
+
+#[cfg(test)]
+mod formats {
+    use shoal_format_tests::{Json, MessagePack};
+
+    #[test]
+    fn user_execs() {
+        Json.check_samples::<super::Session>("user-exec");
+        MessagePack.check_samples::<super::Permit>("user-permit");
+    }
+}
