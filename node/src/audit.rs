@@ -1,7 +1,8 @@
 //! This node's audit log, and the pace at which a caller may add to it.
 //!
 //! Administrators' changes, other users' changes, their failures and anonymous requests have separate files, so that none of them
-//! can displace another. The files are not synced: a power cut can lose the last seconds.
+//! can displace another. The files are not synced: a power cut can lose the last seconds. A manager also keeps
+//! copies of the other managers' entries, which are separated in the same way.
 
 use std::collections::{HashMap, VecDeque};
 use std::fs::DirBuilder;
@@ -10,6 +11,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
 use shoal_api::types::{AuditEntry, AuditLog};
 use shoal_api::{AuditQuery, Caller};
 
@@ -20,10 +22,22 @@ use crate::limits::{
 
 const FILES: [&str; 4] = ["anonymous.log", "failures.log", "administrators.log", "users.log"];
 
+/// The files for the other managers' entries. Anonymous requests are not copied, because anyone can cause them.
+const COPIES: [(&str, &str); 3] =
+    [("failures.log", "failures.copy"), ("administrators.log", "administrators.copy"), ("users.log", "users.copy")];
+
+/// An entry for the other managers.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct EntryCopy {
+    /// The file that has the original.
+    file: String,
+    entry: AuditEntry,
+}
+
 #[derive(Debug)]
 pub(crate) struct AuditFiles {
     directory: PathBuf,
-    open: [Option<Archive>; 4],
+    open: HashMap<&'static str, Archive>,
     /// Why the last entry was not written.
     pub(crate) failure: Option<String>,
     /// When each caller has its whole burst again.
@@ -57,7 +71,7 @@ impl AuditFiles {
         })
     }
 
-    pub(crate) fn append(&mut self, caller: &Caller, mut entry: AuditEntry) {
+    pub(crate) fn append(&mut self, caller: &Caller, mut entry: AuditEntry) -> Option<EntryCopy> {
         shorten(&mut entry);
         // A long entry counts as several.
         if let Some(rested_at) = self.rested_at.get_mut(&caller.name) {
@@ -72,28 +86,39 @@ impl AuditFiles {
         .iter()
         .take_while(|is_it| !**is_it)
         .count();
-        self.failure = self.write(index, &entry).err().map(|error| error.to_string());
+        let file = FILES[index];
+        self.failure = self.write(file, &entry).err().map(|error| error.to_string());
         if let Some(error) = &self.failure {
             tracing::warn!(error, ?entry, "failed to write to the audit log");
         }
+        COPIES.iter().any(|(original, _)| *original == file).then(|| EntryCopy { file: file.to_owned(), entry })
+    }
+
+    pub(crate) fn append_copy(&mut self, copy: &EntryCopy) -> io::Result<()> {
+        let (_, file) = COPIES.iter().find(|(original, _)| *original == copy.file).ok_or(io::ErrorKind::InvalidData)?;
+        self.write(file, &copy.entry)
     }
 
     /// After a failure the file is opened again, which ends a partial line.
-    fn write(&mut self, index: usize, entry: &AuditEntry) -> io::Result<()> {
-        let mut archive = self.open[index].take().map_or_else(
+    fn write(&mut self, file: &'static str, entry: &AuditEntry) -> io::Result<()> {
+        let mut archive = self.open.remove(file).map_or_else(
             || {
                 DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
-                Archive::open(&self.directory.join(FILES[index]), AUDIT_FILE_BYTES)
+                Archive::open(&self.directory.join(file), AUDIT_FILE_BYTES)
             },
             Ok,
         )?;
         archive.append(&[entry])?;
-        self.open[index] = Some(archive);
+        self.open.insert(file, archive);
         Ok(())
     }
 
-    pub(crate) fn histories(&self) -> io::Result<Vec<History>> {
-        FILES.iter().map(|name| History::of(&self.directory.join(name))).collect()
+    pub(crate) fn histories(&self, with_copies: bool) -> io::Result<Vec<History>> {
+        let mut files = FILES.to_vec();
+        if with_copies {
+            files.extend(COPIES.map(|(_, copy)| copy));
+        }
+        files.iter().map(|name| History::of(&self.directory.join(name))).collect()
     }
 }
 
@@ -111,7 +136,7 @@ fn shorten(entry: &mut AuditEntry) {
 
 /// Returns the latest entries that match. Blocks on file I/O.
 pub(crate) fn search(histories: Vec<History>, query: &AuditQuery) -> AuditLog {
-    let AuditQuery { user, object, action, result, since, until, limit } = query;
+    let AuditQuery { user, object, action, result, since, until, limit, with_copies: _ } = query;
     let matches = |entry: &AuditEntry| {
         (user.is_empty() || entry.user == *user)
             && entry.object.contains(object)
@@ -176,7 +201,7 @@ mod tests {
         }
         assert_eq!(files.failure, None);
         assert!(path.join("anonymous.log").metadata().unwrap().len() < 3000);
-        let log = search(files.histories().unwrap(), &AuditQuery { limit: 1, ..Default::default() });
+        let log = search(files.histories(false).unwrap(), &AuditQuery { limit: 1, ..Default::default() });
         assert!(log.truncated && log.entries.len() == 1 && log.entries[0].detail.ends_with("[...]"));
         assert_eq!(log.entries[0].fields.last().unwrap(), "(8830 more)");
     }
@@ -188,5 +213,14 @@ mod tests {
         for line in &lines[1..] {
             let _: Caller = shoal_format_tests::Json.round_trip(line.as_bytes());
         }
+    }
+}
+
+#[cfg(test)]
+mod formats {
+    #[test]
+    fn audit_copies() {
+        let build = |(file, user)| super::EntryCopy { file, entry: super::AuditEntry { user, ..Default::default() } };
+        shoal_format_tests::MessagePack.check_samples_from("audit-copy", build);
     }
 }

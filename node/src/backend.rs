@@ -5,6 +5,7 @@
 
 mod access;
 mod audit;
+mod audit_copies;
 mod audit_notes;
 mod backup;
 mod build;
@@ -128,6 +129,7 @@ impl Daemon {
             audit: Audit {
                 nodes: nodes.clone(),
                 files: Arc::new(Mutex::new(AuditFiles::new(settings.data_root.join("audit")))),
+                unsent: Default::default(),
             },
             users: Users { swarm: swarm.clone(), issuers: Default::default(), port_failure: Default::default() },
             protections: Protections::new(nodes.clone(), worker.clone()),

@@ -204,6 +204,18 @@ pub(crate) const PACED_CALLERS_MAX: usize = 10_000;
 
 pub(crate) const NODE_AUDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The audit entries that wait to be copied to the other managers. They fit in one message between nodes.
+pub(crate) const AUDIT_COPIES_QUEUED_MAX: usize = 1000;
+
+/// The pause between two batches of copies, each of which costs a TLS handshake with every manager.
+pub(crate) const AUDIT_COPY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A manager that hangs delays the copies for the others by this much.
+pub(crate) const AUDIT_COPY_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The most removed nodes that a warning about missing audit entries names.
+pub(crate) const REMOVED_NODES_NAMED: usize = 5;
+
 /// How long a connection without a valid certificate stays open.
 pub(crate) const ANONYMOUS_CONNECTION_LIFETIME: Duration = Duration::from_secs(20);
 

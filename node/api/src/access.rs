@@ -84,6 +84,8 @@ pub struct AuditQuery {
     pub since: Option<Timestamp>,
     pub until: Option<Timestamp>,
     pub limit: usize,
+    /// Includes a manager's copies of the other managers' entries.
+    pub with_copies: bool,
 }
 
 #[async_trait]

@@ -1,5 +1,6 @@
 //! API backend for the audit log.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -8,23 +9,82 @@ use shoal_api::types::{AuditEntry, AuditLog};
 use shoal_api::{ApiError, AuditBackend, AuditQuery, Caller};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::Node;
+use tokio::sync::watch;
 
 use super::control_of;
 use super::remote::NodeQueries;
-use crate::audit::{AuditFiles, merge, search};
+use crate::audit::{AuditFiles, EntryCopy, merge, search};
 use crate::convert;
-use crate::limits::{NODE_AUDIT_TIMEOUT, NODES_ASKED_AT_ONCE};
+use crate::limits::{AUDIT_COPIES_QUEUED_MAX, NODE_AUDIT_TIMEOUT, NODES_ASKED_AT_ONCE, REMOVED_NODES_NAMED};
 use crate::swarm::now;
 
 #[derive(Debug, Clone)]
 pub(super) struct Audit {
     pub(super) nodes: NodeQueries,
     pub(super) files: Arc<Mutex<AuditFiles>>,
+    /// The entries that have yet to be sent to the other managers.
+    pub(super) unsent: watch::Sender<Vec<EntryCopy>>,
 }
 
 impl Audit {
     fn files(&self) -> MutexGuard<'_, AuditFiles> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Merges the logs of the nodes. `encoded` is the query as a query string.
+    async fn collect(&self, nodes: &[Node], query: &AuditQuery, encoded: &str) -> AuditLog {
+        // Only a manager may speak for another node.
+        let is_manager = |id| nodes.iter().any(|node| node.id == id && node.manager.is_some());
+        let path = |id| format!("/shoal/node/audit?copies={}&{encoded}", is_manager(id));
+        let local = |_| self.node_entries(AuditQuery { with_copies: true, ..query.clone() });
+        let mut log = AuditLog::default();
+        // In groups, which bounds the memory.
+        for group in nodes.chunks(NODES_ASKED_AT_ONCE) {
+            for (node, result) in self.nodes.ask(group.to_vec(), path, local, NODE_AUDIT_TIMEOUT).await {
+                let name = node.description.hostname;
+                match result {
+                    Ok(mut own) => {
+                        if node.manager.is_none() {
+                            own.entries.iter_mut().for_each(|entry| entry.node.clone_from(&name));
+                        }
+                        let known: BTreeSet<_> = log.entries.iter().map(|it| (it.time, &it.node)).collect();
+                        own.entries.retain(|it| !known.contains(&(it.time, &it.node)));
+                        log.truncated |= own.truncated;
+                        merge(&mut log, own.entries, query.limit);
+                    }
+                    Err(_) if node.description.format_version < FormatVersion::V10 => {
+                        log.errors.push(format!("node {name} keeps no audit log: upgrade it"))
+                    }
+                    Err(error) if node.manager.is_some() => {
+                        log.errors.push(format!("{error}; those that it has copied to other managers are shown"))
+                    }
+                    Err(error) => log.errors.push(error),
+                }
+            }
+        }
+        log
+    }
+
+    /// Names the nodes that were removed after the start of the query's period. The log itself records that.
+    async fn removed_nodes(&self, managers: &[Node], query: &AuditQuery) -> Option<String> {
+        let removals = AuditQuery {
+            action: "DELETE /nodes/".to_owned(),
+            result: "ok".to_owned(),
+            limit: REMOVED_NODES_NAMED,
+            ..AuditQuery::default()
+        };
+        let encoded = format!("action=DELETE%20/nodes/&result=ok&limit={REMOVED_NODES_NAMED}");
+        let mut log = self.collect(managers, &removals, &encoded).await;
+        log.entries.retain(|entry| query.since.is_none_or(|since| entry.time >= since));
+        let last = log.entries.last()?.time;
+        let mut names: Vec<&str> = log.entries.iter().map(|entry| entry.object.as_str()).collect();
+        if log.truncated && names.len() == REMOVED_NODES_NAMED {
+            names.push("earlier ones");
+        }
+        Some(format!(
+            "removed nodes took their logs with them ({}; the last at {last}); only what a manager had copied to the others is shown",
+            names.join(", ")
+        ))
     }
 }
 
@@ -55,14 +115,23 @@ impl AuditBackend for Audit {
     fn record(&self, caller: &Caller, entry: AuditEntry) {
         let node = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
         let user = if entry.user.is_empty() { caller.name.clone() } else { entry.user };
-        self.files().append(
-            caller,
-            AuditEntry { time: convert::timestamp(now()), node, user, address: caller.address.clone(), ..entry },
-        );
+        let entry =
+            AuditEntry { time: convert::timestamp(now()), node, user, address: caller.address.clone(), ..entry };
+        let Some(copy) = self.files().append(caller, entry) else { return };
+        if self.nodes.swarm.view().manager.is_none() {
+            return;
+        }
+        self.unsent.send_modify(|unsent| {
+            if unsent.len() < AUDIT_COPIES_QUEUED_MAX {
+                unsent.push(copy);
+            } else {
+                tracing::warn!("an audit entry is not copied to the other managers, because too many are waiting");
+            }
+        });
     }
 
     async fn node_entries(&self, query: AuditQuery) -> Result<AuditLog, ApiError> {
-        let histories = self.files().histories().map_err(|error| ApiError::from_source(&error))?;
+        let histories = self.files().histories(query.with_copies).map_err(|error| ApiError::from_source(&error))?;
         tokio::task::spawn_blocking(move || search(histories, &query))
             .await
             .map_err(|error| ApiError::from_source(&error))
@@ -74,37 +143,10 @@ impl AuditBackend for Audit {
                 self.nodes.swarm.view().node.map(|_| "this node shows only its own entries: ask a manager".to_owned());
             return Ok(AuditLog { errors: Vec::from_iter(note), ..self.node_entries(query).await? });
         };
-        let nodes: Vec<Node> = control.tables().await?.nodes().map(|node| Node::clone(node)).collect();
-        let mut log = AuditLog::default();
-        // In groups, which bounds the memory.
-        for group in nodes.chunks(NODES_ASKED_AT_ONCE) {
-            for (node, result) in self
-                .nodes
-                .ask(
-                    group.to_vec(),
-                    |_| format!("/shoal/node/audit?{encoded}"),
-                    |_| self.node_entries(query.clone()),
-                    NODE_AUDIT_TIMEOUT,
-                )
-                .await
-            {
-                let name = node.description.hostname;
-                match result {
-                    Ok(own) => {
-                        log.truncated |= own.truncated;
-                        merge(
-                            &mut log,
-                            own.entries.into_iter().map(|entry| AuditEntry { node: name.clone(), ..entry }),
-                            query.limit,
-                        );
-                    }
-                    Err(_) if node.description.format_version < FormatVersion::V10 => {
-                        log.errors.push(format!("node {name} keeps no audit log: upgrade it"))
-                    }
-                    Err(error) => log.errors.push(error),
-                }
-            }
-        }
+        let mut nodes: Vec<Node> = control.tables().await?.nodes().map(|node| Node::clone(node)).collect();
+        let mut log = self.collect(&nodes, &query, encoded).await;
+        nodes.retain(|node| node.manager.is_some());
+        log.errors.extend(self.removed_nodes(&nodes, &query).await);
         Ok(log)
     }
 }

@@ -14,11 +14,12 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Daemon;
+use super::audit_copies::copy_audit_entries;
 use super::user_execs::end_revoked_execs;
 use super::users::{port_settings, user_ca};
 use crate::limits::{LEADERLESS_USERS_MAX, USER_PORT_RETRY};
 
-/// Runs until the swarm actor stops.
+/// Also copies the audit log and ends revoked users' execs. Runs until the swarm actor stops.
 pub(crate) async fn serve_users(daemon: Arc<Daemon>) {
     let daemon = &daemon;
     let as_manager = daemon.swarm.with_each_manager(|manager| async move {
@@ -30,6 +31,7 @@ pub(crate) async fn serve_users(daemon: Arc<Daemon>) {
     });
     tokio::select! {
         () = as_manager => {}
+        () = copy_audit_entries(&daemon.audit) => {}
         () = end_revoked_execs(&daemon.access) => {}
     }
 }

@@ -101,7 +101,16 @@ fn query(params: &Params) -> Result<AuditQuery, ApiError> {
             "invalid limit {limit}: use 1 to {AUDIT_ENTRIES_MAX}, and until for earlier entries"
         )));
     }
-    Ok(AuditQuery { user, object, action, result, since: params.time("since")?, until: params.time("until")?, limit })
+    Ok(AuditQuery {
+        user,
+        object,
+        action,
+        result,
+        since: params.time("since")?,
+        until: params.time("until")?,
+        limit,
+        with_copies: false,
+    })
 }
 
 pub(super) async fn of_swarm(State(app): State<App>, params: Params, uri: Uri) -> HandlerResult {
@@ -109,5 +118,6 @@ pub(super) async fn of_swarm(State(app): State<App>, params: Params, uri: Uri) -
 }
 
 pub(super) async fn of_node(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.audit().node_entries(query(&params)?).await?)
+    let query = AuditQuery { with_copies: params.flag("copies"), ..query(&params)? };
+    response::json(&app.backend.audit().node_entries(query).await?)
 }
