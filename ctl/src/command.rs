@@ -219,7 +219,13 @@ impl Command {
                 | Self::Service(ServiceCommand::Run(_))
                 | Self::Container(ContainerCommand::Shortcut(ContainerShortcut::Run(_)))
         );
-        let outcome = async { self.run_with(&client?).await }.await;
+        let outcome = match client {
+            Ok(client) => match self.run_with(&client).await {
+                Err(error) => Err(client.explain_lost_connection(error).await),
+                Ok(code) => Ok(code),
+            },
+            Err(error) => Err(error),
+        };
         outcome.map_err(|error| if is_run { Error::Run(Box::new(error)) } else { error })
     }
 

@@ -74,6 +74,10 @@ pub(crate) const DOCTOR_PING_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const CLIENT_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Time for a TLS handshake, and `ConnectTimeout` for ssh; `docker` passes ssh the same value.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a user's context waits for a manager before it also tries the next. It allows for a lost SYN.
+pub(crate) const NEXT_MANAGER_DELAY: Duration = Duration::from_secs(2);
+/// How long a user's context waits for one of several managers.
+pub(crate) const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Error output of ssh that is kept for the error message. Its changed-host-key warning is about 1 kB.
 pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
 /// Time to wait for the end of that output after ssh has exited; a `ProxyCommand` can keep the pipe open.

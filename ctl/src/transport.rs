@@ -4,7 +4,7 @@
 //! an address (`host`) that is reached directly, over `tls` or through `ssh`. `client` speaks HTTP to it, `call` builds
 //! one request, and `stream` reads streaming responses. `stdin` reads standard input, and `registry_auth` supplies
 //! registry credentials, which `credential_store` saves and erases. `proxy_variables` supplies the proxy settings for
-//! containers and builds.
+//! containers and builds. `managers` finds another manager for a user's context.
 
 pub(crate) mod call;
 pub(crate) mod client;
@@ -12,6 +12,7 @@ mod config;
 pub(crate) mod credential_store;
 pub(crate) mod endpoint;
 pub(crate) mod host;
+mod managers;
 mod proxy_variables;
 pub(crate) mod registry_auth;
 pub(crate) mod select;

@@ -9,12 +9,13 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
+use shoal_api::types::UserCredentials;
 
 use super::call::{Call, RequestBody, header_text};
 use super::endpoint::Endpoint;
 use super::host::Host;
 use crate::error::Error;
-use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, SSH_IDLE_WAIT};
+use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, MANAGER_TIMEOUT, SSH_IDLE_WAIT};
 
 /// The sending side of an HTTP connection.
 pub(super) type Connection = SendRequest<RequestBody>;
@@ -24,6 +25,8 @@ pub(super) type Connection = SendRequest<RequestBody>;
 pub(crate) struct Client {
     endpoint: Endpoint,
     version: (u16, u16),
+    /// The daemon is a manager's port for users.
+    is_user: bool,
     /// Idle ssh connections: at most as many as there were concurrent calls.
     idle: Arc<Mutex<Vec<Connection>>>,
 }
@@ -31,10 +34,12 @@ pub(crate) struct Client {
 impl Client {
     /// Pings the daemon and negotiates the newest API version that both sides support.
     pub(crate) async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
-        let mut client = Self { endpoint, version: API_VERSION_MAX, idle: Arc::default() };
+        let mut client = Self { endpoint, version: API_VERSION_MAX, is_user: false, idle: Arc::default() };
         let ping = match Call::unversioned(&client, Method::HEAD, "/_ping", "reach the daemon").buffered().await {
             // A failed ssh login, or a client certificate rejected under TLS 1.3, shows only in the first response.
-            Err(Error::Transport { source, .. }) => return Err(client.endpoint.handshake_error(&source)),
+            Err(Error::Transport { source, .. }) => {
+                return Err(client.endpoint.handshake_error(&client.endpoint.host, &source));
+            }
             result => result?,
         };
         if let Some(version) = header_text(&ping, "api-version").as_deref().and_then(parse_version) {
@@ -43,7 +48,27 @@ impl Client {
             }
             client.version = version.min(API_VERSION_MAX);
         }
+        if let Some(list) = header_text(&ping, UserCredentials::MANAGERS_HEADER) {
+            client.is_user = true;
+            client.endpoint.managers.iter().for_each(|managers| managers.learn(&list));
+        }
         Ok(client)
+    }
+
+    /// A manager closes the connections of a user who was changed or removed, and cannot say so on them.
+    pub(crate) async fn explain_lost_connection(&self, error: Error) -> Error {
+        let (Error::Transport { action, .. } | Error::Body { action, .. }) = error else { return error };
+        if !self.is_user {
+            return error;
+        }
+        match tokio::time::timeout(MANAGER_TIMEOUT, self.get("/shoal/whoami", action).done()).await {
+            Ok(Err(refusal @ Error::Api { status: 401, .. })) => refusal,
+            Ok(Ok(())) => Error::Task {
+                message: error.to_string(),
+                hint: "your roles may have changed, or the manager may have stopped: run the command again".to_owned(),
+            },
+            Ok(Err(_)) | Err(_) => error,
+        }
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {

@@ -1,6 +1,6 @@
 //! Docker's client configuration directory: `config.json` and the context store.
 //!
-//! `shoal` writes only the credentials in `config.json`. A file that exists but cannot be read or parsed is an error,
+//! `shoal` writes only the credentials in `config.json`, and a context's list of managers. A file that exists but cannot be read or parsed is an error,
 //! because ignoring it could send a command to the wrong daemon.
 
 use std::collections::BTreeMap;
@@ -33,6 +33,12 @@ pub(super) struct Context {
     /// Holds `ca.pem`, `cert.pem` and `key.pem`, if the context has them.
     #[serde(skip)]
     pub(super) tls_dir: PathBuf,
+    /// The addresses of the swarm's managers, if the context is a user's.
+    #[serde(skip)]
+    pub(super) managers: Vec<String>,
+    /// Holds a newer list of them. `docker context rm` removes it with the context.
+    #[serde(skip)]
+    pub(super) managers_file: PathBuf,
 }
 
 impl ConfigDir {
@@ -71,18 +77,26 @@ impl ConfigDir {
         struct Metadata {
             #[serde(rename = "Endpoints")]
             endpoints: BTreeMap<String, Value>,
+            #[serde(rename = "Metadata", default)]
+            fields: Value,
         }
         let id = shoal_syntax::hex::encode(Sha256::digest(name));
         let path = self.0.join("contexts/meta").join(&id).join("meta.json");
-        let endpoint = read_json::<Metadata>(&path)?.and_then(|mut metadata| metadata.endpoints.remove("docker"));
-        let Some(endpoint) = endpoint else { return Ok(None) };
+        let Some(mut metadata) = read_json::<Metadata>(&path)? else { return Ok(None) };
+        let Some(endpoint) = metadata.endpoints.remove("docker") else { return Ok(None) };
+        let managers_file = path.with_file_name("shoal-managers");
+        let managers = match input::read_text(&managers_file, CLIENT_FILE_BYTES_MAX) {
+            Ok(learned) => learned.split(',').map(str::to_owned).collect(),
+            Err(_) => Vec::deserialize(&metadata.fields["ShoalManagers"]).unwrap_or_default(),
+        };
         let context: Context = serde_json::from_value(endpoint).map_err(|source| Error::ConfigFile { path, source })?;
-        Ok(Some(Context { tls_dir: self.0.join("contexts/tls").join(id).join("docker"), ..context }))
+        let tls_dir = self.0.join("contexts/tls").join(id).join("docker");
+        Ok(Some(Context { tls_dir, managers, managers_file, ..context }))
     }
 }
 
 /// Replaces a file, or the target of a symlink. It keeps its owner, who may have run the command with sudo.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let temporary = target.with_added_extension("new");
     let mut file = AtomicFile::create(&temporary, &target, 0o600)?;

@@ -11,6 +11,7 @@ use tokio_rustls::TlsConnector;
 
 use super::config::ConfigDir;
 use super::host::Host;
+use super::managers::Managers;
 use super::ssh::SshStream;
 use crate::error::{Error, reason};
 use crate::limits::CONNECT_TIMEOUT;
@@ -22,6 +23,8 @@ pub(crate) struct Endpoint {
     pub(super) origin: AddressOrigin,
     /// Set only for a TCP address.
     pub(super) tls: Option<Arc<ClientConfig>>,
+    /// Set only for a context that verifies the daemon with its own CA.
+    pub(super) managers: Option<Arc<Managers>>,
     pub(crate) config: ConfigDir,
 }
 
@@ -51,27 +54,33 @@ impl Endpoint {
     }
 
     pub(crate) async fn dial(&self) -> Result<Box<dyn Stream>, Error> {
-        let connect_error =
-            |source| Error::Connect { host: self.host.to_string(), origin: self.origin.clone(), source };
-        match &self.host {
+        match &self.managers {
+            Some(managers) => managers.dial(self).await,
+            None => self.dial_host(&self.host).await,
+        }
+    }
+
+    pub(super) async fn dial_host(&self, host: &Host) -> Result<Box<dyn Stream>, Error> {
+        let connect_error = |source| Error::Connect { host: host.to_string(), origin: self.origin.clone(), source };
+        match host {
             Host::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(connect_error)?)),
             Host::Tcp(address, port) => {
                 let stream = TcpStream::connect((address.as_str(), *port)).await.map_err(connect_error)?;
                 stream.set_nodelay(true).map_err(connect_error)?;
                 let Some(config) = &self.tls else { return Ok(Box::new(stream)) };
-                let name = ServerName::try_from(address.clone()).map_err(|error| self.handshake_error(&error))?;
+                let name = ServerName::try_from(address.clone()).map_err(|error| self.handshake_error(host, &error))?;
                 let handshake = TlsConnector::from(Arc::clone(config)).connect(name, stream);
                 let result = tokio::time::timeout(CONNECT_TIMEOUT, handshake).await;
                 let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-                Ok(Box::new(result.map_err(|error| self.handshake_error(&error))?))
+                Ok(Box::new(result.map_err(|error| self.handshake_error(host, &error))?))
             }
             Host::Ssh(host) => Ok(Box::new(SshStream::open(host).map_err(|source| Error::SshProgram { source })?)),
         }
     }
 
     /// Describes a connection that was opened but failed before the first response.
-    pub(super) fn handshake_error(&self, error: &(dyn std::error::Error + 'static)) -> Error {
-        let hint = match (&self.host, &self.tls) {
+    pub(super) fn handshake_error(&self, host: &Host, error: &(dyn std::error::Error + 'static)) -> Error {
+        let hint = match (host, &self.tls) {
             (Host::Ssh(_), _) => {
                 "check that ssh can log in, and that the remote host has shoal on its PATH and runs shoald"
             }
@@ -86,7 +95,7 @@ impl Endpoint {
         while let Some(source) = root_cause.source() {
             root_cause = source;
         }
-        Error::Handshake { host: self.host.to_string(), reason: reason(root_cause), hint }
+        Error::Handshake { host: host.to_string(), reason: reason(root_cause), hint }
     }
 }
 

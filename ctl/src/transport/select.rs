@@ -1,15 +1,18 @@
 //! Selects the daemon and the TLS settings from the global flags, the environment and Docker's contexts.
 //!
 //! The first of these wins: `--host` or `--context`, `SHOAL_HOST`, `DOCKER_HOST`, `DOCKER_CONTEXT`, the current context
-//! in `config.json`, the default socket. A daemon that is down is never replaced by another one.
+//! in `config.json`, the default socket. A daemon that is down is replaced only by another
+//! manager of the same swarm, for a user's context.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 
 use super::config::{ConfigDir, is_missing};
 use super::endpoint::{AddressOrigin, Endpoint};
 use super::host::{DEFAULT_SOCKET, Host, HostError};
+use super::managers::Managers;
 use super::tls::{TlsSettings, identity_in};
 use crate::error::Error;
 use crate::output::console::note;
@@ -79,6 +82,7 @@ impl ConnectionFlags {
 
     fn endpoint_with(&self, adjust: impl FnOnce(&mut TlsSettings)) -> Result<Endpoint, Error> {
         let config = self.config_dir();
+        let mut managers = None;
         let (origin, address, tls) = match self.selected_context(&config)? {
             Some((name, selected_by)) if name != DEFAULT_CONTEXT => {
                 let context = config.context(&name)?;
@@ -91,6 +95,9 @@ impl ConnectionFlags {
                 }
                 let ca = Some(context.tls_dir.join("ca.pem")).filter(|path| !is_missing(path));
                 let tls = TlsSettings { verify: !context.skip_tls_verify, ca, identity: identity_in(&context.tls_dir) };
+                if tls.verify && tls.ca.is_some() && context.host.starts_with("tcp://") {
+                    managers = Some(Arc::new(Managers::new(context.managers, context.managers_file)));
+                }
                 let uses_tls = !tls.verify || tls.ca.is_some() || tls.identity.is_some();
                 (AddressOrigin::Context { name, selected_by }, context.host, uses_tls.then_some(tls))
             }
@@ -114,7 +121,7 @@ impl ConnectionFlags {
             }
             _ => None,
         };
-        Ok(Endpoint { host, origin, tls, config })
+        Ok(Endpoint { host, origin, tls, managers, config })
     }
 
     /// Returns the name of the selected context, and the setting that selected it.

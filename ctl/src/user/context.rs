@@ -46,13 +46,23 @@ impl ContextFlags {
             credentials.host,
             path.display()
         ));
+        if credentials.managers.len() > 1 {
+            note(
+                "If that address fails, shoal tries the other managers. docker does not: see --user-address of shoal swarm update.",
+            );
+        }
         print_line(user)
     }
 }
 
 fn write(output: impl Write, user: &str, credentials: &UserCredentials) -> io::Result<()> {
-    let UserCredentials { host, ca, certificate, key } = credentials;
-    let meta = serde_json::json!({"Name": user, "Metadata": {"Description": format!("Shoal user {user}")}, "Endpoints": {"docker": {"Host": host, "SkipTLSVerify": false}}}).to_string();
+    let UserCredentials { host, managers, ca, certificate, key } = credentials;
+    let meta = serde_json::json!({
+        "Name": user,
+        "Metadata": {"Description": format!("Shoal user {user}"), "ShoalManagers": managers},
+        "Endpoints": {"docker": {"Host": host, "SkipTLSVerify": false}},
+    })
+    .to_string();
     let mut archive = tar::Builder::new(output);
     for (path, content) in [
         ("meta.json", &meta),

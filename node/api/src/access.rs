@@ -49,6 +49,9 @@ pub trait AccessBackend: Send + Sync + 'static {
     /// Makes an exec that has started on this node end when the current user loses the right to run it.
     fn track_exec(&self, id: &str);
 
+    /// Returns the addresses at which the swarm serves users, or `None` unless this manager can check users now.
+    async fn user_addresses(&self) -> Option<Vec<String>>;
+
     /// On a worker, returns a manager that answers the discovery requests of its tasks.
     fn manager(&self) -> Option<Arc<dyn RemoteNode>>;
 }

@@ -21,6 +21,7 @@ use super::control::to_api_error;
 use super::control_of;
 use super::remote::{AnyManager, NodeQueries, task_of_container};
 use super::user_execs::UserExecs;
+use super::users::user_addresses;
 use crate::convert::label;
 use crate::limits::ANONYMOUS_CONNECTION_LIFETIME;
 use crate::swarm::now;
@@ -105,6 +106,14 @@ impl AccessBackend for Access {
         if let Ok(ExecView { container, pid: Some(pid), .. }) = self.worker.containers().execs().inspect(id) {
             self.execs.add(container, pid);
         }
+    }
+
+    async fn user_addresses(&self) -> Option<Vec<String>> {
+        if !*self.is_current.borrow() {
+            return None;
+        }
+        let manager = self.nodes.swarm.view().manager.clone()?;
+        Some(user_addresses(&manager.tables().await?))
     }
 
     fn manager(&self) -> Option<Arc<dyn RemoteNode>> {

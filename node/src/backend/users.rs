@@ -30,6 +30,18 @@ pub(super) fn port_settings(tables: &Tables) -> Option<UserPort> {
     UserPort::from_labels(&tables.cluster()?.spec.labels).ok()?
 }
 
+/// Returns the addresses that an administrator has set, and then each manager's own.
+pub(super) fn user_addresses(tables: &Tables) -> Vec<String> {
+    let Some(UserPort { port, names }) = port_settings(tables) else { return Vec::new() };
+    let advertised = tables.managers().filter_map(|node| node.manager.as_ref()?.address.rsplit_once(':'));
+    let hosts = names.iter().map(String::as_str).chain(advertised.map(|(host, _)| host.trim_matches(['[', ']'])));
+    hosts.map(|host| tcp_address(host, port)).collect()
+}
+
+fn tcp_address(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("tcp://[{host}]:{port}") } else { format!("tcp://{host}:{port}") }
+}
+
 /// Returns the store with every write that was acknowledged before the call.
 async fn current_tables(manager: &ManagerHandle) -> Result<Tables, ApiError> {
     Ok(manager.snapshot(SNAPSHOT_TIMEOUT).await.map_err(to_api_error)?.into_tables())
@@ -77,7 +89,8 @@ impl Users {
                 "invalid lifetime {lifetime:?}: use between a second and ten years"
             )));
         }
-        let UserPort { port, names } = port_settings(&self.tables().await?).ok_or_else(|| {
+        let tables = self.tables().await?;
+        let UserPort { port, names } = port_settings(&tables).ok_or_else(|| {
             ApiError::conflict("the managers do not serve users yet: run shoal swarm update --user-port 2376")
         })?;
         let ca = user_ca(control_of(&self.swarm)?.manager()).await?;
@@ -88,11 +101,14 @@ impl Users {
         }
         let issued = users::issue(&ca, name, key, lifetime).map_err(|error| ApiError::from_source(&*error))?;
         let host = names.into_iter().next().unwrap_or_else(|| self.swarm.view().address.clone());
-        let host = if host.contains(':') { format!("tcp://[{host}]:{port}") } else { format!("tcp://{host}:{port}") };
-        Ok((
-            UserCredentials { host, ca: ca.public, certificate: issued.public, key: issued.private.0 },
-            issued.not_after,
-        ))
+        let credentials = UserCredentials {
+            host: tcp_address(&host, port),
+            managers: user_addresses(&tables),
+            ca: ca.public,
+            certificate: issued.public,
+            key: issued.private.0,
+        };
+        Ok((credentials, issued.not_after))
     }
 }
 

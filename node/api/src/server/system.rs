@@ -8,9 +8,9 @@ use super::app::App;
 use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
 use super::version;
-use crate::Caller;
 use crate::backend::SwarmMembership;
-use crate::types::{AuthConfig, LocalNodeState};
+use crate::types::{AuthConfig, LocalNodeState, UserCredentials};
+use crate::{Caller, CallerKind};
 
 pub(super) async fn ping(State(app): State<App>) -> Response {
     let swarm = swarm_header(app.backend.swarm_membership());
@@ -22,7 +22,17 @@ pub(super) async fn ping(State(app): State<App>) -> Response {
         (HeaderName::from_static("builder-version"), "1"),
         (HeaderName::from_static("swarm"), swarm),
     ];
-    (headers, "OK").into_response()
+    let managers = managers_header(&app).await.map(|value| [(UserCredentials::MANAGERS_HEADER, value)]);
+    (headers, managers, "OK").into_response()
+}
+
+async fn managers_header(app: &App) -> Option<String> {
+    let access = app.backend.access();
+    match Caller::current().kind {
+        CallerKind::User { .. } => Some(access.user_addresses().await?.join(",")),
+        CallerKind::Anonymous { .. } => access.user_addresses().await.map(|_| String::new()),
+        CallerKind::Host | CallerKind::Task | CallerKind::Admitted { .. } => None,
+    }
 }
 
 pub(super) async fn version(State(app): State<App>) -> HandlerResult {

@@ -25,10 +25,18 @@ pub struct User {
 pub struct UserCredentials {
     /// `tcp://HOST:PORT`.
     pub host: String,
+    /// Every address at which the swarm serves users, in the same form.
+    pub managers: Vec<String>,
     #[serde(rename = "CA")]
     pub ca: String,
     pub certificate: String,
     pub key: String,
+}
+
+impl UserCredentials {
+    /// On the port for users, `/_ping` has this header if the manager can check users. For a user, its value is
+    /// [`Self::managers`], separated by commas.
+    pub const MANAGERS_HEADER: &str = "shoal-managers";
 }
 
 /// The body of `POST /shoal/login`.

@@ -50,6 +50,47 @@ fn a_team_shares_a_swarm() {
     check_audit(&swarm);
 }
 
+#[test]
+fn contexts_and_the_audit_log_outlive_a_manager() {
+    let mut swarm = Swarm::new(Client::Shoal, 1, 2);
+    swarm.enable_users();
+    let early = UserShell::import(&swarm, "create ci --role deployer --stack shop");
+    swarm.cli_ok("node promote host2 host3");
+    early.wait_output(
+        "shoal whoami; cat $DOCKER_CONFIG/contexts/meta/*/shoal-managers | grep -o tcp | wc -l | sed s/3/all/",
+        "all",
+    );
+    let unused = UserShell::import(&swarm, "create ann --role viewer");
+    let create =
+        |name: &str| format!("echo text | shoal config create -l com.docker.stack.namespace=shop shop_{name} -");
+    early.run(&create("first")).ok();
+    let audit =
+        |swarm: &Swarm| swarm.cli(1, &["audit", "--user", "ci", "--result", "ok", "--format", "{{.Object}} {{.Node}}"]);
+    for host in &swarm.hosts[1..] {
+        wait_until_eq("the entry is copied", TIMEOUT, &true, || host.data_root().join("audit/users.copy").exists());
+    }
+    let complete = audit(&swarm);
+    assert_eq!((complete.ok(), complete.err.as_str()), ("shop_first host1", ""));
+
+    swarm.hosts[0].kill();
+    swarm.hosts[0].partition();
+    unused.wait_output("shoal config ls", "shop_first");
+    let created = early.run(&create("second"));
+    assert!(created.code == 0 && created.err.contains("10.99.0.1:2376 is unavailable"), "{}", created.err);
+    swarm.cli(1, &["node", "demote", "host1"]).ok();
+    wait_for("the manager is removed", TIMEOUT, || {
+        let removal = swarm.cli(1, &["node", "rm", "--force", "host1"]);
+        if removal.code == 0 { Ok(()) } else { Err(removal.err) }
+    });
+    let rest = audit(&swarm);
+    assert!(
+        rest.ok().starts_with("shop_first host1\nshop_second host") && rest.ok().lines().count() == 2,
+        "{}",
+        rest.out
+    );
+    assert!(rest.err.contains("removed nodes took their logs with them (host1;"), "{}", rest.err);
+}
+
 /// Returns the name of the container of a service's only task.
 fn container(swarm: &Swarm, service: &str) -> String {
     let tasks = swarm.wait_running(0, service, 1, &[]);
@@ -132,13 +173,14 @@ fn check_existing_volumes(swarm: &Swarm, deployer: &UserShell, image: &str) {
 fn check_revocation(swarm: &Swarm) -> UserShell {
     let exec = format!("exec docker exec {} sh -c 'echo shop_web; sleep 1h'", container(swarm, "shop_web"));
     let open_streams = |user: &UserShell| {
-        ["exec docker events --since 1h", exec.as_str()].map(|script| {
+        ["exec docker events --since 1h", exec.as_str(), "shoal events --since 1h 2>&1"].map(|script| {
             let mut stream = Follower::start(&mut user.command(script));
             stream.wait_line(&["shop_web"], TIMEOUT);
             stream
         })
     };
-    let assert_revoked = |user: &UserShell, streams: [Follower; 2]| {
+    let assert_revoked = |user: &UserShell, mut streams: [Follower; 3]| {
+        streams[2].wait_line(&["error: ", "the certificate of alice was revoked"], TIMEOUT);
         for mut stream in streams {
             stream.wait_exit(Duration::from_secs(5));
         }

@@ -25,6 +25,10 @@ impl AccessBackend for Fake {
 
     fn track_exec(&self, _: &str) {}
 
+    async fn user_addresses(&self) -> Option<Vec<String>> {
+        None
+    }
+
     fn manager(&self) -> Option<Arc<dyn RemoteNode>> {
         None
     }
