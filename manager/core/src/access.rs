@@ -2,6 +2,7 @@
 //!
 //! The leader authorizes a request against the state that it is then applied to, so nothing can change in between.
 
+mod entry;
 mod replies;
 mod requests;
 #[cfg(test)]

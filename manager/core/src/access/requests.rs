@@ -4,11 +4,12 @@ use std::sync::LazyLock;
 
 use shoal_proto::model::{
     AccessRequest, Actor, ActorKind, CONFINED, Confinement, ControlError, ControlErrorKind, ControlRequest, Labels,
-    MoveRequest, ProtectionRequest, Release, ReleaseTarget, Rollback, STACK_LABEL, Service, ServiceSpec, StackSpecs,
-    Task, WhatIf,
+    MoveRequest, ONE_OFF_OF, ProtectionRequest, Release, ReleaseTarget, Rollback, STACK_LABEL, Service, ServiceSpec,
+    StackSpecs, Task, WhatIf,
 };
 use shoal_syntax::access::{DENIED, Right, Rights, UserRole, WHOLE_SWARM};
 
+use super::entry::check_entry;
 use super::replies::{may_see_network, may_see_secret_or_config, stack_of};
 use crate::admission::{AllowList, confine, confinement, truncate_middle};
 use crate::control::{
@@ -62,7 +63,7 @@ pub fn authorize_task(
         return Ok(None);
     }
     let stack = check.deployed_stack(&task.service_name, &task.service_labels)?;
-    check.allowed(stack, |list| list.task(&task.service_name, &task.spec))?;
+    check.enter(stack, task)?;
     Ok(Some(confinement(tables, stack, &task.spec)))
 }
 
@@ -123,9 +124,8 @@ impl Check<'_> {
             Request::UpdateService { service, spec, rollback, version: _ } => {
                 self.update(find_service(tables, &service.to_string())?, spec, *rollback)
             }
-            Request::RemoveService { reference } | Request::StartTask { reference } => {
-                self.service(Right::Deploy, find_service(tables, reference)?)
-            }
+            Request::RemoveService { reference } => self.service(Right::Deploy, find_service(tables, reference)?),
+            Request::StartTask { reference } => self.start(find_service(tables, reference)?),
             Request::RunTask { reference, one_off, suffix: _ } => {
                 let parent = find_service(tables, reference)?;
                 self.service(Right::Exec, parent)?;
@@ -247,6 +247,18 @@ impl Check<'_> {
             .map_err(|problems| forbidden(format!("{DENIED}{} lacks the right 'administer' for {problems}", self.name)))
     }
 
+    fn enter(&self, stack: &str, task: &Task) -> Checked {
+        check_entry(self.tables, stack, task)
+            .map_err(|problems| forbidden(format!("{DENIED}{} lacks the right 'administer' for {problems}", self.name)))
+    }
+
+    /// An administrator's one-off job may be waiting for its client.
+    fn start(&self, job: &Service) -> Checked {
+        let ServiceSpec { name, labels, task, .. } = &job.spec;
+        self.service(Right::Exec, job)?;
+        self.allowed(self.deployed_stack(name, labels)?, |list| list.task(labels.get(ONE_OFF_OF).unwrap_or(name), task))
+    }
+
     fn spec(&self, spec: &ServiceSpec) -> Checked {
         self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.service(spec))
     }
@@ -311,11 +323,18 @@ impl Check<'_> {
             .allowed(&release.stack, |list| specs.iter().for_each(|spec| list.service(spec)))
     }
 
-    /// Checks access to a service's data. To replace or move the data, a user must be able to deploy the service.
+    /// Checks access to a service's data. To replace or move the data, a user must be able to deploy the service,
+    /// and to enter its tasks, which may still run an earlier spec.
     fn data(&self, right: Right, service: Option<&Service>) -> Checked {
         let Some(service) = service else { return self.swarm(Right::Administer) };
         self.service(right, service)?;
-        if right == Right::Deploy { self.spec(&service.spec) } else { Ok(()) }
+        if right != Right::Deploy {
+            return Ok(());
+        }
+        self.spec(&service.spec)?;
+        let stack = self.deployed_stack(&service.spec.name, &service.spec.labels)?;
+        let active = self.tables.service_tasks(service.id).filter(|task| !task.status.state.is_terminal());
+        active.filter(|task| *task.spec != service.spec.task).try_for_each(|task| self.enter(stack, task))
     }
 
     fn moved(&self, reference: &str) -> Result<Option<&Service>, ControlError> {

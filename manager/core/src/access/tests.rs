@@ -108,6 +108,17 @@ impl Swarm {
         ControlRequest::UpdateService { service: self.service(), version: Version(1), spec: Box::new(spec), rollback }
     }
 
+    /// Deploys the spec as an administrator, and returns its running task.
+    fn run(&mut self, spec: ServiceSpec) -> TaskId {
+        self.apply(self.update(spec, Rollback::No)).unwrap();
+        let mut task = next_task(self.0.tables(), self.service(), "shop_web", 1);
+        task.id = TaskId::from_random(7);
+        task.node = Some(NodeId::from_random(1));
+        task.status.state = TaskState::Running;
+        self.0.put(task);
+        TaskId::from_random(7)
+    }
+
     /// Returns on which paths the spec is accepted, for a deployer and for the stack's administrator.
     fn accepts(&mut self, spec: &ServiceSpec) -> Vec<bool> {
         self.0.change(self.service(), |service| service.previous_spec = Some(Box::new(spec.clone())));
@@ -430,4 +441,38 @@ fn a_new_oidc_rule_must_name_an_owner_and_an_existing_one_is_reported() {
     swarm.0.put(user("ref environment"));
     let rights = Rights::of(UserRole::Viewer, "shop");
     swarm.apply(access(AccessRequest::Grant { name: "ci".to_owned(), rights })).unwrap();
+}
+
+#[test]
+fn a_task_of_an_earlier_spec_keeps_its_data_from_a_deployer_until_it_ends() {
+    let mut swarm = Swarm::new();
+    let old = swarm.run(web(|it| bind(it, "/etc", false)));
+    swarm.apply(swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true")), Rollback::No)).unwrap();
+    let reference = || "shop_web".to_owned();
+    let requests = [
+        ControlRequest::Protect { reference: reference(), request: ProtectionRequest::Backup },
+        ControlRequest::Protect {
+            reference: reference(),
+            request: ProtectionRequest::Restore { at: None, node: None },
+        },
+        ControlRequest::Protect { reference: reference(), request: ProtectionRequest::Failover { is_forced: true } },
+        ControlRequest::CreateMove { subject: MoveRequest::Task { reference: reference() }, target: String::new() },
+    ];
+    let accepted = |swarm: &Swarm| requests.clone().map(|request| swarm.check("deployer", request).is_some());
+    assert_eq!(accepted(&swarm), [false; 4]);
+    swarm.0.change(old, |task| task.status.state = TaskState::Shutdown);
+    assert_eq!(accepted(&swarm), [true; 4]);
+}
+
+#[test]
+fn a_deployer_cannot_start_an_administrators_privileged_job() {
+    let mut swarm = Swarm::new();
+    for (suffix, privileged) in [("plain", false), ("root", true)] {
+        let one_off = Box::new(OneOff { privileged, ..Default::default() });
+        swarm
+            .apply(ControlRequest::RunTask { reference: "shop_web".to_owned(), suffix: suffix.to_owned(), one_off })
+            .unwrap();
+        let start = ControlRequest::StartTask { reference: format!("shop_web-{suffix}") };
+        assert_eq!(swarm.check("deployer", start).is_some(), !privileged);
+    }
 }
