@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use shoal_engine::ContainerSpec;
-use shoal_proto::model::{BindOptions, Confinement, Mount, MountKind, STACK_LABEL};
+use shoal_engine::{ContainerRecord, ContainerSpec, MountPoint};
+use shoal_proto::model::{BindOptions, Confinement, Mount, MountKind, STACK_LABEL, VolumeReport};
 use shoal_syntax::host_access::API;
 use shoal_volume::{VolumeError, Volumes};
 
@@ -25,10 +25,7 @@ pub(crate) fn mount_socket(spec: &mut ContainerSpec, exec_root: &Path) {
 }
 
 /// Checks that a volume is allowed, does not exist yet, or is a plain local one of the stack.
-///
-/// # Errors
-/// Fails with a message for the user.
-pub fn check_volume(volumes: &Volumes, confinement: &Confinement, name: &str) -> Result<(), String> {
+pub(crate) fn check_volume(volumes: &Volumes, confinement: &Confinement, name: &str) -> Result<(), String> {
     let Confinement { stack, allowed_volumes } = confinement;
     if allowed_volumes.iter().any(|allowed| allowed == name) {
         return Ok(());
@@ -41,6 +38,19 @@ pub fn check_volume(volumes: &Volumes, confinement: &Confinement, name: &str) ->
             "volume {name} has options, or was not created for stack {stack}: an administrator can run shoal stack allow {stack} volume={name} before you deploy again"
         )),
     }
+}
+
+/// Checks the named volumes of a container in which a deployer is about to run a command.
+///
+/// # Errors
+/// Fails with a message for the user.
+pub fn check_container(
+    volumes: &Volumes,
+    confinement: &Confinement,
+    container: &ContainerRecord,
+) -> Result<(), String> {
+    let mut named = container.mounts.iter().filter_map(MountPoint::volume).filter(|name| VolumeReport::covers(name));
+    named.try_for_each(|name| check_volume(volumes, confinement, name))
 }
 
 /// Fails if an allowed path of the host leads elsewhere. A task that once had its parent may have left a symlink.

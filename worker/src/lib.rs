@@ -30,7 +30,7 @@ mod testing;
 mod worker;
 
 pub use config::WorkerConfig;
-pub use confinement::{check_volume, task_socket};
+pub use confinement::{check_container, task_socket};
 pub use data_jobs::{BackupEntry, SwarmState, has_restic, list_backups_on};
 pub use error::WorkerError;
 pub use executor::process_problems;

@@ -8,6 +8,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use entry::check_labels_reach;
 pub(crate) use replies::filter;
 pub use replies::may_see_named;
 pub(crate) use requests::authorize;

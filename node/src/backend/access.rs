@@ -13,7 +13,7 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Confinement, STACK_LABEL, container_id};
 use shoal_syntax::access::{DENIED, Right, Rights};
 use shoal_syntax::host_access::API;
-use shoal_worker::{WorkerHandle, check_volume};
+use shoal_worker::{WorkerHandle, check_container};
 use tokio::sync::watch;
 
 use super::containers::container_error;
@@ -95,10 +95,7 @@ impl AccessBackend for Access {
     fn check_volumes(&self, reference: &str, stack: &str, allowed: &[String]) -> Result<(), ApiError> {
         let record = self.worker.containers().inspect(reference).map_err(container_error)?.record;
         let confinement = Confinement { stack: stack.to_owned(), allowed_volumes: allowed.to_vec() };
-        // The managers have checked the names, so one without the prefix is allowed or anonymous.
-        let mut named = record.mounts.iter().filter_map(|mount| mount.volume()).filter(|name| name.contains('_'));
-        named
-            .try_for_each(|name| check_volume(self.worker.volumes(), &confinement, name))
+        check_container(self.worker.volumes(), &confinement, &record)
             .map_err(|reason| ApiError::forbidden(format!("{DENIED}{reason}")))
     }
 

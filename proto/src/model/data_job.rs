@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Activity, Confinement, DataIdentities, DataJobId, MoveProgress, NodeId, Sensitive, Timestamp};
+use super::{Activity, Confinement, DataIdentities, DataJobId, MoveProgress, NodeId, Sensitive, TaskId, Timestamp};
 
 /// A directory tree that a snapshot holds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -150,6 +150,9 @@ pub struct DataJobAssignment {
 pub struct SnapshotOptions {
     /// Shell commands that run in the task first.
     pub commands: Vec<String>,
+    /// If a deployer has set the commands, the only tasks in which they may run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowed_tasks: Option<Vec<TaskId>>,
     pub max_freeze: Duration,
     /// The time between two snapshots for the standby copy. Zero without one.
     pub interval: Duration,

@@ -4,14 +4,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use shoal_engine::{MountPoint, Owner};
+use shoal_engine::{ContainerRecord, MountPoint, Owner};
 use shoal_proto::model::{DataIdentities, DataIdentity, DataJobSuccess, SnapshotOptions, Timestamp, Tree, VolumeFault};
 use shoal_transfer::{LIVE_PASSES_MAX, Sink, Size, Snapshotter, TransferError, check_space};
 use shoal_volume::{Volumes, directory_identity};
 
 use super::copies::{Copies, LockedDirectory, Manifest, at};
 use super::job::Job;
+use crate::confinement::check_container;
 use crate::connection::StepError;
+use crate::executor::task_of;
 use crate::limits::SNAPSHOT_COMMAND_TIMEOUT;
 
 /// A slot's current data on this host.
@@ -196,6 +198,7 @@ pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>
                 None,
             ));
         };
+        check_entry(job, &task.record)?;
         let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
         let engine = job.host.engine.clone();
         let id = task.record.id.clone();
@@ -214,6 +217,21 @@ pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>
         }
     }
     Ok((String::new(), Some(lock)))
+}
+
+/// Checks a deployer's command as one from `exec`. The task may have been replaced since the managers chose it.
+fn check_entry(job: &Job, container: &ContainerRecord) -> Result<(), StepError> {
+    if job.assignment.snapshot.allowed_tasks.as_ref().is_some_and(|allowed| !allowed.contains(&task_of(container.key)))
+    {
+        return Err(StepError(format!(
+            "a deployer's command was not run, because the managers have not admitted it to task {}: try again after the service's update",
+            container.name
+        )));
+    }
+    match &job.assignment.confinement {
+        Some(confinement) => check_container(&job.host.copies.volumes, confinement, container).map_err(StepError),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn resolve(path: &Path) -> PathBuf {

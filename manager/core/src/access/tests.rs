@@ -3,7 +3,7 @@
 use shoal_proto::model::*;
 use shoal_syntax::access::{DENIED, OidcTrust, Right, Rights, UserRole};
 
-use super::{authorize, authorize_task};
+use super::{authorize, authorize_task, check_labels_reach};
 use crate::control::write;
 use crate::random::Random;
 use crate::reconcile::moves::next_task;
@@ -475,4 +475,25 @@ fn a_deployer_cannot_start_an_administrators_privileged_job() {
         let start = ControlRequest::StartTask { reference: format!("shop_web-{suffix}") };
         assert_eq!(swarm.check("deployer", start).is_some(), !privileged);
     }
+}
+
+#[test]
+fn a_deployers_labels_reach_only_tasks_that_it_could_enter() {
+    let reaches = |earlier: Edit, later: Edit| {
+        let mut swarm = Swarm::new();
+        let task = swarm.run(web(earlier));
+        swarm.apply(swarm.update(web(later), Rollback::No)).unwrap();
+        let tables = swarm.0.tables();
+        check_labels_reach(tables, tables.service(swarm.service()).unwrap(), tables.task(task).unwrap()).is_ok()
+    };
+    let confined: Edit = |it| label(&mut it.labels, "shoal.confined=true");
+    assert!(!reaches(|it| bind(it, "/etc", false), confined));
+    assert!(reaches(|it| it.task.container.image.push('0'), confined));
+    assert!(reaches(|it| bind(it, "/etc", false), |_| ()));
+    // An administrator has added the mount to a deployer's service.
+    let extended: Edit = |it| {
+        bind(it, "/etc", false);
+        label(&mut it.labels, "shoal.confined=true");
+    };
+    assert!(reaches(extended, extended));
 }

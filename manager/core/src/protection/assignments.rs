@@ -21,7 +21,9 @@ pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Ar
 }
 
 fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAssignment {
-    let Subject { settings, labels, .. } = Subject::new(tables, object);
+    let subject = Subject::new(tables, object);
+    let allowed_tasks = subject.tasks_for_commands(job.node);
+    let Subject { settings, labels, .. } = subject;
     let mut commands = Vec::new();
     if matches!(job.work, DataWork::Backup { .. }) {
         commands.extend(settings.backup.and_then(|backup| backup.command));
@@ -41,7 +43,13 @@ fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAss
         confinement: labels.and_then(Confinement::from_labels),
         identities: expected_identities(tables, object, job),
         subject: object.subject(),
-        snapshot: SnapshotOptions { commands, max_freeze: settings.max_freeze, interval, skipped: settings.skipped },
+        snapshot: SnapshotOptions {
+            commands,
+            allowed_tasks,
+            max_freeze: settings.max_freeze,
+            interval,
+            skipped: settings.skipped,
+        },
         repository,
         address: receiver.and_then(|node| node.description.peer_address.clone()).unwrap_or_default(),
     }

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     CONFINED, Labels, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, NodeState, Protection, Service, Task,
-    TaskState, Timestamp, Tree, VolumeRecord, WaitForVolumes,
+    TaskId, TaskState, Timestamp, Tree, VolumeRecord, WaitForVolumes,
 };
 
 use super::labels::{BINDS, Settings};
+use crate::access::check_labels_reach;
 use crate::local_volumes::mounts::{local_mounts, volume_name, wait_policy};
 use crate::local_volumes::{advice, records};
 use crate::reconcile::constraint::display_name;
@@ -136,7 +137,8 @@ impl<'a> Subject<'a> {
         self.tables.node_tasks(node).filter(|task| may_run(task) && mounts(self.tables, task, &trees, true)).collect()
     }
 
-    /// Like [`check_node`]. An older node would not check who owns a deployer's volumes.
+    /// Like [`check_node`], and checks that a deployer's labels may act on the slot's tasks there. An older node would not
+    /// check who owns a deployer's volumes.
     pub(super) fn check_node(&self, id: NodeId) -> Result<&'a Arc<Node>, String> {
         let node = check_node(self.tables, id)?;
         if node.description.format_version < FormatVersion::V10
@@ -144,7 +146,25 @@ impl<'a> Subject<'a> {
         {
             return Err(format!("node {} is too old for a deployer's service: upgrade it", display_name(node)));
         }
+        if let Some(service) = self.service {
+            // During a canary, the next task may have the earlier spec too.
+            for task in self.active_tasks_on(id).chain(&self.next) {
+                check_labels_reach(self.tables, service, task)?;
+            }
+        }
         Ok(node)
+    }
+
+    fn active_tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Task> {
+        let tasks = self.tasks.iter().map(|task| task.as_ref());
+        tasks.filter(move |task| task.node == Some(node) && !task.status.state.is_terminal())
+    }
+
+    /// Returns the tasks on a node in which a deployer's commands may run, or `None` if they are an administrator's.
+    pub(super) fn tasks_for_commands(&self, node: NodeId) -> Option<Vec<TaskId>> {
+        let service = self.service.filter(|service| service.spec.labels.contains_key(CONFINED))?;
+        let allowed = self.active_tasks_on(node).filter(|task| check_labels_reach(self.tables, service, task).is_ok());
+        Some(allowed.map(|task| task.id).collect())
     }
 
     fn is_used_by_other(&self, record: &VolumeRecord) -> bool {

@@ -83,7 +83,7 @@ fn warning(object: &Protection, activity: Activity) -> Option<String> {
 
 fn backup_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -> Option<String> {
     let settings = subject.settings.backup.as_ref()?;
-    let is_possible = check_node(subject.tables, object.home?).and(subject.check_intact(object));
+    let is_possible = subject.check_node(object.home?).and(subject.check_intact(object));
     if let Err(reason) = is_possible.and(repository(subject.tables, object)) {
         return Some(format!("backups are not possible: {reason}"));
     }
@@ -122,7 +122,7 @@ fn standby_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -
     }
     let failed = failure(object, Activity::Standby, "the last snapshot for the standby copy failed");
     let Some(standby) = &object.standby else {
-        let obstacle = check_node(subject.tables, home).err().or_else(|| standby::best_node(subject, home).err());
+        let obstacle = subject.check_node(home).err().or_else(|| standby::best_node(subject, home).err());
         let is_slow = object
             .job(Activity::Standby)
             .and_then(|job| job.issued_at)
@@ -131,9 +131,8 @@ fn standby_problem(subject: &Subject<'_>, object: &Protection, now: Timestamp) -
         return obstacle.map(|reason| format!("there is no standby copy: {reason}")).or(failed);
     };
     let age = age(now, standby.point.at);
-    if let Err(reason) = check_node(subject.tables, home)
-        .and(check_node(subject.tables, standby.copy.node))
-        .and(subject.check_intact(object))
+    if let Err(reason) =
+        subject.check_node(home).and(check_node(subject.tables, standby.copy.node)).and(subject.check_intact(object))
     {
         return Some(format!("the standby copy is {age} old and gets no snapshots: {reason}"));
     }

@@ -25,6 +25,7 @@ fn a_team_shares_a_swarm() {
     check_deploys(&swarm, &deployer, &image);
     check_inspect(&operator);
     check_host_access(&swarm, &deployer, &image);
+    check_snapshot_command(&swarm, &deployer, &image);
     check_existing_volumes(&swarm, &deployer, &image);
     let revoked = check_revocation(&swarm);
     check_detached_execs(&mut swarm);
@@ -155,6 +156,27 @@ fn check_host_access(swarm: &Swarm, deployer: &UserShell, image: &str) {
     ]);
     swarm.cli_ok("user grant ci --build");
     deployer.run(build).ok();
+}
+
+/// A deployer's update that never becomes healthy leaves an administrator's task running under the deployer's labels.
+fn check_snapshot_command(swarm: &Swarm, deployer: &UserShell, image: &str) {
+    let directory = swarm.directory().join("host");
+    std::fs::create_dir(&directory).expect("failed to create a directory");
+    let data = "--mount src=shop_rows,dst=/data,volume-label=com.docker.stack.namespace=shop";
+    swarm.cli_ok(&format!(
+        "{CREATE} --name shop_db {data} --mount type=bind,src={},dst=/host {image} sleep 1d",
+        directory.display()
+    ));
+    container(swarm, "shop_db");
+    let update = "docker service update -d --mount-rm /host --update-order start-first --health-cmd false --health-start-period 1h";
+    let labels =
+        "--label-add shoal.standby=1s --label-add 'shoal.snapshot.command=: >/data/ran; true >/host/ran; true'";
+    deployer.run(&format!("{update} {labels} shop_db")).ok();
+    deployer.wait_output("shoal backup status shop_db 2>&1 || true", "only an administrator may enter");
+    deployer.run("docker service update -d --no-healthcheck --update-order stop-first shop_db").ok();
+    deployer.wait_output("shoal service exec shop_db ls /data 2>&1 || true", "ran");
+    assert!(!directory.join("ran").exists());
+    swarm.cli_ok("service rm shop_db");
 }
 
 fn check_existing_volumes(swarm: &Swarm, deployer: &UserShell, image: &str) {
