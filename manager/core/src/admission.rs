@@ -13,6 +13,7 @@ mod moves;
 mod name;
 mod network;
 mod node;
+mod ownership;
 mod ports;
 mod protection;
 mod routes;
@@ -26,7 +27,7 @@ mod traffic;
 mod volume;
 
 pub(crate) use allow_list::AllowList;
-pub(crate) use allowances::{check_allowances, confine, confine_for_author, confinement, is_allowed, owns_name};
+pub(crate) use allowances::{check_allowances, confine, confine_for_author, confinement, is_allowed};
 pub(crate) use cluster::check_cluster;
 pub use control_characters::check_node_description;
 pub(crate) use dependencies::check_dependencies;
@@ -34,6 +35,7 @@ pub use image_watch::{WATCH_IMAGE, watch_interval};
 pub(crate) use moves::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move};
 pub(crate) use network::{admit_network, check_network_removal, is_encrypted, is_encrypted_by_yaml_boolean};
 pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
+pub(crate) use ownership::stack_of_user;
 pub(crate) use protection::check_swarm_backups;
 pub(crate) use routes::check_proxy_settings;
 pub(crate) use secret_config::{

@@ -90,7 +90,7 @@ pub(crate) fn volume_record() -> VolumeRecord {
         name: "data".to_owned(),
         node: node().id,
         hostname: "host1".to_owned(),
-        user: Some(VolumeUser { service: service.id, service_name: service.spec.name, slot: 1 }),
+        user: Some(VolumeUser { service: service.id, service_name: service.spec.name, stack: None, slot: 1 }),
         is_written: true,
         is_current: true,
         device: None,

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Meta, MoveId, NodeId, Reference, ServiceId, TaskAssignment, TaskId};
+use super::{Confinement, Meta, MoveId, NodeId, Reference, ServiceId, TaskAssignment, TaskId};
 
 /// A move in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +31,9 @@ pub struct Move {
     pub holds_slot: bool,
     /// The tasks that were stopped for the move.
     pub stopped: Vec<TaskId>,
+    /// Set if a deployer has asked for the move, so that the source checks who owns the volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confinement: Option<Confinement>,
 }
 
 impl Move {
@@ -137,6 +140,8 @@ pub struct MoveAssignment {
     /// For the target in phase `Copying`: a task like the one that it will run, to check its mounts and networks and
     /// to fetch its image. Templates are not expanded.
     pub task: Option<Box<TaskAssignment>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confinement: Option<Confinement>,
 }
 
 /// A node's reports on all of its moves.

@@ -106,6 +106,9 @@ pub struct VolumeUser {
     /// The service that had this name when the record was written.
     pub service: ServiceId,
     pub service_name: String,
+    /// That service's stack, or empty if it had none. `None` in a record from before format version 12.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
     /// As in `Task::slot`: zero for a global service.
     pub slot: u64,
 }

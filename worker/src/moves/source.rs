@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::messages::{Command, Offer, Request, TreeSize};
 use super::{Mover, StepError, Transfer, Transfers, find_local_container};
+use crate::confinement::check_volume;
 use crate::connection::{Connection, Reply, blocking, unless_cancelled};
 use crate::limits::MOVE_REQUEST_TIMEOUT;
 
@@ -49,6 +50,11 @@ impl Handler for Mover {
 
 impl Mover {
     pub(super) async fn offer(&self, assignment: Arc<MoveAssignment>, transfer: &Transfer) -> Result<(), StepError> {
+        if let Some(confinement) = &assignment.confinement {
+            for name in assignment.subject.volumes() {
+                check_volume(&self.parts.copies.volumes, confinement, name).map_err(StepError)?;
+            }
+        }
         self.parts.engine.moves().describe_move(self.content(&assignment.subject)).await?;
         transfer.offer.get_or_init(|| assignment);
         Ok(())
@@ -200,7 +206,8 @@ mod tests {
 
         let subject = MoveSubject::Container { id: "c".to_owned(), name: "db".to_owned() };
         let (phase, source_address) = (MovePhase::Checking, String::new());
-        let assignment = MoveAssignment { id, subject, source, target, phase, source_address, task: None };
+        let assignment =
+            MoveAssignment { id, subject, source, target, phase, source_address, task: None, confinement: None };
         transfers[&id].offer.set(Arc::new(assignment)).unwrap();
         assert!(is_served(target, id));
         assert!(!is_served(target, unknown));

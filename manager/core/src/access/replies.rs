@@ -8,21 +8,21 @@ use shoal_proto::model::{
 };
 use shoal_syntax::access::{Allowance, HIDDEN, Right, Rights, hide_values};
 
-use crate::admission::{is_allowed, owns_name};
+use crate::admission::{is_allowed, stack_of_user};
 use crate::store::Tables;
 
 pub(super) fn stack_of(labels: &Labels) -> Option<&str> {
     labels.get(STACK_LABEL).map(String::as_str)
 }
 
-/// Returns whether the user has a right for the service of this name, which may have been removed.
+/// Returns whether the user has a right for the service of this name, which may have been removed and left its data.
 #[must_use]
 pub fn may_see_named(tables: &Tables, rights: &Rights, right: Right, service: &str) -> bool {
     match tables.service_named(service) {
         Some(service) => rights.has(right, service.spec.stack()),
         None => {
-            rights.has(right, None)
-                || rights.roles.keys().any(|stack| rights.has(right, Some(stack)) && owns_name(tables, stack, service))
+            let mut users = tables.service_volume_records(service).filter_map(|record| record.user.as_ref());
+            rights.has(right, None) || users.any(|user| rights.has(right, stack_of_user(tables, user)))
         }
     }
 }
@@ -73,13 +73,16 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
             volumes.iter_mut().for_each(|volume| hide_options(&mut volume.spec.options));
         }
         ControlReply::VolumeRecords(views) => views.retain(|view| {
-            view.record.user.as_ref().map_or(rights.has(Right::View, None), |user| sees_named(&user.service_name))
+            rights.has(Right::View, view.record.user.as_ref().and_then(|user| stack_of_user(tables, user)))
         }),
         ControlReply::Moves(views) => views.retain(|view| {
             view.object.subject.slot().and_then(|(id, _)| tables.service(id)).is_some_and(|it| sees(&it.spec.labels))
         }),
         ControlReply::Protections(views) => views.retain(|view| sees_named(&view.object.service)),
-        ControlReply::Planned(forecast) => forecast.services.retain(|service| sees_named(&service.name)),
+        // A service that does not exist is the one in the request.
+        ControlReply::Planned(forecast) => forecast
+            .services
+            .retain(|service| tables.service_named(&service.name).is_none_or(|it| sees(&it.spec.labels))),
         // The API shows no values from the specs in revisions. The others are public, or their request was checked.
         ControlReply::Revisions(_)
         | ControlReply::Done

@@ -3,8 +3,10 @@
 use shoal_proto::model::*;
 use shoal_syntax::access::{DENIED, OidcTrust, Right, Rights, UserRole};
 
-use super::{authorize, authorize_task, check_labels_reach};
+use super::{authorize, authorize_task, check_labels_reach, may_see_named};
 use crate::control::write;
+use crate::local_volumes::mounts::local_mounts;
+use crate::local_volumes::upgrade::new_record;
 use crate::random::Random;
 use crate::reconcile::moves::next_task;
 use crate::store::PendingState;
@@ -117,6 +119,20 @@ impl Swarm {
         task.status.state = TaskState::Running;
         self.0.put(task);
         TaskId::from_random(7)
+    }
+
+    /// Creates a service in a stack, records its volume, and removes the service again.
+    fn leave_volume(&mut self, stack: &str, name: &str, source: &str) -> VolumeRecordId {
+        let spec =
+            ServiceSpec { name: name.to_owned(), labels: in_stack(stack), ..web(|it| volume(it, source, "", "")) };
+        self.apply(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        let tables = self.0.tables();
+        let task = next_task(tables, tables.service_named(name).unwrap().id, name, 1);
+        let record = new_record(tables, &task, local_mounts(&task.spec).next().unwrap(), NodeId::from_random(1));
+        let id = self.1.id();
+        self.0.put(VolumeRecord { id, ..record });
+        self.apply(ControlRequest::RemoveService { reference: name.to_owned() }).unwrap();
+        id
     }
 
     /// Returns on which paths the spec is accepted, for a deployer and for the stack's administrator.
@@ -496,4 +512,29 @@ fn a_deployers_labels_reach_only_tasks_that_it_could_enter() {
         label(&mut it.labels, "shoal.confined=true");
     };
     assert!(reaches(extended, extended));
+}
+
+#[test]
+fn a_volume_and_its_services_name_stay_with_the_stack_that_used_them() {
+    let mut swarm = Swarm::new();
+    let foreign = swarm.leave_volume("shop_us", "shop_us_db", "shop_us_data_{{.Task.Slot}}");
+    // The stack shop_eu has a service, so shop could not take these names now.
+    swarm.leave_volume("shop", "shop_eu_db", "shop_eu_data");
+    let may_create = |swarm: &Swarm, name: &str, source: &str| {
+        let spec = ServiceSpec { name: name.to_owned(), ..web(|it| volume(it, source, "", "")) };
+        swarm.check("deployer", ControlRequest::CreateService { spec: Box::new(spec) }).is_some()
+    };
+    assert!(may_create(&swarm, "shop_eu_db", "shop_eu_data"));
+    assert!(may_create(&swarm, "shop_us_new", "shop_us_unused"));
+    assert!(!may_create(&swarm, "shop_us_db", ""));
+    assert!(!may_create(&swarm, "shop_new", "shop_us_data_1"));
+    assert!(!may_create(&swarm, "shop_new", "shop_us_data_{{.Task.Slot}}"));
+    let sees = |name| may_see_named(swarm.0.tables(), &Rights::of(UserRole::Viewer, "shop"), Right::View, name);
+    assert_eq!(["shop_eu_db", "shop_us_db", "shop_unknown"].map(sees), [true, false, false]);
+
+    // An earlier release recorded no stack, so only the node can tell.
+    let mut record = VolumeRecord::clone(swarm.0.tables().volume_record(foreign).unwrap());
+    record.user.iter_mut().for_each(|user| user.stack = None);
+    swarm.0.put(record);
+    assert!(may_create(&swarm, "shop_us_db", "shop_us_data_1"));
 }

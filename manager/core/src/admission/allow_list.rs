@@ -13,7 +13,8 @@ use shoal_syntax::access::Allowance;
 use shoal_syntax::host_access::{API, PRIVILEGED, SHM_SIZE};
 
 use super::VERSION_OF;
-use super::allowances::{capability, is_allowed, owns_name};
+use super::allowances::{capability, is_allowed};
+use super::ownership::{may_name_service, may_take_name, may_use_volume};
 use crate::limits::CONFINED_SERVICE_NAME_LENGTH;
 use crate::protection::labels::{BACKUP_SECRET, BACKUP_TO, BINDS, Settings};
 use crate::protection::slot::bind_source;
@@ -72,8 +73,20 @@ impl<'a> AllowList<'a> {
 
     /// `stored` has the labels of the object that already has the name.
     fn identity(&mut self, name: &str, labels: &Labels, stored: Option<&Labels>) {
+        let is_own = stored.map_or_else(|| may_take_name(self.tables, self.stack, name), |labels| self.owns(labels));
+        self.name(name, labels, is_own);
+    }
+
+    fn service_identity(&mut self, name: &str, labels: &Labels) {
+        let is_own = match self.tables.service_named(name) {
+            Some(stored) => self.owns(&stored.spec.labels),
+            None => may_name_service(self.tables, self.stack, name),
+        };
+        self.name(name, labels, is_own);
+    }
+
+    fn name(&mut self, name: &str, labels: &Labels, is_own: bool) {
         let stack = self.stack;
-        let is_own = stored.map_or_else(|| owns_name(self.tables, stack, name), |labels| self.owns(labels));
         self.refuse_if(
             !is_own,
             format_args!("the name {name:?}, which must begin with {stack}_ and belong to no other stack"),
@@ -83,7 +96,7 @@ impl<'a> AllowList<'a> {
 
     pub(crate) fn service(&mut self, spec: &ServiceSpec) {
         let ServiceSpec { name, labels, task, endpoint, mode: _, update: _, rollback: _, given_parts: _ } = spec;
-        self.identity(name, labels, self.tables.service_named(name).map(|stored| &stored.spec.labels));
+        self.service_identity(name, labels);
         self.refuse_if(
             name.len() > CONFINED_SERVICE_NAME_LENGTH,
             format_args!("a name of more than {CONFINED_SERVICE_NAME_LENGTH} characters"),
@@ -121,11 +134,7 @@ impl<'a> AllowList<'a> {
             }
             DEPENDS_ON => {
                 for (name, _) in spec.dependencies().unwrap_or_default() {
-                    self.identity(
-                        &name,
-                        &spec.labels,
-                        self.tables.service_named(&name).map(|other| &other.spec.labels),
-                    );
+                    self.service_identity(&name, &spec.labels);
                 }
             }
             _ => self
@@ -159,7 +168,7 @@ impl<'a> AllowList<'a> {
             self.require(Allowance::Network, network.map_or(target, |network| &network.name));
             // Other stacks resolve these names.
             for alias in aliases.iter().chain(&container.hostname) {
-                if alias.contains(['.', '{']) || !owns_name(self.tables, self.stack, alias) {
+                if alias.contains(['.', '{']) || !may_take_name(self.tables, self.stack, alias) {
                     self.require(Allowance::Alias, alias);
                 }
             }
@@ -257,7 +266,7 @@ let ContainerSpec {
         for field in ["{{.Task.Slot}}", "{{.Task.ID}}", "{{.Node.ID}}", "{{.Node.Hostname}}"] {
             name = name.replace(field, "*");
         }
-        !name.contains('{') && owns_name(self.tables, self.stack, &name)
+        !name.contains('{') && may_use_volume(self.tables, self.stack, &name)
     }
 
     pub(crate) fn network(&mut self, spec: &NetworkSpec) {

@@ -1,4 +1,4 @@
-//! The names that a stack owns, and what an administrator has allowed it beyond them.
+//! What an administrator has allowed a stack beyond its own objects.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -7,23 +7,6 @@ use shoal_proto::model::{CONFINED, Confinement, MountKind, ServiceSpec, TaskSpec
 use shoal_syntax::access::{Allowance, Allowances};
 
 use crate::store::{PendingState, Tables};
-
-/// Returns whether a name begins with `STACK_`, and not with the prefix of a stack that has a longer name. A `*` in it
-/// stands for unknown text.
-pub(crate) fn owns_name(tables: &Tables, stack: &str, name: &str) -> bool {
-    let Some(rest) = name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')) else { return false };
-    if !rest.contains('_') {
-        return true;
-    }
-    let name = name.to_ascii_lowercase();
-    let claims = |other: &str| {
-        let prefix = other.to_ascii_lowercase() + "_";
-        name.starts_with(&prefix) || name.split_once('*').is_some_and(|(known, _)| prefix.starts_with(known))
-    };
-    let granted = tables.users().flat_map(|user| user.rights.roles.keys()).map(String::as_str);
-    let mut stacks = tables.services().filter_map(|service| service.spec.stack()).chain(granted);
-    !stacks.any(|other| other.len() > stack.len() && claims(other))
-}
 
 pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &str) -> bool {
     let Some(allowed) = tables.policy_of(stack).and_then(|policy| policy.allowed.get(&kind)) else { return false };

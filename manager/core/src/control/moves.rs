@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Availability, ControlError, ControlErrorKind, ControlReply, Meta, Move, MoveId, MovePhase, MoveRequest, MoveView,
-    Service, ServiceMode, TaskState,
+    Availability, Confinement, ControlError, ControlErrorKind, ControlReply, Meta, Move, MoveId, MovePhase,
+    MoveRequest, MoveView, Service, ServiceMode, TaskState,
 };
+use shoal_syntax::access::Allowance;
 
 use super::lookup::find_move;
 use super::objects::unused_id;
 use super::{find_node, find_service, find_task_in_slot};
-use crate::admission::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move};
+use crate::admission::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move, is_allowed};
 use crate::random::Random;
 use crate::reconcile::moves::ReportedMoves;
 use crate::reconcile::predicates::{exited_on_its_own, is_live, node_name};
@@ -25,17 +27,38 @@ pub(super) fn create(
 ) -> Result<ControlReply, ControlError> {
     let tables = pending_state.tables();
     let target = find_node(tables, target)?;
+    let mut confinement = None;
     let admitted = match request {
         MoveRequest::Container { node, id, name } => {
             admit_container_move(tables, (id, name), find_node(tables, &node.to_string())?, target)?
         }
         MoveRequest::Task { reference } => {
             let (service, slot) = find_slot(tables, &reference)?;
-            admit_task_move(tables, service, slot, target)?
+            let admitted = admit_task_move(tables, service, slot, target)?;
+            if pending_state.author.as_ref().is_some_and(|author| !author.is_admin) {
+                confinement = Some(confine(tables, service, &admitted)?);
+            }
+            admitted
         }
     };
-    let object = insert(pending_state, random, admitted);
+    let object = insert(pending_state, random, admitted, confinement);
     Ok(ControlReply::Move(Box::new(view(pending_state.tables(), &ReportedMoves::default(), &object))))
+}
+
+/// Returns what the source checks for a deployer. The slot may have volumes that its service was refused or no longer mounts.
+fn confine(tables: &Tables, service: &Service, admitted: &AdmittedMove) -> Result<Confinement, ControlError> {
+    let mut involved = tables.node(admitted.source).into_iter().chain(tables.managers());
+    if let Some(old) = involved.find(|node| node.description.format_version < FormatVersion::V12) {
+        let text = format!(
+            "node {} is too old to check who owns the volumes: upgrade it, or ask an administrator for the move",
+            node_name(tables, old.id)
+        );
+        return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+    }
+    let stack = service.spec.stack().unwrap_or_default();
+    let mut allowed_volumes = admitted.subject.volumes().to_vec();
+    allowed_volumes.retain(|name| is_allowed(tables, stack, Allowance::Volume, name));
+    Ok(Confinement { stack: stack.to_owned(), allowed_volumes })
 }
 
 /// Drains a node and starts its moves. The reply also lists the moves that were already leaving it.
@@ -48,7 +71,7 @@ pub(super) fn drain(
     let (source, admitted) = (node.id, admit_drain_moves(pending_state.tables(), node)?);
     pending_state.change(source, |node| node.spec.availability = Availability::Drain);
     for admitted in admitted {
-        insert(pending_state, random, admitted);
+        insert(pending_state, random, admitted, None);
     }
     let mut views = list(pending_state.tables(), &ReportedMoves::default());
     views.retain(|view| view.object.source == source && !view.object.phase.is_outcome());
@@ -159,7 +182,12 @@ pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a 
 }
 
 /// Stores a new move, which takes the slot over from any earlier one.
-fn insert(pending_state: &mut PendingState, random: &mut Random, admitted: AdmittedMove) -> Move {
+fn insert(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    admitted: AdmittedMove,
+    confinement: Option<Confinement>,
+) -> Move {
     let AdmittedMove { subject, source, target } = admitted;
     let id = unused_id(random, |id: &MoveId| pending_state.tables().move_by_id(*id).is_none());
     let earlier = pending_state.tables().moves().find(|it| it.holds_slot && it.subject.slot() == subject.slot());
@@ -180,6 +208,7 @@ fn insert(pending_state: &mut PendingState, random: &mut Random, admitted: Admit
         source_done: false,
         target_done: false,
         stopped: Vec::new(),
+        confinement,
     };
     pending_state.put(object.clone());
     object

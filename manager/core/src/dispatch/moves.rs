@@ -26,5 +26,6 @@ fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignme
         phase,
         source_address: tables.node(source).and_then(|it| it.description.peer_address.clone()).unwrap_or_default(),
         task: task.map(|task| Box::new(assignment(tables, task))),
+        confinement: object.confinement.clone(),
     }
 }

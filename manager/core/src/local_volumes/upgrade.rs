@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{Id, Meta, NodeId, Task, TaskState, VolumeRecord, VolumeRecordId, VolumeUser};
+use shoal_proto::model::{Id, Meta, NodeId, STACK_LABEL, Task, TaskState, VolumeRecord, VolumeRecordId, VolumeUser};
 
 use super::mounts::{LocalMount, has_local_volumes, local_mounts};
 use crate::reconcile::predicates::node_name;
@@ -69,13 +69,19 @@ pub(crate) fn may_have_written(task: &Task) -> bool {
 
 /// Returns the record for a mount of a task on a node. It gets its ID when it is stored.
 pub(crate) fn new_record(tables: &Tables, task: &Task, mount: LocalMount<'_>, node: NodeId) -> VolumeRecord {
+    let stack = task.service_labels.get(STACK_LABEL).cloned().unwrap_or_default();
     VolumeRecord {
         id: VolumeRecordId::from_random(0),
         meta: Meta::default(),
         name: mount.name_on(tables, task, node),
         node,
         hostname: node_name(tables, node),
-        user: Some(VolumeUser { service: task.service, service_name: task.service_name.clone(), slot: task.slot }),
+        user: Some(VolumeUser {
+            service: task.service,
+            service_name: task.service_name.clone(),
+            stack: can_store(tables, FormatVersion::V12).then_some(stack),
+            slot: task.slot,
+        }),
         is_written: mount.is_writable,
         is_current: true,
         device: mount.device.cloned(),

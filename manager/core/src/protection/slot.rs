@@ -156,7 +156,7 @@ impl<'a> Subject<'a> {
     }
 
     fn active_tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Task> {
-        let tasks = self.tasks.iter().map(|task| task.as_ref());
+        let tasks = self.tasks.iter().copied().map(Arc::as_ref);
         tasks.filter(move |task| task.node == Some(node) && !task.status.state.is_terminal())
     }
 

@@ -105,9 +105,9 @@ checked_fields! {
     VolumeInfo { handle, capacity_bytes, context, topologies }
     VolumeUse { node, mounts, writes }
     Publication { state, since, node_handle, context }
-    Move { id, meta, subject, source, target, home, phase, error, source_done, target_done, holds_slot, stopped }
+    Move { id, meta, subject, source, target, home, phase, error, source_done, target_done, holds_slot, stopped, confinement }
     VolumeRecord { id, meta, name, node, hostname, user, is_written, is_current, device, identity, fault }
-    VolumeUser { service, service_name, slot }
+    VolumeUser { service, service_name, stack, slot }
     StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure }
     RevisionEntry { id, meta, revision, name, before, after, hooks, stage }
     ReleasePolicy { is_atomic, monitor, timeout }

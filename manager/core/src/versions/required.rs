@@ -145,6 +145,8 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Cluster { object, .. } if object.has_volume_records => V6,
         Write::Node { object, .. } if object.has_recorded_volumes => V6,
         Write::VolumeRecord { object, .. } if object.identity.is_some() => V12,
+        Write::VolumeRecord { object, .. } if object.user.as_ref().is_some_and(|user| user.stack.is_some()) => V12,
+        Write::Move { object, .. } if object.confinement.is_some() => V12,
         Write::VolumeRecord { .. } => V6,
         Write::Certificate { .. } => V8,
         Write::Protection { object, .. } => for_protection(object),

@@ -189,6 +189,9 @@ fn check_existing_volumes(swarm: &Swarm, deployer: &UserShell, image: &str) {
         let rejected = format!("docker service ps --no-trunc {name} | tee /dev/stderr | grep Rejected");
         deployer.wait_output(&rejected, &format!("shoal stack allow shop volume={name}"));
     }
+    deployer.run("docker service update -d --constraint-rm node.role==worker shop_foreign").ok();
+    let moved = deployer.run("shoal service move shop_foreign host1");
+    assert!(moved.code != 0 && moved.err.contains("was not created for stack shop"), "{}{}", moved.out, moved.err);
 }
 
 /// Returns the context of a user who was removed and created again.

@@ -28,7 +28,16 @@ fn restarted(stage: MoveStage) -> Moves {
 fn assign(moves: &mut Moves, phase: MovePhase) {
     let [source, target] = [1, 2].map(NodeId::from_random);
     let source_address = String::new();
-    let assignment = MoveAssignment { id: id(), subject: subject(), source, target, phase, source_address, task: None };
+    let assignment = MoveAssignment {
+        id: id(),
+        subject: subject(),
+        source,
+        target,
+        phase,
+        source_address,
+        task: None,
+        confinement: None,
+    };
     moves.assign(target, true, [(id(), Some(Arc::new(assignment)))].into());
 }
 
@@ -124,7 +133,8 @@ fn the_volumes_of_a_slot_move_without_any_task() {
     let mut nodes = [(source, Moves::default()), (target, Moves::default())];
     let mut enter = |phase| {
         let (subject, source_address) = (subject.clone(), String::new());
-        let assignment = MoveAssignment { id: id(), subject, source, target, phase, source_address, task: None };
+        let assignment =
+            MoveAssignment { id: id(), subject, source, target, phase, source_address, task: None, confinement: None };
         nodes.each_mut().map(|(own, moves)| {
             moves.assign(*own, true, [(id(), Some(Arc::new(assignment.clone())))].into());
             run(moves, NOW, &Ok(()));

@@ -1,0 +1,70 @@
+//! Which stack owns the name of a volume or of a removed service.
+//!
+//! Other objects have their owner in a label. These have it in the volume records, which last as long as the data. The
+//! prefix `STACK_` only says which unused names a stack may take.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{VolumeRecord, VolumeUser};
+
+use crate::store::Tables;
+
+/// Returns the stack of a volume's user, which is empty if it has none, or `None` if that was never recorded.
+pub(crate) fn stack_of_user<'a>(tables: &'a Tables, user: &'a VolumeUser) -> Option<&'a str> {
+    match tables.service(user.service) {
+        Some(service) => Some(service.spec.stack().unwrap_or_default()),
+        None => user.stack.as_deref(),
+    }
+}
+
+/// Returns whether the stack may mount a volume without an allowance. A `*` in the name stands for unknown text.
+pub(super) fn may_use_volume(tables: &Tables, stack: &str, name: &str) -> bool {
+    let Some((start, _)) = name.split_once('*') else {
+        return may_use(tables, stack, name, tables.named_volume_records(name));
+    };
+    let end = name.rsplit('*').next().unwrap_or_default();
+    let matching =
+        tables.volume_records().filter(|record| record.name.starts_with(start) && record.name.ends_with(end));
+    may_use(tables, stack, name, matching)
+}
+
+/// Returns whether the stack may create a service. That would inherit the data of an earlier one with its name.
+pub(super) fn may_name_service(tables: &Tables, stack: &str, name: &str) -> bool {
+    may_use(tables, stack, name, tables.service_volume_records(name))
+}
+
+fn may_use<'a>(
+    tables: &'a Tables,
+    stack: &str,
+    name: &str,
+    records: impl Iterator<Item = &'a Arc<VolumeRecord>>,
+) -> bool {
+    let users = records.filter_map(|record| record.user.as_ref());
+    let owners: Vec<Option<&str>> = users.map(|user| stack_of_user(tables, user)).collect();
+    if owners.contains(&Some(stack)) {
+        // A name without the prefix was used under an allowance, which may have been withdrawn.
+        return without_prefix(stack, name).is_some();
+    }
+    (owners.is_empty() || owners.contains(&None)) && may_take_name(tables, stack, name)
+}
+
+fn without_prefix<'a>(stack: &str, name: &'a str) -> Option<&'a str> {
+    name.strip_prefix(stack)?.strip_prefix('_')
+}
+
+/// Returns whether a name begins with `STACK_`, and not with the prefix of a stack that has a longer name. A `*` in it
+/// stands for unknown text.
+pub(super) fn may_take_name(tables: &Tables, stack: &str, name: &str) -> bool {
+    let Some(rest) = without_prefix(stack, name) else { return false };
+    if !rest.contains('_') {
+        return true;
+    }
+    let name = name.to_ascii_lowercase();
+    let claims = |other: &str| {
+        let prefix = other.to_ascii_lowercase() + "_";
+        name.starts_with(&prefix) || name.split_once('*').is_some_and(|(known, _)| prefix.starts_with(known))
+    };
+    let granted = tables.users().flat_map(|user| user.rights.roles.keys()).map(String::as_str);
+    let mut stacks = tables.services().filter_map(|service| service.spec.stack()).chain(granted);
+    !stacks.any(|other| other.len() > stack.len() && claims(other))
+}
