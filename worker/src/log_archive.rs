@@ -1,7 +1,8 @@
 //! Keeps the logs of removed tasks, within limits of age, size and free disk space.
 //!
-//! A task's files are linked to `task-logs/SERVICE.SLOT.TASK.log[.N]` before its container is removed. The names and the
-//! inode change times are the only metadata, so a crash at any point leaves nothing to repair.
+//! A task's files are linked to `task-logs/SERVICE.SLOT.TASK.log[.N]` before its container is removed. The names, the
+//! inode change times and an extended attribute with the stack are the only metadata, so a crash at any point leaves
+//! nothing to repair.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 use shoal_engine::{ContainerError, LogQuery, read_log_file, rotated_log_path};
 use shoal_proto::model::LOG_FILES_MAX;
 use tokio::sync::Notify;
@@ -20,6 +22,8 @@ use crate::limits::{
     LOG_ARCHIVE_AGE, LOG_ARCHIVE_BYTES, LOG_ARCHIVE_FREE_BYTES, LOG_ARCHIVE_FREE_PERCENT, LOG_ARCHIVE_INTERVAL,
 };
 use crate::session::Lines;
+
+const STACK_ATTRIBUTE: &str = "user.shoal.stack";
 
 /// How much a node keeps of the logs of removed tasks. Zero in either field keeps nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,9 +51,9 @@ impl LogArchive {
     }
 
     /// Keeps the log of the task `name`. A failure must not keep its container from being removed, so it is only logged.
-    pub(crate) async fn add(&self, name: String, log: PathBuf) {
+    pub(crate) async fn add(&self, name: String, stack: String, log: PathBuf) {
         if self.retention.bytes > 0 && !self.retention.age.is_zero() {
-            self.blocking("keep a task's log", move |archive| archive.link(&name, &log)).await;
+            self.blocking("keep a task's log", move |archive| archive.link(&name, &stack, &log)).await;
         }
     }
 
@@ -57,6 +61,15 @@ impl LogArchive {
     pub(crate) async fn names(&self) -> Vec<String> {
         let files = self.blocking("list the kept logs", Self::files).await;
         files.iter().filter_map(|file| Some(file.file_name().to_str()?.rsplit_once(".log")?.0.to_owned())).collect()
+    }
+
+    /// Returns the stack of the task `name`. It is empty if there was none, or it was not recorded.
+    pub(crate) fn stack(&self, name: &str) -> String {
+        let mut value = [0; 256];
+        // The newest file is missing if it was empty.
+        let read = |number| getxattr(rotated_log_path(&self.path(name), number), STACK_ATTRIBUTE, &mut value[..]).ok();
+        let length = (0..2).find_map(read).unwrap_or_default();
+        String::from_utf8_lossy(&value[..length]).into_owned()
     }
 
     /// The stream holds no file open until its second line is read, so that thousands can wait for their turn.
@@ -106,7 +119,7 @@ impl LogArchive {
         self.directory.join(format!("{name}.log"))
     }
 
-    fn link(&self, name: &str, log: &Path) -> io::Result<()> {
+    fn link(&self, name: &str, stack: &str, log: &Path) -> io::Result<()> {
         for number in 0..LOG_FILES_MAX {
             let source = rotated_log_path(log, number);
             match source.metadata() {
@@ -121,6 +134,8 @@ impl LogArchive {
                 Err(error) if error.kind() == io::ErrorKind::CrossesDevices => fs::copy(&source, &target).map(drop)?,
                 linked => linked?,
             }
+            // Without it, only a role for the whole swarm shows the log after its service is removed.
+            let _unsupported = setxattr(&target, STACK_ATTRIBUTE, stack.as_bytes(), XattrFlags::empty());
             self.added.notify_one();
         }
         Ok(())
@@ -175,7 +190,7 @@ mod tests {
             let entry = format!("{{\"log\":\"{text}\\n\",\"stream\":\"stdout\",\"time\":\"2026-01-01T00:00:00Z\"}}\n");
             fs::write(rotated_log_path(&log, number), if text.is_empty() { "" } else { &entry }).unwrap();
         }
-        archive.add(name.to_owned(), log).await;
+        archive.add(name.to_owned(), "shop".to_owned(), log).await;
     }
 
     async fn names(archive: &LogArchive) -> String {
@@ -194,6 +209,7 @@ mod tests {
             add(&archive, "web", &["", "second", "first"]).await;
         }
         assert_eq!(names(&archive).await, "web");
+        assert_eq!([archive.stack("web"), archive.stack("quiet")], ["shop", ""]);
         let lines = archive.lines("web", LogQuery { stdout: true, follow: true, ..LogQuery::default() }).await.unwrap();
         assert_eq!(lines.map(|record| record.unwrap().line).collect::<Vec<_>>().await, ["first\n", "second\n"]);
     }

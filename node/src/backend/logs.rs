@@ -3,10 +3,9 @@
 use futures_util::stream::{self, unfold};
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_api::{ApiError, Caller, ErrorKind, LogFeed, LogRecord, LogsQuery, OutputStream};
-use shoal_manager::access::may_see_named;
-use shoal_manager::{LogLine, LogStream};
+use shoal_manager::{LogLine, LogStream, Tables};
 use shoal_proto::model::{Id, Labels, LogOptions, LogTarget, STACK_LABEL, ServiceId, ServiceView, TaskSpec, Timestamp};
-use shoal_syntax::access::Right;
+use shoal_syntax::access::{Right, Rights};
 
 use super::Daemon;
 use crate::convert;
@@ -62,13 +61,9 @@ impl Daemon {
         // Warnings about nodes may come first.
         let mut first = Vec::new();
         while let Some(record) = feed.records.try_next().await? {
-            let service =
-                record.details.get(convert::TASK_NAME_LABEL).and_then(|task| task.split('.').next()).map(str::to_owned);
+            let is_of_task = record.details.contains_key(convert::TASK_NAME_LABEL);
             first.push(Ok(record));
-            if let Some(service) = service {
-                if !may_see_named(&self.control()?.tables().await?, &Caller::current().rights, Right::Logs, &service) {
-                    require_logs(&service, &Labels::new())?;
-                }
+            if is_of_task {
                 return Ok(LogFeed { tty: false, records: stream::iter(first).chain(feed.records).boxed() });
             }
         }
@@ -88,15 +83,39 @@ impl Daemon {
                 driver.name
             )));
         }
+        let caller = Caller::current();
+        let is_limited = options.archive.is_some() && !caller.rights.has(Right::Logs, None);
+        let tables = if is_limited { Some(self.control()?.tables().await?) } else { None };
         let lines = self.control()?.logs(target, service, options).await?;
         let batches = unfold(lines, |mut lines| async move { lines.recv().await.map(|set| (set, lines)) });
         let records = batches
-            .map_ok(|set| stream::iter(set.into_iter().map(|line| Ok(record(line)))))
+            .map_ok(move |mut set| {
+                if let Some(tables) = &tables {
+                    set.retain(|line| may_read(tables, &caller.rights, line));
+                }
+                stream::iter(set.into_iter().map(|line| Ok(record(line))))
+            })
             .map_err(|error| ApiError::unavailable(error.to_string()))
             .try_flatten()
             .boxed();
         Ok(LogFeed { tty: spec.container.tty, records })
     }
+}
+
+/// The nodes search their archives by a service's name, which several stacks may have had in turn.
+fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
+    let detail = |name: &str| line.details.get(name).map(String::as_str);
+    // A task that was found by its service's ID has been checked with that.
+    let Some(task_name) = detail(convert::TASK_NAME_LABEL) else { return true };
+    let stack = match (tables.task(line.task), detail(LogOptions::STACK_DETAIL)) {
+        (Some(task), _) => task.service_labels.get(STACK_LABEL).map(String::as_str),
+        (None, Some(stack)) if !stack.is_empty() => Some(stack),
+        (None, _) => {
+            let service = tables.service_named(task_name.split('.').next().unwrap_or_default());
+            service.filter(|service| service.meta.created_at <= line.time).and_then(|service| service.spec.stack())
+        }
+    };
+    rights.has(Right::Logs, stack)
 }
 
 fn require_logs(service: &str, labels: &Labels) -> Result<(), ApiError> {
@@ -136,6 +155,7 @@ fn record(line: LogLine) -> LogRecord {
         ("com.docker.swarm.task.id", line.task.to_string()),
     ];
     let mut details: shoal_api::types::StringMap = line.details.into_iter().collect();
+    details.remove(LogOptions::STACK_DETAIL);
     details.extend(context.map(|(key, value)| (key.to_owned(), value)));
     LogRecord {
         stream: match line.stream {

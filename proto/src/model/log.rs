@@ -56,6 +56,11 @@ pub struct LogOptions {
     pub archive: Option<String>,
 }
 
+impl LogOptions {
+    /// The detail in which a node names the stack of a task that it has found by [`Self::archive`], if it knows that.
+    pub const STACK_DETAIL: &str = "shoal.stack";
+}
+
 /// Where to resume reading, after an interrupted stream or on a node that received its first task after the request
 /// began.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

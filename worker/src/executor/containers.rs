@@ -9,7 +9,7 @@ use shoal_engine::events::LocalEventKind;
 use shoal_engine::{
     ContainerError, ContainerRecord, Engine, ExitInfo, HealthStatus, LogQuery, Notification, Owner, RunState,
 };
-use shoal_proto::model::{AssignmentSet, Confinement, LogTarget, TaskExit, TaskId, container_id};
+use shoal_proto::model::{AssignmentSet, Confinement, LogTarget, STACK_LABEL, TaskExit, TaskId, container_id};
 use shoal_worker_core::{AdoptedState, ContainerExit, Failure, Input};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
@@ -129,7 +129,7 @@ impl Containers for TaskContainers {
             && let Ok(view) = self.engine.inspect(container)
             && let Some(log) = view.record.log.path.clone()
         {
-            self.archive.add(view.record.name.clone(), log).await;
+            self.archive.add(view.record.name.clone(), stack_of(&view.record), log).await;
         }
         match self.engine.remove(container, true, last).await {
             // Only the user may delete an unreadable container.
@@ -158,6 +158,10 @@ impl LogSource for TaskContainers {
         names
     }
 
+    fn stack(&self, name: &str) -> String {
+        self.engine.inspect(name).map_or_else(|_| self.archive.stack(name), |view| stack_of(&view.record))
+    }
+
     fn container_creations(&self) -> BoxStream<'static, ()> {
         let arrivals = unfold(self.engine.events().live, |mut events| async move {
             loop {
@@ -180,6 +184,10 @@ impl LogSource for TaskContainers {
             found => found.map(|(_tty, lines)| lines),
         }
     }
+}
+
+fn stack_of(record: &ContainerRecord) -> String {
+    record.config.labels.get(STACK_LABEL).cloned().unwrap_or_default()
 }
 
 fn belongs_to(record: &ContainerRecord, target: LogTarget) -> bool {

@@ -38,6 +38,11 @@ pub(crate) trait LogSource: std::fmt::Debug + Send + Sync {
         Vec::new()
     }
 
+    /// Returns the stack of one of those tasks, or an empty string.
+    fn stack(&self, _name: &str) -> String {
+        String::new()
+    }
+
     /// Yields whenever a container may have been created.
     fn container_creations(&self) -> BoxStream<'static, ()>;
 

@@ -27,6 +27,7 @@ fn a_team_shares_a_swarm() {
     check_host_access(&swarm, &deployer, &image);
     check_snapshot_command(&swarm, &deployer, &image);
     check_existing_volumes(&swarm, &deployer, &image);
+    check_removed_logs(&swarm, &deployer, &image);
     let revoked = check_revocation(&swarm);
     check_detached_execs(&mut swarm);
     operator.run("docker service scale -d shop_web=2; docker service update -d --force shop_web").ok();
@@ -192,6 +193,24 @@ fn check_existing_volumes(swarm: &Swarm, deployer: &UserShell, image: &str) {
     deployer.run("docker service update -d --constraint-rm node.role==worker shop_foreign").ok();
     let moved = deployer.run("shoal service move shop_foreign host1");
     assert!(moved.code != 0 && moved.err.contains("was not created for stack shop"), "{}{}", moved.out, moved.err);
+}
+
+/// Two stacks have had a service of one name.
+fn check_removed_logs(swarm: &Swarm, deployer: &UserShell, image: &str) {
+    let logs = "service logs --since 1h --raw shop_us_job";
+    let mut expected = String::new();
+    for stack in ["shop_us", "shop"] {
+        let labels =
+            format!("-l com.docker.stack.namespace={stack} --container-label com.docker.stack.namespace={stack}");
+        swarm.cli_ok(&format!("service create --name shop_us_job --mode replicated-job {labels} {image} echo {stack}"));
+        swarm.cli_ok("service rm shop_us_job");
+        expected = format!("{expected}\n{stack}").trim().to_owned();
+        wait_until_eq("the containers are removed", TIMEOUT, &0, || {
+            swarm.hosts.iter().map(|host| host.docker(&["ps", "-aqf", "name=shop_us_job"]).ok().len()).sum::<usize>()
+        });
+        assert_eq!(swarm.cli_ok(logs), expected);
+        assert_eq!(deployer.run(&format!("shoal {logs}")).out.trim(), if stack == "shop" { "shop" } else { "" });
+    }
 }
 
 /// Returns the context of a user who was removed and created again.

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, SelectAll, StreamExt, empty, once};
 use shoal_engine::{ContainerError, LogQuery, LogRecord, OutputStream};
 use shoal_proto::grpc::{LogBatch, LogGap, LogLine};
-use shoal_proto::model::{LogRequest, LogTarget, TaskId, Timestamp};
+use shoal_proto::model::{LogOptions, LogRequest, LogTarget, TaskId, Timestamp};
 use tokio::sync::mpsc;
 
 use super::LogSource;
@@ -168,9 +168,13 @@ impl<'a> Batcher<'a> {
 
 async fn open(source: &dyn LogSource, container: &str, task: TaskId, query: LogQuery) -> BoxStream<'static, Item> {
     // The managers may no longer know a task that was listed by name.
-    let name = container.contains('.').then(|| ("com.docker.swarm.task.name".to_owned(), container.to_owned()));
+    let mut details = Vec::new();
+    if container.contains('.') {
+        details.push(("com.docker.swarm.task.name".to_owned(), container.to_owned()));
+        details.push((LogOptions::STACK_DETAIL.to_owned(), source.stack(container)));
+    }
     let with_name = move |mut record: LogRecord| {
-        record.details.extend(name.clone());
+        record.details.extend(details.clone());
         record
     };
     match source.lines(container, query).await {
