@@ -7,6 +7,7 @@ use std::io::{self, BufRead, ErrorKind, IsTerminal, Read};
 use std::path::Path;
 
 use shoal_syntax::human::byte_size;
+use shoal_syntax::text::{self, EncodingError};
 
 use crate::error::Error;
 use crate::limits::KEY_BYTES_MAX;
@@ -44,24 +45,24 @@ pub(crate) fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
 
 /// Reads a text file of at most `limit` bytes, in UTF-8 or UTF-16, and removes its byte order mark.
 pub(crate) fn read_text(path: &Path, limit: u64) -> Result<String, Error> {
-    decode_text(&read(path, limit)?).map_err(|source| read_error(path, source))
+    text::decode(&read(path, limit)?).map_err(|source| encoding_error(path, source))
 }
 
 /// Like [`read_text`], for a format with `#` comments, in which bytes of another encoding are harmless. If there are
 /// any, also returns the error to report in case one of them, now U+FFFD, turns out to be in a value.
 pub(crate) fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Error>), Error> {
     let bytes = read(path, limit)?;
-    let error = match decode_text(&bytes) {
+    let error = match text::decode(&bytes) {
         Ok(text) => return Ok((text, None)),
-        Err(source) => read_error(path, source),
+        Err(source) => encoding_error(path, source),
     };
     if bytes.contains(&0) {
         return Err(error);
     }
-    let text = String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned();
+    let text = text::decode_lossy(&bytes);
     let is_in_value = |line: &str| line.split_once('\u{fffd}').is_some_and(|(before, _)| !before.contains('#'));
     match text.lines().position(is_in_value) {
-        Some(index) => Err(read_error(path, invalid_text(index + 1))),
+        Some(index) => Err(encoding_error(path, EncodingError { line: index + 1 })),
         None => Ok((text, Some(error))),
     }
 }
@@ -81,33 +82,8 @@ fn read_error(path: &Path, source: io::Error) -> Error {
     if path == Path::new(STDIN) { Error::Input { source } } else { Error::ReadFile { path: path.to_owned(), source } }
 }
 
-/// Detects the encoding as YAML does: by the byte order mark, or else by the zero byte of a first ASCII character.
-fn decode_text(bytes: &[u8]) -> io::Result<String> {
-    let (text, is_complete) = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16_prefix(bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16_prefix(bytes, u16::from_be_bytes),
-        _ => {
-            let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-            (valid.to_owned(), valid.len() == bytes.len())
-        }
-    };
-    if let Some(end) = text.find('\0').or((!is_complete).then_some(text.len())) {
-        return Err(invalid_text(text[..end].matches('\n').count() + 1));
-    }
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
-}
-
-fn invalid_text(line: usize) -> io::Error {
-    let message = format!("line {line} is not valid UTF-8 or UTF-16 text: save the file as UTF-8");
-    io::Error::new(ErrorKind::InvalidData, message)
-}
-
-/// Returns the text before the first invalid code unit, and whether that is all of it.
-fn utf16_prefix(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
-    let units = bytes.as_chunks::<2>().0.iter().copied().map(unit);
-    let text: String = char::decode_utf16(units).map_while(Result::ok).collect();
-    let is_complete = text.encode_utf16().count() * 2 == bytes.len();
-    (text, is_complete)
+fn encoding_error(path: &Path, source: EncodingError) -> Error {
+    read_error(path, io::Error::new(ErrorKind::InvalidData, source.to_string()))
 }
 
 const STDIN: &str = "-";
@@ -126,25 +102,5 @@ mod tests {
         let report = read(Path::new("/dev/zero"), 2048).unwrap_err().report();
         assert_eq!(report, "error: open /dev/zero: the content is larger than the limit of 2 KiB\n");
         assert!(matches!(read(Path::new("/no/such"), 100), Err(Error::ReadFile { .. })));
-    }
-
-    #[test]
-    fn every_encoding_gives_the_same_text() {
-        let text = "A=caf\u{e9} \u{1f41f}\r\nB=2\n";
-        for saved in [text.to_owned(), format!("\u{feff}{text}")] {
-            let utf16 = |bytes: fn(u16) -> [u8; 2]| saved.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
-            for bytes in [saved.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-                assert_eq!(decode_text(&bytes).unwrap(), text);
-            }
-        }
-        assert_eq!(decode_text(b"").unwrap(), "");
-    }
-
-    #[test]
-    fn invalid_text_is_reported_by_line() {
-        let inputs: [&[u8]; 3] = [b"A=1\nB=caf\xe9\n", b"A=1\nB=\0\n", b"\xff\xfeA\0\n\0B"];
-        for bytes in inputs {
-            assert!(decode_text(bytes).unwrap_err().to_string().starts_with("line 2 is not valid"), "{bytes:?}");
-        }
     }
 }

@@ -208,7 +208,7 @@ fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
     if dockerfile.is_empty() && context.is_absolute() {
         let default = if context.join("dockerfile").exists() { "dockerfile" } else { "Dockerfile" };
         let path = build.dockerfile.as_ref().map_or_else(|| context.join(default), PathBuf::from);
-        dockerfile = String::from_utf8_lossy(&input::read(&path, SPEC_BYTES_MAX)?).into_owned();
+        dockerfile = shoal_syntax::text::decode_lossy(&input::read(&path, SPEC_BYTES_MAX)?);
     }
     let words: Vec<&str> = dockerfile
         .split(|it: char| it.is_whitespace() || it == '=' || it == ',')

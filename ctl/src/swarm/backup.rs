@@ -131,12 +131,23 @@ fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
     }
     let text = match file {
         Some(path) => File::open(path)
-            .and_then(|file| std::io::read_to_string(read_bounded(file, KEY_BYTES_MAX)?.as_slice()))
+            .and_then(|file| decode_passphrase(&read_bounded(file, KEY_BYTES_MAX)?))
             .map_err(|source| Error::ReadFile { path: path.to_owned(), source })?,
         None => read_hidden("Passphrase:")?,
     };
     let line = text.lines().next().unwrap_or_default();
     if line.is_empty() { Err(Error::NoPassphrase) } else { Ok(line.to_owned()) }
+}
+
+/// A UTF-8 byte order mark stays, because existing backups are encrypted with it.
+fn decode_passphrase(bytes: &[u8]) -> std::io::Result<String> {
+    let Ok(text) = str::from_utf8(bytes) else {
+        return shoal_syntax::text::decode(bytes).map_err(std::io::Error::other);
+    };
+    if text.starts_with('\u{feff}') {
+        note("WARNING: the file starts with a byte order mark, which is part of the passphrase: keep this very file");
+    }
+    Ok(text.to_owned())
 }
 
 /// The destination of a backup.

@@ -63,7 +63,7 @@ fn roots(ca: Option<&Path>) -> Result<RootCertStore, Error> {
 
 fn key_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
     let chain = certificates(cert)?;
-    let der = PrivateKeyDer::from_pem_slice(&input::read(key, CLIENT_FILE_BYTES_MAX)?)
+    let der = PrivateKeyDer::from_pem_slice(&read_pem(key)?)
         .map_err(|_| invalid(key, "expected an unencrypted private key in PEM format"))?;
     let signer = default_provider().key_provider.load_private_key(der).map_err(|error| invalid(key, error))?;
     let pair = CertifiedKey::new(chain, signer);
@@ -75,9 +75,13 @@ fn key_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let pem = input::read(path, CLIENT_FILE_BYTES_MAX)?;
+    let pem = read_pem(path)?;
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     parsed.ok().filter(|all| !all.is_empty()).ok_or_else(|| invalid(path, "expected a certificate in PEM format"))
+}
+
+fn read_pem(path: &Path) -> Result<Vec<u8>, Error> {
+    Ok(shoal_syntax::text::pem(&input::read(path, CLIENT_FILE_BYTES_MAX)?).into_bytes())
 }
 
 fn invalid(path: &Path, reason: impl ToString) -> Error {

@@ -84,6 +84,8 @@ impl Leaf {
     /// # Errors
     /// Fails with a message for the user unless the PEM has a chain and its key.
     pub fn parse(pem: &[u8]) -> Result<Self, String> {
+        let pem = shoal_syntax::text::pem(pem);
+        let pem = pem.as_bytes();
         let leaf = CertificateDer::from_pem_slice(pem).map_err(|error| format!("invalid certificate: {error}"))?;
         let key = PrivateKeyDer::from_pem_slice(pem).map_err(|error| format!("invalid key: {error}"))?;
         match CertifiedKey::from_der(vec![leaf.clone()], key, &rustls::crypto::ring::default_provider()) {

@@ -19,27 +19,9 @@ pub(super) fn last_line(text: &str) -> usize {
 }
 
 fn decode(bytes: &[u8]) -> Result<String, TextError> {
-    // Without a byte order mark, UTF-16 shows in the first character, which is ASCII.
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, _, ..] => decode_utf16(bytes, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec())
-            .map_err(|error| String::from_utf8_lossy(&bytes[..error.utf8_error().valid_up_to()]).into_owned()),
-    };
     let problem = "the text is neither UTF-8 nor UTF-16; save the file as UTF-8";
-    let text = text.map_err(|valid| TextError { line: last_line(&valid), problem })?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
-}
-
-/// On failure, returns the text before the invalid character.
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (units, rest) = bytes.as_chunks::<2>();
-    let mut text = String::new();
-    for character in char::decode_utf16(units.iter().copied().map(unit)) {
-        let Ok(character) = character else { return Err(text) };
-        text.push(character);
-    }
-    if rest.is_empty() { Ok(text) } else { Err(text) }
+    let text = shoal_syntax::text::decode(bytes).map_err(|error| TextError { line: error.line, problem })?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Replaces comments and trailing commas with spaces.

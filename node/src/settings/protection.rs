@@ -102,7 +102,8 @@ fn read_seccomp_profile(path: &str) -> Result<SeccompProfile, SettingsError> {
         "builtin" => Ok(SeccompProfile::Default),
         "unconfined" => Ok(SeccompProfile::Unconfined),
         _ => {
-            let json = std::fs::read_to_string(path).map_err(|error| invalid(&error))?;
+            let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
+            let json = shoal_syntax::text::decode(&bytes).map_err(|error| invalid(&error))?;
             SeccompProfile::parse(&json).map_err(|error| invalid(std::error::Error::source(&error).unwrap_or(&error)))
         }
     }

@@ -14,4 +14,5 @@ pub mod human;
 pub mod json_keys;
 pub mod reference;
 pub mod size;
+pub mod text;
 pub mod wildcard;

@@ -11,6 +11,7 @@ use std::time::SystemTime;
 use shoal_image::archive::{Entry, EntryKind, clean_path};
 use shoal_syntax::dockerignore::{self, Matcher};
 use shoal_syntax::human::byte_size;
+use shoal_syntax::text::decode_lossy;
 
 use crate::error::{BuildError, ErrorKind};
 use crate::limits::{CONTEXT_ENTRIES_MAX, DOCKERFILE_BYTES_MAX};
@@ -96,7 +97,7 @@ impl Context {
         let missing = || BuildError::new(ErrorKind::NotFound, format!("Cannot locate specified Dockerfile: {name}"));
         let text = self.read(&name, DOCKERFILE_BYTES_MAX)?.ok_or_else(missing)?;
         let patterns = self.read(IGNORE_FILE, DOCKERFILE_BYTES_MAX)?.unwrap_or_default();
-        let matcher = Matcher::new(&dockerignore::parse(&String::from_utf8_lossy(&patterns)))?;
+        let matcher = Matcher::new(&dockerignore::parse(&decode_lossy(&patterns)))?;
         for path in [&name, IGNORE_FILE].into_iter().filter(|path| matcher.excludes(path)) {
             let (parent, last) = split(path.as_bytes());
             if let Some(parent) = self.nodes.get_mut(parent) {
@@ -104,7 +105,7 @@ impl Context {
             }
             self.nodes.remove(path.as_bytes());
         }
-        Ok(String::from_utf8_lossy(&text).into_owned())
+        Ok(decode_lossy(&text))
     }
 
     /// Restores the user's `.dockerignore` after `shoal build` has appended one that lists the Dockerfile.

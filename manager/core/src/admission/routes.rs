@@ -4,6 +4,7 @@ use shoal_proto::model::{
     ControlError, Labels, NetworkDriver, PortProtocol, ProxySettings, RevisionState, Route, RouteSpec, SecretOrConfig,
     SecretOrConfigSpec, Service, ServiceSpec,
 };
+use shoal_syntax::text;
 
 use super::Problems;
 use crate::limits::ROUTE_SECRET_BYTES;
@@ -124,10 +125,11 @@ fn check_ports_free(
 }
 
 /// It returns the fix for a secret's content, if that is wrong.
-type ContentCheck = fn(&str) -> Option<&'static str>;
+type ContentCheck = fn(&[u8]) -> Option<&'static str>;
 
 fn secrets_of(routes: &RouteSpec) -> impl Iterator<Item = (&String, ContentCheck)> {
-    let users: ContentCheck = |text| {
+    let users: ContentCheck = |data| {
+        let text = text::decode_lossy(data);
         let is_entry =
             |line: &str| line.split_once(':').is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == 60);
         let mut lines =
@@ -135,7 +137,8 @@ fn secrets_of(routes: &RouteSpec) -> impl Iterator<Item = (&String, ContentCheck
         (lines.peek().is_none() || !lines.all(is_entry))
             .then_some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
     };
-    let pem: ContentCheck = |text| {
+    let pem: ContentCheck = |data| {
+        let text = text::pem(data);
         let is_whole = text.contains("-----BEGIN CERTIFICATE-----")
             && text.contains("PRIVATE KEY-----")
             && !text.contains("ENCRYPTED");
@@ -152,7 +155,7 @@ fn check_secret(spec: &SecretOrConfigSpec, check: ContentCheck, problems: &mut P
     let fix = if spec.data.len() > ROUTE_SECRET_BYTES {
         Some("it can have at most 64 KiB")
     } else {
-        check(&String::from_utf8_lossy(spec.data.reveal()))
+        check(spec.data.reveal())
     };
     if let Some(fix) = fix {
         problems.add(format!("a route cannot use secret {}: {fix}", spec.name));

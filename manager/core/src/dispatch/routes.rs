@@ -7,6 +7,7 @@ use shoal_proto::model::{
     CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, RouteBackend, RouteDiff, RouteKey,
     RouteRecord, RouteTable, ServiceId, ServiceRecord, Share, Side, Task, TaskId,
 };
+use shoal_syntax::text;
 
 use super::assignments::{backends, exclude_suspects, task_addresses};
 use crate::explain::task_name;
@@ -117,7 +118,7 @@ fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -
         .basic_auth
         .as_ref()
         .and_then(|name| secret(tables, &service.spec, name))
-        .map(|found| found.spec.data.clone());
+        .map(|found| text::decode_lossy(found.spec.data.reveal()).into_bytes().into());
     let mut backends = route_backends(tables, id, Side::Stable);
     exclude_suspects(&mut backends, |backend| suspects.contains(&backend.node));
     let canary = service.canary.as_ref().map(|canary| {
@@ -142,7 +143,7 @@ fn host_record(tables: &Tables, host: &str) -> Option<RouteRecord> {
     let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
     let mut record = HostRecord::default();
     if let CertificateSource::Secret(secret) = source {
-        record.pem = secret?.spec.data.clone();
+        record.pem = text::pem(secret?.spec.data.reveal()).into_bytes().into();
     } else if let Some(issued) = stored.and_then(|stored| stored.issued.as_ref()) {
         record.pem = format!("{}\n{}", issued.public, issued.private.0).into_bytes().into();
     }

@@ -45,10 +45,12 @@ pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result
 }
 
 fn parse(data: &[u8], location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
-    let text = str::from_utf8(data).ok().filter(|text| text.len() <= BACKUP_SECRET_BYTES && !text.contains('\0'));
-    let text = text.ok_or("it must be UTF-8 text of at most 16 KiB")?;
+    if data.len() > BACKUP_SECRET_BYTES {
+        return Err("it can have at most 16 KiB".to_owned());
+    }
+    let text = shoal_syntax::text::decode(data).map_err(|error| error.to_string())?;
     let mut variables = BTreeMap::new();
-    for (line, number) in text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..) {
+    for (line, number) in text.lines().map(str::trim).zip(1..) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -98,6 +100,8 @@ mod tests {
             "  RESTIC_PASSWORD = \"a b=#\" \n",
         ] {
             assert_eq!(parse(text.as_bytes(), "/backups").unwrap()["RESTIC_PASSWORD"].0, "a b=#", "{text:?}");
+            let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!(parse(&utf16, "/backups").unwrap()["RESTIC_PASSWORD"].0, "a b=#", "{text:?}");
         }
     }
 
@@ -115,7 +119,7 @@ mod tests {
             ("RESTIC_PASSWORD=hunter2\nRESTIC_PASSWORD=hunter2", "twice"),
             ("RESTIC_PASSWORD=", "must set RESTIC_PASSWORD"),
             ("RESTIC_PASSWORD=hunter2", "must set AWS_ACCESS_KEY_ID"),
-            ("R\0E\0", "UTF-8"),
+            ("RE\0", "UTF-8"),
         ] {
             let error = parse(text.as_bytes(), "s3:host/bucket").unwrap_err();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{text:?}: {error}");

@@ -112,7 +112,8 @@ fn the_secret_of_a_route_stays_valid_and_its_changes_reach_the_nodes() {
     let spec = |line: &str| {
         Box::new(SecretOrConfigSpec {
             name: "users".to_owned(),
-            data: line.as_bytes().to_vec().into(),
+            // As PowerShell saves it.
+            data: format!("\u{feff}{line}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>().into(),
             ..Default::default()
         })
     };

@@ -75,7 +75,7 @@ impl ServerTls {
         };
         let configure = || -> Result<ServerConfig, Cause> {
             let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-            let key = PrivateKeyDer::from_pem_file(&files.key)?;
+            let key = PrivateKeyDer::from_pem_slice(&read_pem(&files.key)?)?;
             Ok(builder.with_client_cert_verifier(verifier).with_single_cert(chain, key)?)
         };
         let config = configure().map_err(failed("--tlskey", &files.key, "the unencrypted key of --tlscert"))?;
@@ -144,7 +144,11 @@ fn client_verifier(path: &Path) -> Result<Arc<dyn rustls::server::danger::Client
     Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build()?)
 }
 
+fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
+    Ok(shoal_syntax::text::pem(&std::fs::read(path).map_err(pem::Error::Io)?).into_bytes())
+}
+
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Cause> {
-    let certificates = CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>()?;
+    let certificates = CertificateDer::pem_slice_iter(&read_pem(path)?).collect::<Result<Vec<_>, _>>()?;
     if certificates.is_empty() { Err(pem::Error::NoItemsFound.into()) } else { Ok(certificates) }
 }

@@ -7,6 +7,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use shoal_image::archive::EntryKind;
 use shoal_image::{CacheKind, RegistryAuth};
 use shoal_syntax::dockerignore;
+use shoal_syntax::text::decode_lossy;
 
 use super::client::{Client, call_error};
 use super::file_sync::{STORE, Transfer};
@@ -100,7 +101,7 @@ impl Sources {
             BuildError::new(ErrorKind::NotFound, message)
         })?;
         self.excludes = read_patterns(&directory, &ignore_file)?;
-        Ok(String::from_utf8_lossy(&text).into_owned())
+        Ok(decode_lossy(&text))
     }
 
     async fn list(&self, directory: &str, paths: &[String], excludes: &[String]) -> Result<Transfer, BuildError> {
@@ -198,7 +199,7 @@ impl Sources {
 /// Returns the patterns of a `.dockerignore` file, or `None` if it does not exist.
 fn read_patterns(directory: &Context, name: &str) -> Result<Option<Vec<String>>, BuildError> {
     let text = directory.read(name, DOCKERIGNORE_BYTES_MAX)?;
-    Ok(text.map(|text| dockerignore::parse(&String::from_utf8_lossy(&text))))
+    Ok(text.map(|text| dockerignore::parse(&decode_lossy(&text))))
 }
 
 #[async_trait]

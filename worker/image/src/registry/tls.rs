@@ -128,8 +128,7 @@ fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
     if outcome.map_err(|error| invalid(path, error))? as u64 > limits::CERTIFICATE_BYTES_MAX {
         return Err(invalid(path, format!("it is larger than {}", byte_size(limits::CERTIFICATE_BYTES_MAX))));
     }
-    // Windows editors add a byte order mark.
-    Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).to_vec())
+    Ok(shoal_syntax::text::pem(&bytes).into_bytes())
 }
 
 fn invalid(path: &Path, reason: impl ToString) -> ImageError {
