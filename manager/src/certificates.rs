@@ -18,7 +18,6 @@ use crate::ManagerHandle;
 use crate::limits::{CERTIFICATE_JOBS_MAX, CERTIFICATE_PASS_INTERVAL, CERTIFICATE_SLEEP_MAX};
 use crate::log_broker::now;
 use job::{Job, JobError};
-pub use x509::Leaf;
 
 /// Returns when the manager exits.
 pub async fn maintain(manager: &ManagerHandle) {

@@ -5,6 +5,7 @@
 
 mod allow_list;
 mod allowances;
+mod certificates;
 mod cluster;
 mod control_characters;
 mod dependencies;
@@ -28,6 +29,7 @@ mod volume;
 
 pub(crate) use allow_list::AllowList;
 pub(crate) use allowances::{check_allowances, confine, confine_for_author, confinement, is_allowed};
+pub(crate) use certificates::{check_all_certificates, check_certificates};
 pub(crate) use cluster::check_cluster;
 pub use control_characters::check_node_description;
 pub(crate) use dependencies::check_dependencies;

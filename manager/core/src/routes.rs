@@ -1,15 +1,19 @@
 //! Reads from the store what concerns HTTP routes: the settings, the nodes that serve, and the source of each certificate.
 
+mod leaf;
+
 use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    CertificateSubject, Issued, Labels, Node, PRIVATE_DOMAINS, ProxySettings, SecretOrConfig, SecretOrConfigKind,
-    ServiceSpec,
+    CertificateSubject, Issued, Labels, Node, PRIVATE_DOMAINS, ProxySettings, STACK_LABEL, SecretOrConfig,
+    SecretOrConfigKind, ServiceSpec,
 };
 
+use crate::admission::VERSION_OF;
 use crate::reconcile::constraint::satisfies_all;
 use crate::store::Tables;
+pub use leaf::Leaf;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
@@ -81,6 +85,26 @@ pub fn certificate_source<'a>(tables: &'a Tables, host: &str) -> Option<Certific
         Some(_) => CertificateSource::SwarmCa,
         None => CertificateSource::Acme(acme),
     })
+}
+
+/// Returns the version of a secret whose certificate is for the host. That is an earlier one while a release changes both
+/// the host and its certificate, and after a revert of such a release.
+pub(crate) fn fitting_version<'a>(
+    tables: &'a Tables,
+    secret: &'a SecretOrConfig,
+    host: &str,
+) -> Option<&'a SecretOrConfig> {
+    let fits = |version: &SecretOrConfig| Leaf::without_key(version.spec.data.reveal()).is_ok_and(|it| it.covers(host));
+    if fits(secret) {
+        return Some(secret);
+    }
+    let is_earlier = |other: &SecretOrConfig| {
+        other.kind == secret.kind
+            && other.spec.labels.get(VERSION_OF) == Some(&secret.spec.name)
+            && other.spec.labels.get(STACK_LABEL) == secret.spec.labels.get(STACK_LABEL)
+    };
+    let versions = tables.secrets_and_configs().map(AsRef::as_ref);
+    versions.filter(|other| is_earlier(other) && fits(other)).max_by_key(|version| version.meta.created_at)
 }
 
 /// Finds the secret that a label names. In a stack, the stack's own comes first.

@@ -13,12 +13,12 @@ use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use shoal_manager_core::certificates::{Failure, record_order};
-use shoal_manager_core::routes::AcmeSettings;
+use shoal_manager_core::routes::{AcmeSettings, Leaf};
 use shoal_proto::model::{AcmeOrder, Certificate, ControlRequest, Issued, Sensitive, Timestamp};
 
 use super::http::Http;
 use super::job::{Job, JobError};
-use super::x509::{Leaf, for_host, timestamp};
+use super::x509::{for_host, timestamp};
 use crate::limits::ACME_PAUSE;
 use crate::log_broker::now;
 

@@ -1,4 +1,4 @@
-//! The swarm's CA for routes, and the check of certificates from elsewhere.
+//! The swarm's CA for routes.
 
 use std::time::Duration;
 
@@ -6,10 +6,6 @@ use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
 };
-use rustls::server::ParsedCertificate;
-use rustls::sign::CertifiedKey;
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use shoal_manager_core::store::Tables;
 use shoal_proto::model::{CertificateSubject, ClusterId, Issued, PRIVATE_DOMAINS, Sensitive, Timestamp};
 use time::OffsetDateTime;
@@ -74,36 +70,4 @@ fn valid_for(mut params: CertificateParams, lifetime: Duration) -> CertificatePa
 
 pub(super) fn timestamp(time: OffsetDateTime) -> Timestamp {
     Timestamp(time.unix_timestamp().saturating_mul(1_000_000_000))
-}
-
-/// The first certificate of a chain that came from elsewhere.
-#[derive(Debug, Clone)]
-pub struct Leaf(CertificateDer<'static>);
-
-impl Leaf {
-    /// # Errors
-    /// Fails with a message for the user unless the PEM has a chain and its key.
-    pub fn parse(pem: &[u8]) -> Result<Self, String> {
-        let pem = shoal_syntax::text::pem(pem);
-        let pem = pem.as_bytes();
-        let leaf = CertificateDer::from_pem_slice(pem).map_err(|error| format!("invalid certificate: {error}"))?;
-        let key = PrivateKeyDer::from_pem_slice(pem).map_err(|error| format!("invalid key: {error}"))?;
-        match CertifiedKey::from_der(vec![leaf.clone()], key, &rustls::crypto::ring::default_provider()) {
-            Ok(_) => Ok(Self(leaf)),
-            Err(error) => Err(format!("the key does not suit the first certificate ({error})")),
-        }
-    }
-
-    /// # Errors
-    /// Fails with a message for the user if the certificate is for other hosts.
-    pub fn expiry_for(&self, host: &str) -> Result<Timestamp, String> {
-        let check = || -> Result<Timestamp, JobError> {
-            rustls::client::verify_server_name(
-                &ParsedCertificate::try_from(&self.0)?,
-                &ServerName::try_from(host.replace('*', "any"))?,
-            )?;
-            Ok(timestamp(x509_parser::parse_x509_certificate(&self.0)?.1.validity().not_after.to_datetime()))
-        };
-        check().map_err(|error| error.message)
-    }
 }

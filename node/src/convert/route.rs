@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use shoal_api::types::{self, AccessLogEntry, NodeTraffic, RouteCertificate, RouteList, RouteTask, RouteTraffic};
 use shoal_engine::events::now;
-use shoal_manager::certificates::Leaf;
-use shoal_manager::routes::{CertificateSource, certificate_source, settings};
+use shoal_manager::routes::{CertificateSource, Leaf, certificate_source, settings};
 use shoal_manager::{Tables, route_backends};
 use shoal_proto::model::{CertificateSubject, Route, SecretOrConfigId, Side, Timestamp, normalize_path};
 use shoal_proxy::LATENCY_BOUNDS_MS;

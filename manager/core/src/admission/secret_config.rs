@@ -8,6 +8,7 @@ use shoal_proto::template::{Scope, Template, TemplateError};
 use shoal_syntax::human::byte_size;
 
 use super::Problems;
+use super::certificates::is_served;
 use super::protection::backup_users;
 use super::routes::{check_new_content, secret_users};
 use crate::limits::{
@@ -93,6 +94,7 @@ pub(crate) fn is_unused_old_version(tables: &Tables, object: &SecretOrConfig) ->
     object.spec.labels.contains_key(VERSION_OF)
         && !tables.services().any(|service| service.previous_spec.as_deref().is_some_and(refers))
         && !tables.revision_entries().any(|entry| entry.specs().any(refers))
+        && !is_served(tables, object)
         && check_secret_or_config_removal(tables, object).is_ok()
 }
 

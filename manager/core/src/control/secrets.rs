@@ -13,14 +13,50 @@ use super::find_secret_or_config;
 use super::objects::{check_version, unused_id};
 use crate::ObjectKey;
 use crate::admission::{
-    SecretOrConfigChange, VERSION_OF, check_secret_or_config, check_secret_or_config_change,
+    SecretOrConfigChange, VERSION_OF, check_all_certificates, check_secret_or_config, check_secret_or_config_change,
     check_secret_or_config_removal, is_unused_old_version,
 };
 use crate::limits::SECRET_OR_CONFIG_NAME_LENGTH;
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
 
+/// Makes a change unless it gives a route a certificate that does not fit. A release has its own check, because it can
+/// change the routes too.
+fn guarding_routes(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    change: impl Fn(&mut PendingState, &mut Random) -> Result<ControlReply, ControlError>,
+) -> Result<ControlReply, ControlError> {
+    if pending_state.tables().routed_services().any(|(_, routes)| routes.certificate.is_some()) {
+        let mut copy = pending_state.fork();
+        change(&mut copy, &mut random.clone())?;
+        check_all_certificates(pending_state.tables(), copy.tables(), copy.now())?;
+    }
+    change(pending_state, random)
+}
+
 pub(super) fn create(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    kind: SecretOrConfigKind,
+    spec: SecretOrConfigSpec,
+) -> Result<ControlReply, ControlError> {
+    guarding_routes(pending_state, random, |state, random| create_unguarded(state, random, kind, spec.clone()))
+}
+
+pub(super) fn update(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    object: (SecretOrConfigKind, &str),
+    version: Version,
+    spec: SecretOrConfigSpec,
+) -> Result<ControlReply, ControlError> {
+    guarding_routes(pending_state, random, |state, random| {
+        update_unguarded(state, random, object, version, spec.clone())
+    })
+}
+
+pub(super) fn create_unguarded(
     pending_state: &mut PendingState,
     random: &mut Random,
     kind: SecretOrConfigKind,
@@ -43,7 +79,7 @@ fn put(
     id
 }
 
-pub(super) fn update(
+pub(super) fn update_unguarded(
     pending_state: &mut PendingState,
     random: &mut Random,
     (kind, reference): (SecretOrConfigKind, &str),

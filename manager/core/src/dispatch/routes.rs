@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, RouteBackend, RouteDiff, RouteKey,
-    RouteRecord, RouteTable, ServiceId, ServiceRecord, Share, Side, Task, TaskId,
+    RouteRecord, RouteTable, SecretOrConfig, ServiceId, ServiceRecord, Share, Side, Task, TaskId,
 };
 use shoal_syntax::text;
 
 use super::assignments::{backends, exclude_suspects, task_addresses};
 use crate::explain::task_name;
-use crate::routes::{CertificateSource, certificate_source, is_selected, secret, settings};
+use crate::routes::{CertificateSource, certificate_source, fitting_version, is_selected, secret, settings};
 use crate::store::{Change, Tables};
 
 /// The records of hosts are acknowledged as if they belonged to this service.
@@ -141,12 +141,19 @@ fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -
 fn host_record(tables: &Tables, host: &str) -> Option<RouteRecord> {
     let source = certificate_source(tables, host)?;
     let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
-    let mut record = HostRecord::default();
+    let issued = stored.and_then(|stored| stored.issued.as_ref());
+    let mut supplied = None;
     if let CertificateSource::Secret(secret) = source {
-        record.pem = text::pem(secret?.spec.data.reveal()).into_bytes().into();
-    } else if let Some(issued) = stored.and_then(|stored| stored.issued.as_ref()) {
-        record.pem = format!("{}\n{}", issued.public, issued.private.0).into_bytes().into();
+        let secret: &SecretOrConfig = secret?;
+        // Admission refuses a certificate for other hosts, but an earlier release stored any.
+        supplied = fitting_version(tables, secret, host).or(issued.is_none().then_some(secret));
     }
+    let pem = match (supplied, issued) {
+        (Some(secret), _) => text::pem(secret.spec.data.reveal()),
+        (None, Some(issued)) => format!("{}\n{}", issued.public, issued.private.0),
+        (None, None) => String::new(),
+    };
+    let mut record = HostRecord { pem: pem.into_bytes().into(), thumbprint: None };
     if let CertificateSource::Acme(Some(acme)) = source
         && stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some())
     {

@@ -14,3 +14,6 @@ pub(crate) const ORDER_WINDOW: Duration = Duration::from_secs(3 * 3600);
 
 /// The size of a certificate chain or of an htpasswd file. Each is sent to every node that serves.
 pub(crate) const ROUTE_SECRET_BYTES: usize = 64 << 10;
+
+/// How far in the future a supplied certificate's lifetime may begin, because its issuer's clock may be ahead.
+pub(crate) const CERTIFICATE_CLOCK_SKEW: Duration = Duration::from_secs(300);

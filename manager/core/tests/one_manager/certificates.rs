@@ -78,7 +78,7 @@ fn failures_stay_below_the_rate_limit_also_across_a_restart() {
     let mut host = with_acme("a.com:80");
     let times = orders(&mut host, DAY, Some(Failure::Refusal));
     assert!(times.len() > 5 && times.windows(5).all(|five| five[4] > five[0] + HOUR), "{times:?}");
-    assert_eq!(orders(&mut host.restart_with(|_| {}), DAY, None), []);
+    assert_eq!(orders(&mut host.restart_with(|_| {}), DAY, None).len(), 0);
     assert_eq!(
         orders(&mut with_acme("a.com:80"), 3 * DAY, Some(Failure::Throttled(2 * DAY))),
         [Duration::ZERO, 2 * DAY]
@@ -99,7 +99,7 @@ fn a_certificate_outlasts_its_route_until_it_expires() {
     for (absence, expected) in [(DAY, 1), (91 * DAY, 0), (DAY, 1)] {
         assert_eq!(orders(&mut host, DAY, None).len(), expected);
         host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
-        assert_eq!(orders(&mut host, absence, None), []);
+        assert_eq!(orders(&mut host, absence, None).len(), 0);
         create(&mut host, "web", "a.com:80").unwrap();
     }
 }

@@ -18,5 +18,6 @@ mod port_ranges;
 mod recovery;
 mod routes;
 mod secrets;
+mod supplied_certificates;
 mod unreadable_log;
 mod versions;

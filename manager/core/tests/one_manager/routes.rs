@@ -10,15 +10,19 @@ use shoal_proto::model::{
 
 use super::host::{Host, description, get, web};
 
-type Outcome = Result<ControlReply, ControlError>;
+pub(crate) type Outcome = Result<ControlReply, ControlError>;
+
+pub(crate) fn with_proxy() -> NodeDescription {
+    NodeDescription { format_version: FormatVersion::V8, ..description() }
+}
 
 pub(crate) fn swarm() -> Host {
     let mut host = Host::swarm();
-    host.open_with(NodeDescription { format_version: FormatVersion::V8, ..description() });
+    host.open_with(with_proxy());
     host
 }
 
-fn labels(text: &str) -> Labels {
+pub(crate) fn labels(text: &str) -> Labels {
     text.split(' ')
         .filter_map(|pair| pair.split_once('='))
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
@@ -52,7 +56,7 @@ fn publish(host: &mut Host, port: u16) -> Outcome {
 }
 
 #[track_caller]
-fn assert_refused(outcome: Outcome, reason: &str) {
+pub(crate) fn assert_refused(outcome: Outcome, reason: &str) {
     let message = outcome.unwrap_err().to_string();
     assert!(message.contains(reason), "{message}");
 }

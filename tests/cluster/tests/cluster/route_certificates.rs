@@ -110,18 +110,21 @@ fn a_failed_validation_is_explained_and_a_secret_takes_its_place() {
     let project = Project::new(&swarm);
     let release = |labels: &str| {
         project.write("compose.yaml", &format!("services: {{web: {{image: '{image}', deploy: {{labels: [{labels}]}}}}}}\nsecrets: {{tls: {{file: ../both.pem}}}}"));
-        project.shoal("up --monitor 0").ok();
+        project.shoal("up --monitor 0")
     };
-    release("shoal.route=a.shop.test:80");
+    release("shoal.route=a.shop.test:80").ok();
     wait_has("every A and AAAA record", || project.shoal("route ls"));
     // The second round replaces the secret's content.
     for _ in 0..2 {
         self_sign(&swarm, "DNS:*.shop.test");
-        release("'shoal.route=*.shop.test:80,other.test:80', shoal.route.certificate=tls");
+        release("'shoal.route=*.shop.test:80', shoal.route.certificate=tls").ok();
         wait_has("v1", || curl(&swarm, 0, "https://a.shop.test"));
     }
-    let list = project.shoal("route ls --format {{.Source}}:{{.Certificate}}");
-    assert_eq!(list.ok(), "secret:valid\nsecret:failed");
-    assert_has(&list.err, &["certificate of other.test: secret shop_tls"]);
+    let refused = release("'shoal.route=*.shop.test:80,other.test:80', shoal.route.certificate=tls");
+    assert_has(
+        &refused.expect_failure(),
+        &["secret shop_tls: the certificate is for *.shop.test, and not for other.test"],
+    );
+    assert_eq!(project.shoal("route ls --format {{.Source}}:{{.Certificate}}").ok(), "secret:valid");
     project.shoal("down").ok();
 }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use shoal_proto::codec;
 use shoal_proto::model::{
-    CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, PRE_START, Release, RevisionEntry, RevisionState,
-    RevisionView, Rollback, ServiceSpec, StackRevision, Timestamp, UpdateState,
+    CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, PRE_START, Release, RevisionEntry,
+    RevisionOrigin, RevisionState, RevisionView, Rollback, ServiceSpec, StackRevision, Timestamp, UpdateState,
 };
 
 use super::apply::{self, Direction};
 use super::target::{self, Target};
 use super::{advance, direct, history, one_off, view};
+use crate::admission::check_all_certificates;
 use crate::control::services::{create_service, update_service};
 use crate::limits::REVISION_BYTES;
 use crate::random::Random;
@@ -58,6 +59,7 @@ pub(crate) fn preview_release(tables: &Tables, release: &Release) -> Result<(Tab
 
 /// Applies the whole release to a copy.
 fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Result<RevisionView, ControlError> {
+    let before = copy.tables().clone();
     let admitted = store(&mut copy, &mut random, release)?;
     let in_service = |name: &str, error: ControlError| ControlError {
         message: format!("service {name}: {}", error.message),
@@ -87,6 +89,9 @@ fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Res
             one_off::run_hook(&mut copy, &mut random, spec, hook)
                 .map_err(|error| in_service(&format!("{}: pre_start", entry.name), error))?;
         }
+    }
+    if admitted.revision.origin == RevisionOrigin::Deploy {
+        check_all_certificates(&before, copy.tables(), copy.now())?;
     }
     let bytes = codec::encode(&admitted.entries).map_or(usize::MAX, |encoded| encoded.len());
     if bytes > REVISION_BYTES {

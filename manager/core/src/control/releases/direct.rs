@@ -10,7 +10,7 @@ use shoal_proto::model::{
 
 use super::history;
 use crate::ObjectKey;
-use crate::admission::check_dependencies;
+use crate::admission::{check_certificates, check_dependencies};
 use crate::control::objects::{not_found, unused_id};
 use crate::control::services::{create_service, update_service};
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
@@ -26,6 +26,7 @@ pub(in crate::control) fn create(
     spec: ServiceSpec,
 ) -> Result<ControlReply, ControlError> {
     check_labels(pending.tables(), None, &spec)?;
+    check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
     let name = spec.name.clone();
     let reply = create_service(pending, random, spec)?;
     if let Some(service) = pending.tables().service_named(&name).cloned() {
@@ -46,6 +47,9 @@ pub(in crate::control) fn update(
     let before = stored(pending)?;
     check_labels(pending.tables(), Some(&before.spec), &spec)?;
     check_manual_scaling(&before, version, &spec)?;
+    if rollback == Rollback::No {
+        check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
+    }
     let kind = if rollback == Rollback::No { UpdateKind::Forward } else { UpdateKind::Back };
     let reply = update_service(pending, (id, version), spec, rollback, kind)?;
     let after = stored(pending)?;

@@ -76,11 +76,11 @@ fn write_objects(
     for (kind, spec) in &specs.secrets_and_configs {
         let stored = |pending: &PendingState| pending.tables().secret_or_config_named(*kind, &spec.name).cloned();
         let Some(known) = stored(pending) else {
-            secrets::create(pending, random, *kind, spec.clone())?;
+            secrets::create_unguarded(pending, random, *kind, spec.clone())?;
             actions.push(format!("Creating {kind} {}", spec.name));
             continue;
         };
-        secrets::update(pending, random, (*kind, &known.id.to_string()), known.meta.version, spec.clone())?;
+        secrets::update_unguarded(pending, random, (*kind, &known.id.to_string()), known.meta.version, spec.clone())?;
         if stored(pending).is_some_and(|object| object.id != known.id) {
             actions.push(format!("Updating {kind} {}", spec.name));
         }

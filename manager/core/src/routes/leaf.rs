@@ -1,0 +1,72 @@
+//! Checks a certificate that came from a user or a CA: its key, its names and its lifetime.
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
+use shoal_proto::model::Timestamp;
+use shoal_syntax::text;
+use x509_parser::extensions::GeneralName;
+use x509_parser::time::ASN1Time;
+
+/// The first certificate of a chain.
+#[derive(Debug, Clone)]
+pub struct Leaf {
+    der: CertificateDer<'static>,
+    names: Vec<String>,
+    pub(crate) not_before: Timestamp,
+    pub(crate) not_after: Timestamp,
+}
+
+impl Leaf {
+    /// # Errors
+    /// Fails with a message for the user unless the PEM has a chain and its key.
+    pub fn parse(pem: &[u8]) -> Result<Self, String> {
+        let leaf = Self::without_key(pem)?;
+        let key = PrivateKeyDer::from_pem_slice(text::pem(pem).as_bytes()).map_err(|_| "it has no valid key in PEM")?;
+        match CertifiedKey::from_der(vec![leaf.der.clone()], key, &rustls::crypto::ring::default_provider()) {
+            Ok(_) => Ok(leaf),
+            Err(error) => Err(format!(
+                "the key does not suit the first certificate ({error}): put the host's certificate first, and add its key"
+            )),
+        }
+    }
+
+    /// Skips the check of the key, which is slow.
+    pub(crate) fn without_key(pem: &[u8]) -> Result<Self, String> {
+        // The parser's errors can quote the file.
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::pem(pem).as_bytes()).collect();
+        let der = chain.ok().and_then(|chain| chain.into_iter().next()).ok_or("it has no valid chain in PEM")?;
+        let (_, parsed) =
+            x509_parser::parse_x509_certificate(&der).map_err(|error| format!("invalid certificate: {error}"))?;
+        let mut names = Vec::new();
+        for name in parsed.subject_alternative_name().iter().flatten().flat_map(|it| &it.value.general_names) {
+            if let GeneralName::DNSName(name) = name {
+                names.push(name.escape_debug().to_string());
+            }
+        }
+        let timestamp = |time: ASN1Time| Timestamp(time.timestamp().saturating_mul(1_000_000_000));
+        let not_before = timestamp(parsed.validity().not_before);
+        let not_after = timestamp(parsed.validity().not_after);
+        Ok(Self { der, names, not_before, not_after })
+    }
+
+    pub(crate) fn covers(&self, host: &str) -> bool {
+        let Ok(name) = ServerName::try_from(host.replace('*', "any")) else { return false };
+        ParsedCertificate::try_from(&self.der).is_ok_and(|it| rustls::client::verify_server_name(&it, &name).is_ok())
+    }
+
+    /// # Errors
+    /// Fails with a message for the user if the certificate is for other hosts.
+    pub fn expiry_for(&self, host: &str) -> Result<Timestamp, String> {
+        if self.covers(host) {
+            Ok(self.not_after)
+        } else if self.names.is_empty() {
+            Err(format!(
+                "the certificate has no subject alternative name for {host}, and clients ignore its common name"
+            ))
+        } else {
+            Err(format!("the certificate is for {}, and not for {host}", self.names.join(", ")))
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Tests of certificates from secrets: what is refused, and what the nodes serve.
+
+use std::time::Duration;
+
+use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use shoal_manager_core::certificates::starting_point;
+use shoal_proto::model::{
+    CertificateSubject, ControlRequest, Id, Issued, Release, ReleasePolicy, ReleaseTarget, RevisionId, RouteKey,
+    RouteRecord, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, StackSpecs,
+};
+
+use super::host::{Host, web};
+use super::routes::{Outcome, assert_refused, create, labels, swarm};
+
+const KIND: SecretOrConfigKind = SecretOrConfigKind::Secret;
+
+/// The host's clock is in 2023.
+fn certificate_for(name: &str, years: [i32; 2]) -> [String; 2] {
+    let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+    [params.not_before, params.not_after] = years.map(|year| date_time_ymd(year, 1, 1));
+    let key = KeyPair::generate().unwrap();
+    [params.self_signed(&key).unwrap().pem(), key.serialize_pem()]
+}
+
+fn valid(name: &str) -> String {
+    certificate_for(name, [2020, 2030]).concat()
+}
+
+fn secret(name: &str, pem: &str) -> SecretOrConfigSpec {
+    SecretOrConfigSpec { name: name.to_owned(), data: pem.as_bytes().to_vec().into(), ..Default::default() }
+}
+
+fn put(host: &mut Host, name: &str, pem: &str) -> Outcome {
+    let spec = Box::new(secret(name, pem));
+    host.request(match host.plane.tables().secret_or_config_named(KIND, name).map(|it| it.meta.version) {
+        Some(version) => ControlRequest::UpdateSecretOrConfig { kind: KIND, reference: name.to_owned(), version, spec },
+        None => ControlRequest::CreateSecretOrConfig { kind: KIND, spec },
+    })
+}
+
+fn served(host: &Host, name: &str) -> String {
+    let RouteRecord::Host(record) = &host.routes.0[&RouteKey::Host(name.to_owned())] else { panic!("not a host") };
+    String::from_utf8(record.pem.reveal().to_vec()).unwrap()
+}
+
+#[test]
+fn a_certificate_that_does_not_fit_is_refused_however_it_arrives() {
+    let [chain, _] = certificate_for("a.com", [2020, 2030]);
+    let [_, other_key] = certificate_for("a.com", [2020, 2030]);
+    let route = "a.com:80 shoal.route.certificate=tls com.docker.stack.namespace=s";
+    for (pem, reason) in [
+        (valid("b.com"), "is for b.com, and not for a.com"),
+        (chain + &other_key, "the key does not suit"),
+        (certificate_for("a.com", [2020, 2021]).concat(), "expired at 2021-01-01"),
+        (certificate_for("a.com", [2029, 2030]).concat(), "not valid before 2029-01-01"),
+    ] {
+        let mut host = swarm();
+        put(&mut host, "tls", &pem).unwrap();
+        assert_refused(create(&mut host, "s_web", route), reason);
+        let good = valid("a.com");
+        let with_mark = format!("\u{feff}{good}");
+        put(&mut host, "tls", &with_mark).unwrap();
+        create(&mut host, "s_web", route).unwrap();
+        assert_refused(put(&mut host, "tls", &pem), reason);
+        assert_refused(put(&mut host, "s_tls", &pem), reason);
+        assert_eq!(served(&host, "a.com"), good);
+        let stored = host.plane.tables().secret_or_config_named(KIND, "tls").unwrap();
+        assert_eq!(stored.spec.data.reveal(), with_mark.as_bytes());
+    }
+}
+
+#[test]
+fn a_release_can_change_a_host_with_its_certificate_and_go_back() {
+    let mut host = swarm();
+    let release = |host: &mut Host, name: &str, pem: &str, timeout| {
+        let labels = labels(&format!("shoal.route={name}:80 shoal.route.certificate=tls"));
+        let spec = ServiceSpec { labels, endpoint: Default::default(), ..web(u64::from(name == "b.com")) };
+        let specs = StackSpecs {
+            secrets_and_configs: vec![(KIND, secret("tls", pem))],
+            services: vec![(spec, Vec::new())],
+            ..StackSpecs::default()
+        };
+        let release = Box::new(Release {
+            id: RevisionId::from_random(host.plane.tables().index().into()),
+            stack: "s".to_owned(),
+            policy: ReleasePolicy { is_atomic: true, timeout, ..ReleasePolicy::default() },
+            target: ReleaseTarget::Specs(specs),
+        });
+        let outcome = host.request(ControlRequest::Release { release });
+        host.advance(Duration::from_secs(1));
+        outcome
+    };
+    let [first, second] = ["a.com", "b.com"].map(valid);
+    release(&mut host, "a.com", &first, None).unwrap();
+    assert_refused(release(&mut host, "a.com", &second, None), "not for a.com");
+    release(&mut host, "b.com", &second, Some(Duration::from_secs(5))).unwrap();
+    assert_eq!(served(&host, "b.com"), second);
+    (0..10).for_each(|_| host.advance(Duration::from_secs(1)));
+    assert_eq!(served(&host, "a.com"), first);
+}
+
+#[test]
+fn a_stored_certificate_for_other_hosts_does_not_displace_an_issued_one() {
+    let mut host = swarm();
+    put(&mut host, "tls", &valid("a.com")).unwrap();
+    create(&mut host, "web", "a.com:80 shoal.route.certificate=tls").unwrap();
+    let other = valid("b.com");
+    let stored = host.plane.tables().secret_or_config_named(KIND, "tls").unwrap();
+    let as_stored_earlier = SecretOrConfig { spec: secret("tls", &other), ..SecretOrConfig::clone(stored) };
+    let mut host = host.restart_with(|pending| pending.put(as_stored_earlier));
+    host.open_with(super::routes::with_proxy());
+    assert_eq!(served(&host, "a.com"), other, "a client that does not verify it keeps working");
+
+    let mut certificate = starting_point(host.plane.tables(), &CertificateSubject::Host("a.com".to_owned()), "");
+    certificate.issued = Some(Issued { public: "issued".to_owned(), ..Issued::default() });
+    host.request(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).unwrap();
+    assert_eq!(served(&host, "a.com"), "issued\n");
+}
