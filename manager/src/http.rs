@@ -1,24 +1,45 @@
-//! HTTP/1.1 clients: one JSON request on a given connection, and HTTPS with the system's roots.
+//! HTTP/1.1 clients: one JSON request on a given connection, and HTTPS with the system's roots and the daemon's proxy.
 
 use std::error::Error;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::Request;
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper::{Request, Uri};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tower::ServiceExt;
+use tower::util::BoxCloneSyncService;
+
+use crate::limits::OUTGOING_PROXY_TIMEOUT;
+
+type BoxError = Box<dyn Error + Send + Sync>;
+type Stream = MaybeHttpsStream<TokioIo<TcpStream>>;
+type ChooseProxy = Box<dyn Fn(&Uri) -> Option<Intercept> + Send + Sync>;
+pub(crate) type Connector = HttpsConnector<BoxCloneSyncService<Uri, Stream, io::Error>>;
+
+static CHOOSE_PROXY: OnceLock<ChooseProxy> = OnceLock::new();
+
+/// Sets how this process chooses the proxy for an ACME server or an OIDC issuer. Only the first call has an effect.
+pub fn set_outgoing_proxy(choose: impl Fn(&Uri) -> Option<Intercept> + Send + Sync + 'static) {
+    CHOOSE_PROXY.get_or_init(|| Box::new(choose));
+}
 
 /// `extra_roots` is PEM.
-pub(crate) async fn https_connector(extra_roots: &str) -> io::Result<HttpsConnector<HttpConnector>> {
+pub(crate) async fn https_connector(extra_roots: &str) -> io::Result<Connector> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?.certs);
     for root in CertificateDer::pem_slice_iter(extra_roots.as_bytes()) {
@@ -29,7 +50,36 @@ pub(crate) async fn https_connector(extra_roots: &str) -> io::Result<HttpsConnec
         .map_err(io::Error::other)?
         .with_root_certificates(roots)
         .with_no_client_auth();
-    Ok(HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build())
+    let proxy_tls = Arc::new(tls.clone());
+    let transport = BoxCloneSyncService::new(tower::service_fn(move |server: Uri| {
+        let proxy = CHOOSE_PROXY.get().and_then(|choose| choose(&server));
+        connect(server, proxy, Arc::clone(&proxy_tls))
+    }));
+    Ok(HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().wrap_connector(transport))
+}
+
+/// Connects directly if the proxy fails: it may have been set only for registries, and not reach an internal server.
+async fn connect(server: Uri, proxy: Option<Intercept>, proxy_tls: Arc<ClientConfig>) -> io::Result<Stream> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    let mut proxy_problem = String::new();
+    if let Some(proxy) = proxy {
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpsConnector::from((tcp.clone(), proxy_tls)));
+        if let Some(credentials) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(credentials.clone());
+        }
+        let opening: BoxFuture<'static, _> = Box::pin(tunnel.oneshot(server.clone()));
+        let reason = match timeout(OUTGOING_PROXY_TIMEOUT, opening).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => shoal_fs::chain(&error),
+            Err(_) => "timed out".to_owned(),
+        };
+        proxy_problem = format!("proxy {} failed: {reason}; without it: ", proxy.uri());
+    }
+    match tcp.oneshot(server).await {
+        Ok(stream) => Ok(MaybeHttpsStream::Http(stream)),
+        Err(error) => Err(io::Error::other(proxy_problem + &shoal_fs::chain(&error))),
+    }
 }
 
 /// A JSON POST request.
@@ -49,7 +99,7 @@ pub(crate) struct Post<'a> {
 
 impl Post<'_> {
     /// Sends the request over a new connection and returns the response status and body.
-    pub(crate) async fn send<S>(self, stream: S) -> Result<(u16, Bytes), Box<dyn Error + Send + Sync>>
+    pub(crate) async fn send<S>(self, stream: S) -> Result<(u16, Bytes), BoxError>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -73,6 +123,44 @@ impl Post<'_> {
                 Ok(()) => exchange.await,
                 Err(error) => Err(error.into()),
             },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper_util::client::proxy::matcher::Matcher;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connects_through_the_proxy_unless_it_refuses() {
+        let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let [proxy_address, server_address] = [&proxy, &server].map(|listener| listener.local_addr().unwrap());
+        let url: Uri = format!("https://{server_address}").parse().unwrap();
+        let matcher = Matcher::builder().all(format!("http://a:b@{proxy_address}")).build();
+        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap();
+        let tls = Arc::new(tls.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
+        for (status, expected) in [("200 OK", proxy_address), ("403 Forbidden", server_address)] {
+            let answer = async {
+                let (mut stream, _) = proxy.accept().await.unwrap();
+                let mut request = String::new();
+                while !request.ends_with("\r\n\r\n") {
+                    request.push(stream.read_u8().await.unwrap().into());
+                }
+                assert!(request.starts_with(&format!("CONNECT {server_address} ")), "{request}");
+                assert!(request.contains("Basic YTpi"), "{request}");
+                stream.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).await.unwrap();
+                stream
+            };
+            let (connected, _open) = tokio::join!(connect(url.clone(), matcher.intercept(&url), tls.clone()), answer);
+            let MaybeHttpsStream::Http(stream) = connected.unwrap() else { panic!("the proxy has no TLS") };
+            assert_eq!(stream.inner().peer_addr().unwrap(), expected);
         }
     }
 }

@@ -258,6 +258,9 @@ pub(crate) const CERTIFICATE_SLEEP_MAX: Duration = Duration::from_secs(600);
 pub(crate) const ACME_REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const ACME_RESPONSE_BYTES_MAX: usize = 64 << 10;
 
+/// How long an outgoing proxy may take to open a tunnel. It leaves time for a direct connection.
+pub(crate) const OUTGOING_PROXY_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The pause after a rate limit that states none, and the longest that a CA can ask for.
 pub(crate) const ACME_PAUSE: Duration = Duration::from_secs(3600);
 pub(crate) const ACME_PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -194,6 +194,8 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let volumes =
         Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone(), worker.plugins().clone()));
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(itself.scope(volumes)));
+    let image_store = worker.images().clone();
+    shoal_manager::set_outgoing_proxy(move |url| image_store.proxy_for(url));
     let clients = serve_clients(listeners, Arc::clone(&backend), swarm.clone(), notifier.clone(), stopping.clone());
     let api = requests.spawn(clients);
     requests.spawn(serve_nodes(Arc::clone(&backend), stopping.clone()));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error, Identifier, NewAccount,
-    NewOrder, Order, OrderStatus, RetryPolicy,
+    NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
@@ -34,7 +34,10 @@ pub(super) async fn create_account(job: &Job<'_>) -> Result<Issued, JobError> {
     let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
     let created =
         Account::builder_with_http(Box::new(http.clone())).create(&new, settings.directory.to_owned(), None).await;
-    let (account, credentials) = created.map_err(|error| http.classify(error))?;
+    let (account, credentials) = created.map_err(|error| match error {
+        Error::Json(_) => http.classify(Error::Str("the response is not an ACME directory: check --acme-directory")),
+        error => http.classify(error),
+    })?;
     Ok(Issued {
         public: account.key_thumbprint().to_owned(),
         private: Sensitive(serde_json::to_string(&credentials)?),
@@ -55,9 +58,9 @@ async fn sign_in(job: &Job<'_>) -> Result<(Account, Http), JobError> {
 pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobError> {
     let (account, http) = sign_in(job).await?;
     let opened = open_order(&account, &mut job.certificate, host).await;
-    // The CA has lost the account. Without its record, another is created.
+    // The CA has lost or deactivated the account. Without its record, another is created.
     if let Err(Error::Api(problem)) = &opened
-        && problem.r#type.as_ref().is_some_and(|kind| kind.ends_with("accountDoesNotExist"))
+        && is_account_gone(problem)
         && let Some(stored) = job.tables.certificate_of(&settings(job)?.subject())
     {
         job.manager.call(ControlRequest::RemoveCertificate { id: stored.id }).await?;
@@ -86,6 +89,13 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         return Err(JobError::refusal("the new certificate has already expired: check the leader's clock"));
     }
     Ok(Issued { public: chain, private: key, not_after })
+}
+
+/// `unauthorized` also has causes that a new account must not work around, such as a revocation by the CA.
+fn is_account_gone(problem: &Problem) -> bool {
+    let kind = problem.r#type.as_deref().unwrap_or_default();
+    let is_deactivated = problem.detail.as_ref().is_some_and(|detail| detail.contains("deactivated"));
+    kind.ends_with("accountDoesNotExist") || (kind.ends_with("unauthorized") && is_deactivated)
 }
 
 async fn open_order(account: &Account, certificate: &mut Certificate, host: &str) -> Result<Order, Error> {
@@ -167,6 +177,24 @@ pub(super) async fn check_renewal(job: &mut Job<'_>) {
             if let Failure::Throttled(pause) = http.classify(error).failure {
                 certificate.check_at = Some(now() + pause.max(ACME_PAUSE));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lost_or_deactivated_account_is_replaced() {
+        for (kind, detail, expected) in [
+            ("accountDoesNotExist", "", true),
+            ("unauthorized", r#"Account is not valid, has status "deactivated""#, true),
+            ("unauthorized", r#"Account is not valid, has status "revoked""#, false),
+            ("rateLimited", "", false),
+        ] {
+            let problem = serde_json::json!({"type": format!("urn:ietf:params:acme:error:{kind}"), "detail": detail});
+            assert_eq!(is_account_gone(&serde_json::from_value(problem).unwrap()), expected, "{kind}: {detail}");
         }
     }
 }

@@ -7,24 +7,22 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
 use hyper::header::{HeaderValue, RETRY_AFTER, USER_AGENT};
-use hyper::{Request, StatusCode};
-use hyper_rustls::HttpsConnector;
+use hyper::{Method, Request, StatusCode};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 
 use shoal_manager_core::certificates::Failure;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 use super::job::JobError;
-use crate::http::https_connector;
+use crate::http::{Connector, https_connector};
 use crate::limits::{ACME_PAUSE, ACME_PAUSE_MAX, ACME_REQUEST_TIMEOUT, ACME_RESPONSE_BYTES_MAX};
 
 #[derive(Clone)]
 pub(super) struct Http {
-    client: Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>,
+    client: Client<Connector, BodyWrapper<Bytes>>,
     pause: Arc<OnceLock<Duration>>,
 }
 
@@ -55,15 +53,20 @@ impl Http {
         request
             .headers_mut()
             .insert(USER_AGENT, HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))));
+        let url = request.uri().clone();
+        let is_post = request.method() == Method::POST;
         let (parts, body) = self.client.request(request).await?.into_parts();
         let asked = parts.headers.get(RETRY_AFTER).and_then(retry_after);
         if parts.status == StatusCode::TOO_MANY_REQUESTS || (parts.status.is_server_error() && asked.is_some()) {
             self.pause.get_or_init(|| asked.unwrap_or(ACME_PAUSE).min(ACME_PAUSE_MAX));
         }
-        Ok(BytesResponse {
-            parts,
-            body: Box::new(Limited::new(body, ACME_RESPONSE_BYTES_MAX).collect().await?.to_bytes()),
-        })
+        let body = Limited::new(body, ACME_RESPONSE_BYTES_MAX).collect().await?.to_bytes();
+        // The library would report any other body as invalid JSON.
+        let is_problem = is_post && serde_json::from_slice::<Problem>(&body).is_ok();
+        if !parts.status.is_success() && !is_problem {
+            return Err(format!("{url} returned {}", parts.status).into());
+        }
+        Ok(BytesResponse { parts, body: Box::new(body) })
     }
 }
 

@@ -158,7 +158,7 @@ pub(super) const FLAGS: &[Flag] = &[
     implemented("insecure-registry", None, Kind::Many, "insecure-registries", "Allow a registry without verified TLS"),
     implemented("registry-mirror", None, Kind::Many, "registry-mirrors", "Registry mirror to try before docker.io"),
     implemented("http-proxy", None, Kind::One, "http-proxy", "Proxy URL for HTTP registries (default: HTTP_PROXY)"),
-    implemented("https-proxy", None, Kind::One, "https-proxy", "Proxy URL for HTTPS registries (default: HTTPS_PROXY)"),
+    implemented("https-proxy", None, Kind::One, "https-proxy", "Proxy URL for HTTPS requests (default: HTTPS_PROXY)"),
     implemented("no-proxy", None, Kind::One, "no-proxy", "Comma-separated hosts to reach directly (default: NO_PROXY)"),
     implemented(
         "image-gc-threshold",

@@ -115,6 +115,12 @@ impl ImageStore {
         self.policy().proxies.redacted()
     }
 
+    /// Returns the proxy for a URL, with its credentials, or `None` for a direct connection.
+    #[must_use]
+    pub fn proxy_for(&self, url: &hyper::Uri) -> Option<hyper_util::client::proxy::matcher::Intercept> {
+        self.policy().proxies.for_url(url)
+    }
+
     /// Cancels all operations that write to the store, and waits for their cleanup. Later ones are rejected.
     pub async fn close(&self) {
         self.inner.stop.cancel();

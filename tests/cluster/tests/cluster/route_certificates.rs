@@ -112,7 +112,11 @@ fn a_failed_validation_is_explained_and_a_secret_takes_its_place() {
         project.write("compose.yaml", &format!("services: {{web: {{image: '{image}', deploy: {{labels: [{labels}]}}}}}}\nsecrets: {{tls: {{file: ../both.pem}}}}"));
         project.shoal("up --monitor 0")
     };
+    let directory = format!("https://{}:14000", swarm.lan.address(2));
+    swarm.cli_ok(&format!("swarm update --acme-directory {directory}/typo"));
     release("shoal.route=a.shop.test:80").ok();
+    wait_has("/typo returned 404 Not Found", || project.shoal("route ls"));
+    swarm.cli_ok(&format!("swarm update --acme-directory {directory}/dir"));
     wait_has("every A and AAAA record", || project.shoal("route ls"));
     // The second round replaces the secret's content.
     for _ in 0..2 {
