@@ -4,6 +4,7 @@ mod change;
 mod command;
 mod kind;
 mod show;
+mod update;
 
 pub(crate) use command::{ConfigCommand, SecretCommand};
 pub(crate) use kind::Kind;

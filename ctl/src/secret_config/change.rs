@@ -70,7 +70,7 @@ pub(super) async fn create_config(args: ConfigArgs, client: &Client) -> Result<u
     create(Kind::Config, args.common, data, None, client).await
 }
 
-fn content(file: &Path) -> Result<Vec<u8>, Error> {
+pub(super) fn content(file: &Path) -> Result<Vec<u8>, Error> {
     let source = match input::read(file, SECRET_OR_CONFIG_BYTES_MAX) {
         Ok(data) if data.is_empty() => Error::NoContent,
         Ok(data) => return Ok(data),

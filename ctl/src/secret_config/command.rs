@@ -5,6 +5,7 @@ use clap::Subcommand;
 use super::change::{ConfigArgs, RemoveArgs, SecretArgs, create_config, create_secret, remove};
 use super::kind::Kind;
 use super::show::{InspectArgs, inspect, list};
+use super::update::{UpdateArgs, update};
 use crate::error::Error;
 use crate::flags::ListFlags;
 use crate::transport::Client;
@@ -21,6 +22,8 @@ pub(crate) enum SecretCommand {
     /// Remove one or more secrets
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
+    /// Replace the content of a secret, and update the services that use it
+    Update(UpdateArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -44,6 +47,7 @@ impl SecretCommand {
             Self::Inspect(args) => inspect(Kind::Secret, args, client).await,
             Self::Ls(flags) => list(Kind::Secret, flags, client).await,
             Self::Rm(args) => remove(Kind::Secret, args, client).await,
+            Self::Update(args) => update(args, client).await,
         }
     }
 }

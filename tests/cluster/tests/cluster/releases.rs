@@ -127,6 +127,9 @@ fn both_clients_share_the_order_and_the_history() {
     assert_eq!(project.history(), "direct:recorded deploy:succeeded deploy:reverted rollback to 1:succeeded");
     assert_has(&project.shoal("stack rollback shop 9").expect_failure(), &["stack shop has no revision 9"]);
 
+    assert_has(&project.shell("printf third | shoal secret update shop_key -").err, &["Updating service shop_web"]);
+    assert_eq!(project.shoal("service exec shop_web cat /run/secrets/key").ok(), "third");
+
     project.shell("docker stack rm shop").ok();
     assert_has(&project.shoal("stack history shop").expect_failure(), &["nothing found in stack"]);
 }

@@ -124,6 +124,11 @@ fn a_failed_validation_is_explained_and_a_secret_takes_its_place() {
         release("'shoal.route=*.shop.test:80', shoal.route.certificate=tls").ok();
         wait_has("v1", || curl(&swarm, 0, "https://a.shop.test"));
     }
+    self_sign(&swarm, "DNS:other.test");
+    assert_has(&project.shoal("secret update shop_tls ../both.pem").expect_failure(), &["not for *.shop.test"]);
+    self_sign(&swarm, "DNS:*.shop.test");
+    project.shell("iconv -t UTF-16 ../both.pem | shoal secret update shop_tls -").ok();
+    wait_has("v1", || curl(&swarm, 0, "https://a.shop.test"));
     let refused = release("'shoal.route=*.shop.test:80,other.test:80', shoal.route.certificate=tls");
     assert_has(
         &refused.expect_failure(),

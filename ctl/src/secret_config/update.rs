@@ -1,0 +1,90 @@
+//! `shoal secret update`: replaces a secret's content, and updates the services that mount it.
+//!
+//! It looks for the services that have an earlier version, so running it again continues after a failure.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use shoal_api::types::{Secret, SecretSpec, Service};
+
+use super::change::content;
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::output::console::{note, print_line};
+use crate::service::{UpdateOptions, WaitFlags, fetch, send, watch_without_progress};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct UpdateArgs {
+    #[command(flatten)]
+    wait: WaitFlags,
+    /// Name or ID of the secret
+    #[arg(value_name = "SECRET")]
+    secret: String,
+    /// File with the content (use "-" for STDIN)
+    #[arg(value_name = "file|-")]
+    file: PathBuf,
+}
+
+pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
+    let data = content(&args.file)?;
+    let old = inspect(client, &args.secret).await?;
+    let spec = SecretSpec { data: data.into(), ..old.spec };
+    let call = client.post(format!("/secrets/{}/update", old.id), "update the secret");
+    call.query("version", old.version.index.to_string()).json(&spec).done().await?;
+    let new = inspect(client, &spec.name).await?;
+    print_line(&new.id)?;
+    if let Some(stack) = spec.labels.get("com.docker.stack.namespace") {
+        note(&format!(
+            "Change the secret in the files of stack {stack} too, or its next deploy restores the old content."
+        ));
+    }
+    let mut failures = Vec::new();
+    let mut updated = Vec::new();
+    let services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
+    for mut service in services {
+        if !point_to(&mut service, &new) {
+            continue;
+        }
+        let name = service.spec.name;
+        let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
+        if is_job && !service.spec.labels.contains_key("shoal.schedule") {
+            note(&format!("Job {name} keeps the old content, because an update would run it again."));
+            continue;
+        }
+        note(&format!("Updating service {name}"));
+        match update_service(client, &service.id, &new).await {
+            Ok(()) if is_job || args.wait.detach => {}
+            Ok(()) => updated.push(name),
+            Err(error) => failures.push(error),
+        }
+    }
+    for name in updated {
+        match watch_without_progress(client, &name, args.wait.quiet).await {
+            Err(interrupted @ Error::Interrupted { .. }) => return Err(interrupted),
+            outcome => failures.extend(outcome.err()),
+        }
+    }
+    Error::all(failures).map(|()| EXIT_SUCCESS)
+}
+
+async fn inspect(client: &Client, secret: &str) -> Result<Secret, Error> {
+    client.get(format!("/secrets/{secret}"), "inspect the secret").fetch().await
+}
+
+async fn update_service(client: &Client, id: &str, secret: &Secret) -> Result<(), Error> {
+    let mut service = fetch(client, id).await?;
+    point_to(&mut service, secret);
+    send(client, &service, &service.spec, UpdateOptions::default()).await
+}
+
+/// Returns whether the service had another version of the secret.
+fn point_to(service: &mut Service, secret: &Secret) -> bool {
+    let mut is_changed = false;
+    for reference in service.spec.task_template.container_spec.iter_mut().flat_map(|it| &mut it.secrets) {
+        if reference.secret_name == secret.spec.name && reference.secret_id != secret.id {
+            reference.secret_id.clone_from(&secret.id);
+            is_changed = true;
+        }
+    }
+    is_changed
+}
