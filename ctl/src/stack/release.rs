@@ -162,7 +162,9 @@ pub(super) async fn failure(client: &Client, revision: &Revision) -> Error {
 
 /// Prints the services in the order of their release, each with its changed fields.
 pub(super) fn print_changes(revision: &Revision) -> Result<(), Error> {
-    let mut lines = revision.actions.clone();
+    let as_planned =
+        |action: &String| action.replacen("Creating ", "Would create ", 1).replacen("Updating ", "Would update ", 1);
+    let mut lines: Vec<String> = revision.actions.iter().map(as_planned).collect();
     if revision.services.is_empty() {
         lines.push("No service changes".to_owned());
     }

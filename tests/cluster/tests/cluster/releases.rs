@@ -111,7 +111,10 @@ fn both_clients_share_the_order_and_the_history() {
 
     project.write("key", "new");
     let preview = project.shell("TOKEN=second shoal stack deploy --dry-run -c compose.yaml shop");
-    assert_has(preview.ok(), &["Updating secret shop_key", "1. update shop_web", "~ Env.TOKEN: (hidden) -> (hidden)"]);
+    assert_has(
+        preview.ok(),
+        &["Would update secret shop_key", "1. update shop_web", "~ Env.TOKEN: (hidden) -> (hidden)"],
+    );
     assert!(!preview.out.contains("second") && !preview.out.contains("update shop_db"), "{}", preview.out);
     assert_eq!(project.history(), "direct:recorded");
     assert_has(
