@@ -18,8 +18,28 @@ groups:
         annotations:
           summary: Node {{ $labels.node }} is down.
           description: >-
-            Run `systemctl status shoald` on it. If it is gone for good, run `shoal node rm {{ $labels.node_id }}`,
-            which abandons the data in its local volumes.
+            Run `systemctl status shoald` on it. If it is gone for good, recover the data that `shoal backup status` lists
+            with `shoal service failover` or `shoal backup restore`. Then run `shoal node rm {{ $labels.node_id }}`, which
+            abandons the data in its local volumes.
+
+      # Each node serves these series itself, so they outlive a manager that stops for lack of space.
+      - alert: ShoalDiskFull
+        expr: shoal_node_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of {{ $labels.path }} on {{ $labels.hostname }} is full, or nearly so.
+          description: Run `shoal doctor` and `shoal system df -v` on that host.
+
+      - alert: ShoalDiskFillingUp
+        expr: >-
+          shoal_node_disk_available_bytes / shoal_node_disk_size_bytes < 0.25
+          and predict_linear(shoal_node_disk_available_bytes[6h], 24 * 3600) < 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.path }} on {{ $labels.hostname }} will be full within a day.
+          description: Run `shoal system df -v` on that host.
 
       - alert: ShoalScrapeFailing
         expr: up{job="shoal"} == 0
@@ -155,7 +175,8 @@ groups:
             A task of service {{ $labels.service }} was started without its data in volume {{ $labels.volume }} on
             {{ $labels.node }}.
           description: >-
-            Run `shoal explain {{ $labels.service }}` to see how to return to the data. To give it up, run
+            Run `shoal explain {{ $labels.service }}` to see how to return to the data, and `shoal backup status`
+            for a standby copy or a backup. To give the data up, run
             `shoal volume forget {{ $labels.volume }} --node {{ $labels.node_id }}`.
 
       - alert: ShoalDataCopyProblem

@@ -57,8 +57,39 @@ tests:
             exp_annotations:
               summary: Node host2 is down.
               description: >-
-                Run `systemctl status shoald` on it. If it is gone for good, run `shoal node rm n2`, which abandons the
-                data in its local volumes.
+                Run `systemctl status shoald` on it. If it is gone for good, recover the data that `shoal backup status` lists
+                with `shoal service failover` or `shoal backup restore`. Then run `shoal node rm n2`, which
+                abandons the data in its local volumes.
+
+  - name: a disk fills up, while another stays at 80%
+    interval: 15s
+    input_series:
+      - series: shoal_node_disk_size_bytes{hostname="host1", path="/data"}
+        values: 1000x200
+      - series: shoal_node_disk_available_bytes{hostname="host1", path="/data"}
+        values: 240-1x200
+      - series: shoal_node_disk_full{hostname="host1", path="/data"}
+        values: 0x190 1x9
+      - series: shoal_node_disk_size_bytes{hostname="host2", path="/data"}
+        values: 1000x200
+      - series: shoal_node_disk_available_bytes{hostname="host2", path="/data"}
+        values: 200x200
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: ShoalDiskFillingUp
+        exp_alerts:
+          - exp_labels: {severity: warning, hostname: host1, path: /data}
+            exp_annotations:
+              summary: The disk of /data on host1 will be full within a day.
+              description: Run `shoal system df -v` on that host.
+      - {eval_time: 48m, alertname: ShoalDiskFull}
+      - eval_time: 49m
+        alertname: ShoalDiskFull
+        exp_alerts:
+          - exp_labels: {severity: critical, hostname: host1, path: /data}
+            exp_annotations:
+              summary: The disk of /data on host1 is full, or nearly so.
+              description: Run `shoal doctor` and `shoal system df -v` on that host.
 
   - name: a scrape fails
     interval: 15s
@@ -195,7 +226,8 @@ tests:
             exp_annotations:
               summary: A task of service db was started without its data in volume data on host2.
               description: >-
-                Run `shoal explain db` to see how to return to the data. To give it up, run
+                Run `shoal explain db` to see how to return to the data, and `shoal backup status`
+                for a standby copy or a backup. To give the data up, run
                 `shoal volume forget data --node n2`.
       - {eval_time: 5m, alertname: ShoalVolumeLeftBehind}
 

@@ -1,6 +1,7 @@
-//! Disk usage of directory trees, and the space that is set aside for a full disk.
+//! Disk usage of directory trees and file systems, and the space that is set aside for a full disk.
 
 pub mod reserve;
+pub mod space;
 
 use std::collections::BTreeSet;
 use std::fs;

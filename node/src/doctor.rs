@@ -10,7 +10,9 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use shoal_api::types::{DoctorCheck, DoctorReport, DoctorStatus};
+use shoal_fs::disk::space::{Disk, disks_of};
 use shoal_proto::model::PortProtocol::{self, Tcp, Udp};
+use shoal_proto::model::{LogConfig, LogDriver};
 use shoal_runtime::host::Severity;
 
 use crate::limits::{LOW_DISK_BYTES, MIN_KERNEL, MIN_KERNEL_USERNS_REMAP};
@@ -18,6 +20,10 @@ use crate::settings::Settings;
 
 /// The default ports on which nodes reach each other.
 const SWARM_PORTS: &[(PortProtocol, u16)] = &[(Tcp, 2377), (Udp, 4789), (Udp, 4790)];
+
+/// The fix for a full disk. None of it gives up the data in a volume.
+const FREE_SPACE: &str = "'shoal system df -v' on that host shows what uses the space; limit large logs, run 'shoal image \
+                          prune -a', move a service away with 'shoal service move', or enlarge the disk";
 
 /// Runs `shoald doctor`, which prints the checks as JSON for `shoal doctor`.
 #[must_use]
@@ -48,7 +54,9 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
         message: finding.detail,
         fix: finding.fix.unwrap_or_default(),
     }));
-    checks.extend([clock(), disk(&settings.data_root), restic()]);
+    checks.push(clock());
+    checks.extend(disks(&settings.data_root));
+    checks.extend([logs(&settings.log_driver), restic()]);
     if !nix::unistd::geteuid().is_root() {
         checks.push(warning("network", "not checked, because that needs root", "run the command as root"));
         return checks;
@@ -111,21 +119,45 @@ fn clock() -> DoctorCheck {
     }
 }
 
-fn disk(data_root: &Path) -> DoctorCheck {
-    // The data root does not exist before the daemon's first start.
-    let Some(usage) = data_root.ancestors().find_map(|path| nix::sys::statvfs::statvfs(path).ok()) else {
-        return warning("disk", format!("cannot read the free space of {}", data_root.display()), "check --data-root");
+fn disks(data_root: &Path) -> Vec<DoctorCheck> {
+    let measured = match data_root.ancestors().find(|path| path.exists()) {
+        Some(path) if path == data_root => disks_of(path),
+        // The data root does not exist before the daemon's first start. The other disks below its parent are not Shoal's.
+        Some(parent) => Disk::measure(parent).map(|disk| vec![disk]),
+        None => Err(ErrorKind::NotFound.into()),
     };
-    let free = usage.blocks_available().saturating_mul(usage.fragment_size());
-    let message = format!("{} MiB free for {}", free >> 20, data_root.display());
-    let fix = "remove unused images and volumes, or move --data-root to a larger disk";
-    // Some file systems have no inode limit and report a total of zero.
-    if usage.files() > 0 && usage.files_available() == 0 {
-        error("disk", format!("no inodes free for {}", data_root.display()), fix)
-    } else if free < LOW_DISK_BYTES {
-        warning("disk", message, fix)
+    match measured {
+        Ok(disks) => disks.iter().map(disk).collect(),
+        Err(failure) => {
+            let message = format!("cannot read the free space of {}: {failure}", data_root.display());
+            vec![warning("disk", message, "check --data-root")]
+        }
+    }
+}
+
+fn disk(disk: &Disk) -> DoctorCheck {
+    let path = disk.path.display();
+    let message = format!("{} MiB free for {path}", disk.available_bytes >> 20);
+    if disk.lacks_inodes() {
+        error("disk", format!("full: {} inodes free for {path}", disk.available_inodes), FREE_SPACE)
+    } else if disk.is_full() {
+        error("disk", format!("full: {message}"), FREE_SPACE)
+    } else if disk.available_bytes < LOW_DISK_BYTES {
+        warning("disk", message, FREE_SPACE)
     } else {
         ok("disk", message)
+    }
+}
+
+/// As in Docker, logs have no limit by default, because a limit deletes lines. This check asks the operator to choose.
+fn logs(default: &LogDriver) -> DoctorCheck {
+    match LogConfig::parse(default) {
+        Ok(Some(LogConfig { file_bytes: None, .. })) => warning(
+            "logs",
+            "the log of a container without log options can grow until the disk is full",
+            r#"set "log-opts": {"max-size": "10m", "max-file": "3"} in daemon.json, which deletes older lines"#,
+        ),
+        _ => ok("logs", "limited in size by default"),
     }
 }
 
@@ -162,6 +194,26 @@ fn error(name: &str, message: impl Into<String>, fix: impl Into<String>) -> Doct
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_nearly_full_disk_is_an_error() {
+        let status = |mebibytes: u64| {
+            disk(&Disk { bytes: 10_000 << 20, available_bytes: mebibytes << 20, ..Disk::default() }).status
+        };
+        let expected = [DoctorStatus::Error, DoctorStatus::Error, DoctorStatus::Warning, DoctorStatus::Ok];
+        assert_eq!([0, 300, 900, 2000].map(status), expected);
+    }
+
+    #[test]
+    fn unlimited_logs_are_a_warning() {
+        let status = |name: &str, options: &[(&str, &str)]| {
+            let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            logs(&LogDriver { name: name.to_owned(), options }).status
+        };
+        assert_eq!(status("json-file", &[]), DoctorStatus::Warning);
+        assert_eq!(status("json-file", &[("max-size", "1m")]), DoctorStatus::Ok);
+        assert_eq!(status("local", &[]), DoctorStatus::Ok);
+    }
 
     #[test]
     fn accepts_rhel_9_and_refuses_older_kernels() {

@@ -19,11 +19,13 @@ mod server;
 mod services;
 mod swarm_nodes;
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use async_trait::async_trait;
 use prometheus_client::registry::Registry;
+use shoal_fs::disk::space::{Disk, disks_of};
 use shoal_manager::LeaderSnapshot;
 use shoal_network::PortTraffic;
 use shoal_proto::model::Role;
@@ -70,6 +72,7 @@ pub(crate) async fn serve(
         swarm: swarm.clone(),
         worker,
         certificates: CertificateFiles::new(&settings.data_root.join("swarm")),
+        data_root: settings.data_root.clone(),
         containers: ContainerMetrics::default(),
         history: history.clone(),
         image_checks,
@@ -85,6 +88,7 @@ struct Sources {
     swarm: SwarmHandle,
     worker: WorkerHandle,
     certificates: CertificateFiles,
+    data_root: PathBuf,
     containers: ContainerMetrics,
     history: History,
     image_checks: ImageChecks,
@@ -96,16 +100,17 @@ struct Sources {
 #[async_trait]
 impl server::Source for Sources {
     async fn read(&self) -> Registry {
-        let (leader, stored, proxy, ports, containers) = tokio::join!(
+        let (leader, stored, proxy, ports, disks, containers) = tokio::join!(
             self.leader(),
             self.stored(),
             self.proxy(),
             self.ports(),
+            self.disks(),
             self.containers.collect(self.worker.containers())
         );
         let mut registry = Registry::default();
         // Read last, because leadership may have changed during the wait.
-        registry.register_collector(Box::new(self.local_node(ports).await));
+        registry.register_collector(Box::new(self.local_node(ports, disks).await));
         if let Some((services, nodes)) = leader {
             registry.register_collector(Box::new(services));
             registry.register_collector(Box::new(nodes));
@@ -173,7 +178,18 @@ impl Sources {
         }
     }
 
-    async fn local_node(&self, ports: Vec<PortTraffic>) -> LocalNodeSeries {
+    async fn disks(&self) -> Vec<Disk> {
+        let data_root = self.data_root.clone();
+        match timeout(SOURCE_TIMEOUT, spawn_blocking(move || disks_of(&data_root))).await {
+            Ok(Ok(Ok(disks))) => disks,
+            failure => {
+                tracing::debug!(?failure, "failed to measure the disks");
+                Vec::new()
+            }
+        }
+    }
+
+    async fn local_node(&self, ports: Vec<PortTraffic>, disks: Vec<Disk>) -> LocalNodeSeries {
         // The files are readable even while the manager is locked.
         let files = self.certificates.clone();
         let expiry = spawn_blocking(move || files.expiry().ok()).await.ok().flatten();
@@ -183,6 +199,7 @@ impl Sources {
             hostname: self.worker.refresh_hostname(),
             id: view.node.map(|id| id.to_string()).unwrap_or_default(),
             expiry,
+            disks,
             raft: raft.or_else(|| (view.role == Role::Manager).then(RaftSample::default)),
             ports,
         }

@@ -137,6 +137,9 @@ pub(crate) const LOG_ARCHIVE_FREE_PERCENT: u64 = 15;
 /// How often an archive that is not empty is compared with its limits. It costs a `statvfs` if nothing has changed.
 pub(crate) const LOG_ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How often a node checks whether a disk is full. It costs a read of the mount table, and a `statvfs` for each disk.
+pub(crate) const DISK_SPACE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// How long the proxy may take to start or to answer. Then it is replaced.
 pub(crate) const PROXY_TIMEOUT: Duration = Duration::from_secs(30);
 

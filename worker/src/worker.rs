@@ -33,7 +33,7 @@ use crate::log_archive::LogArchive;
 use crate::moves::{Mover, MoverParts, abandon_moves};
 use crate::peer_images::PeerImages;
 use crate::proxy::{Processes, ProxyHandle, ProxySupervisor};
-use crate::session::Announcer;
+use crate::session::{Announcer, watch_disks};
 use crate::state::StateFiles;
 use crate::{SwarmSession, WorkerConfig, WorkerError, WorkerEvent};
 
@@ -137,7 +137,7 @@ struct SwarmParts {
     driver: DriverHandle,
     endpoints: SwarmEndpoints,
     mover: Mover,
-    /// Dropping it stops the collection of images, logs and load samples.
+    /// Dropping it stops the collection of images, logs and load samples, and the watch on the disks.
     _collector: JoinSet<()>,
 }
 
@@ -209,6 +209,7 @@ impl Membership {
         let hostname = self.parts.hostname.subscribe();
         let description = NodeDescription { hostname: hostname.borrow().clone(), ..self.config.description.clone() };
         let load = broadcast::Sender::new(LOAD_QUEUE_CAPACITY);
+        let is_disk_full = watch::Sender::new(false);
         let parts = DriverParts {
             config: CoreConfig::new(session.node, description.clone()),
             runner,
@@ -219,6 +220,7 @@ impl Membership {
             hostname,
             peer_address: self.config.peers.address(),
             local_volumes: self.parts.volumes.report(),
+            is_disk_full: is_disk_full.subscribe(),
             load: load.clone(),
             announcer: self.parts.announcer.clone(),
             tunnel_keys,
@@ -234,7 +236,9 @@ impl Membership {
             let _stopped = scope.close().await;
             return Err(error);
         }
-        self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: self.spawn_collector(downloaded, load) });
+        let mut collector = self.spawn_collector(downloaded, load);
+        collector.spawn(watch_disks(self.config.data_root.clone(), is_disk_full));
+        self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: collector });
         Ok(())
     }
 

@@ -113,6 +113,9 @@ fn write_pretty(out: &mut String, node: &Node) -> fmt::Result {
     if !node.status.message.is_empty() {
         writeln!(out, " Message:\t\t{}", node.status.message)?;
     }
+    if !node.status.short_of.is_empty() {
+        writeln!(out, " Short Of:\t\t{}", node.status.short_of.join(", "))?;
+    }
     writeln!(out, " Availability:         \t{}", availability(node.spec.availability))?;
     writeln!(out, " Address:\t\t{}", node.status.addr)?;
     if let Some(status) = &node.manager_status {

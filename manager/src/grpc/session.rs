@@ -186,7 +186,12 @@ impl Session {
             WorkerKind::Applied(applied) => Input::Applied { node, session, revision: Revision(applied.revision) },
             WorkerKind::PathFaults(faults) => Input::PathFaults { node, session, faults: path_faults(faults)? },
             WorkerKind::Pressure(report) => {
-                let pressure = NodePressure { cpu: report.cpu, memory: report.memory, disk: report.disk };
+                let pressure = NodePressure {
+                    cpu: report.cpu,
+                    memory: report.memory,
+                    disk: report.disk,
+                    disk_space: report.disk_space,
+                };
                 Input::Shortage { node, session, shortage: pressure }
             }
             WorkerKind::VolumesReleased(it) => {

@@ -87,6 +87,11 @@ pub fn node(view: NodeView, roots: &RootCas) -> types::Node {
 }
 
 fn pressured_resources(pressure: NodePressure) -> Vec<String> {
-    let all = [("processors", pressure.cpu), ("memory", pressure.memory), ("disk", pressure.disk)];
+    let all = [
+        ("processors", pressure.cpu),
+        ("memory", pressure.memory),
+        ("disk", pressure.disk),
+        (types::NodeStatus::DISK_SPACE, pressure.disk_space),
+    ];
     all.iter().filter(|(_, is_short)| *is_short).map(|(name, _)| (*name).to_owned()).collect()
 }

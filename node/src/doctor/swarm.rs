@@ -1,16 +1,17 @@
 //! The checks of `shoal doctor` that concern the other nodes.
 
 use futures_util::future::join_all;
-use shoal_api::types::{DoctorCheck, Filters, Node, NodeState};
+use shoal_api::types::{DoctorCheck, Filters, Node, NodeState, NodeStatus, Protection};
 use shoal_api::{BackendParts as _, SwarmBackend as _};
 use tokio::net::TcpStream;
 
-use super::{error, ok, warning};
+use super::{FREE_SPACE, error, ok, warning};
 use crate::backend::Daemon;
 use crate::limits::DOCTOR_CONNECT_TIMEOUT;
 use crate::swarm::Membership;
 
-/// Checks that this node reaches every manager. A manager also reports the nodes that are down or have found a fault.
+/// Checks that this node reaches every manager. A manager also reports the nodes that are down, have a full disk or
+/// have found a fault.
 pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
     let view = backend.swarm.view();
     match view.membership {
@@ -24,12 +25,13 @@ pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
     if view.manager.is_some() {
         match backend.list_nodes(Filters::default()).await {
             Ok(nodes) => {
-                let problems: Vec<DoctorCheck> = nodes.iter().filter_map(node_problem).collect();
+                let slots = backend.protection().protections(None).await.unwrap_or_default();
+                let problems: Vec<DoctorCheck> = nodes.iter().flat_map(|node| node_problems(node, &slots)).collect();
                 if problems.is_empty() {
                     checks.push(ok("nodes", format!("{} ready", nodes.len())));
                 }
                 checks.extend(problems);
-                for slot in backend.protection().protections(None).await.unwrap_or_default() {
+                for slot in slots {
                     let name = format!("data of {}", slot.subject);
                     checks.extend(
                         slot.problems.iter().map(|problem| warning(&name, problem, "see 'shoal backup status'")),
@@ -60,16 +62,80 @@ async fn manager(address: &str) -> DoctorCheck {
     }
 }
 
-fn node_problem(node: &Node) -> Option<DoctorCheck> {
+fn node_problems(node: &Node, slots: &[Protection]) -> Vec<DoctorCheck> {
     let hostname = &node.description.hostname;
     let name = format!("node {hostname}");
     if node.status.state != NodeState::Ready {
         let fix = format!(
-            "run 'shoal doctor' on {hostname}; if that host is gone, run 'shoal node rm {hostname}', which abandons the \
-             data in its local volumes"
+            "run 'shoal doctor' on {hostname}; if that host is gone, {}run 'shoal node rm {hostname}', which abandons the \
+             data in its local volumes",
+            recovery(hostname, slots)
         );
-        return Some(warning(&name, format!("not ready: {}", node.status.message), fix));
+        return vec![warning(&name, format!("not ready: {}", node.status.message), fix)];
     }
-    let fix = format!("see 'shoal node inspect --pretty {hostname}'");
-    (!node.status.message.is_empty()).then(|| warning(&name, node.status.message.clone(), fix))
+    let mut problems = Vec::new();
+    if node.status.short_of.iter().any(|resource| resource == NodeStatus::DISK_SPACE) {
+        problems.push(error(&name, "a disk is full, or nearly so", FREE_SPACE));
+    }
+    if !node.status.message.is_empty() {
+        problems.push(warning(&name, &node.status.message, format!("see 'shoal node inspect --pretty {hostname}'")));
+    }
+    problems
+}
+
+/// Names the commands that bring back a node's data from its copies, as the start of a sentence. Empty without copies.
+fn recovery(hostname: &str, slots: &[Protection]) -> String {
+    let mut commands = Vec::new();
+    for slot in slots.iter().filter(|slot| slot.node == hostname && !slot.service.is_empty()) {
+        let subject = &slot.subject;
+        if slot.standby.is_some() {
+            commands.push(format!("'shoal service failover {subject}' (standby copy on {})", slot.standby_node));
+        } else if slot.backup.is_some() {
+            commands.push(format!("'shoal backup restore {subject}'"));
+        }
+    }
+    if commands.is_empty() {
+        return String::new();
+    }
+    format!("first recover its data with {}, and only then ", commands.join(" and "))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+    use shoal_api::types::DoctorStatus;
+
+    use super::*;
+
+    fn node(status: &serde_json::Value) -> Node {
+        from_value(json!({ "Description": { "Hostname": "a" }, "Status": status })).unwrap()
+    }
+
+    #[test]
+    fn a_full_disk_is_an_error_but_slow_io_is_not() {
+        let statuses = |resource: &str| {
+            let problems = node_problems(&node(&json!({ "State": "ready", "ShortOf": [resource] })), &[]);
+            problems.into_iter().map(|check| check.status).collect::<Vec<_>>()
+        };
+        assert_eq!(statuses("disk-space"), [DoctorStatus::Error]);
+        assert_eq!(statuses("disk"), []);
+    }
+
+    #[test]
+    fn the_copies_of_a_lost_nodes_data_are_named_before_its_removal() {
+        let slots: Vec<Protection> = from_value(json!([
+            { "Subject": "db.1", "Service": "db", "Node": "a", "Standby": {}, "StandbyNode": "b", "Backup": {} },
+            { "Subject": "files.1", "Service": "files", "Node": "a", "Backup": {} },
+            { "Subject": "new.1", "Service": "new", "Node": "a" },
+            { "Subject": "other.1", "Service": "other", "Node": "b", "Backup": {} },
+            { "Subject": "swarm", "Node": "a", "Backup": {} },
+        ]))
+        .unwrap();
+        assert_eq!(
+            node_problems(&node(&json!({ "State": "down" })), &slots)[0].fix,
+            "run 'shoal doctor' on a; if that host is gone, first recover its data with 'shoal service failover db.1' \
+             (standby copy on b) and 'shoal backup restore files.1', and only then run 'shoal node rm a', which abandons \
+             the data in its local volumes"
+        );
+    }
 }

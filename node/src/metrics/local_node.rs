@@ -1,11 +1,12 @@
-//! Converts this node's own state to series: its version, role, certificates, Raft status and published ports. None of
-//! them needs a quorum.
+//! Converts this node's own state to series: its version, role, certificates, disks, Raft status and published ports.
+//! None of them needs a quorum.
 
 use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use shoal_fs::disk::space::Disk;
 use shoal_manager::ManagerHandle;
 use shoal_network::PortTraffic;
 use shoal_proto::model::{PortProtocol, Timestamp};
@@ -16,6 +17,9 @@ const BUILD: Family = Family::new("shoal_build_info", "The version of shoald.");
 const INFO: Family = Family::new("shoal_node_info", "This node's hostname, and its ID in the swarm.");
 const MANAGER: Family = Family::new("shoal_node_manager", "Whether this node is a manager.");
 const EXPIRY: Family = Family::new("shoal_certificate_expiry_timestamp_seconds", "When a swarm certificate expires.");
+const DISK_SIZE: Family = Family::new("shoal_node_disk_size_bytes", "The size of a disk that holds Shoal's data.");
+const DISK_AVAILABLE: Family = Family::new("shoal_node_disk_available_bytes", "The free space of that disk.");
+const DISK_FULL: Family = Family::new("shoal_node_disk_full", "Whether that disk is nearly out of space or inodes.");
 const LEADER: Family = Family::new("shoal_raft_leader", "Whether this manager is the leader.");
 const HAS_LEADER: Family = Family::new("shoal_raft_has_leader", "Whether this manager knows a leader.");
 const COMMITS: Family = Family::new(
@@ -37,6 +41,7 @@ pub(super) struct LocalNodeSeries {
     pub(super) id: String,
     /// When the node's certificate and the root CA expire.
     pub(super) expiry: Option<[Timestamp; 2]>,
+    pub(super) disks: Vec<Disk>,
     /// `None` unless the node is a manager.
     pub(super) raft: Option<RaftSample>,
     pub(super) ports: Vec<PortTraffic>,
@@ -79,6 +84,10 @@ impl Collector for LocalNodeSeries {
         MANAGER.gauge(out, [(NO_LABELS, u64::from(self.raft.is_some()))])?;
         let certificates = ["node", "root_ca"].into_iter().zip(self.expiry.into_iter().flatten());
         EXPIRY.gauge(out, certificates.map(|(name, time)| ([("certificate", name)], unix_seconds(time))))?;
+        let disks = || self.disks.iter().map(|disk| ([("path", disk.path.display().to_string())], disk));
+        DISK_SIZE.gauge(out, disks().map(|(labels, disk)| (labels, disk.bytes)))?;
+        DISK_AVAILABLE.gauge(out, disks().map(|(labels, disk)| (labels, disk.available_bytes)))?;
+        DISK_FULL.gauge(out, disks().map(|(labels, disk)| (labels, u64::from(disk.is_full()))))?;
         if let Some(raft) = &self.raft {
             raft.encode(out)?;
         }
@@ -115,11 +124,12 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_has_raft_certificate_and_port_series() {
+    fn a_manager_has_raft_certificate_disk_and_port_series() {
         let commits = Some((9.5, vec![(0.5, 2), (f64::INFINITY, 1)]));
         let (service, protocol) = ("web".to_owned(), PortProtocol::Tcp);
         let lines = samples(LocalNodeSeries {
             expiry: Some([Timestamp(5_000_000_000), Timestamp(7_000_000_000)]),
+            disks: vec![Disk { path: "/data".into(), bytes: 1000, available_bytes: 30, ..Disk::default() }],
             raft: Some(RaftSample { is_leader: false, has_leader: true, commits }),
             ports: vec![PortTraffic { service, protocol, port: 80, connections: 1, received_bytes: 2, sent_bytes: 3 }],
             ..LocalNodeSeries::default()
@@ -128,6 +138,9 @@ mod tests {
             "shoal_node_manager 1",
             r#"shoal_certificate_expiry_timestamp_seconds{certificate="node"} 5"#,
             r#"shoal_certificate_expiry_timestamp_seconds{certificate="root_ca"} 7"#,
+            r#"shoal_node_disk_size_bytes{path="/data"} 1000"#,
+            r#"shoal_node_disk_available_bytes{path="/data"} 30"#,
+            r#"shoal_node_disk_full{path="/data"} 1"#,
             "shoal_raft_leader 0",
             "shoal_raft_has_leader 1",
             r#"shoal_raft_commit_duration_seconds_bucket{le="0.5"} 2"#,

@@ -91,7 +91,12 @@ impl Collector for SwarmNodeSeries {
         })?;
         self.flags(out, (PRESSURE, "resource"), |node| {
             let pressure = node.status.pressure;
-            [("cpu", pressure.cpu), ("memory", pressure.memory), ("disk", pressure.disk)]
+            [
+                ("cpu", pressure.cpu),
+                ("memory", pressure.memory),
+                ("disk", pressure.disk),
+                ("disk-space", pressure.disk_space),
+            ]
         })?;
         let known = &self.node_loss.nodes;
         SURVIVABLE
@@ -129,6 +134,7 @@ mod tests {
             r#"shoal_swarm_node_pressure{N,resource="cpu"} 0"#,
             r#"shoal_swarm_node_pressure{N,resource="memory"} 1"#,
             r#"shoal_swarm_node_pressure{N,resource="disk"} 0"#,
+            r#"shoal_swarm_node_pressure{N,resource="disk-space"} 0"#,
             "shoal_swarm_node_loss_survivable{N} 1",
         ];
         assert_eq!(lines, expected.map(|line| line.replace('N', &labels)));

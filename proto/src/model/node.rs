@@ -247,7 +247,7 @@ pub enum Departure {
     Shutdown,
 }
 
-/// Pressure stall (PSI) flags: the resources for which a host's processes spend much of their time waiting.
+/// The resources that a host is short of.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodePressure {
@@ -258,6 +258,9 @@ pub struct NodePressure {
     pub memory: bool,
     /// Disk I/O is queuing up.
     pub disk: bool,
+    /// A disk that holds the data root or a part of it is full, or nearly so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disk_space: bool,
 }
 
 impl NodePressure {

@@ -38,6 +38,7 @@ pub(crate) struct Driver {
     hostname: watch::Receiver<String>,
     peer_address: watch::Receiver<Option<String>>,
     local_volumes: watch::Receiver<VolumeReport>,
+    is_disk_full: watch::Receiver<bool>,
     load: broadcast::Sender<LoadReport>,
     image_changes: watch::Receiver<()>,
     announcer: Announcer,
@@ -80,6 +81,7 @@ pub(crate) struct DriverParts {
     /// Where other nodes reach this one.
     pub(crate) peer_address: watch::Receiver<Option<String>>,
     pub(crate) local_volumes: watch::Receiver<VolumeReport>,
+    pub(crate) is_disk_full: watch::Receiver<bool>,
     pub(crate) load: broadcast::Sender<LoadReport>,
     pub(crate) announcer: Announcer,
     /// This node's public WireGuard keys.
@@ -137,6 +139,7 @@ impl Driver {
             hostname: parts.hostname,
             peer_address: parts.peer_address,
             local_volumes: parts.local_volumes,
+            is_disk_full: parts.is_disk_full,
             load: parts.load,
             announcer: parts.announcer,
             tunnel_keys: parts.tunnel_keys,
@@ -260,6 +263,7 @@ impl Driver {
                     tunnel_keys: self.tunnel_keys.clone(),
                     volumes: self.runner.volumes.clone(),
                     local_volumes: self.local_volumes.clone(),
+                    is_disk_full: self.is_disk_full.clone(),
                     load: self.load.clone(),
                     data_path_address: session.data_path_address,
                     connect: session.connect,

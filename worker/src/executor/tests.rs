@@ -76,6 +76,7 @@ impl Host {
             peer_address: watch::channel(None).1,
             load: tokio::sync::broadcast::Sender::new(1),
             local_volumes: watch::channel(Default::default()).1,
+            is_disk_full: watch::channel(false).1,
             announcer: announcer.clone(),
             tunnel_keys: Default::default(),
             logs: Arc::new(crate::testing::NoLogs),

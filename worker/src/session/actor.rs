@@ -39,6 +39,7 @@ pub(crate) struct SessionParts {
     pub(crate) tunnel_keys: TunnelKeys,
     pub(crate) volumes: ClusterVolumes,
     pub(crate) local_volumes: watch::Receiver<VolumeReport>,
+    pub(crate) is_disk_full: watch::Receiver<bool>,
     pub(crate) load: broadcast::Sender<LoadReport>,
     /// The address at which this node receives overlay traffic.
     pub(crate) data_path_address: IpAddr,

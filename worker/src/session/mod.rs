@@ -21,3 +21,4 @@ pub(crate) use actor::{Session, SessionParts};
 pub(crate) use announcer::Announcer;
 pub(crate) use logs::{Lines, LogPublisher, LogSource};
 pub(crate) use outgoing::Outgoing;
+pub(crate) use pressure::watch_disks;

@@ -1,9 +1,13 @@
 //! Detects CPU, memory and disk pressure from the kernel's pressure stall information (PSI; Linux 4.20,
-//! Documentation/accounting/psi.rst). Low available memory also counts as memory pressure.
+//! Documentation/accounting/psi.rst). Low available memory also counts as memory pressure. Also detects a full disk.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use shoal_fs::disk::space::{Disk, disks_of};
 use shoal_proto::model::NodePressure;
+use tokio::sync::watch;
+
+use crate::limits::DISK_SPACE_INTERVAL;
 
 /// Directory of the PSI files. If the kernel has PSI disabled they are missing, and no stalls are reported.
 const PRESSURE: &str = "/proc/pressure";
@@ -17,12 +21,17 @@ const LIMITS: [(&str, &str, f64); 3] = [("cpu", "avg300=", 90.0), ("memory", "av
 const MEMORY_AVAILABLE_PERCENT_MIN: u64 = 10;
 
 /// Tracks this node's resource pressure and reports changes.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct PressureGauge {
     last_reported: Option<NodePressure>,
+    is_disk_full: watch::Receiver<bool>,
 }
 
 impl PressureGauge {
+    pub(super) fn new(is_disk_full: watch::Receiver<bool>) -> Self {
+        Self { last_reported: None, is_disk_full }
+    }
+
     /// Returns the current pressure on the first call and whenever it has changed.
     pub(super) fn poll_change(&mut self) -> Option<NodePressure> {
         let read = |name: &str| std::fs::read_to_string(Path::new(PRESSURE).join(name)).unwrap_or_default();
@@ -45,8 +54,24 @@ impl PressureGauge {
             memory: under_pressure(1, before.memory)
                 || available_memory_percent(memory).is_some_and(|left| left < least),
             disk: under_pressure(2, before.disk),
+            disk_space: *self.is_disk_full.borrow(),
         };
         (self.last_reported.replace(now) != Some(now)).then_some(now)
+    }
+}
+
+/// Keeps `is_full` up to date until the future is dropped. It runs apart from the session, because a busy disk must not
+/// delay a heartbeat.
+pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>) {
+    loop {
+        let root = data_root.clone();
+        if let Ok(Ok(disks)) = tokio::task::spawn_blocking(move || disks_of(&root)).await {
+            is_full.send_modify(|is_full| {
+                *is_full =
+                    if *is_full { !disks.iter().all(Disk::has_recovered) } else { disks.iter().any(Disk::is_full) };
+            });
+        }
+        tokio::time::sleep(DISK_SPACE_INTERVAL).await;
     }
 }
 
@@ -75,7 +100,8 @@ mod tests {
 
     #[test]
     fn pressure_is_reported_when_it_starts_and_clears() {
-        let mut gauge = PressureGauge::default();
+        let is_disk_full = watch::Sender::new(false);
+        let mut gauge = PressureGauge::new(is_disk_full.subscribe());
         let memory = NodePressure { memory: true, ..NodePressure::default() };
         assert_eq!(
             gauge.evaluate(texts("89.99", "9.99"), ""),
@@ -96,5 +122,8 @@ mod tests {
         let reports = [10, 9, 19, 20]
             .map(|left| gauge.evaluate(Default::default(), &format!("MemTotal: 100 kB\nMemAvailable: {left} kB")));
         assert_eq!(reports, [None, Some(memory), None, Some(NodePressure::default())], "based on available memory");
+        is_disk_full.send_replace(true);
+        let full = NodePressure { disk_space: true, ..NodePressure::default() };
+        assert_eq!(gauge.evaluate(Default::default(), ""), Some(full));
     }
 }

@@ -161,7 +161,7 @@ impl Stream {
             registered_keys,
             routes,
             plugins,
-            pressure: PressureGauge::default(),
+            pressure: PressureGauge::new(parts.is_disk_full.clone()),
             local_volumes: parts.local_volumes.clone(),
         };
         stream.local_volumes.mark_changed();
@@ -247,8 +247,8 @@ impl Stream {
 
     /// Sends a heartbeat. A nonzero `lease` also requests that lease renewal.
     async fn send_heartbeat(&mut self, lease: u64) -> Result<(), SessionEnd> {
-        if let Some(model::NodePressure { cpu, memory, disk }) = self.pressure.poll_change() {
-            send(&self.frames, ToManager::Pressure(Pressure { cpu, memory, disk })).await?;
+        if let Some(model::NodePressure { cpu, memory, disk, disk_space }) = self.pressure.poll_change() {
+            send(&self.frames, ToManager::Pressure(Pressure { cpu, memory, disk, disk_space })).await?;
         }
         self.heartbeats.push_back((self.last_report, self.announced.number));
         let departure = self.announced.departure.into();

@@ -34,7 +34,7 @@ checked_fields! {
         certificate, routes, csi, bridge_capacity, peer_address
     }
     NodeStatus { state, message, address, since, leased_until, pressure, departure }
-    NodePressure { cpu, memory, disk }
+    NodePressure { cpu, memory, disk, disk_space }
     NodeCertificate { issuer, trusted, since }
     ManagerStatus { raft_id, address }
     HostRoute { subnet, is_direct }

@@ -139,9 +139,14 @@ pub struct NodeStatus {
     pub message: String,
     #[serde(skip_serializing_if = "unset")]
     pub addr: String,
-    /// Shoal extension: the resources that are under pressure (`processors`, `memory` or `disk`).
+    /// Shoal extension: the resources that are under pressure (`processors`, `memory`, `disk` for I/O, or `disk-space`).
     #[serde(skip_serializing_if = "unset")]
     pub short_of: Vec<String>,
+}
+
+impl NodeStatus {
+    /// The entry of `short_of` for a disk that is full or nearly so.
+    pub const DISK_SPACE: &str = "disk-space";
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

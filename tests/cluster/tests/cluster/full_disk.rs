@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Host, Swarm, hold_for, wait_for, wait_until_eq};
+use shoal_cluster_tests::{Client, Host, Swarm, hold_for, run_ok, wait_for, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const FULL: &str = "no space";
@@ -132,6 +132,14 @@ fn a_worker_stops_removes_and_moves_while_a_container_fills_its_disk() {
     shoal(manager, "node update --availability active host1");
     let before = ["db", "moved"].map(|volume| rows(worker, volume));
     start_writing(worker, "junk");
+    wait_for("the manager reports the full disk", TIMEOUT, || {
+        let node = shoal(manager, "node inspect --pretty host2");
+        if node.contains("disk-space") { Ok(()) } else { Err(node) }
+    });
+    for (host, problem) in [(manager, "a disk is full"), (worker, "full: ")] {
+        let report = host.shoal(&["doctor"]);
+        assert!(report.code == 1 && report.out.contains(problem), "{}", report.out);
+    }
 
     for command in
         ["stop stopped", "kill killed", "rmi second", "network prune -f", "rm -f removed", "volume rm removed"]
@@ -174,6 +182,12 @@ fn a_worker_stops_removes_and_moves_while_a_container_fills_its_disk() {
     assert!(left.lines().all(|name| name.contains(".1.")), "only the containers of tasks may be left: {left}");
     assert_eq!(shoal(worker, "volume ls -q"), "junk");
     assert_eq!(shoal(worker, "images -q").lines().count(), 1);
+
+    shoal(worker, "volume rm junk");
+    run_ok("sh", &["-c", r#"rm "$0"/fill*"#, &worker.data_root().to_string_lossy()]);
+    wait_until_eq("whether the disk is reported as full", TIMEOUT, &false, || {
+        shoal(manager, "node inspect --pretty host2").contains("disk-space")
+    });
 }
 
 #[test]

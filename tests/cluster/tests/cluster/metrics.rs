@@ -138,6 +138,7 @@ fn start_workloads(swarm: &Swarm, shell: &str, web: &str) {
 
 fn check_nodes(prometheus: &Prometheus) {
     prometheus.expect("sum(shoal_node_manager)", 3);
+    prometheus.expect("count(shoal_node_disk_available_bytes < shoal_node_disk_size_bytes)", 3);
     prometheus.expect("sum(shoal_raft_has_leader)", 3);
     prometheus.expect("sum(shoal_raft_leader)", 1);
     prometheus.expect(r#"count(count by (instance) ({__name__=~"shoal_(swarm|job|service_replicas)_.*"}))"#, 1);

@@ -1,0 +1,123 @@
+//! Measures the disks that hold a data root, and defines when one counts as full.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::mount_table::{self, MountEntry};
+
+/// A disk is full if less than this share of its bytes or inodes is available. That leaves time to act before writes
+/// fail.
+const FULL_PERCENT: u64 = 5;
+
+/// A large disk is not full while it has this much, whatever the share.
+const ENOUGH_BYTES: u64 = 10 << 30;
+const ENOUGH_INODES: u64 = 100_000;
+
+/// Other mounts are not measured, because a file server or a FUSE daemon may never answer.
+const LOCAL_FILE_SYSTEMS: [&str; 5] = ["ext4", "xfs", "btrfs", "f2fs", "zfs"];
+
+/// The capacity of one file system. As in `df`, the blocks that are reserved for root are left out.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Disk {
+    /// A directory on it.
+    pub path: PathBuf,
+    pub bytes: u64,
+    pub available_bytes: u64,
+    /// Zero if there is no limit.
+    pub inodes: u64,
+    pub available_inodes: u64,
+}
+
+impl Disk {
+    /// Measures the file system that holds `path`.
+    pub fn measure(path: &Path) -> io::Result<Self> {
+        let found = rustix::fs::statvfs(path)?;
+        let used = found.f_blocks.saturating_sub(found.f_bfree);
+        Ok(Self {
+            path: path.to_owned(),
+            bytes: used.saturating_add(found.f_bavail).saturating_mul(found.f_frsize),
+            available_bytes: found.f_bavail.saturating_mul(found.f_frsize),
+            inodes: found.f_files,
+            available_inodes: found.f_favail,
+        })
+    }
+
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.available_bytes < self.bytes_wanted() || self.lacks_inodes()
+    }
+
+    #[must_use]
+    pub fn lacks_inodes(&self) -> bool {
+        self.available_inodes < self.inodes_wanted()
+    }
+
+    /// Returns whether the disk has a fifth more room than a full one, so that it is not about to be full again.
+    #[must_use]
+    pub fn has_recovered(&self) -> bool {
+        self.available_bytes >= self.bytes_wanted() / 5 * 6 && self.available_inodes >= self.inodes_wanted() / 5 * 6
+    }
+
+    fn bytes_wanted(&self) -> u64 {
+        (self.bytes / 100 * FULL_PERCENT).min(ENOUGH_BYTES)
+    }
+
+    fn inodes_wanted(&self) -> u64 {
+        (self.inodes / 100 * FULL_PERCENT).min(ENOUGH_INODES)
+    }
+}
+
+/// Measures the file system of a directory, and then each writable local disk that is mounted below it, such as that of
+/// a volume.
+pub fn disks_of(directory: &Path) -> io::Result<Vec<Disk>> {
+    let mut disks = vec![Disk::measure(directory)?];
+    let mut devices = BTreeSet::from([directory.metadata()?.dev()]);
+    for point in local_disks(mount_table::read()?, &directory.canonicalize()?) {
+        // It may have been unmounted since.
+        if point.metadata().is_ok_and(|found| devices.insert(found.dev())) {
+            disks.extend(Disk::measure(&point).ok());
+        }
+    }
+    Ok(disks)
+}
+
+fn local_disks(mounts: Vec<MountEntry>, directory: &Path) -> BTreeSet<PathBuf> {
+    let is_wanted = |mount: &MountEntry| {
+        mount.point.starts_with(directory)
+            && LOCAL_FILE_SYSTEMS.contains(&mount.file_system.as_str())
+            && mount.super_options.split(',').any(|option| option == "rw")
+    };
+    mounts.into_iter().filter(is_wanted).map(|mount| mount.point).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_full_below_a_share_of_its_bytes_or_inodes() {
+        let states = |disk: Disk| (disk.is_full(), disk.has_recovered());
+        let gibibytes =
+            |size: u64, left: u64| Disk { bytes: size << 30, available_bytes: left << 30, ..Disk::default() };
+        assert_eq!(states(gibibytes(100, 3)), (true, false));
+        assert_eq!(states(gibibytes(100, 5)), (false, false));
+        assert_eq!(states(gibibytes(100, 6)), (false, true));
+        assert_eq!(states(gibibytes(4000, 9)), (true, false));
+        assert_eq!(states(gibibytes(4000, 40)), (false, true));
+        assert_eq!(states(Disk { inodes: 1000, available_inodes: 49, ..gibibytes(100, 50) }), (true, false));
+        assert_eq!(states(Disk::default()), (false, true), "a file system without limits");
+    }
+
+    #[test]
+    fn only_writable_local_disks_below_the_directory_are_measured() {
+        let mounts = mount_table::parse(
+            "1 0 8:1 / /home rw - ext4 /dev/sda1 rw\n\
+             2 0 8:2 / /data/volumes/db/_data rw - xfs /dev/sdb rw,noquota\n\
+             3 0 8:3 / /data/volumes/old/_data ro - ext4 /dev/sdc ro\n\
+             4 0 0:4 / /data/volumes/share/_data rw - nfs4 files:/ rw\n",
+        );
+        assert_eq!(local_disks(mounts, Path::new("/data")), BTreeSet::from(["/data/volumes/db/_data".into()]));
+    }
+}
