@@ -72,6 +72,13 @@ impl LogArchive {
         String::from_utf8_lossy(&value[..length]).into_owned()
     }
 
+    /// Returns the bytes in all files.
+    pub(crate) async fn size(&self) -> u64 {
+        let measure =
+            |archive: &Self| Ok(archive.files()?.iter().flat_map(fs::DirEntry::metadata).map(|file| file.len()).sum());
+        self.blocking("measure the kept logs", measure).await
+    }
+
     /// The stream holds no file open until its second line is read, so that thousands can wait for their turn.
     pub(crate) async fn lines(&self, name: &str, query: LogQuery) -> Result<Lines, ContainerError> {
         let Some(first) = read_log_file(self.path(name), query.clone()).await?.next().await else {
@@ -210,6 +217,7 @@ mod tests {
         }
         assert_eq!(names(&archive).await, "web");
         assert_eq!([archive.stack("web"), archive.stack("quiet")], ["shop", ""]);
+        assert_eq!([archive.size().await, shoal_engine::log_size(&root.path().join("web"))], [133, 133]);
         let lines = archive.lines("web", LogQuery { stdout: true, follow: true, ..LogQuery::default() }).await.unwrap();
         assert_eq!(lines.map(|record| record.unwrap().line).collect::<Vec<_>>().await, ["first\n", "second\n"]);
     }

@@ -497,6 +497,11 @@ impl WorkerHandle {
             .map_err(|StepError(reason)| reason)
     }
 
+    /// Returns the bytes in the logs that the node keeps of removed tasks.
+    pub async fn archived_log_size(&self) -> u64 {
+        self.parts.archive.size().await
+    }
+
     /// The image store.
     #[must_use]
     pub fn images(&self) -> &ImageStore {

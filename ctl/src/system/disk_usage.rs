@@ -1,4 +1,5 @@
-//! `shoal system df`: the disk space that images, containers, volumes and the build cache use, with Docker's formulas.
+//! `shoal system df`: the disk space that images, containers, volumes and the build cache use, with Docker's
+//! formulas, and the space that logs use.
 
 use clap::Args;
 use shoal_api::types::{DiskUsage, Volume};
@@ -24,7 +25,11 @@ pub(super) async fn disk_usage(args: DiskUsageArgs, client: &Client) -> Result<u
     if args.verbose && args.format.is_some() {
         return Err(Error::usage("--format applies only to the summary", "omit --verbose, or use the Docker CLI"));
     }
-    let usage: DiskUsage = client.get("/system/df", "measure the disk usage").fetch().await?;
+    let mut usage: DiskUsage = client.get("/system/df", "measure the disk usage").fetch().await?;
+    if args.format.is_some() {
+        // Scripts expect Docker's four rows.
+        usage.logs = None;
+    }
     if args.verbose {
         print(&details(&usage, OffsetDateTime::now_utc()))?;
     } else {
@@ -40,12 +45,15 @@ fn summary(usage: &DiskUsage) -> Listing {
     let containers = usage.containers.iter().flatten().map(|it| (is_active(&it.state), it.size_rw));
     let volumes = usage.volumes.iter().flatten().map(links_and_size).map(|(links, size)| (links > 0, size.max(0)));
     let cache = usage.build_cache.iter().flatten().map(|it| (it.in_use, if it.shared { 0 } else { it.size }));
-    let rows = vec![
+    let mut rows = vec![
         summary_row("Images", &images.collect::<Vec<_>>(), Some(usage.layers_size)),
         summary_row("Containers", &containers.collect::<Vec<_>>(), None),
         summary_row("Local Volumes", &volumes.collect::<Vec<_>>(), None),
         summary_row(BUILD_CACHE, &cache.collect::<Vec<_>>(), None),
     ];
+    if let Some(logs) = &usage.logs {
+        rows.push(summary_row("Logs", &logs.iter().map(|it| (it.active, it.size)).collect::<Vec<_>>(), None));
+    }
     let table = vec![
         ("Type", "TYPE"),
         ("TotalCount", "TOTAL"),
@@ -122,13 +130,20 @@ fn details(usage: &DiskUsage, now: OffsetDateTime) -> String {
         ]
     });
     let cache_bytes = usage.build_cache.iter().flatten().filter(|it| !it.shared).map(|it| it.size).sum();
-    [
+    let mut sections = vec![
         section("Images space usage:", IMAGE_HEADERS, images),
         section("Containers space usage:", CONTAINER_HEADERS, containers),
         section("Local Volumes space usage:", ["VOLUME NAME", "LINKS", "SIZE"], volumes),
         section(&format!("Build cache usage: {}", size(cache_bytes)), CACHE_HEADERS, cache),
-    ]
-    .join("\n")
+    ];
+    if let Some(logs) = &usage.logs {
+        let rows = logs.iter().map(|it| {
+            let name = if it.container_id.is_empty() { "(removed tasks)" } else { &it.name };
+            [human::short_id(&it.container_id).into(), name.into(), size(it.size)]
+        });
+        sections.push(section("Logs space usage:", ["CONTAINER ID", "NAME", "SIZE"], rows));
+    }
+    sections.join("\n")
 }
 
 fn section<const N: usize>(title: &str, headers: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use async_trait::async_trait;
 use shoal_api::types::{
     self, BuildCachePruneResponse, BuildCacheRecord, ContainerStats, ContainersPruneResponse, DiskUsage,
-    ImagesPruneResponse, ProcessList, StringMap, VolumesPruneResponse,
+    ImagesPruneResponse, LogUsage, ProcessList, StringMap, VolumesPruneResponse,
 };
 use shoal_api::{
     ApiError, BuildCachePruneQuery, ContainerBackend as _, ContainerListQuery, DiskUsageQuery, ImageBackend as _,
     ImageListQuery, PruneQuery, UsageBackend,
 };
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
-use shoal_engine::{ContainerError, Owner};
+use shoal_engine::{ContainerError, ContainerView, Owner, log_size};
 use shoal_image::{CacheEntry, CachePrune};
 use shoal_proto::model::Timestamp;
 use shoal_volume::{VolumeError, is_kept_copy};
@@ -54,6 +54,7 @@ impl UsageBackend for Daemon {
         if query.containers {
             let all = ContainerListQuery { all: true, size: true, ..Default::default() };
             usage.containers = Some(self.list_containers(all).await?);
+            usage.logs = Some(self.log_usage().await?);
         }
         if query.volumes {
             usage.volumes = Some(self.measured_volumes().await?);
@@ -164,6 +165,23 @@ impl Daemon {
             id: String::new(),
             attributes,
         });
+    }
+
+    /// Measures the logs that are not empty, largest first.
+    async fn log_usage(&self) -> Result<Vec<LogUsage>, ApiError> {
+        let views = self.worker.containers().list();
+        let measure = |view: &ContainerView| LogUsage {
+            container_id: view.record.id.clone(),
+            name: view.record.name.clone(),
+            active: view.is_active(),
+            size: bytes(view.record.log.path.as_deref().map_or(0, log_size)),
+        };
+        let measured = spawn_blocking(move || views.iter().map(measure).collect()).await;
+        let mut logs: Vec<LogUsage> = measured.map_err(|error| ApiError::from_source(&error))?;
+        logs.push(LogUsage { size: bytes(self.worker.archived_log_size().await), ..LogUsage::default() });
+        logs.retain(|log| log.size > 0);
+        logs.sort_by_key(|log| std::cmp::Reverse(log.size));
+        Ok(logs)
     }
 
     /// Returns the size of a container's writable layer, and that size plus its image's, in bytes.

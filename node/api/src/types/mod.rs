@@ -134,7 +134,7 @@ pub use task::{
 pub use timestamp::Timestamp;
 pub use usage::{
     BlkioEntry, BlkioStats, BuildCachePruneResponse, BuildCacheRecord, ContainerStats, ContainersPruneResponse,
-    CpuStats, CpuUsage, DiskUsage, ImagesPruneResponse, InterfaceStats, MemoryStats, PidsStats, ProcessList,
+    CpuStats, CpuUsage, DiskUsage, ImagesPruneResponse, InterfaceStats, LogUsage, MemoryStats, PidsStats, ProcessList,
     ThrottlingData, VolumesPruneResponse,
 };
 pub use volume::{

@@ -138,6 +138,22 @@ pub struct DiskUsage {
     pub containers: Option<Vec<ContainerSummary>>,
     pub volumes: Option<Vec<Volume>>,
     pub build_cache: Option<Vec<BuildCacheRecord>>,
+    /// Shoal extension, measured with the containers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub logs: Option<Vec<LogUsage>>,
+}
+
+/// The log files of one container or, without an ID and a name, those that the node keeps of removed tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct LogUsage {
+    #[serde(rename = "ContainerID")]
+    pub container_id: String,
+    pub name: String,
+    /// The container is running, paused or restarting.
+    pub active: bool,
+    /// In bytes.
+    pub size: i64,
 }
 
 /// An entry of the build cache.

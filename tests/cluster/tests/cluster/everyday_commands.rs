@@ -121,6 +121,8 @@ fn containers_are_controlled_copied_measured_and_pruned() {
     shell.fails("shoal rm cc", 1, "running");
     assert_eq!(shell.ok("shoal kill cc; shoal wait cc; shoal stop cc"), "cc\n137\ncc");
     shell.fails("shoal create --name once $IMAGE sh -c 'echo output; exit 5'; shoal start -a once", 5, "output");
+    let logs = shell.ok("shoal system df | grep ^Logs; shoal system df -v | sed -n '/^Logs/,$p'");
+    assert!(logs.contains(" once ") && !logs.contains(" 0B "), "{logs}");
     assert_eq!(shell.ok("shoal rm -f gone once"), "once");
 
     let counts = || shell.ok("shoal system df --format '{{.TotalCount}}' | xargs");

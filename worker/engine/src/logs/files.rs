@@ -47,6 +47,12 @@ impl LogFile {
     }
 }
 
+/// Returns the bytes in the current and the rotated files of a log. It blocks.
+#[must_use]
+pub fn log_size(path: &Path) -> u64 {
+    (0..LOG_FILES_MAX).map_while(|number| numbered(path, number).metadata().ok()).map(|file| file.len()).sum()
+}
+
 /// Opens all files of a log, oldest first. A file that a concurrent rotation shows twice is opened once.
 pub(super) async fn open_all(path: &Path) -> io::Result<Vec<LogFile>> {
     let mut files: Vec<LogFile> = Vec::new();

@@ -12,7 +12,7 @@ mod plugin;
 mod reader;
 mod shipper;
 
-pub use files::numbered as rotated_log_path;
+pub use files::{log_size, numbered as rotated_log_path};
 pub use line::{LogRecord, OutputStream};
 pub(crate) use reader::read_log;
 pub use reader::{LogQuery, read_log_file};

@@ -50,6 +50,7 @@ impl UsageBackend for Fake {
             containers: query.containers.then(Vec::new),
             volumes: query.volumes.then(Vec::new),
             build_cache: query.build_cache.then(Vec::new),
+            logs: None,
         })
     }
 
