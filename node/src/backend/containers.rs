@@ -31,8 +31,9 @@ impl ContainerBackend for Daemon {
     }
 
     async fn container_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
+        let is_running = self.worker.containers().inspect(id).is_ok_and(|view| view.state.is_running());
         let log_query = LogQuery {
-            follow: query.follow,
+            follow: query.follow && is_running,
             stdout: query.streams.stdout,
             stderr: query.streams.stderr,
             since: query.since.map(nanoseconds),

@@ -77,6 +77,32 @@ exit-codes() {
     code docker run --rm --network none "$IMAGE" /etc/passwd
 }
 
+failed-starts() {
+    start holder --publish 8099:80
+    create user --network none --user nobody-has-this-name
+    create port --publish 8099:80
+    create device --network none --device /dev/missing
+    quiet volume create --opt type=none --opt o=bind --opt device=/missing broken
+    create volume --network none --mount src=broken,dst=/data,volume-nocopy
+    for name in user port device volume; do
+        timeout 30 docker logs --follow "$name"
+        code docker start "$name"
+        inspect "$name" '.State | {Status, ExitCode, HasError: (.Error != "")}'
+        docker wait "$name"
+        timeout 30 docker logs --follow "$name"
+    done
+    quiet rm --force holder
+    quiet start port
+    inspect port '.State | {Status, ExitCode, Error}'
+}
+
+failed-start-after-a-run() {
+    quiet run --name box --publish 8099:80 "$IMAGE" true
+    start holder --publish 8099:80
+    code docker start box
+    inspect box '.State | {Status, ExitCode, HasError: (.Error != "")}'
+}
+
 attach-with-logs() {
     quiet run --name box --network none "$IMAGE" sh -c 'echo out; echo err >&2' 2>/dev/null
     for stream in stdout stderr; do

@@ -21,7 +21,7 @@ use crate::limits::DEPENDENCY_WAIT;
 use crate::networking::{Networking, endpoints};
 use crate::stop::Stopper;
 use crate::subsystems::Subsystems;
-use crate::{ContainerError, ExitInfo, RestartPolicy, RunState};
+use crate::{ContainerError, ExitInfo, Owner, RestartPolicy, RunState};
 
 /// The engine's background work.
 #[derive(Debug)]
@@ -114,6 +114,10 @@ impl Restarter {
             if view.state.has_process() && spec.has_endpoint() {
                 live.push((id, spec.name.clone(), endpoints(&spec)));
             } else if let RunState::Exited(exit) = view.state {
+                // Its first start failed, so no restart policy applies to it yet.
+                if view.record.owner == (Owner::User { prepared: false }) && !self.containers.may_run(&id) {
+                    continue;
+                }
                 if spec.restart_policy == RestartPolicy::Always {
                     self.containers.set_should_run(&id, true).await?;
                 }

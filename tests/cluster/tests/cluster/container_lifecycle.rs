@@ -125,6 +125,11 @@ fn a_pause_and_an_update_outlast_the_daemon() {
     fixture.docker("update --memory 48m --memory-swap 48m --pids-limit 20 --restart on-failure:2 app").ok();
     fixture.assert_events("app", "create start attach pause update");
     drop(attached);
+    fixture
+        .assert_refused(&format!("run -d --name failed --restart always --user unknown {}", fixture.image), "unknown");
+    let failure = "{{.State.Status}},{{.State.ExitCode}},{{.State.FinishedAt}},{{.State.Error}}";
+    let before = fixture.inspect("failed", failure);
+    assert!(before.starts_with("created,128,") && before.contains("unknown"), "{before}");
 
     fixture.restart_daemon();
     assert_eq!(fixture.inspect("app", "{{.State.Status}},{{.State.Running}},{{.State.Paused}}"), "paused,true,true");
@@ -133,6 +138,8 @@ fn a_pause_and_an_update_outlast_the_daemon() {
     assert_eq!(fixture.docker("logs app").ok(), "ready");
     fixture.docker("unpause app").ok();
     wait_until_eq("the log", TIMEOUT, &"ready\ngot line\n", || fixture.docker("logs app").out);
+    assert_eq!(fixture.inspect("failed", failure), before, "a container that has never run must not be restarted");
+    fixture.docker("rm failed").ok();
     let settings = "{{.HostConfig.Memory}},{{.HostConfig.PidsLimit}},{{.HostConfig.RestartPolicy.Name}}";
     assert_eq!(fixture.inspect("app", settings), "50331648,20,on-failure");
     let memory_limit = || {

@@ -270,6 +270,7 @@ impl Lifecycle {
                 self.volumes.release(id);
                 self.networking.release_endpoint(id).await?;
             } else {
+                self.record_failed_start(id, &error).await;
                 self.abandon_start(id).await?;
             }
             return Err(error);
@@ -318,11 +319,35 @@ impl Lifecycle {
     async fn schedule_retry(self: &Arc<Self>, id: &str, error: &ContainerError) -> bool {
         let failure = failed_start(error);
         self.containers.record_failed_restart(id, ExitInfo { started_at: failure.finished_at, ..failure });
+        self.save_failure(id).await;
+        self.containers.pending_restart(id).is_some()
+    }
+
+    /// Keeps the reason in a standalone container's state. As in Docker, the times of an earlier run stay, and so does
+    /// its exit code unless that is zero.
+    async fn record_failed_start(&self, id: &str, error: &ContainerError) {
+        let Some(view) = self.containers.get(id) else { return };
+        if view.record.owner == Owner::Client {
+            return;
+        }
+        let failure = failed_start(error);
+        let exit = match view.state {
+            RunState::Created { pid: 0 } => failure,
+            RunState::Exited(earlier) => {
+                let code = if earlier.code == 0 { failure.code } else { earlier.code };
+                ExitInfo { code, error: failure.error, ..earlier }
+            }
+            RunState::Created { .. } | RunState::Running { .. } | RunState::Lost | RunState::Removed { .. } => return,
+        };
+        self.containers.transition(id, |state| !state.has_process(), RunState::Exited(exit));
+        self.save_failure(id).await;
+    }
+
+    async fn save_failure(&self, id: &str) {
         let container = id.to_owned();
-        // The cause of the failure may be a full disk, which must not end the retries.
+        // The cause of the failure may be a full disk, which must not end the retries or the cleanup.
         let _unsaved =
             self.threads.run(&self.containers, move |containers| containers.update_record(&container, |_| ())).await;
-        self.containers.pending_restart(id).is_some()
     }
 
     async fn abandon_start(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
