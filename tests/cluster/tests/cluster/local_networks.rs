@@ -61,6 +61,7 @@ fn standalone_containers_resolve_each_other_and_publish_ports() {
     ports_and_their_addresses(&fixture);
     network_crud_and_options(&fixture);
     dual_stack_networks(&fixture);
+    automatic_interface_names_skip_the_chosen_ones(&fixture);
     connect_disconnect_and_rename(&fixture);
     host_and_none(&fixture);
     volumes(&fixture);
@@ -187,6 +188,24 @@ fn network_crud_and_options(fixture: &Fixture) {
 }
 
 /// IPv4 and IPv6 addresses can be allocated or chosen. Names resolve to both, and ports are published on both.
+fn automatic_interface_names_skip_the_chosen_ones(fixture: &Fixture) {
+    let docker = |line: &str| fixture.docker(&line.split(' ').collect::<Vec<_>>());
+    let option = "com.docker.network.endpoint.ifname";
+    docker("network create --subnet 10.93.211.0/24 first").ok();
+    docker("network create --subnet 10.93.212.0/24 second").ok();
+    fixture.run("named", &["--network", &format!("name=first,driver-opt={option}=eth1")], &["sleep", "1000"]);
+    docker("network connect second named").ok();
+    let check = || {
+        assert!(docker("exec named ip address show eth1").ok().contains("10.93.211."));
+        assert!(docker("exec named ip address show eth0").ok().contains("10.93.212."));
+    };
+    check();
+    docker("restart -t 0 named").ok();
+    check();
+    docker("rm -f named").ok();
+    docker("network rm first second").ok();
+}
+
 fn dual_stack_networks(fixture: &Fixture) {
     fixture.docker(&["network", "create", "--ipv6", "pools"]).ok();
     let format = "{{.EnableIPv6}}{{range .IPAM.Config}} {{.Subnet}}{{end}}";

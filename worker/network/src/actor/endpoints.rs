@@ -323,7 +323,7 @@ impl Actor {
                 AttachmentNetwork::Local(_) => self.local_interface(attachment, link)?,
             });
         }
-        self.apply_name_prefixes(&mut interfaces);
+        self.name_interfaces(&mut interfaces, 0);
         check_interfaces(&interfaces)?;
         Ok(EndpointLayout { namespace: self.scope(scope)?.files.namespace(&request.container_id), interfaces })
     }

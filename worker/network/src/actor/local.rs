@@ -135,9 +135,10 @@ impl Actor {
             AttachmentNetwork::Bridge => self.bridge_interface(scope, &attachment, link)?,
             AttachmentNetwork::Overlay(_) => self.overlay_interface(&attachment, link)?,
         };
+        let index = record.layout.interfaces.len();
         record.layout.interfaces.push(interface);
-        self.apply_name_prefixes(&mut record.layout.interfaces);
-        let interface = record.layout.interfaces[record.layout.interfaces.len() - 1].clone();
+        self.name_interfaces(&mut record.layout.interfaces, index);
+        let interface = record.layout.interfaces[index].clone();
         check_interfaces(&record.layout.interfaces)?;
         record.endpoint.addresses.push((network, interface.address));
         record.endpoint.ipv6_addresses.extend(interface.ipv6.map(|address| (network, address)));
@@ -229,14 +230,16 @@ impl Actor {
         })
     }
 
-    /// Names the interfaces whose network has its own prefix. Each gets the lowest free number.
-    pub(super) fn apply_name_prefixes(&self, interfaces: &mut [Interface]) {
-        for index in 0..interfaces.len() {
-            let network = interfaces[index].network.id().and_then(|id| self.locals.networks.get(&id));
-            if let Some(prefix) = network.and_then(|local| local.spec.interface_prefix.as_ref())
-                && interfaces[index].options.name.is_none()
-            {
-                let mut names = (0..ATTACHMENTS_MAX).map(|number| format!("{prefix}{number}"));
+    /// Names each interface from `first_new` on whose network has its own prefix, or whose default name another one
+    /// has. It gets the lowest free number.
+    pub(super) fn name_interfaces(&self, interfaces: &mut [Interface], first_new: usize) {
+        for index in first_new..interfaces.len() {
+            let interface = &interfaces[index];
+            let network = interface.network.id().and_then(|id| self.locals.networks.get(&id));
+            let prefix = network.and_then(|local| local.spec.interface_prefix.as_deref());
+            let is_taken = interfaces.iter().filter(|other| other.name() == interface.name()).count() > 1;
+            if interface.options.name.is_none() && (prefix.is_some() || is_taken) {
+                let mut names = (0..ATTACHMENTS_MAX).map(|number| format!("{}{number}", prefix.unwrap_or("eth")));
                 interfaces[index].options.name =
                     names.find(|name| interfaces.iter().all(|other| other.name() != *name));
             }
