@@ -143,7 +143,7 @@ pub(super) fn show_resources(host: &mut HostConfig, resources: &Resources) {
         swap => limits.memory_bytes.saturating_add(swap.unwrap_or(limits.memory_bytes)),
     };
     host.memory_swappiness = resources.memory_swappiness.filter(|swappiness| *swappiness != -1);
-    host.pids_limit = (limits.pids > 0).then_some(limits.pids);
+    host.pids_limit = (limits.pids != 0).then_some(limits.pids.max(0));
 }
 
 /// Sets the fields of `host` that an update can change to their current values.
@@ -191,8 +191,13 @@ pub fn updated_spec(spec: &ContainerSpec, update: &HostConfig) -> Result<(Contai
     replace_if_set(&mut host.blkio_weight, &update.blkio_weight);
     replace_if_set(&mut host.pids_limit, &update.pids_limit);
     replace_if_set(&mut host.restart_policy, &update.restart_policy);
+    let mut resources = resources(&host)?;
+    if host.pids_limit.is_some_and(|limit| limit <= 0) {
+        // Docker shows a limit that an update has removed as 0, and one that was never set as null.
+        resources.limits.pids = -1;
+    }
     let updated = ContainerSpec {
-        resources: resources(&host)?,
+        resources,
         cpu: cpu_options(&host)?,
         blkio: BlkioOptions { weight: blkio_options(&host).weight, ..spec.blkio.clone() },
         restart_policy: restart_policy(&host.restart_policy)?,
@@ -281,6 +286,7 @@ mod tests {
             update(before, json!({ "Memory": 300, "BlkioWeight": 50, "PidsLimit": 0, "RestartPolicy": policy }));
         let expected = json!({
             "Memory": 300, "MemorySwap": 800, "CpuShares": 2, "CpusetCpus": "0", "BlkioWeight": 50, "RestartPolicy": policy,
+            "PidsLimit": 0,
         });
         assert_eq!(after, Ok(host(expected)));
     }

@@ -8,8 +8,8 @@ use shoal_api::types;
 use shoal_engine::ContainerView;
 use shoal_network::ContainerInterface;
 use shoal_proto::model::{
-    AssignmentSet, Cidr, EndpointState, Network, NetworkAssignment, NetworkId, Node, NodeId, NodeState, NodeView,
-    PublishMode, ServiceView, Task, TaskState,
+    AssignmentSet, Cidr, EndpointState, IpamConfig, Network, NetworkAssignment, NetworkId, Node, NodeId, NodeState,
+    NodeView, PublishMode, ServiceView, Task, TaskState,
 };
 
 /// Describes a network from a worker's assignments, without asking a manager.
@@ -20,7 +20,16 @@ pub fn assigned_network(id: NetworkId, network: &NetworkAssignment) -> types::Ne
     if network.encrypted {
         options.insert("encrypted".to_owned(), String::new());
     }
-    let config = |subnet: Cidr| types::IpamConfig { subnet: subnet.to_string(), ..types::IpamConfig::default() };
+    let config = |subnet: Cidr| {
+        let range = network.ipam.iter().find(|config| config.subnet == subnet).and_then(|config| config.range);
+        let gateway = IpamConfig::gateway_of(&network.ipam, subnet);
+        types::IpamConfig {
+            subnet: subnet.to_string(),
+            ip_range: range.map(|range| range.to_string()).unwrap_or_default(),
+            gateway: gateway.map(|gateway| gateway.to_string()).unwrap_or_default(),
+            ..types::IpamConfig::default()
+        }
+    };
     types::NetworkResource {
         name: network.name.clone(),
         id: id.to_string(),

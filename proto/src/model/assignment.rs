@@ -9,10 +9,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AttachmentId, Cidr, DataJobAssignment, DataJobId, EndpointDigest, Listening, LocalNetwork, MoveAssignment, MoveId,
-    NetworkId, NetworkSpec, NodeId, PeerTable, PerHost, PortConfig, RecordedVolume, RouteDiff, RouteTable,
-    SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId, TaskStatus,
-    TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
+    AttachmentId, Cidr, DataJobAssignment, DataJobId, EndpointDigest, IpamConfig, Listening, LocalNetwork,
+    MoveAssignment, MoveId, NetworkId, NetworkSpec, NodeId, PeerTable, PerHost, PortConfig, RecordedVolume, RouteDiff,
+    RouteTable, SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId,
+    TaskStatus, TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
 };
 
 /// Sequence number of the assignment sets within one session, starting at 1.
@@ -133,6 +133,9 @@ pub struct NetworkAssignment {
     /// Traffic between nodes goes only through the encrypted tunnel.
     #[serde(default)]
     pub encrypted: bool,
+    /// The subnets that the user configured. Only `network inspect` reads them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ipam: Vec<IpamConfig>,
 }
 
 impl NetworkAssignment {

@@ -48,8 +48,7 @@ impl Network {
     /// address.
     #[must_use]
     pub fn gateway(&self, subnet: Cidr) -> Option<IpAddr> {
-        let configured = self.ipam_config(subnet).and_then(|config| config.gateway);
-        configured.or_else(|| subnet.address_from_bits(subnet.bounds().0 + 1))
+        IpamConfig::gateway_of(&self.spec.ipam, subnet)
     }
 
     /// Returns the range of `subnet` from which services and tasks get addresses, if the user configured one.
@@ -218,6 +217,15 @@ pub struct IpamConfig {
     pub range: Option<Cidr>,
     /// The address reserved for the gateway.
     pub gateway: Option<IpAddr>,
+}
+
+impl IpamConfig {
+    /// Returns the gateway that one of `configs` sets for `subnet`, or else the subnet's first address.
+    #[must_use]
+    pub fn gateway_of(configs: &[Self], subnet: Cidr) -> Option<IpAddr> {
+        let configured = configs.iter().find(|config| config.subnet == subnet).and_then(|config| config.gateway);
+        configured.or_else(|| subnet.address_from_bits(subnet.bounds().0 + 1))
+    }
 }
 
 /// Data-path faults that a node has detected, toward its peers and on itself.

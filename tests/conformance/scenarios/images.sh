@@ -30,6 +30,7 @@ load-a-broken-archive() {
 }
 
 import() {
+    status POST '/images/create?fromSrc=-&platform=unknownos'
     create box
     docker export box | docker import --message note --change 'CMD ["echo", "imported"]' - imported:1
     get /images/imported:1/json '.Comment, .Config.Cmd, .Config.Env, (.RootFS.Layers | length)'

@@ -19,6 +19,10 @@ update() {
     inspect box '.HostConfig | {Memory, MemorySwap, CpuShares, PidsLimit, RestartPolicy}'
     docker exec box sh -c 'cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes 2>/dev/null || cat memory.max'
     code docker update --memory 256m box
+    for limit in 0 9 -1; do
+        status POST /containers/box/update "{\"PidsLimit\": $limit}"
+        inspect box .HostConfig.PidsLimit
+    done
 }
 
 restart-policy() {

@@ -103,12 +103,14 @@ impl FromStr for Platform {
         if parts.len() == 1 {
             let first = part(0);
             // A single component is either an operating system or an architecture for the host's operating system.
-            return Ok(if OPERATING_SYSTEMS.split(' ').any(|known| known == first) {
-                Self { os: first, ..host }
-            } else {
-                let (architecture, variant) = normalise(&first, "");
-                Self { os: host.os, architecture, variant }
-            });
+            if OPERATING_SYSTEMS.split(' ').any(|known| known == first) {
+                return Ok(Self { os: first, ..host });
+            }
+            let (architecture, variant) = normalise(&first, "");
+            if !ARCHITECTURES.split(' ').any(|known| known == architecture) {
+                return Err(PlatformError(text.into()));
+            }
+            return Ok(Self { os: host.os, architecture, variant });
         }
         let (architecture, variant) = normalise(&part(1), &part(2));
         Ok(Self { os: part(0), architecture, variant })
@@ -139,6 +141,9 @@ fn level(variant: &str) -> Option<u8> {
 const OPERATING_SYSTEMS: &str =
     "aix android darwin dragonfly freebsd illumos ios js linux macos netbsd openbsd plan9 solaris windows zos";
 
+const ARCHITECTURES: &str = "386 amd64 amd64p32 arm armbe arm64 arm64be loong64 mips mipsle mips64 mips64le mips64p32 \
+                             mips64p32le ppc ppc64 ppc64le riscv riscv64 s390 s390x sparc sparc64 wasm";
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,7 +158,7 @@ mod tests {
         assert_eq!(platform("linux/arm64/v8").to_string(), "linux/arm64");
         assert_eq!(platform("arm").to_string(), "linux/arm/v7");
         assert_eq!(platform("linux/arm/v6").to_string(), "linux/arm/v6");
-        for bad in ["", "/", "linux/", "a/b/c/d", "linux/amd64 ", "linux/\u{e9}"] {
+        for bad in ["", "/", "unknownos", "linux/", "a/b/c/d", "linux/amd64 ", "linux/\u{e9}"] {
             assert!(bad.parse::<Platform>().is_err(), "{bad:?}");
         }
     }

@@ -387,6 +387,7 @@ fn mesh() -> AssignmentSet {
         mtu: None,
         internal: false,
         encrypted: false,
+        ipam: Vec::new(),
     };
     AssignmentSet { networks: BTreeMap::from([(NetworkId::from_random(1), network)]), ..AssignmentSet::default() }
 }

@@ -273,5 +273,6 @@ pub(super) fn network(tables: &Tables, id: NetworkId, node: &Node) -> Option<Net
         mtu: requested_mtu(&network.spec),
         internal: network.spec.internal,
         encrypted: is_encrypted(&network.spec),
+        ipam: network.spec.ipam.clone(),
     })
 }

@@ -27,7 +27,21 @@ impl Fixture {
             host.docker(&["pull", "-q", &web]).ok();
             host.docker(&["pull", "-q", &shell]).ok();
         }
-        swarm.cli(0, &["network", "create", "-d", "overlay", "--attachable", "app"]).ok();
+        swarm
+            .cli(
+                0,
+                &[
+                    "network",
+                    "create",
+                    "-d",
+                    "overlay",
+                    "--attachable",
+                    "--subnet=10.0.77.0/24",
+                    "--gateway=10.0.77.254",
+                    "app",
+                ],
+            )
+            .ok();
         swarm.cli(0, &["network", "create", "-d", "overlay", "closed"]).ok();
         let create = ["service", "create", "-d", "--name", "shop", "--network", "app", "-p", "8090:80", "--constraint"];
         swarm.cli(0, &[&create[..], &["node.hostname==host1", &web]].concat()).ok();
@@ -76,6 +90,9 @@ fn names_resolve_in_both_directions(fixture: &Fixture) {
     let flags = ["front", "--network-alias", "face", "--hostname", "front", "-p", "8081:80"];
     fixture.docker(2, &[&run[..], &flags, &[&fixture.web]].concat()).ok();
     fixture.docker(0, &[&run[..], &["desk", &fixture.shell, "sleep", "100000"]].concat()).ok();
+    let format = "{{range .IPAM.Config}}{{.Gateway}}{{end}}";
+    let gateways = |host| fixture.docker(host, &["network", "inspect", "-f", format, "app", "ingress"]).ok().to_owned();
+    assert_eq!(gateways(1), gateways(0), "a worker should show the same gateways as a manager");
     for from in [(0, "desk"), (1, "box")] {
         fixture.wait_response(from, "shop");
         fixture.wait_response(from, "tasks.shop");

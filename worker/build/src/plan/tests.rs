@@ -108,7 +108,7 @@ fn platform_args_are_predefined_in_the_global_scope() {
     assert_eq!(stages[&1].config.platform.to_string(), "linux/arm/v6");
     assert!(stages[&1].config.config.env[0].starts_with("PATH=/usr/local/sbin:"));
 
-    let request = BuildRequest { platform: Some("foobar".parse().unwrap()), ..BuildRequest::default() };
+    let request = BuildRequest { platform: Some("linux/foobar".parse().unwrap()), ..BuildRequest::default() };
     assert!(plan_with("FROM base", &request).unwrap_err().message.starts_with("invalid platform"));
 }
 

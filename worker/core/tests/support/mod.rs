@@ -120,6 +120,7 @@ pub(crate) fn network(n: u8) -> NetworkAssignment {
         node_address: None,
         mtu: None,
         internal: false,
+        ipam: Vec::new(),
     }
 }
 
