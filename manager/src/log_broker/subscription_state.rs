@@ -268,13 +268,14 @@ impl SubscriptionState {
         self.has_gap = true;
     }
 
-    /// Returns whether the subscriber was warned of lines that have not arrived since.
+    /// Returns whether the subscriber was warned of lines that have not arrived since. A service's logs are complete
+    /// without those of a removed node, which no later request could get either.
     pub(super) fn is_incomplete(&self) -> bool {
-        self.has_gap
-            || self
-                .sources
-                .values()
-                .any(|source| source.warned && (source.task.is_some() || !source.positions.is_empty()))
+        let is_missing = |(node, source): (&NodeId, &LogSource)| {
+            let is_expected = self.nodes.contains_key(node) || matches!(self.target, LogTarget::Task(_));
+            is_expected && source.warned && (source.task.is_some() || !source.positions.is_empty())
+        };
+        self.has_gap || self.sources.iter().any(is_missing)
     }
 
     /// Records that a publication ended, either complete or interrupted.

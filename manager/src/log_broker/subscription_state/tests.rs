@@ -135,6 +135,17 @@ fn warns_once_for_each_down_removed_or_unresponsive_node() {
 }
 
 #[test]
+fn a_removed_node_fails_only_a_request_for_its_own_task() {
+    let now = Instant::now();
+    for (target, is_incomplete) in [(service(), false), (LogTarget::Task(TaskId::from_random(3)), true)] {
+        let mut state = SubscriptionState::new(target, &LogOptions::default(), Timestamp(0), now);
+        state.update_task(&task(3, 3, TaskState::Orphaned), now);
+        assert!(text(&state.step(now))[0].contains("no longer in the swarm"));
+        assert_eq!(state.is_incomplete(), is_incomplete);
+    }
+}
+
+#[test]
 fn interrupted_publication_resumes_after_its_last_line() {
     let now = Instant::now();
     let mut state = two_nodes(service(), true, now);
