@@ -23,7 +23,7 @@ use expression::Expression;
 
 pub(crate) use labels::parse_duration;
 pub use labels::{CONCURRENCY, HISTORY, MISSED, SCHEDULE, TIMEZONE};
-pub(crate) use status::schedule_status;
+pub(crate) use status::{format_duration, schedule_status};
 
 /// When a job runs, and what happens to runs that cannot start on time.
 #[derive(Debug, Clone)]

@@ -426,6 +426,9 @@ pub const LOSSES_MAX: usize = 20;
 /// The maximum task groups explained per service. Each comes with a line for every node.
 pub const EXPLANATIONS_MAX: usize = 20;
 
+/// How long the explanation of a service names a failed task that has been replaced. It covers last night.
+pub const FAILURE_NOTED_FOR: Duration = Duration::from_secs(24 * 3600);
+
 /// The maximum routes stored per node. It is as many as a correct worker reports.
 pub const ROUTES_PER_NODE: usize = 256;
 

@@ -32,7 +32,7 @@ fn describe_run(schedule: &Schedule, run: &JobRun) -> String {
     format!("last run {due}: {outcome} after {}", format_duration(end.at.since(run.started_at)))
 }
 
-fn format_duration(time: Duration) -> String {
+pub(crate) fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7200 => format!("{} min", seconds / 60),

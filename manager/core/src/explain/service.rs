@@ -9,14 +9,14 @@ use shoal_proto::model::{
 };
 use shoal_syntax::human::counted;
 
-use super::task::{crash_loop, task, task_name};
+use super::task::{crash_loop, failure, task, task_name};
 use crate::control::status;
-use crate::cron::schedule_status;
-use crate::limits::{BLOCKED_TASKS_MAX, EXPLANATIONS_MAX};
+use crate::cron::{format_duration, schedule_status};
+use crate::limits::{BLOCKED_TASKS_MAX, EXPLANATIONS_MAX, FAILURE_NOTED_FOR};
 use crate::local_volumes::advice;
 use crate::reconcile::new_task;
 use crate::reconcile::predicates::{
-    accepts_tasks, exited_on_its_own, is_current, is_down_or_removed, is_eligible, is_live, is_stuck,
+    accepts_tasks, exited_on_its_own, is_current, is_down_or_removed, is_eligible, is_live, is_stuck, node_name,
 };
 use crate::reconcile::readiness::{Readiness, dependencies};
 use crate::reconcile::scheduler::evaluate_filters;
@@ -129,6 +129,33 @@ fn crash_loop_note(tables: &Tables, service: &Service, now: Timestamp) -> Option
     ))
 }
 
+/// Describes the running tasks that have replaced a failed one, unless the spec has changed since.
+fn recent_failure_note(tables: &Tables, service: &Service, now: Timestamp) -> Option<String> {
+    let mut failed = Vec::new();
+    for (_, tasks) in tables.service_slots(service.id) {
+        let [.., previous, live] = tasks[..] else { continue };
+        let has_recovered = is_live(live)
+            && live.status.state == TaskState::Running
+            && previous.status.state == TaskState::Failed
+            && previous.spec_version == live.spec_version
+            && previous.job_iteration == live.job_iteration;
+        let is_recent = now.since(previous.status.timestamp) < FAILURE_NOTED_FOR;
+        if has_recovered && is_recent && crash_loop(live, &tasks, now).is_none() {
+            failed.push(previous);
+        }
+    }
+    let last = failed.iter().max_by_key(|task| task.status.timestamp)?;
+    let node = last.node.map(|node| node_name(tables, node)).unwrap_or_default();
+    let place_and_time = format!(" on {node} {} ago", format_duration(now.since(last.status.timestamp)));
+    Some(format!(
+        "{} restarted after a failure: {} {}; see the history (service ps {})",
+        counted(failed.len(), "slot"),
+        task_name(last),
+        failure(last, &place_and_time)?,
+        service.spec.name
+    ))
+}
+
 fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> Vec<String> {
     let mut notes = advice::problems_of(tables, service);
     notes.extend(crate::protection::view::notes(tables, service, now));
@@ -157,6 +184,7 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
     if is_stuck(tables, service) {
         notes.push(format!("no more tasks are created while {BLOCKED_TASKS_MAX} are waiting for a node or an address"));
     }
+    notes.extend(recent_failure_note(tables, service, now));
     notes.extend(schedule_status(service).map(|cron_status| cron_status.message));
     match service.spec.mode {
         ServiceMode::ReplicatedJob { .. } if service.active_iterations().next().is_none() => {}

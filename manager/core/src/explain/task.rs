@@ -376,7 +376,7 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
 const FIX_START: &str = "fix the cause of the error in the service or on the node";
 
 /// Describes a failed or rejected task. `node` is inserted after the verb.
-fn failure(task: &Task, node: &str) -> Option<String> {
+pub(super) fn failure(task: &Task, node: &str) -> Option<String> {
     let how = match task.status.state {
         TaskState::Failed => "failed",
         TaskState::Rejected => "could not start",
