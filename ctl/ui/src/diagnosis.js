@@ -17,6 +17,13 @@ const UPDATE_SHOWN_MS = 10 * 60_000;
 /** How many volumes the advice to remove a node names. */
 const VOLUMES_NAMED_MAX = 10;
 
+/** The names of the resources for which a node's processes can wait. */
+const STALLS = new Map([
+  ['processors', 'CPU'],
+  ['memory', 'memory'],
+  ['disk', 'disk I/O'],
+]);
+
 /** @typedef {'good' | 'busy' | 'warning' | 'bad' | 'neutral'} Tone */
 /** @typedef {{tone: Tone, label: string}} Status */
 /** @typedef {Service | SwarmNode | VolumeRecord | Route | Protection} Subject */
@@ -50,10 +57,16 @@ const VOLUMES_NAMED_MAX = 10;
 export function nodeStatus(node) {
   if (node.state !== 'ready') return { tone: node.state === 'down' ? 'bad' : 'warning', label: node.state };
   if (node.managerStatus === 'unreachable') return { tone: 'bad', label: 'unreachable' };
+  if (hasFullDisk(node)) return { tone: 'bad', label: 'disk full' };
   if (node.shortOf.length > 0) return { tone: 'warning', label: 'under pressure' };
   if (reportsFault(node)) return { tone: 'warning', label: 'degraded' };
   if (node.availability === 'active') return { tone: 'good', label: 'ready' };
   return { tone: 'neutral', label: node.availability === 'drain' ? 'drained' : 'paused' };
+}
+
+/** @param {SwarmNode} node */
+export function hasFullDisk(node) {
+  return node.shortOf.includes('disk-space');
 }
 
 /**
@@ -67,13 +80,15 @@ function reportsFault(node) {
 /**
  * @param {SwarmNode} node
  * @param {VolumeRecord[]} records
+ * @param {Protection[]} slots
  * @returns {Problem[]}
  */
-export function diagnoseNode(node, records) {
-  if (node.state !== 'ready') return [disconnected(node, records)];
+export function diagnoseNode(node, records, slots = []) {
+  if (node.state !== 'ready') return [disconnected(node, records, slots)];
   const problems = [];
   if (node.managerStatus === 'unreachable') problems.push(unreachable(node));
-  if (node.shortOf.length > 0) problems.push(underPressure(node));
+  if (hasFullDisk(node)) problems.push(fullDisk(node));
+  if (node.shortOf.some((resource) => STALLS.has(resource))) problems.push(underPressure(node));
   if (reportsFault(node)) problems.push(fault(node));
   return problems;
 }
@@ -86,25 +101,44 @@ function checkDaemon(host) {
 /**
  * @param {SwarmNode} node
  * @param {VolumeRecord[]} records
+ * @param {Protection[]} slots
  * @returns {Problem}
  */
-function disconnected(node, records) {
+function disconnected(node, records, slots) {
   const state = node.state === 'down' ? 'down' : 'not connected';
   const cause = node.message || 'The leader receives no heartbeats';
   const remove = node.role === 'manager' ? 'demote it and remove it' : 'remove it';
+  const recovery = recoveryAdvice(slots.filter((slot) => slot.Service && slot.Node === node.hostname));
   const removal = `If it is gone for good, ${remove} with shoal node rm.${removalWarning(node, records)}`;
   return {
     tone: nodeStatus(node).tone,
     subjects: [node],
     title: `${node.hostname} is ${state}`,
     cause,
-    fix: `${checkDaemon(node.hostname)} ${removal}`,
+    fix: `${checkDaemon(node.hostname)}${recovery} ${removal}`,
     plural: {
       title: `nodes are ${state}`,
       cause,
-      fix: `${checkDaemon('each node')} Before you remove one, open it to see which volumes that abandons.`,
+      fix: `${checkDaemon('each node')} Before you remove one, open it to see which volumes that abandons, and how to recover them.`,
     },
   };
+}
+
+/**
+ * Names the copy from which each slot can get its data back. This precedes any advice that gives up data.
+ * @param {Protection[]} slots
+ */
+function recoveryAdvice(slots) {
+  const lines = slots.map(({ Subject, Standby, StandbyNode, Backup }) => {
+    const point = Standby ?? Backup;
+    if (!point) return '';
+    const [copy, command] = Standby
+      ? [`standby copy on ${StandbyNode}`, 'service failover']
+      : ['backup', 'backup restore'];
+    const time = timestamp(Date.parse(point.Time));
+    return ` To recover ${Subject} from its ${copy}, made at ${time}, run shoal ${command} ${Subject}.`;
+  });
+  return lines.join('');
 }
 
 /**
@@ -140,11 +174,24 @@ function unreachable(node) {
  * @param {SwarmNode} node
  * @returns {Problem}
  */
+function fullDisk(node) {
+  const cause = "A disk that holds the node's data is nearly out of space or inodes, so its tasks may fail to write.";
+  const fix =
+    'Run shoal system df -v on the node to see what uses the space. ' +
+    'Limit large logs, remove unused images, move a service to another node, or enlarge the disk.';
+  const plural = { title: 'nodes have a full disk', cause, fix };
+  return { tone: 'bad', subjects: [node], title: `${node.hostname} has a full disk`, cause, fix, plural };
+}
+
+/**
+ * @param {SwarmNode} node
+ * @returns {Problem}
+ */
 function underPressure(node) {
-  const resources = node.shortOf.map((resource) => (resource === 'processors' ? 'CPU' : resource)).join(' and ');
+  const resources = node.shortOf.flatMap((resource) => STALLS.get(resource) ?? []).join(' and ');
   const cause = 'Resource pressure was reported, so the scheduler prefers other nodes.';
   const fix = node.shortOf.includes('disk')
-    ? 'Free disk space, for example with shoal system prune on the node.'
+    ? 'Find the tasks that read and write the most with shoal service stats, and move them or use a faster disk.'
     : 'Give the busiest services reservations and limits, or add a node.';
   return {
     tone: 'warning',
@@ -170,15 +217,17 @@ function fault(node) {
 /**
  * Describes a copy of a volume that a task has left behind.
  * @param {VolumeRecord} record
+ * @param {Protection[]} slots
  * @returns {Problem}
  */
-export function leftBehind(record) {
+export function leftBehind(record, slots) {
+  const recovery = recoveryAdvice(slots.filter((slot) => slot.Subject === record.User));
   return {
     tone: 'bad',
     subjects: [record],
     title: `${record.User} left its volume ${record.Name} behind on ${record.Hostname}`,
     cause: record.Problem ?? '',
-    fix: 'Decide which copy has the data that you need. The list of volumes shows the copies.',
+    fix: `Decide which copy has the data that you need. The list of volumes shows the copies.${recovery}`,
   };
 }
 

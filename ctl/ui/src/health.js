@@ -79,7 +79,7 @@ export function allProblems() {
 
 /** @param {SwarmNode} node */
 export function nodeProblems(node) {
-  return diagnoseNode(node, volumeRecords().data ?? []);
+  return diagnoseNode(node, volumeRecords().data ?? [], protections().data ?? []);
 }
 
 /**
@@ -87,11 +87,10 @@ export function nodeProblems(node) {
  * @param {Service} [service] Selects those of one service.
  */
 export function volumeProblems(service) {
-  const stale = (protections().data ?? []).filter(
-    (slot) => slot.Problems.length > 0 && (!service || slot.Service === service.name),
-  );
+  const slots = protections().data ?? [];
+  const stale = slots.filter((slot) => slot.Problems.length > 0 && (!service || slot.Service === service.name));
   return (volumeRecords().data ?? [])
     .filter((record) => record.Problem && (!service || record.Service === service.name))
-    .map(leftBehind)
+    .map((record) => leftBehind(record, slots))
     .concat(stale.map(staleCopy));
 }

@@ -31,7 +31,7 @@
  * @property {'active' | 'pause' | 'drain'} availability
  * @property {'ready' | 'down' | 'unknown' | 'disconnected'} state
  * @property {string} message
- * @property {string[]} shortOf Resources under pressure: `processors`, `memory` or `disk`.
+ * @property {string[]} shortOf Resources under pressure: `processors`, `memory`, `disk` (I/O) or `disk-space`.
  * @property {string} address
  * @property {'' | 'leader' | 'reachable' | 'unreachable' | 'unknown'} managerStatus Empty for a worker.
  * @property {number} cpus
@@ -246,7 +246,9 @@
 
 /**
  * An entry of `GET /api/protection`. The swarm's own state has no service.
- * @typedef {{Subject: string, Service: string, Problems: string[]}} Protection
+ * @typedef {{Subject: string, Service: string, Node: string, Backup: RecoveryPoint | null,
+ *   StandbyNode: string, Standby: RecoveryPoint | null, Problems: string[]}} Protection
+ * @typedef {{Time: string, AgeSeconds: number, Contents: string[]}} RecoveryPoint
  */
 
 /**

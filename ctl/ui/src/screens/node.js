@@ -11,7 +11,7 @@ import { empty, failure, notFound } from '../components/states.js';
 import { consequenceList, domainOf, survivalStatus } from '../components/survival.js';
 import { pagedTable } from '../components/table.js';
 import { TASK_COLUMNS } from '../components/tasks.js';
-import { nodeStatus } from '../diagnosis.js';
+import { hasFullDisk, nodeStatus } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, count, number, sentence } from '../format.js';
 import { nodeProblems } from '../health.js';
@@ -87,7 +87,8 @@ function conditions(node) {
     isReady && node.message !== '' && ['Message', sentence(node.message)],
     ['CPU pressure', pressure('processors')],
     ['Memory pressure', pressure('memory')],
-    ['Disk pressure', pressure('disk')],
+    ['I/O pressure', pressure('disk')],
+    isReady && hasFullDisk(node) && ['Disk space', statusText({ tone: 'bad', label: 'full' })],
     ['Disk in use', meter('Disk', loadOf(node).disk)],
   ]);
 }

@@ -9,6 +9,7 @@ import {
   diagnoseService,
   groupProblems,
   isCanary,
+  leftBehind,
   nodeStatus,
   rolloutTone,
   staleCopy,
@@ -87,11 +88,36 @@ it('the advice to remove a node is destructive, and names the volumes that it ab
   assert.match(destructive.join(), /shoal node rm.*data of db\.1/);
 });
 
+it('standby copies and backups are named before any advice that gives up data', () => {
+  const point = { Time: '2030-01-31T11:00:00Z' };
+  const slots = [
+    { Subject: 'db.1', Service: 'db', Node: 'host4', Standby: point, StandbyNode: 'host2', Backup: point },
+    { Subject: 'files.1', Service: 'files', Node: 'host4', Standby: null, Backup: point },
+    { Subject: 'new.1', Service: 'new', Node: 'host4', Standby: null, Backup: null },
+    { Subject: 'other.1', Service: 'other', Node: 'host1', Standby: null, Backup: point },
+    { Subject: 'swarm', Service: '', Node: 'host4', Standby: null, Backup: point },
+  ];
+  const commands = ({ cause, fix }) =>
+    advice(cause, fix).fixes.flatMap((line) => line.match(/(?<=run shoal ).*(?=\.$)/) ?? []);
+  const [down] = diagnoseNode(node('host4', { state: 'down' }), [], slots);
+  assert.deepEqual(commands(down), ['service failover db.1', 'backup restore files.1']);
+  const record = { Name: 'data', User: 'files.1', Problem: 'to give it up: shoal volume forget data' };
+  assert.deepEqual(commands(leftBehind(record, slots)), ['backup restore files.1']);
+});
+
+it('a full disk is a problem of its own, and waiting for I/O is not one of space', () => {
+  const full = node('host1', { shortOf: ['disk-space'] });
+  assert.deepEqual(nodeStatus(full), { tone: 'bad', label: 'disk full' });
+  assert.deepEqual(titles(diagnoseNode(full, [])), ['host1 has a full disk']);
+  const [slow] = diagnoseNode(node('host1', { shortOf: ['disk'] }), []);
+  assert.doesNotMatch(slow.fix, /space|prune/);
+});
+
 it('groups nodes with the same problem, and puts the worst problem first', () => {
   const busy = ['host1', 'host2', 'host3'].map((name) => node(name, { shortOf: ['processors'] }));
   const nodes = [...busy, node('host4', { shortOf: ['disk'] }), node('host5', { state: 'down' })];
   const problems = nodes.flatMap((node) => diagnoseNode(node, []));
-  assert.deepEqual(titles(problems), ['host5 is down', '3 nodes are short of CPU', 'host4 is short of disk']);
+  assert.deepEqual(titles(problems), ['host5 is down', '3 nodes are short of CPU', 'host4 is short of disk I/O']);
   assert.deepEqual(groupProblems(problems)[1].subjects, busy);
 });
 
