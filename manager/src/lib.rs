@@ -52,7 +52,7 @@ pub use member_file::MemberFileError;
 pub use shoal_manager_core::store::Tables;
 pub use shoal_manager_core::{
     Change, ChangeSet, Difference, Leadership, Member, access, check_request_version, needs_version_check, protection,
-    route_backends, routes, version_skew, watch_interval,
+    rotation, route_backends, routes, version_skew, watch_interval,
 };
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::transport::{Client, registry_auth};
 pub(crate) struct UpdateOptions {
     /// Ask the daemon to roll back to the previous spec.
     pub(crate) rollback: bool,
+    pub(crate) keep_secrets: bool,
     pub(crate) credentials: Credentials,
 }
 
@@ -52,7 +53,7 @@ pub(crate) async fn submit(
     let path = format!("/services/{}/update", service.id);
     let mut call = client.post(path, "update the service").query("version", service.version.index.to_string());
     if options.rollback {
-        call = call.query("rollback", "previous");
+        call = call.query("rollback", if options.keep_secrets { "keep-secrets" } else { "previous" });
     }
     match options.credentials {
         Credentials::Unspecified => {}

@@ -58,7 +58,7 @@ pub(crate) enum ServiceCommand {
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
     /// Revert changes to a service's configuration
-    Rollback(DecisionArgs),
+    Rollback(RollbackArgs),
     /// Run a one-off task with a service's settings
     Run(ServiceRunArgs),
     /// Scale one or multiple replicated services
@@ -83,6 +83,15 @@ pub(crate) struct DecisionArgs {
     /// The service's name or ID
     #[arg(value_name = "SERVICE")]
     service: String,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RollbackArgs {
+    /// Give the previous spec the current secrets
+    #[arg(long)]
+    keep_secrets: bool,
+    #[command(flatten)]
+    decision: DecisionArgs,
 }
 
 impl ServiceCommand {
@@ -126,11 +135,11 @@ async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-async fn rollback(args: DecisionArgs, client: &Client) -> Result<u8, Error> {
-    let service = fetch(client, &args.service).await?;
-    let options = UpdateOptions { rollback: true, ..UpdateOptions::default() };
+async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, Error> {
+    let service = fetch(client, &args.decision.service).await?;
+    let options = UpdateOptions { rollback: true, keep_secrets: args.keep_secrets, ..UpdateOptions::default() };
     send(client, &service, &service.spec, options).await?;
-    args.watch(client, Goal::Rollback).await
+    args.decision.watch(client, Goal::Rollback).await
 }
 
 async fn promote(args: DecisionArgs, client: &Client) -> Result<u8, Error> {

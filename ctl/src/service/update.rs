@@ -91,7 +91,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     }
     let sends_auth = args.shared.registry.with_registry_auth;
     let credentials = if sends_auth { Credentials::FromClient } else { Credentials::FromSpec };
-    let options = UpdateOptions { rollback: args.rollback, credentials };
+    let options = UpdateOptions { rollback: args.rollback, keep_secrets: false, credentials };
     send(client, &service, &spec, options).await?;
     print_line(&args.service)?;
     let wait = args.shared.wait;

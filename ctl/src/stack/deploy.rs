@@ -58,7 +58,7 @@ pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Erro
 impl DeployFlags {
     pub(super) async fn run(&self, client: &Client, stack: &Stack, is_atomic: bool) -> Result<u8, Error> {
         let flags = &self.release;
-        let options = flags.options(is_atomic)?;
+        let options = flags.options(client, is_atomic).await?;
         let known = StackObjects::fetch(client, &stack.name).await?;
         let mut request = request::prepare(client, stack, &known).await?;
         request.prune = self.prune;

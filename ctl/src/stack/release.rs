@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState};
+use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{EXIT_SUCCESS, Error};
@@ -14,11 +14,17 @@ use crate::output::screen::{Line, Screen};
 use crate::service::{WaitFlags, is_transient, print_task_tail};
 use crate::transport::Client;
 
+/// The format version from which daemons apply `KeepSecrets`. Earlier ones would ignore it.
+const KEEP_SECRETS_VERSION: u32 = 12;
+
 #[derive(Args, Debug)]
 pub(super) struct ReleaseFlags {
     /// Show what would change, and change nothing
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Keep the current secrets when services go back to earlier specs, in a rollback or a revert
+    #[arg(long)]
+    keep_secrets: bool,
     /// How long an atomic release watches for failures once all services are ready (default 30s)
     #[arg(long, value_name = "duration")]
     monitor: Option<PositiveNanoseconds>,
@@ -34,12 +40,22 @@ pub(crate) fn revisions_path(stack: &str) -> String {
 }
 
 impl ReleaseFlags {
-    pub(super) fn options(&self, atomic: bool) -> Result<ReleaseOptions, Error> {
+    pub(super) async fn options(&self, client: &Client, atomic: bool) -> Result<ReleaseOptions, Error> {
         let dry_run = self.dry_run;
+        if self.keep_secrets {
+            if !atomic {
+                return Err(Error::usage("--keep-secrets applies only to an atomic release", "add --atomic"));
+            }
+            let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
+            if info.format_version < KEEP_SECRETS_VERSION {
+                return Err(Error::Unsupported { action: "keep the secrets" });
+            }
+        }
         if atomic {
             return Ok(ReleaseOptions {
                 dry_run,
                 atomic,
+                keep_secrets: self.keep_secrets,
                 monitor: self.monitor().0.unsigned_abs(),
                 timeout: self.timeout.map_or(0, |time| time.0.unsigned_abs()),
             });

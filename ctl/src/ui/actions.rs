@@ -207,7 +207,8 @@ impl Change {
     async fn send(&self, client: &Client) -> Result<Vec<String>, Error> {
         match self {
             Self::Service { current, spec, rollback } => {
-                let options = UpdateOptions { rollback: *rollback, credentials: Credentials::FromSpec };
+                let options =
+                    UpdateOptions { rollback: *rollback, keep_secrets: false, credentials: Credentials::FromSpec };
                 submit(client, current, if *rollback { &current.spec } else { spec }, options).await
             }
             Self::Promotion { current } => promote(client, current).await.map(|()| Vec::new()),
@@ -242,7 +243,7 @@ async fn roll_back_stack(client: &Client, stack: &str, revision: u64, dry_run: b
         dry_run,
         atomic: true,
         monitor: RELEASE_MONITOR.as_nanos().try_into().unwrap_or_default(),
-        timeout: 0,
+        ..ReleaseOptions::default()
     };
     request_rollback(client, stack, &RollbackRequest { options, revision: Some(revision) }).await
 }

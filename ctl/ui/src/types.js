@@ -152,7 +152,8 @@
  * @typedef {{Name: string, Action: string, Applied: boolean, Status: string, PreStart: string[],
  *   Changes: FieldChange[]}} RevisionService
  * @typedef {{Stack: string, Number: number, CreatedAt: string, Origin: string, State: string, JobRan: boolean,
- *   Failure: {Service: string, Reason: string} | null, Author?: string, Services: RevisionService[]}} Revision
+ *   Failure: {Service: string, Reason: string} | null, Author?: string, Services: RevisionService[],
+ *   Warnings?: string[]}} Revision
  */
 
 /**

@@ -41,6 +41,7 @@ mod random;
 pub mod reconcile;
 mod reconcile_round;
 mod recovery;
+pub mod rotation;
 pub mod routes;
 pub mod store;
 pub mod traffic;

@@ -46,6 +46,8 @@ pub struct ServiceUpdateQuery {
     pub registry_auth_from: RegistryAuthFrom,
     /// Roll back to the previous spec. The spec in the request is only validated.
     pub rollback: bool,
+    /// The previous spec gets the current secrets.
+    pub keep_secrets: bool,
     /// The client is an old one that expects the daemon to pin the image digest.
     pub resolve_image: bool,
 }

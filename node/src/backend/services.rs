@@ -12,6 +12,7 @@ use shoal_api::{
     ApiError, Caller, ImageBackend, LogFeed, LogsQuery, RegistryAuthFrom, ServiceBackend, ServiceCreateQuery,
     ServiceListQuery, ServiceUpdateQuery,
 };
+use shoal_manager::rotation;
 use shoal_proto::model::{
     self, AUTOSCALE, ControlRequest, Network, NetworkId, PullCredentials, Rollback, Sensitive, ServiceMode,
     ServiceView, TaskFilter, TaskState, Version,
@@ -137,7 +138,11 @@ impl ServiceBackend for Daemon {
             entry.object.clone_from(&current.spec.name);
             entry.fields = convert::changed_service_fields(&current.spec, next);
         });
-        let rollback = if query.rollback { Rollback::Previous } else { Rollback::No };
+        let rollback = match (query.rollback, query.keep_secrets) {
+            (false, _) => Rollback::No,
+            (true, false) => Rollback::Previous,
+            (true, true) => Rollback::KeepSecrets,
+        };
         let request = ControlRequest::UpdateService {
             service: current.id,
             version: Version(query.version),
@@ -146,6 +151,12 @@ impl ServiceBackend for Daemon {
         };
         let mut warnings = control.update_service(request).await?;
         warnings.extend(label_warnings);
+        if (query.rollback || !current.spec.task.container.secrets_and_configs.is_empty())
+            && let Ok(updated) = control.service(id).await
+            && let Ok(tables) = control.tables().await
+        {
+            warnings.extend(rotation::update_warning(&tables, &current, &updated.service.spec, rollback));
+        }
         Ok(ServiceUpdateResponse { warnings })
     }
 

@@ -17,6 +17,7 @@ use super::validation::timestamp;
 pub fn release_policy(options: &ReleaseOptions) -> ReleasePolicy {
     ReleasePolicy {
         is_atomic: options.atomic,
+        keeps_secrets: options.keep_secrets,
         monitor: Duration::from_nanos(options.monitor),
         timeout: (options.timeout > 0).then(|| Duration::from_nanos(options.timeout)),
     }

@@ -160,6 +160,8 @@ pub enum Rollback {
     No,
     /// The service's previous spec.
     Previous,
+    /// The service's previous spec, with its current secrets.
+    KeepSecrets,
 }
 
 /// Selects the tasks that match every non-empty list.

@@ -58,6 +58,9 @@ pub struct ReleasePolicy {
     pub monitor: Duration,
     /// The release fails unless all services are ready in this time.
     pub timeout: Option<Duration>,
+    /// A rollback or a revert gives the earlier specs the current secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_secrets: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

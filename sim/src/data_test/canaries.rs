@@ -177,7 +177,7 @@ fn a_rollback_reverts_the_release_and_never_returns_to_an_earlier_canary() {
             let release = Box::new(Release {
                 id: RevisionId::from_random(number),
                 stack: "s".to_owned(),
-                policy: ReleasePolicy { is_atomic, monitor: Duration::from_secs(3), timeout: None },
+                policy: ReleasePolicy { is_atomic, monitor: Duration::from_secs(3), ..ReleasePolicy::default() },
                 target: ReleaseTarget::Specs(StackSpecs { services, ..StackSpecs::default() }),
             });
             site.swarm.request(ControlRequest::Release { release }).unwrap();

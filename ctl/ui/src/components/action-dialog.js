@@ -118,6 +118,7 @@ function formView(dialog) {
           'section',
           { 'aria-label': 'Plan' },
           h('h3', {}, 'Plan'),
+          (preview.revision?.Warnings ?? []).map((warning) => h('p.notice.warning', {}, sentence(warning))),
           preview.revision && diffView(preview.revision),
           preview.plan && planView(preview.plan, preview.warnings ?? []),
         ),

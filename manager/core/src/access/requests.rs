@@ -17,6 +17,7 @@ use crate::control::{
     only_scales_or_restarts, preview_release,
 };
 use crate::protection::requests::split_slot;
+use crate::rotation::rollback_spec;
 use crate::store::Tables;
 
 static OF_TASKS: LazyLock<Rights> = LazyLock::new(|| Rights::of(UserRole::Viewer, WHOLE_SWARM));
@@ -283,7 +284,9 @@ impl Check<'_> {
         self.service(Right::Deploy, current)?;
         match rollback {
             Rollback::No => self.new_spec(spec),
-            Rollback::Previous => current.previous_spec.iter().try_for_each(|previous| self.spec(previous)),
+            Rollback::Previous | Rollback::KeepSecrets => {
+                rollback_spec(self.tables, current, rollback)?.iter().try_for_each(|previous| self.spec(previous))
+            }
         }
     }
 

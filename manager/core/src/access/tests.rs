@@ -538,3 +538,32 @@ fn a_volume_and_its_services_name_stay_with_the_stack_that_used_them() {
     swarm.0.put(record);
     assert!(may_create(&swarm, "shop_us_db", "shop_us_data_1"));
 }
+
+#[test]
+fn a_deployer_can_roll_back_past_a_removed_secret_only_with_one_that_it_may_use() {
+    let mut swarm = Swarm::new();
+    let kind = SecretOrConfigKind::Secret;
+    let own = SecretOrConfigSpec { name: "shop_key".to_owned(), labels: in_stack("shop"), ..Default::default() };
+    swarm.0.put(SecretOrConfig { id: SecretOrConfigId::from_random(3), meta: Meta::default(), kind, spec: own });
+    let key = UserKey { id: swarm.0.tables().user_named("deployer").unwrap().id, serial: 0 };
+    let deployer = Actor { name: "deployer".to_owned(), kind: ActorKind::User(key) };
+    for (name, is_allowed) in [("shop_key", true), ("bank_key", false)] {
+        let target = SecretOrConfigTarget::File(FileTarget { name: "key".to_owned(), uid: 0, gid: 0, mode: 0o444 });
+        let removed = SecretOrConfigRef { kind, id: SecretOrConfigId::from_random(4), name: name.to_owned(), target };
+        let earlier = web(|spec| spec.task.container.secrets_and_configs.push(removed));
+        swarm.0.change(swarm.service(), |service| service.previous_spec = Some(Box::new(earlier.clone())));
+        let revision = swarm.0.tables().stack_revisions("shop")[0].id;
+        swarm.0.change(swarm.0.tables().entries_of(revision)[0].id, |entry| entry.after = Some(earlier.into()));
+
+        let mut of_stack = release(ReleaseTarget::Revision(Some(1)));
+        for mut request in [swarm.update(web(|_| ()), Rollback::Previous), of_stack.clone()] {
+            let error = authorize(swarm.0.tables(), Some(&deployer), &mut request).unwrap_err();
+            assert!(error.message.contains("--keep-secrets"), "{error}");
+        }
+        let ControlRequest::Release { release } = &mut of_stack else { panic!("not a release") };
+        release.policy.keeps_secrets = true;
+        for request in [swarm.update(web(|_| ()), Rollback::KeepSecrets), of_stack] {
+            assert_eq!(swarm.check("deployer", request).is_some(), is_allowed, "{name}");
+        }
+    }
+}

@@ -17,6 +17,7 @@ use crate::local_volumes::advice;
 use crate::random::Random;
 use crate::reconcile::allocator::port_allocation_error;
 use crate::reconcile::update::IN_PROGRESS;
+use crate::rotation::{rollback_spec, skips_canary};
 use crate::store::{PendingState, Tables};
 use crate::traffic::canary::{self, UpdateKind};
 use crate::traffic::scale;
@@ -109,7 +110,7 @@ pub(super) fn update_service(
             service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, new_version));
             service.update_status = None;
         }
-        Rollback::Previous => roll_back(&mut service, pending_state)?,
+        Rollback::Previous | Rollback::KeepSecrets => roll_back(&mut service, pending_state, rollback)?,
     }
     // Running tasks are not replaced for a port change, so no task status would report the shortage. Reject the request
     // instead.
@@ -131,6 +132,7 @@ pub(super) fn update_service(
         // Docker replaces the tasks for a port change, so clients wait for the update to complete.
         service.update_status = Some(UpdateStatus::new(UpdateState::Updating, IN_PROGRESS, pending_state.now()));
     }
+    let kind = if skips_canary(canary::baseline(&stored).0, &service.spec) { UpdateKind::Back } else { kind };
     canary::put_updated(pending_state, &stored, service, kind)?;
     Ok(ControlReply::Done)
 }
@@ -212,19 +214,24 @@ fn needs_acknowledgement(service: &Service) -> bool {
     matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
 }
 
-fn roll_back(service: &mut Service, pending_state: &PendingState) -> Result<(), ControlError> {
-    let (Some(mut spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version) else {
+fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Rollback) -> Result<(), ControlError> {
+    let target = rollback_spec(pending_state.tables(), service, rollback)?;
+    let (Some(mut spec), Some(mut version)) = (target, service.previous_spec_version) else {
         let text = format!(
             "service {} does not have a previous spec: it was not updated, or was rolled back since",
             service.spec.name
         );
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     };
+    // Tasks that have a version are taken to have its spec.
+    if service.previous_spec.take().is_some_and(|previous| previous.task != spec.task) {
+        version = pending_state.version();
+    }
     confine_for_author(pending_state, &mut spec);
     // Another service may have taken the previous spec's ports in the meantime.
     check_service(pending_state.tables(), Some(service), &spec)?;
     let abandoned_image = service.spec.task.container.image.clone();
-    service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, *spec)));
+    service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, spec)));
     service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, version));
     // A job is rerun rather than updated in place, so it has no update status.
     service.update_status = (!service.spec.mode.is_job()).then(|| UpdateStatus {

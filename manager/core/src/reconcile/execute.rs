@@ -12,6 +12,7 @@ use super::{backoff, scheduler};
 use crate::ObjectKey;
 use crate::local_volumes::changes;
 use crate::random::Random;
+use crate::rotation::note_returning_secrets;
 use crate::store::{PendingState, Slot, Tables};
 use crate::traffic::scale;
 
@@ -63,7 +64,10 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::SetUpdateStatus { service, status } => {
             pending.change(service, |service| service.update_status = Some(status));
         }
-        Step::RollBack { service, status } => pending.change(service, |service| roll_back(service, status)),
+        Step::RollBack { service, status } => {
+            let status = with_returning_secrets(pending.tables(), service, status);
+            pending.change(service, |service| roll_back(service, status));
+        }
         Step::Schedule { service, cron_state } => store_cron_state(pending, service, *cron_state),
         Step::SetIngressAddress { node, address } => pending.change(node, |node| node.ingress_address = address),
         Step::AllocateAttachment { node, attachment, allocation } => pending.change(node, |node| {
@@ -82,6 +86,15 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             node.status.departure = None;
         }),
     }
+}
+
+fn with_returning_secrets(tables: &Tables, service: ServiceId, mut status: UpdateStatus) -> UpdateStatus {
+    if let Some(stored) = tables.service(service)
+        && let Some(previous) = &stored.previous_spec
+    {
+        note_returning_secrets(tables, &stored.spec, previous, &mut status.message);
+    }
+    status
 }
 
 fn roll_back(service: &mut Service, status: UpdateStatus) {

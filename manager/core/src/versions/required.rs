@@ -9,8 +9,8 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AUTOSCALE, AssignmentDiff, CANARY, CONFINED, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON, DataWork,
     EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings,
-    ROUTE, ReleaseTarget, Resources, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode,
-    ServiceSpec, Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
+    ROUTE, ReleaseTarget, Resources, Rollback, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
+    ServiceMode, ServiceSpec, Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
 };
 use shoal_syntax::host_access::{API, HostAccess};
 
@@ -57,6 +57,9 @@ fn has_service(request: &ControlRequest, matches: impl Fn(&ServiceSpec) -> bool)
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        // An older leader would restore the old secrets.
+        Request::UpdateService { rollback: Rollback::KeepSecrets, .. } => V12,
+        Request::Release { release } | Request::CheckRelease { release } if release.policy.keeps_secrets => V12,
         _ if has_labels(request, needs_version_12, needs_version_12) => V12,
         // An older leader would give a canary all traffic, and reset the number of replicas.
         Request::PromoteService { .. } => V11,
@@ -150,6 +153,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::VolumeRecord { .. } => V6,
         Write::Certificate { .. } => V8,
         Write::Protection { object, .. } => for_protection(object),
+        Write::StackRevision { object, .. } if object.policy.keeps_secrets => V12,
         Write::StackRevision { .. } | Write::RevisionEntry { .. } => V7,
         Write::Service { object, .. } if object.is_held => V7,
         Write::Cluster { object, .. } => for_cluster(&object.spec),

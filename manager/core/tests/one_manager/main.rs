@@ -17,6 +17,7 @@ mod networks;
 mod node_grace;
 mod port_ranges;
 mod recovery;
+mod rotation;
 mod routes;
 mod secrets;
 mod supplied_certificates;

@@ -13,7 +13,7 @@ use shoal_proto::model::{
 use super::host::{Host, description, get, web};
 use shoal_manager_core::Input;
 
-fn spec(name: &str, data: &[u8]) -> SecretOrConfigSpec {
+pub(crate) fn spec(name: &str, data: &[u8]) -> SecretOrConfigSpec {
     SecretOrConfigSpec {
         name: name.to_owned(),
         data: SensitiveBytes::from(data.to_vec()),
@@ -43,7 +43,7 @@ fn remove(host: &mut Host, kind: SecretOrConfigKind, reference: &str) -> Result<
     host.request(ControlRequest::RemoveSecretOrConfig { kind, reference: reference.to_owned() })
 }
 
-fn reference(kind: SecretOrConfigKind, id: SecretOrConfigId, name: &str, target: &str) -> SecretOrConfigRef {
+pub(crate) fn reference(kind: SecretOrConfigKind, id: SecretOrConfigId, name: &str, target: &str) -> SecretOrConfigRef {
     let target = SecretOrConfigTarget::File(FileTarget { name: target.to_owned(), uid: 0, gid: 0, mode: 0o444 });
     SecretOrConfigRef { kind, id, name: name.to_owned(), target }
 }

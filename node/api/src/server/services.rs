@@ -74,6 +74,7 @@ pub(super) async fn update(
         registry_auth,
         registry_auth_from: registry_auth_from(params.text("registryAuthFrom"))?,
         rollback: rollback(params.text("rollback"))?,
+        keep_secrets: params.text("rollback") == "keep-secrets",
         resolve_image: version.before(30),
     };
     response::json(&app.backend.update_service(&id, spec, query).await?)
@@ -121,7 +122,7 @@ fn registry_auth_from(value: &str) -> Result<RegistryAuthFrom, ApiError> {
 fn rollback(value: &str) -> Result<bool, ApiError> {
     match value {
         "" | "none" => Ok(false),
-        "previous" => Ok(true),
+        "previous" | "keep-secrets" => Ok(true),
         other => {
             Err(ApiError::invalid_parameter(format!("unrecognized rollback option {other}; expected previous or none")))
         }

@@ -36,6 +36,9 @@ pub struct ReleaseOptions {
     pub monitor: u64,
     /// Nanoseconds within which all services must be ready. Zero means no limit.
     pub timeout: u64,
+    /// A rollback or a revert gives the earlier specs the current secrets.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_secrets: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

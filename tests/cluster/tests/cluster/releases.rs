@@ -125,13 +125,21 @@ fn both_clients_share_the_order_and_the_history() {
 
     let late = project.shell("DB=no shoal stack deploy --atomic --timeout 1s -c compose.yaml shop");
     assert_has(&late.expect_failure(), &["was reverted: shop_db: timed out after 1s", "no suitable node"]);
-    project.shoal("stack rollback --monitor 0 shop").ok();
+    let kept = project.shoal("stack rollback --dry-run --keep-secrets shop");
+    assert!(!kept.ok().contains("Secret") && !kept.err.contains("WARNING"), "{}{}", kept.out, kept.err);
+    let back = project.shoal("stack rollback --monitor 0 shop");
+    assert_eq!(back.code, 0, "{}", back.err);
+    assert_has(&back.err, &["restores the old secret shop_key"]);
     project.wait_prints("service exec shop_web cat /run/secrets/key", "old");
     assert_eq!(project.history(), "direct:recorded deploy:succeeded deploy:reverted rollback to 1:succeeded");
     assert_has(&project.shoal("stack rollback shop 9").expect_failure(), &["stack shop has no revision 9"]);
 
     assert_has(&project.shell("printf third | shoal secret update shop_key -").err, &["Updating service shop_web"]);
     assert_eq!(project.shoal("service exec shop_web cat /run/secrets/key").ok(), "third");
+    assert!(!project.shoal("service rollback --keep-secrets shop_web").err.contains("WARNING"));
+    assert_eq!(project.shoal("service exec shop_web cat /run/secrets/key").ok(), "third");
+    project.shell("printf fourth | shoal secret update -d shop_key -").ok();
+    assert_has(&project.shell("docker service rollback -d shop_web").err, &["restores the old secret shop_key"]);
 
     project.shell("docker stack rm shop").ok();
     assert_has(&project.shoal("stack history shop").expect_failure(), &["nothing found in stack"]);

@@ -15,6 +15,7 @@ use crate::admission::check_all_certificates;
 use crate::control::services::{create_service, update_service};
 use crate::limits::REVISION_BYTES;
 use crate::random::Random;
+use crate::rotation::{canary_warning, returning_secrets};
 use crate::store::{PendingState, Tables};
 use crate::traffic::canary::{UpdateKind, baseline};
 
@@ -118,7 +119,7 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
     if let Some(same) =
         unfinished.filter(|active| active.policy == release.policy && is_same(pending.tables(), active, &entries))
     {
-        return Ok(RevisionView { actions: target.actions, ..view::of(pending.tables(), same) });
+        return Ok(reply(pending.tables(), same, target.actions));
     }
     if let Some(active) = &active {
         history::supersede(pending, active, &entries);
@@ -131,7 +132,32 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         pending.put(revision.clone());
         history::trim(pending, &release.stack);
     }
-    Ok(RevisionView { actions: target.actions, ..view::of(pending.tables(), &revision) })
+    Ok(reply(pending.tables(), &revision, target.actions))
+}
+
+/// Also warns of the rotated secrets that the revision brings back, or that its canaries or its revert would.
+fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> RevisionView {
+    let view = view::of(tables, revision);
+    let entries = || view.entries.iter().map(|(entry, _)| entry);
+    let changes = || entries().filter_map(|entry| Some((entry.before.as_deref(), entry.after.as_deref()?)));
+    let mut warnings = Vec::new();
+    if revision.origin == RevisionOrigin::Deploy {
+        warnings.extend(changes().filter_map(|(before, after)| canary_warning(tables, before?, after)));
+        if revision.policy.is_atomic
+            && !revision.policy.keeps_secrets
+            && let Some(secrets) = advance::reverted_secrets(tables, entries())
+        {
+            warnings
+                .push(format!("If this release fails, its revert restores {secrets}; --keep-secrets prevents that."));
+        }
+    } else if !revision.policy.keeps_secrets
+        && let Some(secrets) = returning_secrets(tables, changes())
+    {
+        warnings.push(format!(
+            "WARNING: this rollback restores {secrets}; `shoal stack rollback --keep-secrets` keeps the current secrets"
+        ));
+    }
+    RevisionView { actions, warnings, ..view }
 }
 
 /// Returns whether a newer revision has to take the entry over. What a release has applied may yet be reverted if it is

@@ -16,7 +16,8 @@ use crate::control::secrets::reinstate;
 use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::random::Random;
 use crate::reconcile::readiness::{Readiness, failure};
-use crate::store::PendingState;
+use crate::rotation::{keep_secrets, returning_secrets};
+use crate::store::{PendingState, Tables};
 
 /// Takes the steps that are possible now. Returns how long to wait before the next call.
 pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, id: RevisionId) -> Duration {
@@ -34,6 +35,14 @@ pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, i
     }
     let periods = tasks / RELEASE_POLL_TASKS + if elapsed > RELEASE_STALLED_AFTER { 10 } else { 1 };
     RELEASE_POLL.saturating_mul(u32::try_from(periods).unwrap_or(u32::MAX))
+}
+
+/// Describes the replaced secrets in the specs that a revert returns to.
+pub(super) fn reverted_secrets<'a>(
+    tables: &Tables,
+    entries: impl Iterator<Item = &'a RevisionEntry>,
+) -> Option<String> {
+    returning_secrets(tables, entries.filter_map(|entry| Some((entry.after.as_deref(), entry.before.as_deref()?))))
 }
 
 struct ReleaseStep<'a> {
@@ -155,15 +164,23 @@ impl ReleaseStep<'_> {
     fn revert(&mut self) {
         let id = self.revision.id;
         set_state(self.pending, id, RevisionState::Reverting);
+        let keeps_secrets = self.revision.policy.keeps_secrets;
+        if let Some(secrets) = reverted_secrets(self.pending.tables(), self.entries.iter().map(AsRef::as_ref)) {
+            let verb = if keeps_secrets { "did not restore" } else { "restored" };
+            self.add_to_reason(&format!("the revert {verb} {secrets}"));
+        }
         for entry in self.entries {
             one_off::remove_hook(self.pending, &entry.name);
-            let Some(before) = entry.before.as_deref() else {
+            let Some(mut before) = entry.before.as_deref().cloned() else {
                 apply::remove(self.pending, &entry.name);
                 continue;
             };
-            if self.pending.tables().service_named(&entry.name).is_some_and(|service| service.spec == *before) {
-                reinstate(self.pending, before);
-            } else if let Err(error) = apply::write(self.pending, self.random, id, before, Direction::Revert) {
+            if keeps_secrets {
+                keep_secrets(self.pending.tables(), entry.after.as_deref(), &mut before);
+            }
+            if self.pending.tables().service_named(&entry.name).is_some_and(|service| service.spec == before) {
+                reinstate(self.pending, &before);
+            } else if let Err(error) = apply::write(self.pending, self.random, id, &before, Direction::Revert) {
                 self.add_to_reason(&format!("{} could not go back: {}", entry.name, error.message));
                 set_state(self.pending, id, RevisionState::Failed);
             }

@@ -11,6 +11,7 @@ use crate::ObjectKey;
 use crate::control::secrets::reinstate;
 use crate::control::services::{create_service, update_service};
 use crate::random::Random;
+use crate::rotation::note_returning_secrets;
 use crate::store::{Author, PendingState};
 use crate::traffic::canary::UpdateKind;
 
@@ -66,6 +67,12 @@ fn write_spec(
     }
     let Some(id) = pending.tables().service_named(&spec.name).map(|service| service.id) else { return Ok(()) };
     let now = pending.now();
+    let mut message = "update rolled back because the stack's release failed".to_owned();
+    if direction == Direction::Revert
+        && let Some(current) = &current
+    {
+        note_returning_secrets(pending.tables(), &current.spec, spec, &mut message);
+    }
     let is_changed = current.as_ref().is_none_or(|current| current.is_held || current.spec != *spec);
     pending.change(id, |service| {
         service.is_held = false;
@@ -78,11 +85,7 @@ fn write_spec(
         } else if let (Direction::Revert, Some(current)) = (direction, current)
             && service.canary.is_none()
         {
-            let status = UpdateStatus::new(
-                UpdateState::RollbackStarted,
-                "update rolled back because the stack's release failed",
-                now,
-            );
+            let status = UpdateStatus::new(UpdateState::RollbackStarted, message, now);
             service.update_status =
                 Some(UpdateStatus { abandoned_image: current.spec.task.container.image.clone(), ..status });
         }

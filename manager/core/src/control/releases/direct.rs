@@ -53,11 +53,16 @@ pub(in crate::control) fn update(
     let kind = if rollback == Rollback::No { UpdateKind::Forward } else { UpdateKind::Back };
     let reply = update_service(pending, (id, version), spec, rollback, kind)?;
     let after = stored(pending)?;
-    if matches!(rollback, Rollback::Previous) {
+    if rollback != Rollback::No {
         pending.change(id, |service| service.is_held = false);
         if before.canary.is_some()
             && fail_release(pending, &before, failure(&before.spec.name, "the canary was rolled back by hand"))
         {
+            if rollback == Rollback::KeepSecrets
+                && let Some(release) = before.spec.stack().and_then(|stack| pending.tables().active_revision(stack))
+            {
+                pending.change(release.id, |release| release.policy.keeps_secrets = true);
+            }
             return Ok(reply);
         }
     } else if before.spec.task != after.spec.task {

@@ -14,6 +14,7 @@ use crate::control::networks::create_network;
 use crate::control::secrets;
 use crate::control::services::{preserve_list_order, resolve_network_names};
 use crate::random::Random;
+use crate::rotation::{check_not_removed, keep_secrets};
 use crate::store::{PendingState, Tables};
 use crate::traffic::scale::keep_replicas;
 
@@ -38,7 +39,17 @@ pub(super) fn resolve(
             let actions = write_objects(pending, random, stack, specs)?;
             Target { actions, ..of_specs(pending.tables(), stack, specs)? }
         }
-        ReleaseTarget::Revision(number) => of_revision(pending.tables(), stack, *number)?,
+        ReleaseTarget::Revision(number) => {
+            let tables = pending.tables();
+            let mut target = of_revision(tables, stack, *number)?;
+            for spec in target.services.values_mut().flatten() {
+                if release.policy.keeps_secrets {
+                    keep_secrets(tables, tables.service_named(&spec.name).map(|service| &service.spec), spec);
+                }
+                check_not_removed(tables, spec)?;
+            }
+            target
+        }
     };
     for (name, spec) in &mut target.services {
         spec.iter_mut().for_each(|spec| confine_for_author(pending, spec));
