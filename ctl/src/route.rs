@@ -1,14 +1,14 @@
-//! `shoal route`: lists the HTTP routes, and prints their access log and the swarm's CA.
+//! `shoal route`: lists the HTTP routes, retries their certificates, and prints their access log and the swarm's CA.
 
 mod logs;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Subcommand;
-use shoal_api::types::{Route, RouteCa, RouteList};
+use shoal_api::types::{Route, RouteCa, RouteList, Timestamp};
 
 use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::{note, print, print_formatted};
+use crate::output::console::{note, print, print_formatted, print_line};
 use crate::output::human::timestamp_unix;
 use crate::output::{Listing, Row, Style, escape};
 use crate::transport::Client;
@@ -29,6 +29,12 @@ pub(crate) enum RouteCommand {
         #[arg(short, long)]
         quiet: bool,
     },
+    /// Try again now to obtain the certificates that have failed
+    Retry {
+        /// The default is every host
+        #[arg(value_name = "HOST")]
+        host: Option<String>,
+    },
 }
 
 impl RouteCommand {
@@ -41,9 +47,29 @@ impl RouteCommand {
                 .and_then(|ca: RouteCa| print(&ca.certificate)),
             Self::Logs(args) => logs::logs(args, client).await,
             Self::Ls { format, quiet } => list(client, &Style::new(format.as_deref(), quiet)).await,
+            Self::Retry { host } => retry(client, &host.unwrap_or_default()).await,
         };
         outcome.map(|()| EXIT_SUCCESS).map_err(Error::or_unsupported)
     }
+}
+
+async fn retry(client: &Client, host: &str) -> Result<(), Error> {
+    let call = client.post("/shoal/routes/retry", "retry the certificates").query("host", host);
+    let attempts: BTreeMap<String, Option<Timestamp>> = call.fetch().await?;
+    for (name, at) in &attempts {
+        let outcome = match at {
+            Some(at) => {
+                format!("next attempt at {}, to stay within the CA's rate limit", timestamp_unix(at.0.unix_timestamp()))
+            }
+            None => "trying again".to_owned(),
+        };
+        print_line(&format!("{name}: {outcome}"))?;
+    }
+    if attempts.is_empty() {
+        note("No certificate is waiting for another attempt.");
+    }
+    note("`shoal route ls` shows the state of each certificate.");
+    Ok(())
 }
 
 async fn list(client: &Client, style: &Style) -> Result<(), Error> {

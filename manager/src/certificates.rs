@@ -3,19 +3,22 @@
 mod acme;
 mod http;
 mod job;
+mod self_test;
 mod x509;
 
 use std::collections::BTreeSet;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, stream};
 use shoal_manager_core::Change;
-use shoal_manager_core::certificates::{Step, decide, record_failure, record_success, starting_point};
-use shoal_proto::model::{CertificateSubject, ControlRequest};
+use shoal_manager_core::certificates::{
+    Step, decide, record_failure, record_later_test, record_success, starting_point,
+};
+use shoal_proto::model::{Certificate, CertificateSubject, ControlRequest, Timestamp};
 use tokio::time::{sleep, timeout};
 
 use crate::ManagerHandle;
-use crate::limits::{CERTIFICATE_JOBS_MAX, CERTIFICATE_PASS_INTERVAL, CERTIFICATE_SLEEP_MAX};
+use crate::limits::{CERTIFICATE_JOBS_MAX, CERTIFICATE_PASS_INTERVAL, CERTIFICATE_SLEEP_MAX, SELF_TEST_INTERVAL};
 use crate::log_broker::now;
 use job::{Job, JobError};
 
@@ -37,8 +40,13 @@ async fn run(manager: &ManagerHandle) {
     }
     let mut jobs = FuturesUnordered::new();
     let mut running = BTreeSet::new();
+    // It holds at most one round.
+    let mut tests = FuturesUnordered::new();
     while let Some(tables) = manager.tables().await {
         let plan = decide(&tables, now());
+        if tests.is_empty() && !plan.to_test.is_empty() {
+            tests.push(test_again(manager, plan.to_test));
+        }
         let mut due = plan.due;
         due.retain(|(_, certificate)| !running.contains(&certificate.subject));
         // The swarm's own CA goes first, because it needs no other server.
@@ -49,7 +57,8 @@ async fn run(manager: &ManagerHandle) {
         let mut is_stale = false;
         let changed = async {
             sleep(CERTIFICATE_PASS_INTERVAL).await;
-            let matters = |change: &Change| matches!(change, Change::Service(_) | Change::Cluster(_));
+            let matters =
+                |change: &Change| matches!(change, Change::Service(_) | Change::Cluster(_) | Change::Certificate(_));
             while changes.recv().await.is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters)) {}
             changes = changes.resubscribe();
         };
@@ -66,10 +75,51 @@ async fn run(manager: &ManagerHandle) {
             }
             tokio::select! {
                 _ = &mut changed => break,
+                Some(()) = tests.next() => break,
                 Some(subject) = jobs.next() => is_stale = running.remove(&subject),
             }
         }
     }
+}
+
+/// Tests the challenges of certificates that wait, and ends the wait of those that get further than before.
+async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
+    sleep(SELF_TEST_INTERVAL).await;
+    let Some(tables) = manager.tables().await else { return };
+    let tables = &tables;
+    let test = |mut certificate: Certificate| async move {
+        let CertificateSubject::Host(host) = certificate.subject.clone() else { return };
+        let (result, _) = self_test::run(tables, &host).await;
+        // An attempt that is due may be running, and could not store its result after this write.
+        if certificate.retry_at > now()
+            && record_later_test(&mut certificate, result, now())
+            && let Err(error) =
+                manager.call(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).await
+        {
+            tracing::debug!(host, %error, "failed to store the result of a challenge's test");
+        }
+    };
+    stream::iter(waiting).for_each_concurrent(CERTIFICATE_JOBS_MAX, test).await;
+}
+
+/// Ends the wait of the hosts' certificates, as far as the CA's rate limit allows. Returns the next attempt of each that was
+/// waiting, by its host, or by its directory for the account. `None` means now.
+///
+/// # Errors
+/// Fails with a message for the user.
+pub async fn retry(
+    manager: &ManagerHandle,
+    tables: &crate::Tables,
+    hosts: &BTreeSet<&str>,
+) -> Result<Vec<(String, Option<Timestamp>)>, String> {
+    let mut attempts = Vec::new();
+    for certificate in shoal_manager_core::certificates::retry(tables, hosts, now()) {
+        let name = if let CertificateSubject::Host(host) = &certificate.subject { host } else { &certificate.issuer };
+        attempts.push((name.clone(), (certificate.retry_at > now()).then_some(certificate.retry_at)));
+        let stored = manager.call(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).await;
+        stored.map_err(|error| shoal_fs::chain(&error))?;
+    }
+    Ok(attempts)
 }
 
 async fn perform(step: Step, mut job: Job<'_>) -> CertificateSubject {

@@ -103,27 +103,39 @@ impl Post<'_> {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let request = Request::post(self.path)
             .header(HOST, self.authority)
             .header(ACCEPT, self.accept)
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(self.body)))?;
-        let exchange = async {
-            let response = sender.send_request(request).await?;
-            let status = response.status().as_u16();
-            let body = Limited::new(response.into_body(), self.response_max).collect().await?;
-            Ok((status, body.to_bytes()))
-        };
-        tokio::pin!(exchange);
-        // Drive the connection here, and drop it once the response has arrived.
-        tokio::select! {
-            response = &mut exchange => response,
-            ended = connection => match ended {
-                Ok(()) => exchange.await,
-                Err(error) => Err(error.into()),
-            },
-        }
+        exchange(stream, request, self.response_max).await
+    }
+}
+
+/// Sends one request over a new connection, and returns the response status and body.
+pub(crate) async fn exchange<S>(
+    stream: S,
+    request: Request<Full<Bytes>>,
+    response_max: usize,
+) -> Result<(u16, Bytes), BoxError>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let exchange = async {
+        let response = sender.send_request(request).await?;
+        let status = response.status().as_u16();
+        let body = Limited::new(response.into_body(), response_max).collect().await?;
+        Ok((status, body.to_bytes()))
+    };
+    tokio::pin!(exchange);
+    // Drive the connection here, and drop it once the response has arrived.
+    tokio::select! {
+        response = &mut exchange => response,
+        ended = connection => match ended {
+            Ok(()) => exchange.await,
+            Err(error) => Err(error.into()),
+        },
     }
 }
 

@@ -261,6 +261,13 @@ pub(crate) const ACME_RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// How long an outgoing proxy may take to open a tunnel. It leaves time for a direct connection.
 pub(crate) const OUTGOING_PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How often the leader tests the challenge of a host that waits, and how long the lookup and each request may take.
+pub(crate) const SELF_TEST_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The addresses of a host that are tested at once. Any others are left out.
+pub(crate) const SELF_TEST_ADDRESSES_MAX: usize = 16;
+
 /// The pause after a rate limit that states none, and the longest that a CA can ask for.
 pub(crate) const ACME_PAUSE: Duration = Duration::from_secs(3600);
 pub(crate) const ACME_PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);

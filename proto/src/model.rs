@@ -56,7 +56,7 @@ pub use assignment::{
 pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment};
 pub use autoscale::{AUTOSCALE, AutoscaleSettings, Scale};
 pub use canary::{CANARY, Canary, CanaryStage, Share};
-pub use certificate::{AcmeOrder, Certificate, CertificateSubject, Issued};
+pub use certificate::{AcmeOrder, Certificate, CertificateSubject, Issued, SelfTest};
 pub use cidr::{Cidr, CidrError, address_tail};
 pub use cluster::{
     CaConfig, Cluster, ClusterSpec, ExternalCa, JoinTokens, NextRootCa, RaftConfig, RootCa, RootChange, Rotation,

@@ -2,13 +2,18 @@
 //!
 //! All of it follows from the store, so a new leader continues each order and each back-off. A certificate stays until it
 //! expires even without a route, so that removing and deploying a stack orders nothing.
+//!
+//! The leader tests each challenge itself. A failed test delays an attempt but never prevents it, because a leader behind NAT
+//! or split DNS cannot reach an address that the CA can. A test that gets further than the last one ends the delay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_proto::model::{Certificate, CertificateId, CertificateSubject, Id, Issued, Timestamp};
+use shoal_proto::model::{Certificate, CertificateId, CertificateSubject, Id, Issued, SelfTest, Timestamp};
 
-use crate::limits::{ORDER_WINDOW, ORDERS_MAX, OUTAGE_DELAYS, REFUSAL_DELAYS};
+use crate::limits::{
+    HOST_ORDER_WINDOW, HOST_ORDERS_MAX, ORDER_WINDOW, ORDERS_MAX, OUTAGE_DELAYS, REFUSAL_DELAYS, SELF_TEST_WAIT,
+};
 use crate::routes::{AcmeSettings, CertificateSource, certificate_source};
 use crate::store::Tables;
 
@@ -23,6 +28,8 @@ pub enum Step {
 pub struct Plan {
     /// Each with the certificate to start from.
     pub due: Vec<(Step, Certificate)>,
+    /// The certificates that wait after a failed test of their challenge.
+    pub to_test: Vec<Certificate>,
     /// When more is due even if the store does not change.
     pub wake: Option<Timestamp>,
 }
@@ -48,6 +55,9 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Plan {
         // New settings may be the fix for a CA that could not be reached.
         let may_be_fixed = certificate.outages > 0 && settings_changed > certificate.meta.version;
         if !may_be_fixed && !plan.is_due(certificate.retry_at, now) {
+            if has_failed_test(&certificate) {
+                plan.to_test.push(certificate);
+            }
             continue;
         }
         if certificate.order.is_some() || plan.is_due(certificate.renew_at, now) {
@@ -113,6 +123,62 @@ pub fn record_order(certificate: &mut Certificate, now: Timestamp) {
     certificate.ordered_at.push(now);
 }
 
+fn has_failed_test(certificate: &Certificate) -> bool {
+    certificate.self_test.is_some_and(|result| result != SelfTest::Passed)
+}
+
+/// Records the test before an attempt, and returns whether to put the attempt off. That needs evidence that tests can
+/// pass in this swarm, and happens once.
+pub fn record_test(tables: &Tables, certificate: &mut Certificate, result: SelfTest) -> bool {
+    let has_failed_before = has_failed_test(certificate);
+    certificate.self_test = Some(result);
+    let can_pass = tables.certificates().any(|other| other.self_test == Some(SelfTest::Passed));
+    result != SelfTest::Passed && can_pass && !has_failed_before
+}
+
+/// Ends the wait if a later test has got further. Returns whether it has.
+pub fn record_later_test(certificate: &mut Certificate, result: SelfTest, now: Timestamp) -> bool {
+    if certificate.self_test >= Some(result) {
+        return false;
+    }
+    certificate.self_test = Some(result);
+    end_wait(certificate, now);
+    true
+}
+
+/// Returns the waiting certificates that hold these hosts up, as they must be stored to be tried again.
+#[must_use]
+pub fn retry(tables: &Tables, hosts: &BTreeSet<&str>, now: Timestamp) -> Vec<Certificate> {
+    let uses_acme = |host: &&str| matches!(certificate_source(tables, host), Some(CertificateSource::Acme(Some(_))));
+    let mut waiting = Vec::new();
+    for (subject, issuer) in wanted(tables) {
+        let is_selected = match &subject {
+            CertificateSubject::Host(host) => hosts.contains(host.as_str()),
+            CertificateSubject::Account(_) => hosts.iter().any(uses_acme),
+            CertificateSubject::SwarmCa => false,
+        };
+        let mut certificate = starting_point(tables, &subject, issuer);
+        if is_selected && certificate.retry_at > now {
+            end_wait(&mut certificate, now);
+            waiting.push(certificate);
+        }
+    }
+    waiting
+}
+
+fn end_wait(certificate: &mut Certificate, now: Timestamp) {
+    certificate.refusals = 0;
+    certificate.retry_at = within_rate_limit(certificate, now);
+}
+
+/// Returns the first time from `at` when the certificate's next attempt is within the CA's limit for a name.
+fn within_rate_limit(certificate: &Certificate, at: Timestamp) -> Timestamp {
+    match certificate.ordered_at.iter().nth_back(HOST_ORDERS_MAX - 1) {
+        Some(oldest) if certificate.order.is_none() => at.max(*oldest + HOST_ORDER_WINDOW),
+        _ => at,
+    }
+}
+
 /// Renews after two thirds of the time that is left, unless the CA suggests another.
 pub fn record_success(certificate: &mut Certificate, issued: Issued, now: Timestamp) {
     let is_host = matches!(certificate.subject, CertificateSubject::Host(_));
@@ -133,22 +199,33 @@ pub enum Failure {
     /// The CA asked for a pause of this length.
     Throttled(Duration),
     Refusal,
+    /// The leader's own test failed, so the CA was not asked and the order is still open.
+    SelfTest,
 }
 
 pub fn record_failure(certificate: &mut Certificate, failure: Failure, error: String, now: Timestamp) {
     let delay = |delays: [u64; 6], count: u32| Duration::from_secs(delays[(count as usize).min(delays.len() - 1)]);
     let outages = std::mem::take(&mut certificate.outages);
     certificate.error = crate::admission::truncate_middle(error);
+    if matches!(failure, Failure::Outage | Failure::Throttled(_)) {
+        // A repaired challenge must not end this wait.
+        certificate.self_test.take_if(|result| *result != SelfTest::Passed);
+    }
     match failure {
+        Failure::SelfTest => certificate.retry_at = now + SELF_TEST_WAIT,
         Failure::Outage => {
             certificate.retry_at = now + delay(OUTAGE_DELAYS, outages);
             certificate.outages = outages.saturating_add(1);
         }
         Failure::Throttled(pause) => certificate.retry_at = now + pause.max(delay(OUTAGE_DELAYS, 1)),
         Failure::Refusal => {
-            certificate.retry_at = now + delay(REFUSAL_DELAYS, certificate.refusals);
+            let mut wait = delay(REFUSAL_DELAYS, certificate.refusals);
+            if has_failed_test(certificate) {
+                wait = wait.max(SELF_TEST_WAIT);
+            }
             certificate.refusals += 1;
             certificate.order = None;
+            certificate.retry_at = within_rate_limit(certificate, now + wait);
         }
     }
 }

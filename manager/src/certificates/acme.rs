@@ -12,15 +12,18 @@ use instant_acme::{
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use shoal_manager_core::certificates::{Failure, record_order};
+use shoal_manager_core::certificates::{Failure, record_order, record_test};
 use shoal_manager_core::routes::{AcmeSettings, Leaf};
 use shoal_proto::model::{AcmeOrder, Certificate, ControlRequest, Issued, Sensitive, Timestamp};
 
 use super::http::Http;
 use super::job::{Job, JobError};
+use super::self_test;
 use super::x509::{for_host, timestamp};
 use crate::limits::ACME_PAUSE;
 use crate::log_broker::now;
+
+const DNS_ADVICE: &str = "every A and AAAA record of the name must lead to port 80 of a node";
 
 fn settings<'a>(job: &'a Job<'_>) -> Result<AcmeSettings<'a>, JobError> {
     AcmeSettings::of(&job.tables).ok_or_else(|| JobError::refusal("ACME is turned off"))
@@ -74,6 +77,13 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         .key
         .clone();
     job.save().await?;
+    if order.state().status == OrderStatus::Pending {
+        let (result, reason) = self_test::run(&job.tables, host).await;
+        if record_test(&job.tables, &mut job.certificate, result) {
+            let message = format!("the leader's own test of the challenge failed: {reason}; {DNS_ADVICE}");
+            return Err(JobError { failure: Failure::SelfTest, message });
+        }
+    }
     let request = for_host(host)?.serialize_request(&KeyPair::from_pem(&key.0)?)?;
     let chain = match finish(&mut order, request.der()).await {
         Ok(chain) => chain,
@@ -145,7 +155,7 @@ async fn reason(account: &Account, url: &str) -> Option<String> {
     let mut authorizations = order.authorizations();
     let authorization = authorizations.next().await?.ok()?;
     let detail = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref()?.detail.as_ref())?;
-    Some(format!("validation failed: {detail}; every A and AAAA record of the name must lead to port 80 of a node"))
+    Some(format!("validation failed: {detail}; {DNS_ADVICE}"))
 }
 
 fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static>> {

@@ -1,9 +1,11 @@
 //! The backend trait for the HTTP routes of services.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 
 use crate::error::ApiError;
-use crate::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList};
+use crate::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, Timestamp};
 
 #[async_trait]
 pub trait RouteBackend: Send + Sync {
@@ -12,6 +14,10 @@ pub trait RouteBackend: Send + Sync {
 
     /// Creates the CA if the swarm has none yet.
     async fn route_ca(&self) -> Result<RouteCa, ApiError>;
+
+    /// Ends the wait of failed certificates: that of the host, or all that the caller may if it is empty. Returns each one's
+    /// next attempt, where `None` means now.
+    async fn retry_certificates(&self, host: &str) -> Result<BTreeMap<String, Option<Timestamp>>, ApiError>;
 
     async fn access_logs(&self, request: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError>;
 

@@ -1,7 +1,9 @@
 //! API backend for HTTP routes. It reads this manager's copy of the store, so it works without a quorum.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use async_trait::async_trait;
-use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList};
+use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, Timestamp};
 use shoal_api::{ApiError, Caller, RouteBackend};
 use shoal_manager::access::may_see_named;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
@@ -48,6 +50,29 @@ impl RouteBackend for Routes {
     async fn route_ca(&self) -> Result<RouteCa, ApiError> {
         let created = certificates::swarm_ca(control_of(&self.nodes.swarm)?.manager(), self.tables().await?).await;
         Ok(RouteCa { certificate: created.map_err(ApiError::unavailable)? })
+    }
+
+    async fn retry_certificates(&self, host: &str) -> Result<BTreeMap<String, Option<Timestamp>>, ApiError> {
+        let tables = self.tables().await?;
+        let caller = Caller::current();
+        let mut hosts = BTreeSet::new();
+        for (service, spec) in tables.routed_services() {
+            if caller.rights.has(Right::Operate, service.spec.stack()) {
+                hosts.extend(spec.routes.iter().filter(|route| route.is_tls).map(|route| route.host.as_str()));
+            }
+        }
+        if !host.is_empty() {
+            hosts.retain(|known| known.eq_ignore_ascii_case(host.trim_end_matches('.')));
+            if hosts.is_empty() {
+                return Err(ApiError::not_found(format!(
+                    "no HTTPS route that you may operate has the host {host:?}: `shoal route ls` lists the routes"
+                )));
+            }
+        }
+        Caller::note(|entry| host.clone_into(&mut entry.object));
+        let control = control_of(&self.nodes.swarm)?;
+        let attempts = certificates::retry(control.manager(), &tables, &hosts).await.map_err(ApiError::unavailable)?;
+        Ok(attempts.into_iter().map(|(name, at)| (name, at.map(convert::timestamp))).collect())
     }
 
     async fn access_logs(&self, request: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError> {

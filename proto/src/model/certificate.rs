@@ -25,6 +25,17 @@ pub struct Certificate {
     /// When the orders that still count toward the CA's rate limit were placed.
     pub ordered_at: Vec<Timestamp>,
     pub error: String,
+    /// How the leader's last test of the challenge ended. An older manager drops it, and only waits longer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub self_test: Option<SelfTest>,
+}
+
+/// How far the leader gets when it fetches a host's challenge as the CA would.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SelfTest {
+    NoAddress,
+    Failed,
+    Passed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,6 +81,7 @@ impl Certificate {
             outages: 0,
             ordered_at: Vec::new(),
             error: String::new(),
+            self_test: None,
         }
     }
 }

@@ -116,6 +116,17 @@ impl Host {
         self.spawn_daemon(self.daemon_command(""));
     }
 
+    /// Starts the daemon in a mount namespace of its own, in which `file` is /etc/hosts. No keeper must be running.
+    ///
+    /// # Panics
+    /// Panics and prints the daemon's log if it does not respond in time.
+    pub fn start_with_hosts_file(&mut self, file: &Path) {
+        let bind = format!(r#"mount --bind {} /etc/hosts && exec "$@""#, file.display());
+        self.spawn_daemon(
+            self.daemon_command(&format!(r#"set -- unshare --mount --propagation slave sh -c '{bind}' sh "$@";"#)),
+        );
+    }
+
     /// Starts the daemon as systemd does, with `listener` as an activated socket named `api`. `flags` apply only to
     /// this start.
     ///

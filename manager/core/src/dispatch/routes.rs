@@ -155,7 +155,7 @@ fn host_record(tables: &Tables, host: &str) -> Option<RouteRecord> {
     };
     let mut record = HostRecord { pem: pem.into_bytes().into(), thumbprint: None };
     if let CertificateSource::Acme(Some(acme)) = source
-        && stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some())
+        && stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some() || stored.refusals > 0)
     {
         record.thumbprint = acme.account(tables).map(|account| account.public.clone());
     }

@@ -2,7 +2,14 @@
 
 use std::time::Duration;
 
-/// The seconds to wait after each refusal in a row. At most four validations of a name fail in an hour.
+/// The orders for one name in an hour, however early the attempts come. Let's Encrypt allows five failed validations.
+pub(crate) const HOST_ORDERS_MAX: usize = 4;
+pub(crate) const HOST_ORDER_WINDOW: Duration = Duration::from_secs(3600);
+
+/// The shortest wait while the leader's own test of the challenge fails. The CA is then asked anyway.
+pub(crate) const SELF_TEST_WAIT: Duration = Duration::from_secs(300);
+
+/// The seconds to wait after each refusal in a row.
 pub(crate) const REFUSAL_DELAYS: [u64; 6] = [20, 120, 900, 2700, 7200, 21_600];
 
 /// The seconds to wait after each attempt in a row that got no decision from the CA.

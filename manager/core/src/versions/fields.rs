@@ -113,7 +113,8 @@ checked_fields! {
     ReleasePolicy { is_atomic, monitor, timeout, keeps_secrets }
     ReleaseFailure { service, task, reason }
     Certificate {
-        id, meta, subject, issuer, issued, order, renew_at, check_at, retry_at, refusals, outages, ordered_at, error
+        id, meta, subject, issuer, issued, order, renew_at, check_at, retry_at, refusals, outages, ordered_at, error,
+        self_test
     }
     Issued { public, private, not_after }
     AcmeOrder { url, key }

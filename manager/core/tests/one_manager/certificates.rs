@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use shoal_manager_core::certificates::{Failure, Step, decide, record_failure, record_order, record_success};
-use shoal_proto::model::{CertificateSubject, ControlErrorKind, ControlRequest, Issued};
+use shoal_manager_core::certificates::{
+    Failure, Step, decide, record_failure, record_later_test, record_order, record_success, record_test, retry,
+};
+use shoal_proto::model::{Certificate, CertificateSubject, ControlErrorKind, ControlRequest, Issued, SelfTest};
 
 use super::host::Host;
 use super::routes::{configure, create, swarm};
@@ -113,4 +115,69 @@ fn a_former_leader_cannot_overwrite_a_certificate() {
         host.request(ControlRequest::PutCertificate { certificate: Box::new(stale) }).unwrap_err().kind,
         ControlErrorKind::OutOfSequence
     );
+}
+
+fn store(host: &mut Host, certificate: Certificate) {
+    host.request(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).unwrap();
+}
+
+/// Returns a swarm with an account, in which the first attempt for a.com is due.
+fn with_account() -> Host {
+    let mut host = with_acme("a.com:80");
+    let (_, mut account) = decide(host.plane.tables(), host.now).due.remove(0);
+    record_success(&mut account, Issued { not_after: host.now + DAY, ..Issued::default() }, host.now);
+    store(&mut host, account);
+    host
+}
+
+/// Makes the attempt that is due, which the CA ends with `failure`. Returns whether the CA was asked.
+fn attempt(host: &mut Host, test: SelfTest, failure: Failure) -> bool {
+    let (_, mut certificate) = decide(host.plane.tables(), host.now).due.remove(0);
+    record_order(&mut certificate, host.now);
+    let is_put_off = record_test(host.plane.tables(), &mut certificate, test);
+    record_failure(&mut certificate, if is_put_off { Failure::SelfTest } else { failure }, "no".to_owned(), host.now);
+    store(host, certificate);
+    !is_put_off
+}
+
+#[test]
+fn wrong_dns_costs_one_attempt_and_its_repair_ends_the_wait() {
+    let mut host = with_account();
+    assert!(attempt(&mut host, SelfTest::Failed, Failure::Refusal), "the leader may be behind NAT");
+    let mut plan = decide(host.plane.tables(), host.now + Duration::from_secs(180));
+    assert!(plan.due.is_empty());
+    let mut waiting = plan.to_test.remove(0);
+    assert!(!record_later_test(&mut waiting, SelfTest::Failed, host.now));
+    assert!(record_later_test(&mut waiting, SelfTest::Passed, host.now));
+    store(&mut host, waiting);
+    assert_eq!(orders(&mut host, HOUR, None), [Duration::ZERO]);
+}
+
+#[test]
+fn where_tests_can_pass_a_failed_one_delays_the_attempt_but_does_not_prevent_it() {
+    let mut host = with_account();
+    assert!(attempt(&mut host, SelfTest::Passed, Failure::Throttled(DAY)));
+    create(&mut host, "other", "b.com:80").unwrap();
+    assert!(!attempt(&mut host, SelfTest::NoAddress, Failure::Refusal));
+    let (_, mut later) = decide(host.plane.tables(), host.now + HOUR / 12).due.remove(0);
+    assert!(!record_test(host.plane.tables(), &mut later, SelfTest::NoAddress));
+}
+
+#[test]
+fn a_repaired_challenge_does_not_end_a_pause_that_the_ca_asked_for() {
+    let mut host = with_account();
+    attempt(&mut host, SelfTest::Failed, Failure::Throttled(DAY));
+    assert!(decide(host.plane.tables(), host.now).to_test.is_empty());
+}
+
+#[test]
+fn retries_by_hand_stay_below_the_rate_limit() {
+    let mut host = with_account();
+    for _ in 0..4 {
+        attempt(&mut host, SelfTest::Failed, Failure::Refusal);
+        assert!(retry(host.plane.tables(), &["b.com"].into(), host.now).is_empty());
+        let certificate = retry(host.plane.tables(), &["a.com"].into(), host.now).remove(0);
+        store(&mut host, certificate);
+    }
+    assert_eq!(orders(&mut host, DAY, None), [HOUR]);
 }

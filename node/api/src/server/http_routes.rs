@@ -18,6 +18,10 @@ pub(super) async fn ca(State(app): State<App>) -> HandlerResult {
     response::json(&app.backend.http_routes().route_ca().await?)
 }
 
+pub(super) async fn retry(State(app): State<App>, params: Params) -> HandlerResult {
+    response::json(&app.backend.http_routes().retry_certificates(params.text("host")).await?)
+}
+
 pub(super) async fn logs(State(app): State<App>, JsonBody(request): JsonBody<AccessLogRequest>) -> HandlerResult {
     response::json(&app.backend.http_routes().access_logs(request).await?)
 }

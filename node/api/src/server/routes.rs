@@ -111,6 +111,7 @@ routes! {
     // HTTP routes
     GET    "/shoal/routes" View Stacks => http_routes::list;
     POST   "/shoal/routes/ca" View Stacks => http_routes::ca, Quiet;
+    POST   "/shoal/routes/retry" Operate Stacks => http_routes::retry;
     POST   "/shoal/routes/logs" Logs Stacks => http_routes::logs, Quiet;
     GET    "/shoal/node/traffic" Administer Node => http_routes::node_traffic;
     GET    "/shoal/node/access-log" Administer Node => http_routes::node_log;

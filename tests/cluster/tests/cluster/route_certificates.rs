@@ -102,11 +102,17 @@ fn a_new_leader_finishes_the_orders_and_renews_them() {
 }
 
 #[test]
-fn a_failed_validation_is_explained_and_a_secret_takes_its_place() {
-    let swarm = Swarm::new(Client::Shoal, 1, 0);
+fn a_failed_validation_is_explained_and_retried_and_a_secret_takes_its_place() {
+    let mut swarm = Swarm::new(Client::Shoal, 1, 0);
+    // The manager never resolves b.shop.test, as with split DNS.
+    let hosts_file = swarm.directory().join("hosts");
+    fs::write(&hosts_file, format!("{} a.shop.test\n", swarm.lan.address(2))).unwrap();
+    swarm.hosts[0].power_off();
+    swarm.hosts[0].start_with_hosts_file(&hosts_file);
+    assert_eq!(swarm.leader(0), 0);
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "v1");
-    let _pebble = start_pebble(&swarm, &swarm.lan.address(2));
+    let [mut pebble, _dns] = start_pebble(&swarm, &swarm.lan.address(2));
     let project = Project::new(&swarm);
     let release = |labels: &str| {
         project.write("compose.yaml", &format!("services: {{web: {{image: '{image}', deploy: {{labels: [{labels}]}}}}}}\nsecrets: {{tls: {{file: ../both.pem}}}}"));
@@ -114,10 +120,22 @@ fn a_failed_validation_is_explained_and_a_secret_takes_its_place() {
     };
     let directory = format!("https://{}:14000", swarm.lan.address(2));
     swarm.cli_ok(&format!("swarm update --acme-directory {directory}/typo"));
-    release("shoal.route=a.shop.test:80").ok();
+    release("'shoal.route=a.shop.test:80,b.shop.test:80'").ok();
     wait_has("/typo returned 404 Not Found", || project.shoal("route ls"));
     swarm.cli_ok(&format!("swarm update --acme-directory {directory}/dir"));
-    wait_has("every A and AAAA record", || project.shoal("route ls"));
+    for host in ["a", "b"] {
+        wait_has(&format!("{host}.shop.test: validation failed"), || project.shoal("route ls"));
+    }
+    assert_has(&project.shoal("route ls").err, &["every A and AAAA record"]);
+    let address = swarm.hosts[0].address();
+    outside(&swarm, &format!(r#"curl -sSf -d '{{"ip": "{address}"}}' http://127.0.0.1:8055/set-default-ipv4"#)).ok();
+    fs::write(&hosts_file, format!("{address} a.shop.test\n")).unwrap();
+    wait_has("v1", || curl(&swarm, 0, "https://a.shop.test"));
+    assert_has(&project.shoal("route retry c.shop.test").expect_failure(), &["no HTTPS route"]);
+    assert_eq!(project.shoal("route retry b.shop.test").ok(), "b.shop.test: trying again");
+    wait_has("v1", || curl(&swarm, 0, "https://b.shop.test"));
+    let lines = pebble.wait("two certificates", TIMEOUT, |lines| count(lines, "Issued certificate") >= 2);
+    assert_eq!(count(lines, "set INVALID by completed challenge"), 2, "{lines:#?}");
     // The second round replaces the secret's content.
     for _ in 0..2 {
         self_sign(&swarm, "DNS:*.shop.test");

@@ -1,7 +1,9 @@
 //! A swarm without HTTP routes.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
-use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList};
+use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, Timestamp};
 use shoal_api::{ApiError, RouteBackend};
 
 use super::Fake;
@@ -14,6 +16,10 @@ impl RouteBackend for Fake {
 
     async fn route_ca(&self) -> Result<RouteCa, ApiError> {
         Ok(RouteCa::default())
+    }
+
+    async fn retry_certificates(&self, _: &str) -> Result<BTreeMap<String, Option<Timestamp>>, ApiError> {
+        Ok(BTreeMap::new())
     }
 
     async fn access_logs(&self, _: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError> {
