@@ -17,7 +17,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
 use crate::activity::{Activity, Watched};
-use crate::limits::{HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STALL_TIME, STREAMS_MAX, WATCH_INTERVAL};
+use crate::limits::{
+    HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STALL_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
+};
 use crate::state::{Origin, Peer, Shared};
 use crate::{proxy_protocol, request};
 
@@ -67,6 +69,10 @@ async fn serve(
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().max_buf_size(2 * HEADER_BYTES_MAX).title_case_headers(true);
     builder.http2().max_concurrent_streams(STREAMS_MAX).max_header_list_size(HEADER_BYTES_MAX as u32);
+    builder
+        .http2()
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW);
     let stream = TokioIo::new(Watched::new(stream, Arc::clone(&peer.activity), permit));
     // The box keeps a request's state out of an idle connection.
     let service = service_fn(move |request| Box::pin(request::handle(Arc::clone(&peer), request)));

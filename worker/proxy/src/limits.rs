@@ -11,6 +11,10 @@ pub(crate) const CONNECTIONS_MAX: usize = 50_000;
 /// The concurrent requests of an HTTP/2 connection.
 pub(crate) const STREAMS_MAX: u32 = 128;
 
+/// What one HTTP/2 stream may send ahead of its reader. A connection's window holds those of all its streams, so that a
+/// stalled one blocks no other.
+pub(crate) const STREAM_WINDOW: u32 = 256 << 10;
+
 /// The size of a request's target and headers.
 pub(crate) const HEADER_BYTES_MAX: usize = 64 << 10;
 

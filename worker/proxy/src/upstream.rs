@@ -1,4 +1,7 @@
 //! The tasks behind one port of a service, their load, and the connections to them.
+//!
+//! A connection carries one request at a time, also with HTTP/2. Slow clients would otherwise use up its window or the
+//! task's limit on streams, and so block the others.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,7 +24,9 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::body::Body;
-use crate::limits::{HOLD_TIME, KEEPALIVE_TIME, PENALTY_TIME, POOL_SIZE, PROBE_TIME, THREADS_MAX};
+use crate::limits::{
+    HEADER_BYTES_MAX, HOLD_TIME, KEEPALIVE_TIME, PENALTY_TIME, POOL_SIZE, PROBE_TIME, STREAM_WINDOW, THREADS_MAX,
+};
 use crate::lock;
 use crate::stats::Counters;
 
@@ -175,7 +180,7 @@ impl Backend {
 pub(crate) struct Lease {
     pub(crate) backend: Arc<Backend>,
     thread: usize,
-    sender: Option<http1::SendRequest<Body>>,
+    sender: Option<Sender>,
 }
 
 /// A connection that is ready for a request.
@@ -187,16 +192,13 @@ impl Lease {
     pub(crate) fn reuse(&self, is_http2: bool, since: Option<Instant>) -> Option<Connection> {
         let mut pool = lock(&self.backend.pools[self.thread]);
         for index in (0..pool.len()).rev() {
-            match &mut pool[index] {
+            match &pool[index] {
                 (Sender::Http1(sender), _) if sender.is_closed() => drop(pool.remove(index)),
                 (Sender::Http2(sender), _) if sender.is_closed() => drop(pool.remove(index)),
                 (Sender::Http1(sender), used) if !is_http2 && sender.is_ready() && Some(*used) >= since => {
                     return Some(Connection(pool.remove(index).0));
                 }
-                (Sender::Http2(sender), used) if is_http2 => {
-                    *used = Instant::now();
-                    return Some(Connection(Sender::Http2(sender.clone())));
-                }
+                (Sender::Http2(_), _) if is_http2 => return Some(Connection(pool.remove(index).0)),
                 (Sender::Http1(_) | Sender::Http2(_), _) => {}
             }
         }
@@ -207,10 +209,13 @@ impl Lease {
         let stream = timeout(limit, TcpStream::connect(self.backend.address)).await??;
         tune(&stream)?;
         if is_http2 {
-            let (sender, connection) =
-                http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.map_err(io::Error::other)?;
+            let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+                .initial_stream_window_size(STREAM_WINDOW)
+                .max_header_list_size(HEADER_BYTES_MAX as u32)
+                .handshake(TokioIo::new(stream))
+                .await
+                .map_err(io::Error::other)?;
             self.backend.drive(connection);
-            self.store(Sender::Http2(sender.clone()));
             return Ok(Connection(Sender::Http2(sender)));
         }
         let (sender, connection) = http1::Builder::new()
@@ -227,25 +232,21 @@ impl Lease {
         connection: Connection,
         request: Request<Body>,
     ) -> Result<Response<Incoming>, TrySendError<Request<Body>>> {
-        match connection.0 {
-            Sender::Http1(sender) => self.sender.insert(sender).try_send_request(request).await,
-            Sender::Http2(mut sender) => sender.try_send_request(request).await,
-        }
-    }
-
-    fn store(&self, sender: Sender) {
-        let mut pool = lock(&self.backend.pools[self.thread]);
-        if pool.len() < POOL_SIZE && !self.backend.is_removed.load(Relaxed) {
-            pool.push((sender, Instant::now()));
+        match self.sender.insert(connection.0) {
+            Sender::Http1(sender) => sender.try_send_request(request).await,
+            Sender::Http2(sender) => sender.try_send_request(request).await,
         }
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        // hyper closes a connection whose response was abandoned, so that one never becomes ready again.
+        // hyper closes an HTTP/1 connection whose response was abandoned, so that one never becomes ready again.
         if let Some(sender) = self.sender.take() {
-            self.store(Sender::Http1(sender));
+            let mut pool = lock(&self.backend.pools[self.thread]);
+            if pool.len() < POOL_SIZE && !self.backend.is_removed.load(Relaxed) {
+                pool.push((sender, Instant::now()));
+            }
         }
         self.backend.requests.fetch_sub(1, Relaxed);
     }

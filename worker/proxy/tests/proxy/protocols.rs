@@ -7,11 +7,13 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{SendRequest, handshake};
+use hyper::server::conn::http2 as server;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::{ClientConfig, RootCertStore};
-use shoal_proto::model::{HostRecord, RouteKey, RouteRecord};
+use shoal_proto::model::{HostRecord, RouteKey, RouteRecord, ServiceRecord};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -148,10 +150,43 @@ async fn grpc_trailers_pass() {
         Ok::<_, Infallible>(Response::new(request.into_body().with_trailers(async { Some(Ok(trailers)) })))
     });
     tokio::spawn(
-        hyper::server::conn::http2::Builder::new(TokioExecutor::new())
-            .serve_connection(TokioIo::new(proxy.accept().await.1.0), echo),
+        server::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(proxy.accept().await.1.0), echo),
     );
     let body = response.await.unwrap().collect().await.unwrap();
     assert_eq!(body.trailers().unwrap()["grpc-status"], "0");
     assert_eq!(body.to_bytes(), "hello");
+}
+
+#[tokio::test]
+async fn paused_downloads_do_not_block_an_http2_task() {
+    let mut proxy = Proxy::start("http://shop.test h2c=true").await;
+    let download = Bytes::from(vec![0; 64 << 20]);
+    let mut paused = Vec::new();
+    for _ in 0..6 {
+        let mut client = proxy.send(&get("/", "")).await;
+        let download = download.clone();
+        let service =
+            service_fn(move |_| std::future::ready(Ok::<_, Infallible>(Response::new(Full::new(download.clone())))));
+        let stream = TokioIo::new(proxy.accept().await.1.0);
+        tokio::spawn(
+            server::Builder::new(TokioExecutor::new()).max_concurrent_streams(1).serve_connection(stream, service),
+        );
+        client.response(200).await;
+        client.0.read_exact(&mut [0; 1000]).await.unwrap();
+        paused.push(client);
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_upload_does_not_block_the_other_streams_of_its_connection() {
+    let mut proxy = Proxy::start("shop.test").await;
+    let asleep = ServiceRecord { is_measured: true, can_sleep: true, ..proxy.record(2, "shop.test/asleep", &[]) };
+    proxy.put(2, asleep).await;
+    let mut client = renew_and_connect(&mut proxy).await;
+    let _stalled =
+        client.send_request(Request::post("https://shop.test/asleep").body(vec![0; 2 << 20].into()).unwrap());
+    proxy.channel.next_tag().await.unwrap();
+    let upload = "a".repeat(2 << 20) + "end\n";
+    let _response = client.send_request(Request::post("https://shop.test/").body(upload.into()).unwrap());
+    proxy.accept().await.1.read_until("end\n").await;
 }
