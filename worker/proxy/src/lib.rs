@@ -17,6 +17,7 @@ mod forward;
 mod gauge;
 mod headers;
 mod limits;
+mod path;
 mod proxy_protocol;
 mod request;
 mod server;

@@ -18,11 +18,11 @@ use shoal_proto::model::{ProxySettings, normalize_path};
 use crate::activity::OpenRequest;
 use crate::body::Body;
 use crate::forward::{Forward, Reply};
-use crate::headers;
 use crate::limits::LOG_TEXT_BYTES;
 use crate::state::{Origin, Peer};
 use crate::stats::{AccessLog, Record};
 use crate::table::{Host, Rule};
+use crate::{headers, path};
 
 /// Logs a request even if its client leaves before the response.
 struct Logged<'a> {
@@ -101,15 +101,15 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, S
         origin = Cow::Owned(headers::stated_origin(&head.headers, &origin, settings)?);
     }
     let uri = std::mem::take(&mut head.uri);
-    let path = normalize_path(uri.path());
+    let normal = normalize_path(uri.path());
     record.client = origin.address;
-    record.url = [origin.scheme(), "://", shortened(&name), shortened(&path)].concat();
+    record.url = [origin.scheme(), "://", shortened(&name), shortened(&normal)].concat();
 
     let host = table.host(&name).ok_or(StatusCode::NOT_FOUND)?;
-    if let Some(answer) = challenge_answer(host, &path) {
+    if let Some(answer) = challenge_answer(host, &normal) {
         return Ok(Routed::Answered(Box::new(page(StatusCode::OK, answer))));
     }
-    let rule = find_rule(host, &path)?;
+    let rule = path::find_rule(host, &normal)?;
     record.route = Some(Arc::clone(&rule.counters));
     let allowed = &rule.options.allow;
     if !allowed.is_empty() && !allowed.iter().any(|subnet| subnet.contains(origin.address)) {
@@ -120,14 +120,13 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, S
         let mut reply = error_page(StatusCode::PERMANENT_REDIRECT);
         reply
             .headers_mut()
-            .insert(LOCATION, (site + &with_query(&path)).try_into().map_err(|_| StatusCode::BAD_REQUEST)?);
+            .insert(LOCATION, (site + &with_query(uri.path())).try_into().map_err(|_| StatusCode::BAD_REQUEST)?);
         return Ok(Routed::Answered(Box::new(reply)));
     }
 
     headers::rewrite_request(head, authority, &origin);
-    let mut forwarded = &*path;
+    let forwarded = path::for_task(host, rule, uri.path(), &normal);
     if rule.options.strip_prefix && !rule.route.path.is_empty() {
-        forwarded = if path.len() == rule.route.path.len() { "/" } else { &path[rule.route.path.len()..] };
         head.headers.insert(
             headers::FORWARDED_PREFIX,
             rule.route.path.as_str().try_into().map_err(|_| StatusCode::BAD_REQUEST)?,
@@ -150,22 +149,6 @@ fn challenge_answer(host: &Host, path: &str) -> Option<String> {
     // A token has at least 128 bits, in base64url.
     (token.len() >= 22 && token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')))
         .then(|| format!("{token}.{thumbprint}"))
-}
-
-/// Some servers also split a path at escaped slashes and at backslashes, or drop what follows a semicolon. A path that
-/// they would take for another route's is refused.
-fn find_rule<'a>(host: &'a Host, path: &str) -> Result<&'a Arc<Rule>, StatusCode> {
-    let rule = host.rule(path).ok_or(StatusCode::NOT_FOUND)?;
-    if path.contains(['%', '\\', ';']) {
-        let split = ["%2f", "%2F", "%5c", "%5C", "\\"]
-            .into_iter()
-            .fold(path.to_owned(), |path, separator| path.replace(separator, "/"));
-        let segments: Vec<&str> = split.split('/').filter_map(|segment| segment.split(';').next()).collect();
-        if host.rule(&normalize_path(&segments.join("/"))).is_none_or(|other| other.route.path != rule.route.path) {
-            return Err(StatusCode::BAD_REQUEST);
-        }
-    }
-    Ok(rule)
 }
 
 /// Returns the scheme and authority to redirect to. A client that named no port came through the default ones.

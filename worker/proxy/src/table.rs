@@ -70,6 +70,11 @@ impl Host {
         let mut same = rules.iter().take_while(|rule| rule.route.path == rules[0].route.path);
         same.find(|rule| !rule.upstream.backends.load().is_empty()).or(rules.first())
     }
+
+    /// Returns whether any route is for only a part of the host.
+    pub(crate) fn has_paths(&self) -> bool {
+        self.rules.first().is_some_and(|rule| !rule.route.path.is_empty())
+    }
 }
 
 impl Table {

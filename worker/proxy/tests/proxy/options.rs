@@ -17,13 +17,42 @@ async fn the_longest_path_wins_however_it_is_spelled() {
     {
         proxy.answered(&get(path, "X-Forwarded-For: 10.0.0.1\n"), 403).await;
     }
-    for path in ["/admin%2fx", "/x/..;/admin", "/admin;a", "/x\\..\\admin"] {
+    for path in ["/admin%2fx", "/x/..;/admin", "/admin;a", "/x\\..\\admin", "/admin%2f..%2fx", "/\\x/admin"] {
         proxy.answered(&get(path, ""), 400).await;
     }
     assert_has(
         &proxy.forwarded(&get("/admin/../admins/a%2Fb?x=/../", "")).await,
         "GET /admins/a%2Fb?x=/../ HTTP/1.1\n",
     );
+}
+
+#[tokio::test]
+async fn a_task_gets_the_clients_spelling_unless_that_could_be_another_routes() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    assert_has(&proxy.forwarded(&get("/a//../../etc", "")).await, "GET /etc ");
+    proxy
+        .set_service(
+            2,
+            "http://shop.test/admin,http://shop.test/@staff,http://shop.test/api/admin basic-auth=users",
+            &[2],
+        )
+        .await;
+    proxy.set_service(3, "http://shop.test/api strip-prefix=true", &[1]).await;
+    for (sent, received) in [
+        ("/bucket//a%7Eb/./100%", "/bucket//a%7Eb/./100%"),
+        ("/api/fetch/https://example.com/", "/fetch/https://example.com/"),
+        ("/admin/../x", "/x"),
+        ("/admin/%2e%2E/x", "/x"),
+        ("/a/../admin//../x", "/x"),
+        ("//x/admin", "/x/admin"),
+        ("/api//x/admin", "/x/admin"),
+        ("/%61pi/x", "/x"),
+        ("/./api", "/"),
+    ] {
+        assert_has(&proxy.forwarded(&get(sent, "")).await, &format!("GET {received} "));
+    }
+    proxy.answered(&get("/api//admin", ""), 401).await;
+    proxy.answered(&get("/%40staff", ""), 400).await;
 }
 
 #[tokio::test]
@@ -54,7 +83,10 @@ async fn redirects_keep_the_target_and_come_after_challenges() {
     );
     proxy.set_service(1, "shop.test redirect=www.shop.test", &[]).await;
     proxy.configure("https-port=8443").await;
-    assert_has(&proxy.answered(&get("//evil.test", ""), 308).await, "Location: https://www.shop.test:8443/evil.test\n");
+    assert_has(
+        &proxy.answered(&get("//evil.test", ""), 308).await,
+        "Location: https://www.shop.test:8443//evil.test\n",
+    );
     let challenge = get("/.well-known/acme-challenge/0123456789abcdefghijkl", "Connection: close\n");
     proxy.answered(&challenge, 308).await;
     let record = HostRecord { thumbprint: Some("print".to_owned()), ..HostRecord::default() };
