@@ -45,8 +45,8 @@ pub(crate) struct Forward<'a> {
     pub(crate) rule: &'a Rule,
     pub(crate) thread: usize,
     pub(crate) record: &'a mut Record,
-    /// The client's side of a WebSocket.
-    pub(crate) upgrade: Option<OnUpgrade>,
+    /// The client's side of a WebSocket or another upgrade, and the protocols that it offers.
+    pub(crate) upgrade: Option<(OnUpgrade, HeaderValue)>,
 }
 
 impl<'a> Forward<'a> {
@@ -75,16 +75,17 @@ impl<'a> Forward<'a> {
         if response.headers().contains_key(TRANSFER_ENCODING) {
             response.headers_mut().remove(CONTENT_LENGTH);
         }
+        let accepted = headers::upgrade(response.headers());
         headers::remove(response.headers_mut(), |_| false);
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let client = self.upgrade.ok_or(StatusCode::BAD_GATEWAY)?;
+            let (client, offered) = self.upgrade.ok_or(StatusCode::BAD_GATEWAY)?;
             lease.backend.drive(tunnel(
                 client,
                 hyper::upgrade::on(&mut response),
                 Arc::clone(&lease.backend),
                 measured.take(),
             ));
-            headers::set_websocket(response.headers_mut());
+            headers::set_upgrade(response.headers_mut(), accepted.unwrap_or(offered));
         }
         // A session must not get stuck on a canary that fails.
         let may_stick = observation.is_none() || !response.status().is_server_error();
@@ -108,9 +109,10 @@ impl<'a> Forward<'a> {
     /// Gives the request the form of the task's protocol.
     fn frame(&self, request: &mut Request<Body>) -> Result<(), StatusCode> {
         *request.version_mut() = Version::HTTP_11;
-        if self.upgrade.is_some() {
-            headers::set_websocket(request.headers_mut());
-        } else if self.rule.options.h2c {
+        if let Some((_, protocols)) = &self.upgrade {
+            headers::set_upgrade(request.headers_mut(), protocols.clone());
+        }
+        if self.rule.options.h2c && self.upgrade.is_none() {
             let host = request.headers_mut().remove(HOST).ok_or(StatusCode::BAD_REQUEST)?;
             let uri = hyper::http::uri::Builder::from(std::mem::take::<Uri>(request.uri_mut()))
                 .scheme("http")

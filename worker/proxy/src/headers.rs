@@ -13,6 +13,7 @@ use crate::state::Origin;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 pub(crate) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 /// Returns the request's authority, unless the request is ambiguous or too large.
@@ -72,10 +73,8 @@ pub(crate) fn stated_origin(
             .or_else(|_| item.parse().map(|it: SocketAddr| it.ip()))
             .map_err(|_| StatusCode::BAD_REQUEST)?;
     }
-    Ok(Origin::new(
-        address,
-        items(headers, FORWARDED_PROTO).next_back().map_or(peer.is_tls, |scheme| scheme == "https"),
-    ))
+    let is_secure = |scheme: &str| scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("wss");
+    Ok(Origin::new(address, items(headers, FORWARDED_PROTO).next_back().map_or(peer.is_tls, is_secure)))
 }
 
 fn items(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &str> {
@@ -83,14 +82,19 @@ fn items(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item
     values.map(|item| str::from_utf8(item).unwrap_or_default().trim())
 }
 
-/// Other upgrades, such as `h2c`, would open a tunnel for requests that no route has checked.
-pub(crate) fn is_websocket(headers: &HeaderMap) -> bool {
-    items(headers, UPGRADE).any(|protocol| protocol.eq_ignore_ascii_case("websocket"))
+/// Returns the protocols in `Upgrade`, without those that carry HTTP. Their requests would bypass the routes.
+pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
+    let is_allowed = |protocol: &&str| {
+        let name = protocol.split(['/', ' ', '\t', ';']).next().unwrap_or_default().to_ascii_lowercase();
+        !matches!(name.as_str(), "" | "h2" | "http" | "tls") && !name.starts_with("h2c")
+    };
+    let protocols: Vec<&str> = items(headers, UPGRADE).filter(is_allowed).collect();
+    if protocols.is_empty() { None } else { protocols.join(", ").try_into().ok() }
 }
 
-pub(crate) fn set_websocket(headers: &mut HeaderMap) {
+pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    headers.insert(UPGRADE, protocols);
 }
 
 /// Removes the hop-by-hop headers, and those that match.
@@ -120,10 +124,14 @@ pub(crate) fn remove(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
     }
 }
 
-/// CGI and its descendants read an underscore as a hyphen.
+/// CGI and its descendants read an underscore as a hyphen. PHP does that with a dot, and some servers with any symbol.
+fn is_separator(character: char) -> bool {
+    !character.is_ascii_alphanumeric() && character != '-'
+}
+
 fn is_forwarding(name: &str) -> bool {
-    if name.contains('_') {
-        return is_forwarding(&name.replace('_', "-"));
+    if name.contains(is_separator) {
+        return is_forwarding(&name.replace(is_separator, "-"));
     }
     name.starts_with("x-forwarded")
         || matches!(
@@ -132,11 +140,13 @@ fn is_forwarding(name: &str) -> bool {
         )
 }
 
-pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: &Origin) {
+/// `is_trusted` says that the headers come from a trusted load balancer.
+pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: &Origin, is_trusted: bool) {
     let headers = &mut head.headers;
     let takes_trailers = items(headers, TE).any(|item| item == "trailers");
+    let is_kept = |name: &str| is_trusted && name.starts_with("x-forwarded-") && !name.contains(is_separator);
     // hyper has answered `Expect` by the time the task could.
-    remove(headers, |name| is_forwarding(name) || name == "expect");
+    remove(headers, |name| (is_forwarding(name) && !is_kept(name)) || name == "expect");
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -146,9 +156,10 @@ pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: 
             headers.insert(COOKIE, joined);
         }
     }
-    headers.reserve(4);
+    headers.reserve(5);
     headers.insert(HOST, authority.clone());
-    headers.insert(FORWARDED_HOST, authority);
+    headers.entry(FORWARDED_HOST).or_insert(authority);
+    headers.insert(REAL_IP, origin.address_text.clone());
     headers.insert(FORWARDED_FOR, origin.address_text.clone());
     headers.insert(FORWARDED_PROTO, HeaderValue::from_static(origin.scheme()));
 }

@@ -12,7 +12,7 @@ use hyper::header::{
     AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
-use hyper::{Method, Request, Response, StatusCode, Uri, Version};
+use hyper::{Request, Response, StatusCode, Uri, Version};
 use shoal_proto::model::{ProxySettings, normalize_path};
 
 use crate::activity::OpenRequest;
@@ -69,8 +69,7 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
 
 async fn respond(peer: &Peer, request: Request<Incoming>, record: &mut Record) -> Result<Reply, StatusCode> {
     let (mut head, body) = request.into_parts();
-    let is_websocket = head.method == Method::GET && headers::is_websocket(&head.headers) && body.is_end_stream();
-    let upgrade = if is_websocket { head.extensions.remove() } else { None };
+    let upgrade = head.extensions.remove().zip(headers::upgrade(&head.headers));
     let rule = match route(peer, &mut head, record)? {
         Routed::To(rule) => rule,
         Routed::Answered(reply) => return Ok(*reply),
@@ -97,7 +96,8 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, S
     let authority = headers::check(head, peer.activity.has_length.swap(false, Relaxed))?;
     let name = headers::host_name(&authority)?;
     let mut origin = Cow::Borrowed(&peer.origin);
-    if !settings.proxy_protocol && settings.trusts(origin.address) {
+    let is_trusted = !settings.proxy_protocol && settings.trusts(origin.address);
+    if is_trusted {
         origin = Cow::Owned(headers::stated_origin(&head.headers, &origin, settings)?);
     }
     let uri = std::mem::take(&mut head.uri);
@@ -124,7 +124,7 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, S
         return Ok(Routed::Answered(Box::new(reply)));
     }
 
-    headers::rewrite_request(head, authority, &origin);
+    headers::rewrite_request(head, authority, &origin, is_trusted);
     let forwarded = path::for_task(host, rule, uri.path(), &normal);
     if rule.options.strip_prefix && !rule.route.path.is_empty() {
         head.headers.insert(

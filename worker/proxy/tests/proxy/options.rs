@@ -125,7 +125,7 @@ async fn only_trusted_peers_state_the_clients_address() {
     let mut proxy = Proxy::start("http://shop.test").await;
     let request = get(
         "/",
-        "X-Forwarded-For: 6.6.6.6, 2001:db8::1, 10.0.0.1\nX_Forwarded_For: 6.6.6.6\nForwarded: for=6.6.6.6\nX-Real-IP: 6.6.6.6\nX-Forwarded-Proto: https\nConnection: hop, x-forwarded-for\nHop: 6.6.6.6\n",
+        "X-Forwarded-For: 6.6.6.6, 2001:db8::1, 10.0.0.1\nX_Forwarded_For: 6.6.6.6\nX.Forwarded.For: 6.6.6.6\nX-Forwarded-For_: 6.6.6.6\nForwarded: for=6.6.6.6\nX-Real-IP: 6.6.6.6\nX-Forwarded-Proto: https\nConnection: hop, x-forwarded-for\nHop: 6.6.6.6\n",
     );
     for (settings, client, scheme) in
         [("", "127.0.0.1", "http"), ("trusted=127.0.0.1,10.0.0.0/8", "2001:db8::1", "https")]
@@ -134,8 +134,25 @@ async fn only_trusted_peers_state_the_clients_address() {
         let head = proxy.forwarded(&request).await;
         assert_has(&head, &format!("X-Forwarded-For: {client}\n"));
         assert_has(&head, &format!("X-Forwarded-Proto: {scheme}\n"));
+        assert_has(&head, &format!("X-Real-Ip: {client}\n"));
         assert!(!head.contains("6.6.6.6"), "{head}");
     }
+}
+
+#[tokio::test]
+async fn the_forwarding_headers_of_only_trusted_peers_reach_the_task() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    let headers = ["X-Forwarded-User: ann\n", "X-Forwarded-Port: 8443\n", "X-Forwarded-Host: www.test\n"];
+    for (settings, are_kept) in [("", false), ("trusted=127.0.0.1", true)] {
+        proxy.configure(settings).await;
+        let head = proxy.forwarded(&get("/", &headers.concat())).await;
+        assert_eq!(headers.map(|header| head.contains(header)), [are_kept; 3], "{head}");
+    }
+    proxy.set_service(1, "shop.test", &[1]).await;
+    for scheme in ["wss", "WSS", "HTTPS"] {
+        assert_has(&proxy.forwarded(&get("/", &format!("X-Forwarded-Proto: {scheme}\n"))).await, "Proto: https\n");
+    }
+    proxy.answered(&get("/", "X-Forwarded-Proto: ws\n"), 308).await;
 }
 
 #[tokio::test]

@@ -102,6 +102,20 @@ async fn a_websocket_outlasts_route_changes_and_renewals() {
 }
 
 #[tokio::test]
+async fn other_protocols_are_upgraded_to_as_well() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    let mut client = proxy
+        .send("POST /ts2021 HTTP/1.1\nHost: shop.test\nConnection: upgrade\nUpgrade: h2c, control/2, control/1\n\n")
+        .await;
+    let (_, mut task) = proxy.accept().await;
+    assert_has(&task.head().await, "Upgrade: control/2, control/1\n");
+    task.write("HTTP/1.1 101 Switching Protocols\nConnection: upgrade\nUpgrade: control/1\n\n").await;
+    assert_has(&client.response(101).await, "Upgrade: control/1\n");
+    client.write("GET /?\"a\" HTTP/1.1\n").await;
+    assert_eq!(task.read_until("\n").await, "GET /?\"a\" HTTP/1.1\n");
+}
+
+#[tokio::test]
 async fn nothing_else_opens_a_tunnel() {
     let mut proxy = Proxy::start("http://shop.test/a").await;
     let mut client = proxy.send(&get("/a", UPGRADE)).await;
@@ -109,7 +123,7 @@ async fn nothing_else_opens_a_tunnel() {
     client.response(204).await;
     client.write(&get("/hidden", "")).await;
     client.response(404).await;
-    let mut client = proxy.send(&get("/a", "Connection: Upgrade\nUpgrade: h2c\n")).await;
+    let mut client = proxy.send(&get("/a", "Connection: Upgrade\nUpgrade: H2C, HTTP/2.0, TLS/1.2\n")).await;
     let (_, mut task) = proxy.accept().await;
     assert!(!task.head().await.contains("Upgrade"));
     task.write("HTTP/1.1 101 Switching Protocols\n\n").await;
