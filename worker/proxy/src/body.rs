@@ -1,10 +1,15 @@
 //! The body of a request or response as it passes through. Nothing is buffered.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use hyper::body::{Frame, Incoming, SizeHint};
+use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use crate::limits::{DISCARD_PAUSE, DISCARD_TIME};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
@@ -26,18 +31,51 @@ impl Guard for () {}
 pub(crate) struct Body<G = ()> {
     stream: Option<Incoming>,
     text: Option<Bytes>,
-    bytes_left: Option<u64>,
+    pub(crate) bytes_left: Option<u64>,
+    is_request: bool,
     pub(crate) guard: G,
 }
 
 impl<G: Default> Body<G> {
-    pub(crate) fn stream(stream: Incoming, limit: Option<u64>) -> Self {
-        Self { stream: Some(stream), bytes_left: limit, ..Self::default() }
+    pub(crate) fn request(stream: Incoming) -> Self {
+        let mut body = Self::response(stream);
+        body.is_request = true;
+        body
+    }
+
+    pub(crate) fn response(stream: Incoming) -> Self {
+        let mut body = Self::default();
+        body.stream = Some(stream);
+        body
     }
 
     pub(crate) fn text(text: String) -> Self {
-        Self { text: Some(text.into()), ..Self::default() }
+        let mut body = Self::default();
+        body.text = Some(text.into());
+        body
     }
+
+    pub(crate) fn is_text(&self) -> bool {
+        self.text.is_some()
+    }
+}
+
+/// Many clients read the response only after they have sent the whole body, so a reset would hide it from them.
+impl<G> Drop for Body<G> {
+    fn drop(&mut self) {
+        if self.is_request
+            && let Some(stream) = self.stream.take_if(|stream| !stream.is_end_stream())
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(timeout(DISCARD_TIME, discard(stream)));
+        }
+    }
+}
+
+async fn discard(mut stream: Incoming) {
+    while let Ok(Some(Ok(_))) =
+        timeout(DISCARD_PAUSE, poll_fn(|context| Pin::new(&mut stream).poll_frame(context))).await
+    {}
 }
 
 impl<G: Guard> hyper::body::Body for Body<G> {

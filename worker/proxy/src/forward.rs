@@ -98,7 +98,7 @@ impl<'a> Forward<'a> {
             response.headers_mut().append(SET_COOKIE, cookie.try_into().map_err(|_| StatusCode::BAD_GATEWAY)?);
         }
         *response.version_mut() = Version::HTTP_11;
-        let mut reply: Reply = response.map(|body| Body::stream(body, None));
+        let mut reply: Reply = response.map(Body::response);
         let guard = &mut reply.body_mut().guard;
         guard.lease = Some(lease);
         guard.observation = observation;

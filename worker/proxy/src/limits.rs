@@ -30,6 +30,10 @@ pub(crate) const STALL_TIME: Duration = Duration::from_secs(300);
 /// How often a connection is compared with those two limits.
 pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(15);
 
+/// How long the rest of a request's body is read after nobody wants it, and the longest pause within that. nginx has the same.
+pub(crate) const DISCARD_TIME: Duration = Duration::from_secs(30);
+pub(crate) const DISCARD_PAUSE: Duration = Duration::from_secs(5);
+
 /// TCP keepalive finds the peers that have vanished.
 pub(crate) const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 

@@ -56,10 +56,13 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
         route: None,
         task: None,
     });
+    let has_body = !request.body().is_end_stream();
     let outcome = respond(&peer, request, record).await;
-    let must_close = matches!(outcome, Err(StatusCode::BAD_REQUEST)) || *peer.shared.is_stopping.borrow();
+    let is_malformed = matches!(outcome, Err(StatusCode::BAD_REQUEST));
     let mut reply = outcome.unwrap_or_else(error_page);
-    if must_close && !is_http2 {
+    // The client may not send a body that was not asked for.
+    let is_body_refused = has_body && reply.body().is_text();
+    if !is_http2 && (is_malformed || is_body_refused || *peer.shared.is_stopping.borrow()) {
         reply.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
     }
     logged.status = Some(reply.status());
@@ -68,7 +71,7 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
 }
 
 async fn respond(peer: &Peer, request: Request<Incoming>, record: &mut Record) -> Result<Reply, StatusCode> {
-    let (mut head, body) = request.into_parts();
+    let (mut head, mut body) = request.map(Body::<()>::request).into_parts();
     let upgrade = head.extensions.remove().zip(headers::upgrade(&head.headers));
     let rule = match route(peer, &mut head, record)? {
         Routed::To(rule) => rule,
@@ -80,7 +83,8 @@ async fn respond(peer: &Peer, request: Request<Incoming>, record: &mut Record) -
     if rule.options.max_body.is_some_and(|limit| body.size_hint().lower() > limit) {
         return Err(StatusCode::PAYLOAD_TOO_LARGE);
     }
-    let request = Request::from_parts(head, Body::stream(body, rule.options.max_body));
+    body.bytes_left = rule.options.max_body;
+    let request = Request::from_parts(head, body);
     Forward { rule: &rule, thread: peer.thread, record, upgrade }.run(request).await
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper::server::conn::http2 as server;
 use hyper::service::service_fn;
@@ -13,8 +13,9 @@ use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::{ClientConfig, RootCertStore};
 use shoal_proto::model::{HostRecord, RouteKey, RouteRecord, ServiceRecord};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 
 use crate::fixture::{Proxy, assert_has, get};
@@ -23,7 +24,15 @@ const UPGRADE: &str = "Connection: keep-alive, Upgrade\nUpgrade: websocket\n";
 
 /// Gives `shop.test` a new certificate, and connects as a client that trusts only that one.
 async fn renew_and_connect(proxy: &mut Proxy) -> SendRequest<Full<Bytes>> {
-    let new = rcgen::generate_simple_self_signed(["shop.test".to_owned()]).unwrap();
+    renew_and_connect_as(proxy, "shop.test").await.unwrap()
+}
+
+/// An address as the name means no SNI.
+async fn renew_and_connect_as<B>(proxy: &mut Proxy, name: &'static str) -> std::io::Result<SendRequest<B>>
+where
+    B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
+{
+    let new = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let record =
         HostRecord { pem: (new.signing_key.serialize_pem() + &new.cert.pem()).into_bytes().into(), thumbprint: None };
     proxy.set(RouteKey::Host("shop.test".to_owned()), RouteRecord::Host(Arc::new(record))).await;
@@ -32,10 +41,10 @@ async fn renew_and_connect(proxy: &mut Proxy) -> SendRequest<Full<Bytes>> {
     let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec!["h2".into()];
     let stream = TlsConnector::from(Arc::new(config))
-        .connect("shop.test".try_into().unwrap(), TcpStream::connect(proxy.https).await.unwrap());
-    let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream.await.unwrap())).await.unwrap();
+        .connect(name.try_into().unwrap(), TcpStream::connect(proxy.https).await.unwrap());
+    let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream.await?)).await.unwrap();
     tokio::spawn(connection);
-    sender
+    Ok(sender)
 }
 
 #[tokio::test]
@@ -203,4 +212,27 @@ async fn a_stalled_upload_does_not_block_the_other_streams_of_its_connection() {
     let upload = "a".repeat(2 << 20) + "end\n";
     let _response = client.send_request(Request::post("https://shop.test/").body(upload.into()).unwrap());
     proxy.accept().await.1.read_until("end\n").await;
+}
+
+#[tokio::test]
+async fn a_client_that_sends_its_whole_body_first_learns_why_it_was_refused() {
+    const SIZE: usize = 30 << 20;
+    let mut proxy = Proxy::start("shop.test,http://other.test max-body=1M").await;
+    for (host, status) in [("other.test", 413), ("shop.test", 308), ("none.test", 404)] {
+        let mut client = proxy.send(&format!("POST / HTTP/1.1\nHost: {host}\nContent-Length: {SIZE}\n\n")).await;
+        client.0.write_all(&vec![0; SIZE]).await.unwrap();
+        client.response(status).await;
+    }
+    let waiting = format!("POST / HTTP/1.1\nHost: other.test\nExpect: 100-continue\nContent-Length: {SIZE}\n\n");
+    assert_has(&proxy.answered(&waiting, 413).await, "Connection: close\n");
+
+    // A reset of the stream would drop the body before its last frame.
+    let (sender, is_sent) = oneshot::channel();
+    let last = Box::pin(async { sender.send(()).ok().and(None) });
+    let body = Full::new(Bytes::from(vec![0; 4 << 20])).with_trailers(last);
+    let request = Request::post("https://shop.test/").header("content-length", 4 << 20).body(body).unwrap();
+    let mut client = renew_and_connect_as(&mut proxy, "shop.test").await.unwrap();
+    let response = client.send_request(request).await.unwrap();
+    assert_eq!(response.status(), 413);
+    is_sent.await.unwrap();
 }
