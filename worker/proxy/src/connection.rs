@@ -14,19 +14,19 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use tokio_rustls::TlsAcceptor;
 
 use crate::activity::{Activity, Watched};
 use crate::limits::{
     HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STALL_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
 };
 use crate::state::{Origin, Peer, Shared};
+use crate::tls::Acceptors;
 use crate::{proxy_protocol, request};
 
 pub(crate) struct Accepted {
     pub(crate) stream: std::net::TcpStream,
     pub(crate) address: IpAddr,
-    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) tls: Option<Acceptors>,
     pub(crate) thread: usize,
     pub(crate) permit: OwnedSemaphorePermit,
 }
@@ -44,6 +44,7 @@ pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> 
     let (close, closing) = oneshot::channel();
     let serving = match tls {
         Some(tls) => {
+            let tls = if settings.trusts(peer.origin.address) { tls.trusted } else { tls.public };
             let stream = timeout_at(deadline, tls.accept(stream)).await.ok()?.ok()?;
             tokio::spawn(serve(Box::new(stream), Arc::clone(&peer), permit, closing))
         }

@@ -24,6 +24,9 @@ use crate::stats::{AccessLog, Record};
 use crate::table::{Host, Rule};
 use crate::{headers, path};
 
+/// For the health checks of load balancers. It needs no host, and is not logged.
+const HEALTH_PATH: &str = "/.well-known/shoal-health";
+
 /// Logs a request even if its client leaves before the response.
 struct Logged<'a> {
     log: &'a AccessLog,
@@ -46,6 +49,10 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     peer.activity.is_http2.store(is_http2, Relaxed);
     if request.method().as_str().len() > LOG_TEXT_BYTES {
         return Ok(error_page(StatusCode::NOT_IMPLEMENTED));
+    }
+    if request.uri().path() == HEALTH_PATH && request.body().is_end_stream() {
+        peer.activity.has_length.store(false, Relaxed);
+        return Ok(error_page(StatusCode::OK));
     }
     let mut logged = Logged { log: &peer.shared.log, record: None, status: None };
     let record = logged.record.insert(Record {

@@ -15,14 +15,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 
 use crate::connection::{self, Accepted};
 use crate::control::{Channel, Reply, Request};
 use crate::limits::{CONNECTIONS_MAX, DRAIN_TIME, POOL_TIME, SHUTDOWN_TIME, THREADS_MAX};
 use crate::state::Shared;
 use crate::stats::AccessLog;
-use crate::tls;
+use crate::tls::Acceptors;
 use crate::upstream::{Backend, tune};
 
 /// Runs the proxy until SIGTERM. Each thread calls `on_idle` when it runs out of work.
@@ -143,7 +142,7 @@ impl Server {
     /// Nothing is accepted before there are routes. A later daemon sends the same sockets again.
     fn listen(&mut self, listeners: Vec<OwnedFd>) -> io::Result<()> {
         if self.accepting.is_empty() {
-            let tls = tls::acceptor(Arc::clone(&self.acceptor.shared)).map_err(io::Error::other)?;
+            let tls = Acceptors::new(&self.acceptor.shared).map_err(io::Error::other)?;
             for (listener, tls) in listeners.into_iter().zip([None, Some(tls)]) {
                 tune(&listener)?;
                 self.accepting.spawn_on(self.acceptor.clone().run(listener, tls), &self.acceptor.threads[0]);
@@ -161,7 +160,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    async fn run(self, listener: OwnedFd, tls: Option<TlsAcceptor>) -> io::Result<()> {
+    async fn run(self, listener: OwnedFd, tls: Option<Acceptors>) -> io::Result<()> {
         let listener = TcpListener::from_std(listener.into())?;
         for (thread, handle) in self.threads.iter().enumerate().cycle() {
             let permit = Arc::clone(&self.connections).acquire_owned().await.map_err(io::Error::other)?;

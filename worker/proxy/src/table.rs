@@ -24,6 +24,8 @@ use crate::upstream::{Backend, Upstream, opaque};
 pub(crate) struct Table {
     pub(crate) settings: Arc<ProxySettings>,
     hosts: HashMap<String, Host>,
+    /// The certificate of the host that is first in the alphabet.
+    pub(crate) default_key: Option<Arc<CertifiedKey>>,
     services: BTreeMap<ServiceId, Arc<Service>>,
     /// Asks the daemon to take a sample.
     pub(crate) urgent: Arc<Notify>,
@@ -107,6 +109,7 @@ impl Table {
                 // A missing or broken certificate does not replace one that works. `route ls` reports it.
                 host.key = parsed.or_else(|| before?.key.clone());
                 host.record = Some(Arc::clone(record));
+                next.default_key = next.default_key.or_else(|| host.key.clone());
             }
         }
         next.hosts.values_mut().for_each(|host| host.rules.sort_by_key(|rule| Reverse(rule.route.path.len())));

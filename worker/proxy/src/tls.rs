@@ -10,11 +10,26 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::state::Shared;
 
-pub(crate) fn acceptor(shared: Arc<Shared>) -> Result<TlsAcceptor, rustls::Error> {
+#[derive(Clone)]
+pub(crate) struct Acceptors {
+    pub(crate) public: TlsAcceptor,
+    /// Load balancers often send no name, and check no certificate. Strangers must not learn a site's name that way.
+    pub(crate) trusted: TlsAcceptor,
+}
+
+impl Acceptors {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Result<Self, rustls::Error> {
+        let [public, trusted] =
+            [false, true].map(|has_default| acceptor(Resolver { shared: Arc::clone(shared), has_default }));
+        Ok(Self { public: public?, trusted: trusted? })
+    }
+}
+
+fn acceptor(resolver: Resolver) -> Result<TlsAcceptor, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_cert_resolver(shared);
+        .with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
     config.ignore_client_order = true;
     config.ticketer = Ticketer::new()?;
@@ -22,8 +37,16 @@ pub(crate) fn acceptor(shared: Arc<Shared>) -> Result<TlsAcceptor, rustls::Error
     Ok(Arc::new(config).into())
 }
 
-impl ResolvesServerCert for Shared {
+#[derive(Debug)]
+struct Resolver {
+    shared: Arc<Shared>,
+    has_default: bool,
+}
+
+impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.table.load().host(hello.server_name()?.trim_end_matches('.'))?.key.clone()
+        let table = self.shared.table.load();
+        let key = hello.server_name().and_then(|name| table.host(name.trim_end_matches('.'))?.key.clone());
+        if key.is_none() && self.has_default { table.default_key.clone() } else { key }
     }
 }

@@ -236,3 +236,16 @@ async fn a_client_that_sends_its_whole_body_first_learns_why_it_was_refused() {
     assert_eq!(response.status(), 413);
     is_sent.await.unwrap();
 }
+
+#[tokio::test]
+async fn a_load_balancer_needs_no_host_name() {
+    let mut proxy = Proxy::start("shop.test").await;
+    proxy.answered("GET /.well-known/shoal-health HTTP/1.0\n\n", 200).await;
+    proxy.answered("HEAD /.well-known/shoal-health HTTP/1.1\nHost: [::1]\n\n", 200).await;
+    renew_and_connect_as::<Full<Bytes>>(&mut proxy, "127.0.0.1").await.unwrap_err();
+    proxy.configure("trusted=127.0.0.1").await;
+    let mut client = renew_and_connect_as::<Full<Bytes>>(&mut proxy, "127.0.0.1").await.unwrap();
+    let response = client.send_request(Request::get("https://shop.test/").body(Full::default()).unwrap());
+    proxy.accept().await.1.answer().await;
+    assert_eq!(response.await.unwrap().status(), 204);
+}
