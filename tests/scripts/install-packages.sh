@@ -7,7 +7,8 @@ for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io
     iptables:iptables curl:curl cfssl:golang-cfssl strace:strace python3:python3 openssl:openssl \
     shellcheck:shellcheck clang-14:clang-14 modprobe:kmod script:bsdutils jq:jq ps:procps podman:podman conmon:conmon \
     crun:crun runc:runc rclone:rclone fusermount3:fuse3 prometheus:prometheus node:nodejs npm:npm chromium:chromium \
-    git:git ssh-agent:openssh-client pebble:pebble restic:restic rsync:rsync mkfs.xfs:xfsprogs mkfs.btrfs:btrfs-progs; do
+    git:git ssh-agent:openssh-client pebble:pebble restic:restic rsync:rsync mkfs.xfs:xfsprogs mkfs.btrfs:btrfs-progs \
+    nginx:nginx-light; do
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 # These have no command of their own to look for. Test containers hold nothing but busybox, so it must be the static one.
@@ -17,6 +18,10 @@ done
 if [ ${#missing[@]} -gt 0 ]; then
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
-    # The package starts a server that listens on every address. The tests start their own.
+    # These packages start a server that listens on every address. The tests start their own.
+    if [[ " ${missing[*]} " == *" nginx-light "* ]]; then
+        service nginx stop
+        update-rc.d nginx disable
+    fi
     if [[ " ${missing[*]} " == *" prometheus "* && -d /run/systemd/system ]]; then systemctl disable --now prometheus; fi
 fi

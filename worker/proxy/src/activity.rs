@@ -1,4 +1,4 @@
-//! What happens on a client's connection, for its time limits and for the refusal of ambiguous framing.
+//! What happens on a client's connection, for its time limits and for `head_scan`.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -7,8 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
+
+use crate::head_scan::HeadScan;
 
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
@@ -18,6 +21,8 @@ pub(crate) struct Activity {
     pub(crate) is_http2: AtomicBool,
     /// The headers of the current HTTP/1 request include `Content-Length`. hyper hides that beside `Transfer-Encoding`.
     pub(crate) has_length: AtomicBool,
+    /// The size of the last request's body, or `u64::MAX` if it is chunked or a tunnel may follow.
+    pub(crate) body_bytes: AtomicU64,
 }
 
 /// A request is open until this is dropped.
@@ -42,56 +47,15 @@ impl Drop for OpenRequest {
 pub(crate) struct Watched<S> {
     stream: S,
     activity: Arc<Activity>,
-    scan: HeaderScan,
+    scan: HeadScan,
+    /// Input that the scan has changed, and hyper has yet to read.
+    escaped: Bytes,
     _permit: OwnedSemaphorePermit,
-}
-
-#[derive(Debug, Default)]
-struct HeaderScan {
-    /// The number of requests before the one that is scanned.
-    request: u64,
-    column: usize,
-    matched: usize,
-    has_lines: bool,
-    is_done: bool,
 }
 
 impl<S> Watched<S> {
     pub(crate) fn new(stream: S, activity: Arc<Activity>, permit: OwnedSemaphorePermit) -> Self {
-        Self { stream, activity, scan: HeaderScan::default(), _permit: permit }
-    }
-
-    /// Looks at the bytes from the end of one response to the next empty line. It misses a pipelined request, whose body
-    /// hyper frames anew in any case.
-    fn scan(&mut self, bytes: &[u8]) {
-        const NAME: &[u8] = b"content-length:";
-        let Self { activity, scan, .. } = self;
-        let request = activity.finished.load(Relaxed);
-        if activity.is_http2.load(Relaxed) || activity.started.load(Relaxed) != request {
-            return;
-        }
-        if request != scan.request {
-            *scan = HeaderScan { request, ..HeaderScan::default() };
-        }
-        for byte in bytes {
-            match byte {
-                _ if scan.is_done => return,
-                b'\r' => {}
-                b'\n' => {
-                    scan.is_done = scan.column == 0 && scan.has_lines;
-                    scan.has_lines |= scan.column > 0;
-                    scan.column = 0;
-                    scan.matched = 0;
-                }
-                _ => {
-                    scan.matched += usize::from(NAME.get(scan.column) == Some(&byte.to_ascii_lowercase()));
-                    scan.column += 1;
-                    if scan.matched == NAME.len() {
-                        activity.has_length.store(true, Relaxed);
-                    }
-                }
-            }
-        }
+        Self { stream, activity, scan: HeadScan::default(), escaped: Bytes::new(), _permit: permit }
     }
 
     fn progressed<T>(&self, poll: Poll<T>) -> Poll<T> {
@@ -108,9 +72,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        self.scan(&buffer.filled()[before..]);
+        let this = &mut *self;
+        if this.escaped.is_empty() {
+            let before = buffer.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            if let Some(escaped) = this.scan.read(&this.activity, &buffer.filled()[before..]) {
+                this.escaped = escaped.into();
+                buffer.set_filled(before);
+            }
+        }
+        buffer.put_slice(&this.escaped.split_to(this.escaped.len().min(buffer.remaining())));
         self.progressed(Poll::Ready(Ok(())))
     }
 }

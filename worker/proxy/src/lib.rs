@@ -15,6 +15,7 @@ mod connection;
 pub mod control;
 mod forward;
 mod gauge;
+mod head_scan;
 mod headers;
 mod limits;
 mod path;

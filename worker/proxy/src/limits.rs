@@ -18,6 +18,9 @@ pub(crate) const STREAM_WINDOW: u32 = 256 << 10;
 /// The size of a request's target and headers.
 pub(crate) const HEADER_BYTES_MAX: usize = 64 << 10;
 
+/// The headers of a task's HTTP/1 response. Room for them is allocated for each response.
+pub(crate) const RESPONSE_HEADERS_MAX: usize = 500;
+
 /// From a connection's start to the end of its first request's headers, with the TLS handshake.
 pub(crate) const HEADER_TIME: Duration = Duration::from_secs(10);
 

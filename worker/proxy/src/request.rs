@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+    AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION, UPGRADE, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Uri, Version};
@@ -47,6 +47,8 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     let open = OpenRequest::new(&peer.activity);
     let is_http2 = request.version() == Version::HTTP_2;
     peer.activity.is_http2.store(is_http2, Relaxed);
+    let body_bytes = if request.headers().contains_key(UPGRADE) { None } else { request.body().size_hint().exact() };
+    peer.activity.body_bytes.store(body_bytes.unwrap_or(u64::MAX), Relaxed);
     if request.method().as_str().len() > LOG_TEXT_BYTES {
         return Ok(error_page(StatusCode::NOT_IMPLEMENTED));
     }

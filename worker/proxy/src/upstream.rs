@@ -25,7 +25,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::body::Body;
 use crate::limits::{
-    HEADER_BYTES_MAX, HOLD_TIME, KEEPALIVE_TIME, PENALTY_TIME, POOL_SIZE, PROBE_TIME, STREAM_WINDOW, THREADS_MAX,
+    HEADER_BYTES_MAX, HOLD_TIME, KEEPALIVE_TIME, PENALTY_TIME, POOL_SIZE, PROBE_TIME, RESPONSE_HEADERS_MAX,
+    STREAM_WINDOW, THREADS_MAX,
 };
 use crate::lock;
 use crate::stats::Counters;
@@ -220,6 +221,7 @@ impl Lease {
         }
         let (sender, connection) = http1::Builder::new()
             .title_case_headers(true)
+            .max_headers(RESPONSE_HEADERS_MAX)
             .handshake(TokioIo::new(stream))
             .await
             .map_err(io::Error::other)?;

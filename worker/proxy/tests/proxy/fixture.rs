@@ -115,6 +115,10 @@ impl Proxy {
         self.channel.call(&Request::Apply([(key, Some(record))].into())).await.unwrap()
     }
 
+    pub(crate) fn task(&self, number: u8) -> SocketAddr {
+        (task_address(number), self.task_port).into()
+    }
+
     pub(crate) async fn send(&self, text: &str) -> Wire {
         let mut client = Wire(BufReader::new(TcpStream::connect(self.http).await.unwrap()));
         client.write(text).await;

@@ -1,8 +1,9 @@
 //! Runs the proxy on the loopback interface. The tests play both the clients and the tasks.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
+#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test panics on failure")]
 
 mod balancing;
 mod fixture;
+mod nginx;
 mod options;
 mod protocols;
 mod samples;

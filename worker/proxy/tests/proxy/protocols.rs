@@ -249,3 +249,26 @@ async fn a_load_balancer_needs_no_host_name() {
     proxy.accept().await.1.answer().await;
     assert_eq!(response.await.unwrap().status(), 204);
 }
+
+#[tokio::test]
+async fn quotes_are_escaped_in_a_target_and_never_in_a_body() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    let mut client = proxy.send("").await;
+    for _ in 0..2 {
+        client.write("POST /<\"`?x={\"a\":`1`}>1 HTTP/1.1\nHost: shop.test\nA: \"<\nContent-Length: 4\n\n\"<\n").await;
+        let (_, mut task) = proxy.accept().await;
+        let request = task.read_until("\n\n\"<\n").await;
+        assert_has(&request, "POST /%3C\"%60?x={%22a%22:`1`}%3E1 HTTP/1.1\n");
+        assert_has(&request, "A: \"<\n");
+        task.write("HTTP/1.0 204 No Content\n\n").await;
+        client.response(204).await;
+    }
+    // The response ends before this body begins.
+    client.write("POST / HTTP/1.1\nHost: shop.test\nContent-Length: 18\n\n").await;
+    let (_, mut task) = proxy.accept().await;
+    task.head().await;
+    task.write("HTTP/1.1 204 No Content\n\n").await;
+    client.response(204).await;
+    client.write("GET /?\" HTTP/1.1\n").await;
+    assert_eq!(task.read_until("\n").await, "GET /?\" HTTP/1.1\n");
+}
