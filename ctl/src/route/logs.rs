@@ -12,8 +12,10 @@ use crate::output::console::{note, print_formatted};
 use crate::output::{Listing, Row, Style, escape};
 use crate::transport::Client;
 
-const LINE: &str = "{{.Time}} {{.Node}} {{.Client}} {{.Method}} {{.URL}} {{.Status}} {{.Milliseconds}}ms {{.Task}}";
-const FIELDS: [&str; 9] = ["Time", "Node", "Client", "Method", "URL", "Status", "Milliseconds", "Service", "Task"];
+const LINE: &str = "{{.Time}} {{.Node}} {{.Client}} {{.Method}} {{.URL}} {{.Status}} {{.Milliseconds}}ms {{.Task}}\
+    {{if .FailedTasks}} after {{.FailedTasks}} failed{{end}}";
+const FIELDS: [&str; 10] =
+    ["Time", "Node", "Client", "Method", "URL", "Status", "Milliseconds", "Service", "Task", "FailedTasks"];
 
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
@@ -87,6 +89,7 @@ fn row(node: &str, entry: &AccessLogEntry) -> Row {
         &format!("{:.1}", entry.microseconds as f64 / 1e3),
         &entry.service,
         &entry.task,
+        &entry.failed_tasks.join(","),
     ];
     FIELDS.into_iter().zip(values).fold(Row::default(), |row, (field, value)| row.with(field, value))
 }

@@ -162,7 +162,7 @@ pub(crate) fn add_traffic(list: &mut RouteList, node: &NodeTraffic) {
 }
 
 pub(crate) fn access_log_entry(entry: LogEntry) -> AccessLogEntry {
-    let LogEntry { sequence: _, unix_micros, client, method, url, status, micros, service, task } = entry;
+    let LogEntry { sequence: _, unix_micros, client, method, url, status, micros, service, task, failed_tasks } = entry;
     AccessLogEntry {
         time: timestamp(Timestamp(unix_micros.cast_signed().saturating_mul(1000))),
         client,
@@ -172,5 +172,6 @@ pub(crate) fn access_log_entry(entry: LogEntry) -> AccessLogEntry {
         microseconds: micros,
         service,
         task,
+        failed_tasks,
     }
 }

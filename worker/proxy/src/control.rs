@@ -74,6 +74,8 @@ pub struct LogEntry {
     pub micros: u64,
     pub service: String,
     pub task: String,
+    /// The tasks of the earlier attempts.
+    pub failed_tasks: Vec<String>,
 }
 
 #[derive(Debug)]

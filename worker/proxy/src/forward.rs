@@ -1,6 +1,7 @@
 //! Sends a request to a task, and passes the response back.
 //!
-//! A request is tried again only if none of it was sent, or if its method is idempotent and it has no body.
+//! A request is tried again only if none of it was sent, or if its method is idempotent and it has no body. One that was sent
+//! may have crashed its task, so it goes to another replica only if that task has been stopped or lost.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -153,9 +154,11 @@ impl<'a> Forward<'a> {
         let can_repeat = request.method().is_idempotent() && request.body().is_end_stream();
         let fresh_since = if can_repeat { None } else { self.record.start.checked_sub(FRESH_TIME) };
         let mut tried = Vec::new();
+        // The session of the task that got the request and did not answer.
+        let mut silent: Option<String> = None;
         for attempt in 0..ATTEMPTS_MAX {
             let mut lease = loop {
-                if let Some(lease) = upstream.pick(session, &tried, self.thread) {
+                if let Some(lease) = upstream.pick(silent.as_deref().or(session), &tried, self.thread) {
                     break lease;
                 }
                 match fallback.take() {
@@ -166,12 +169,15 @@ impl<'a> Forward<'a> {
                     None => Box::pin(self.wait_for_task(upstream)).await.ok_or(StatusCode::SERVICE_UNAVAILABLE)?,
                 }
             };
-            if tried.contains(&lease.backend.task) {
+            let would_spread =
+                silent.as_ref().is_some_and(|it| *it != lease.backend.session && upstream.has_session(it));
+            if would_spread || tried.contains(&lease.backend.task) {
                 break;
             }
             // The task that failed is charged with an error even if another one answers.
             if let Some(failed) = self.record.task.replace(Arc::clone(&lease.backend.counters)) {
                 failed.add(StatusCode::BAD_GATEWAY, self.record.start.elapsed());
+                self.record.failed.push(failed);
             }
             let mut connection = if attempt == 0 { lease.reuse(is_http2, fresh_since) } else { None };
             let is_reused = connection.is_some();
@@ -193,13 +199,19 @@ impl<'a> Forward<'a> {
                         if unsent.is_none() || !is_reused {
                             Observation::abort(observation, status.is_server_error());
                         }
+                        if unsent.is_none() {
+                            silent = Some(lease.backend.session.clone());
+                        }
                         request = unsent.or(copy).ok_or(status)?;
                     }
                 }
             }
             // A task may close an idle connection at any time, which is no fault.
             if is_reused {
-                self.record.task = None;
+                let task = self.record.task.take();
+                if silent.is_some() {
+                    self.record.failed.extend(task);
+                }
             } else {
                 lease.backend.penalize();
                 tried.push(lease.backend.task);

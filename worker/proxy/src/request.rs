@@ -64,6 +64,7 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
         url: String::new(),
         route: None,
         task: None,
+        failed: Vec::new(),
     });
     let has_body = !request.body().is_end_stream();
     let outcome = respond(&peer, request, record).await;

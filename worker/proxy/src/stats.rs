@@ -56,6 +56,8 @@ pub(crate) struct Record {
     pub(crate) url: String,
     pub(crate) route: Option<Arc<Counters>>,
     pub(crate) task: Option<Arc<Counters>>,
+    /// The tasks of the earlier attempts.
+    pub(crate) failed: Vec<Arc<Counters>>,
 }
 
 #[derive(Debug)]
@@ -103,6 +105,7 @@ impl AccessLog {
             micros: micros(*time),
             service: record.route.as_ref().map(|route| route.service.clone()).unwrap_or_default(),
             task: record.task.as_ref().map(|task| task.name.clone()).unwrap_or_default(),
+            failed_tasks: record.failed.iter().map(|task| task.name.clone()).collect(),
         });
         Reply {
             log: log.collect(),

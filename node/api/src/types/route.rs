@@ -123,6 +123,9 @@ pub struct AccessLogEntry {
     pub microseconds: u64,
     pub service: String,
     pub task: String,
+    /// The tasks of the earlier attempts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed_tasks: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

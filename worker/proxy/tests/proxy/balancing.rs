@@ -56,18 +56,56 @@ async fn a_request_that_was_not_sent_goes_to_another_task() {
 }
 
 #[tokio::test]
-async fn a_request_that_was_sent_is_repeated_only_if_that_is_safe() {
+async fn a_request_that_was_sent_is_not_repeated_while_its_task_runs() {
     let mut proxy = Proxy::start(SHOP).await;
     proxy.set_service(1, SHOP, &[1, 2]).await;
-    for request in [POST, "POST / HTTP/1.1\nHost: shop.test\n\n", &POST.replace("POST", "PUT")] {
+    for request in [POST, "POST / HTTP/1.1\nHost: shop.test\n\n", &POST.replace("POST", "PUT"), &get("/", "")] {
         let mut client = proxy.send(request).await;
         proxy.accept().await.1.head().await;
         client.response(502).await;
     }
+}
+
+#[tokio::test]
+async fn a_request_that_may_have_crashed_its_task_reaches_no_other_replica() {
+    let mut proxy = Proxy::start(SHOP).await;
     let mut client = proxy.send(&get("/", "")).await;
-    let first = proxy.accept().await.1.head().await;
-    assert_eq!(proxy.accept().await.1.answer().await, first);
+    let (_, mut idle) = proxy.accept().await;
+    idle.head().await;
+    idle.write(KEEP_ALIVE).await;
     client.response(204).await;
+
+    // The task may only have closed an idle connection, so it gets a second chance.
+    client.write(&get("/fatal", "")).await;
+    idle.head().await;
+    proxy.set_service(1, SHOP, &[1, 2]).await;
+    drop(idle);
+    let (number, mut task) = proxy.accept().await;
+    assert_eq!(number, 1);
+    task.head().await;
+    drop(task);
+    client.response(502).await;
+    let entry = proxy.channel.call(&Request::Log(0)).await.unwrap().log.pop().unwrap();
+    assert_eq!((entry.failed_tasks.concat(), entry.task), ("web.1".to_owned(), "web.1".to_owned()));
+}
+
+#[tokio::test]
+async fn a_request_that_a_stopped_task_leaves_unanswered_goes_to_another() {
+    let mut proxy = Proxy::start(SHOP).await;
+    let mut client = proxy.send(&get("/", "")).await;
+    let (_, mut old) = proxy.accept().await;
+    let head = old.head().await;
+    proxy.set_service(1, SHOP, &[2]).await;
+    drop(old);
+    // The proxy may have probed the old task.
+    loop {
+        if let (2, new) = proxy.accept().await {
+            break assert_eq!(new.answer().await, head);
+        }
+    }
+    client.response(204).await;
+    let entry = proxy.channel.call(&Request::Log(0)).await.unwrap().log.pop().unwrap();
+    assert_eq!((entry.failed_tasks.concat(), entry.task), ("web.1".to_owned(), "web.2".to_owned()));
 }
 
 #[tokio::test]
