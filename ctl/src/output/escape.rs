@@ -1,6 +1,6 @@
 //! Makes control characters visible, so that text from a daemon, a registry or a stack file cannot drive the terminal.
 //!
-//! C0 and C1 controls and DEL are written as JSON writes them (`\n`, `\t`, `\r`, `\u001b`). Escaping a JSON document
+//! C0, C1 and bidirectional controls and DEL are written as JSON writes them (`\n`, `\t`, `\r`, `\u001b`). Escaping a JSON document
 //! with [`text`] therefore leaves it valid, with the same values. Backslashes are left alone, so escaping twice is
 //! harmless.
 
@@ -41,11 +41,16 @@ pub(crate) fn decode_for_display<T: DeserializeOwned>(response: Value, action: &
     serde_json::from_value(strings(response)).map_err(|source| Error::InvalidResponse { action, source: source.into() })
 }
 
+/// The bidirectional overrides and isolates would reorder the rest of the line.
+fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 fn escape_except(text: &str, kept: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
-            _ if !character.is_control() || kept.contains(&character) => escaped.push(character),
+            _ if !is_control(character) || kept.contains(&character) => escaped.push(character),
             '\n' | '\r' | '\t' => escaped.extend(character.escape_default()),
             _ => {
                 let _infallible = write!(escaped, "\\u{:04x}", u32::from(character));

@@ -60,16 +60,8 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
         }
         entries.sort_by_key(|(_, entry)| entry.time.0);
         let skipped = entries.len().saturating_sub(tail.take().unwrap_or(usize::MAX));
-        let rows = entries[skipped..].iter().map(|(node, entry)| row(node, entry)).collect();
-        print_formatted(
-            &Listing {
-                table: FIELDS.map(|field| (field, field)).into(),
-                extra_columns: Vec::new(),
-                identifier: "URL",
-                rows,
-            }
-            .render(&style)?,
-        )?;
+        let rows = entries[skipped..].iter().map(|(node, entry)| row(node, entry, &style)).collect();
+        print_formatted(&listing(rows).render(&style)?)?;
         if !args.follow {
             return Ok(());
         }
@@ -77,14 +69,20 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
     }
 }
 
-fn row(node: &str, entry: &AccessLogEntry) -> Row {
+fn listing(rows: Vec<Row>) -> Listing {
+    Listing { table: FIELDS.map(|field| (field, field)).into(), extra_columns: Vec::new(), identifier: "URL", rows }
+}
+
+/// A template's output reaches a pipe unchanged, but a visitor's URL must not drive the terminal behind `grep` or `less`.
+fn row(node: &str, entry: &AccessLogEntry, style: &Style) -> Row {
+    let url = if matches!(style, Style::Template(_)) { escape::line(&entry.url) } else { entry.url.clone() };
     let time = entry.time.0.format(&Rfc3339).unwrap_or_default();
     let values = [
         &time,
         node,
         &entry.client,
         &entry.method,
-        &entry.url,
+        &url,
         &entry.status.to_string(),
         &format!("{:.1}", entry.microseconds as f64 / 1e3),
         &entry.service,
@@ -92,4 +90,25 @@ fn row(node: &str, entry: &AccessLogEntry) -> Row {
         &entry.failed_tasks.join(","),
     ];
     FIELDS.into_iter().zip(values).fold(Row::default(), |row, (field, value)| row.with(field, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_names_the_failed_attempts_and_no_format_has_a_visitors_control_characters() {
+        let entry = AccessLogEntry {
+            url: "http://a/\u{9b}2J\u{202e}".to_owned(),
+            task: "web.2".to_owned(),
+            failed_tasks: vec!["web.1".to_owned()],
+            ..AccessLogEntry::default()
+        };
+        for format in [LINE, "json", "{{.URL}}", "table"] {
+            let style = Style::new(Some(format), false);
+            let text = listing(vec![row("host1", &entry, &style)]).render(&style).unwrap();
+            assert!(text.contains(r"http://a/\u009b2J\u202e"), "{text}");
+            assert_eq!(text.ends_with("ms web.2 after web.1 failed\n"), format == LINE, "{text}");
+        }
+    }
 }
