@@ -115,10 +115,14 @@ fn row(route: &Route) -> Row {
         .with("Errors", responses[4].to_string())
 }
 
-/// Describes what is wrong with the certificates and with the nodes.
+/// Describes what is wrong with the routes, their certificates and the nodes.
 pub(crate) fn problems(list: &RouteList) -> BTreeSet<String> {
     let mut problems = BTreeSet::new();
     for route in &list.routes {
+        if !route.problem.is_empty() {
+            problems
+                .insert(format!("route {}: {}: see `shoal route logs {}`", route.url, route.problem, route.service));
+        }
         if let Some(certificate) = route.certificate.as_ref().filter(|it| !it.problem.is_empty()) {
             let retry = certificate
                 .next_attempt

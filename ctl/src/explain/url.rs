@@ -90,13 +90,11 @@ impl UrlExplanation {
                 problems.push(format!("no task is ready: run `shoal explain {}`", route.service));
             }
         }
-        for task in &list.tasks {
-            if task.traffic.as_ref().is_some_and(|traffic| traffic.responses[..4] == [0; 4]) {
-                problems.push(format!(
-                    "every request to {} has failed: check that it listens on the route's port, on all addresses",
-                    task.name
-                ));
-            }
+        for task in list.tasks.iter().filter(|task| !task.problem.is_empty()) {
+            problems.push(format!(
+                "task {}: {}: check that it listens on the route's port, on all addresses, and read `shoal service logs {}`",
+                task.name, task.problem, task.id
+            ));
         }
     }
 

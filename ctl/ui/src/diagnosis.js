@@ -255,6 +255,15 @@ export function diagnoseRoutes(list, nodes) {
   /** @type {Map<string, Problem>} */
   const problems = new Map();
   for (const route of list.Routes) {
+    if (route.Problem) {
+      problems.set(route.URL, {
+        tone: 'bad',
+        subjects: [route],
+        title: `Requests to ${route.URL} fail`,
+        cause: route.Problem,
+        fix: `Run \`shoal explain ${route.URL}\`.`,
+      });
+    }
     if (!route.Certificate?.Problem) continue;
     const { State, Problem: cause } = route.Certificate;
     problems.set(route.Host, {

@@ -43,6 +43,7 @@ impl RouteBackend for Routes {
                 list.nodes.push(proxy_node(node, &result));
                 convert::add_traffic(&mut list, &result.unwrap_or_default());
             }
+            convert::judge_traffic(&mut list);
         }
         Ok(list)
     }

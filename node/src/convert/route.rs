@@ -10,9 +10,13 @@ use shoal_proto::model::{CertificateSubject, Route, SecretOrConfigId, Side, Time
 use shoal_proxy::LATENCY_BOUNDS_MS;
 use shoal_proxy::control::{LogEntry, Reply};
 use shoal_syntax::access::{Right, Rights};
+use shoal_syntax::human::counted;
 
 use super::validation::timestamp;
 use crate::limits::CERTIFICATE_EXPIRY_NOTICE;
+
+/// Fewer recent errors do not make a route a problem.
+const ROUTE_ERRORS_MIN: u64 = 3;
 
 /// With a host, it lists only the route that would get a request for that host and path.
 pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &str) -> RouteList {
@@ -47,6 +51,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
                 options: options.clone(),
                 certificate,
                 traffic: None,
+                problem: String::new(),
             });
         }
         for (id, backend) in backends.into_iter().chain(route_backends(tables, service.id, Side::Canary)) {
@@ -57,6 +62,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
                 service: name.clone(),
                 hostname,
                 traffic: None,
+                problem: String::new(),
             });
         }
     }
@@ -142,7 +148,13 @@ pub(crate) fn node_traffic(reply: Reply) -> NodeTraffic {
     for it in reply.routes.into_iter().chain(reply.tasks) {
         all.entry(it.service).or_default().insert(
             it.name,
-            RouteTraffic { responses: it.responses, latencies: it.latencies, total_microseconds: it.total_micros },
+            RouteTraffic {
+                responses: it.responses,
+                latencies: it.latencies,
+                total_microseconds: it.total_micros,
+                recent_requests: it.recent_requests,
+                recent_errors: it.recent_errors,
+            },
         );
     }
     all
@@ -155,8 +167,25 @@ pub(crate) fn add_traffic(list: &mut RouteList, node: &NodeTraffic) {
         let Some(part) = node.get(service).and_then(|names| names.get(name)) else { continue };
         let sum = sum.get_or_insert_default();
         let counts = sum.responses.iter_mut().zip(part.responses).chain(sum.latencies.iter_mut().zip(part.latencies));
-        for (sum, part) in counts.chain([(&mut sum.total_microseconds, part.total_microseconds)]) {
+        let totals = [
+            (&mut sum.total_microseconds, part.total_microseconds),
+            (&mut sum.recent_requests, part.recent_requests),
+            (&mut sum.recent_errors, part.recent_errors),
+        ];
+        for (sum, part) in counts.chain(totals) {
             *sum = sum.saturating_add(part);
+        }
+    }
+}
+
+/// Marks the routes and tasks of which at least half of the recent requests have failed.
+pub(crate) fn judge_traffic(list: &mut RouteList) {
+    let routes = list.routes.iter_mut().map(|route| (&route.traffic, &mut route.problem, ROUTE_ERRORS_MIN));
+    let tasks = list.tasks.iter_mut().map(|task| (&task.traffic, &mut task.problem, 1));
+    for (traffic, problem, errors_min) in routes.chain(tasks) {
+        let Some(RouteTraffic { recent_requests, recent_errors, .. }) = *traffic else { continue };
+        if recent_errors >= errors_min && recent_errors >= recent_requests.div_ceil(2) {
+            *problem = format!("{recent_errors} of its last {} failed", counted(recent_requests, "request"));
         }
     }
 }

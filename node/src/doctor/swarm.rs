@@ -31,6 +31,7 @@ pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
                     checks.push(ok("nodes", format!("{} ready", nodes.len())));
                 }
                 checks.extend(problems);
+                checks.extend(failing_routes(backend).await);
                 for slot in slots {
                     let name = format!("data of {}", slot.subject);
                     checks.extend(
@@ -50,6 +51,14 @@ pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
         }
     }
     checks
+}
+
+async fn failing_routes(backend: &Daemon) -> Vec<DoctorCheck> {
+    let list = backend.http_routes().routes("", "", true).await.unwrap_or_default();
+    let failing = list.routes.into_iter().filter(|route| !route.problem.is_empty());
+    failing
+        .map(|it| warning(&format!("route {}", it.url), it.problem, format!("run 'shoal explain {}'", it.url)))
+        .collect()
 }
 
 async fn manager(address: &str) -> DoctorCheck {

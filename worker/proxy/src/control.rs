@@ -60,6 +60,9 @@ pub struct Traffic {
     /// By the time until the response's headers. The last one has no bound.
     pub latencies: [u64; LATENCY_BOUNDS_MS.len() + 1],
     pub total_micros: u64,
+    /// The latest requests that were meant for a task, and those of them that got a 5xx response.
+    pub recent_requests: u64,
+    pub recent_errors: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use std::error::Error;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, SET_COOKIE, TRANSFER_ENCODING};
@@ -177,6 +178,7 @@ impl<'a> Forward<'a> {
             // The task that failed is charged with an error even if another one answers.
             if let Some(failed) = self.record.task.replace(Arc::clone(&lease.backend.counters)) {
                 failed.add(StatusCode::BAD_GATEWAY, self.record.start.elapsed());
+                failed.add_recent(Instant::now(), true);
                 self.record.failed.push(failed);
             }
             let mut connection = if attempt == 0 { lease.reuse(is_http2, fresh_since) } else { None };

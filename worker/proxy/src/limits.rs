@@ -88,6 +88,10 @@ pub const SHUTDOWN_TIME: Duration = Duration::from_secs(600);
 /// The requests in the access log. A reader is told how many it has missed.
 pub(crate) const LOG_ENTRIES: usize = 10_000;
 
+/// A route or task is judged by this many of its latest requests, unless they are older than `RECENT_TIME`.
+pub(crate) const RECENT_REQUESTS: usize = 10;
+pub(crate) const RECENT_TIME: Duration = Duration::from_secs(300);
+
 /// The bytes of a path or host in the access log.
 pub(crate) const LOG_TEXT_BYTES: usize = 256;
 

@@ -20,7 +20,7 @@ use crate::body::Body;
 use crate::forward::{Forward, Reply};
 use crate::limits::LOG_TEXT_BYTES;
 use crate::state::{Origin, Peer};
-use crate::stats::{AccessLog, Record};
+use crate::stats::{AccessLog, CLIENT_LEFT, Record};
 use crate::table::{Host, Rule};
 use crate::{headers, path};
 
@@ -36,8 +36,9 @@ struct Logged<'a> {
 
 impl Drop for Logged<'_> {
     fn drop(&mut self) {
-        // 499 is what nginx logs for that.
-        if let (Some(record), Some(status)) = (self.record.take(), self.status.or(StatusCode::from_u16(499).ok())) {
+        if let (Some(record), Some(status)) =
+            (self.record.take(), self.status.or(StatusCode::from_u16(CLIENT_LEFT).ok()))
+        {
             self.log.add(record, status);
         }
     }

@@ -10,8 +10,11 @@ use std::time::{Duration, Instant, SystemTime};
 use hyper::{Method, StatusCode};
 
 use crate::control::{LogEntry, Reply, Traffic};
-use crate::limits::{LATENCY_BOUNDS_MS, LOG_ENTRIES};
+use crate::limits::{LATENCY_BOUNDS_MS, LOG_ENTRIES, RECENT_REQUESTS, RECENT_TIME};
 use crate::lock;
+
+/// The status that nginx logs if a client leaves before the response.
+pub(crate) const CLIENT_LEFT: u16 = 499;
 
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -20,6 +23,8 @@ pub(crate) struct Counters {
     responses: [AtomicU64; 5],
     latencies: [AtomicU64; LATENCY_BOUNDS_MS.len() + 1],
     total_micros: AtomicU64,
+    /// When the latest requests ended, and whether they failed.
+    latest: Mutex<VecDeque<(Instant, bool)>>,
 }
 
 impl Counters {
@@ -35,7 +40,21 @@ impl Counters {
         self.total_micros.fetch_add(micros, Relaxed);
     }
 
+    pub(crate) fn add_recent(&self, at: Instant, has_failed: bool) {
+        let mut latest = lock(&self.latest);
+        if latest.len() == RECENT_REQUESTS {
+            latest.pop_front();
+        }
+        latest.push_back((at, has_failed));
+    }
+
+    pub(crate) fn forget_recent(&self) {
+        lock(&self.latest).clear();
+    }
+
     pub(crate) fn read(&self) -> Option<Traffic> {
+        let mut latest = lock(&self.latest);
+        latest.retain(|(at, _)| at.elapsed() < RECENT_TIME);
         let responses = self.responses.each_ref().map(|count| count.load(Relaxed));
         (responses != [0; 5]).then(|| Traffic {
             service: self.service.clone(),
@@ -43,6 +62,8 @@ impl Counters {
             responses,
             latencies: self.latencies.each_ref().map(|count| count.load(Relaxed)),
             total_micros: self.total_micros.load(Relaxed),
+            recent_requests: latest.len() as u64,
+            recent_errors: latest.iter().filter(|(_, has_failed)| *has_failed).count() as u64,
         })
     }
 }
@@ -81,6 +102,12 @@ impl AccessLog {
     pub(crate) fn add(&self, record: Record, status: StatusCode) {
         let time = record.start.elapsed();
         record.route.iter().chain(&record.task).for_each(|counters| counters.add(status, time));
+        // Redirects, refusals and clients that left say nothing about the tasks.
+        if status.is_server_error() || (record.task.is_some() && status != CLIENT_LEFT) {
+            for counters in record.route.iter().chain(&record.task) {
+                counters.add_recent(record.start + time, status.is_server_error());
+            }
+        }
         let mut recent = lock(&self.recent);
         if recent.entries.len() == LOG_ENTRIES {
             recent.entries.pop_front();

@@ -182,7 +182,11 @@ impl Service {
             let known = upstream.backends.load_full();
             let all = backends.iter().map(|(id, task)| match known.binary_search_by_key(id, |backend| backend.task) {
                 Ok(index) => Arc::clone(&known[index]),
-                Err(_) => Backend::new(*id, (task.address, port).into(), Arc::clone(&self.tasks[&task.name])),
+                Err(_) => {
+                    let counters = Arc::clone(&self.tasks[&task.name]);
+                    counters.forget_recent();
+                    Backend::new(*id, (task.address, port).into(), counters)
+                }
             });
             removed.extend(upstream.set(all.collect()));
             self.upstreams.insert((port, side), upstream);

@@ -37,6 +37,8 @@ pub struct Route {
     pub options: BTreeMap<String, String>,
     pub certificate: Option<RouteCertificate>,
     pub traffic: Option<RouteTraffic>,
+    /// Says that its recent requests fail, if the nodes were asked.
+    pub problem: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -62,6 +64,8 @@ pub struct RouteTask {
     pub service: String,
     pub hostname: String,
     pub traffic: Option<RouteTraffic>,
+    /// Says that its recent requests fail, if the nodes were asked.
+    pub problem: String,
 }
 
 /// The requests since the proxies started.
@@ -73,6 +77,10 @@ pub struct RouteTraffic {
     /// By the time until the response's headers. The last one has no bound.
     pub latencies: [u64; 13],
     pub total_microseconds: u64,
+    /// The last ten requests of each node within five minutes, without those that the proxy redirected or refused.
+    pub recent_requests: u64,
+    /// Those of them that got a 5xx response.
+    pub recent_errors: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -184,3 +184,28 @@ async fn requests_are_counted_and_logged_without_their_query() {
     );
     assert_eq!(proxy.channel.call(&Request::Log(log[0].sequence)).await.unwrap().log.len(), 1);
 }
+
+#[tokio::test]
+async fn recent_requests_show_that_a_route_which_has_worked_now_fails() {
+    async fn recent(proxy: &mut Proxy) -> [(u64, u64); 2] {
+        let stats = proxy.channel.call(&Request::Stats).await.unwrap();
+        [&stats.routes[0], &stats.tasks[0]].map(|traffic| (traffic.recent_errors, traffic.recent_requests))
+    }
+    let spec = "http://shop.test max-body=1";
+    let mut proxy = Proxy::start(spec).await;
+    for _ in 0..20 {
+        proxy.forwarded(&get("/", "")).await;
+    }
+    // The slot gets a task that refuses connections.
+    let mut record = proxy.record(1, spec, &[3]);
+    record.backends.values_mut().for_each(|backend| backend.name = "web.1".to_owned());
+    proxy.put(1, record).await;
+    for _ in 0..6 {
+        proxy.answered(&get("/", ""), 502).await;
+        proxy.answered(&get("/", "Content-Length: 2\n"), 413).await;
+    }
+    assert_eq!(recent(&mut proxy).await, [(6, 10), (6, 6)]);
+    proxy.set_service(1, spec, &[1]).await;
+    proxy.forwarded(&get("/", "")).await;
+    assert_eq!(recent(&mut proxy).await, [(6, 10), (0, 1)]);
+}
