@@ -93,7 +93,7 @@ pub use image_distribution::{
     ImageSource, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX,
 };
 pub use lease::{AT_MOST_ONE, FAILOVER_AFTER, LEASE, LEASE_EXPIRY};
-pub use load_report::{CanaryCounts, LoadReport, RequestCounts};
+pub use load_report::{CanaryCounts, FaultCounts, LoadReport, RequestCounts, RequestFault};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
 pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogConfig, LogFormat, SyslogHeader};
 pub use meta::{Labels, Meta, Timestamp, Version};

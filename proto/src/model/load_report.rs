@@ -36,6 +36,45 @@ pub struct RequestCounts {
     pub bursts: u64,
     /// The total time until the headers of the successful responses.
     pub micros: u64,
+    /// An older node counts them as successes.
+    #[serde(default, skip_serializing_if = "FaultCounts::is_empty")]
+    pub client_errors: FaultCounts,
+    /// They are counted while the request is open. Its end is counted as well.
+    #[serde(default, skip_serializing_if = "FaultCounts::is_empty")]
+    pub stalls: FaultCounts,
+}
+
+/// What can go wrong with a request. The versions are compared in each kind, so that one that is common in both hides no other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequestFault {
+    /// A 5xx response, or no complete one.
+    Error,
+    /// A 4xx response.
+    ClientError,
+    /// A long wait for the task's headers, or for more of its body.
+    Stall,
+}
+
+impl RequestFault {
+    pub const ALL: [Self; 3] = [Self::Error, Self::ClientError, Self::Stall];
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FaultCounts {
+    pub count: u64,
+    /// Those that did not closely follow another one of either version.
+    pub bursts: u64,
+}
+
+impl FaultCounts {
+    fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.count = self.count.saturating_add(other.count);
+        self.bursts = self.bursts.saturating_add(other.bursts);
+    }
 }
 
 impl CanaryCounts {
@@ -44,10 +83,10 @@ impl CanaryCounts {
         self.canary.add(&other.canary);
     }
 
-    /// Returns whether the canary's error rate is above `factor` times that of the stable version.
+    /// Returns whether the canary's rate of a fault is above `factor` times that of the stable version, plus `margin`.
     #[must_use]
-    pub fn has_more_errors(&self, factor: f64) -> bool {
-        self.canary.error_rate() > factor * self.stable.error_rate()
+    pub fn has_more(&self, fault: RequestFault, factor: f64, margin: f64) -> bool {
+        self.canary.rate(fault) > factor * self.stable.rate(fault) + margin
     }
 }
 
@@ -57,16 +96,27 @@ impl RequestCounts {
         self.errors = self.errors.saturating_add(other.errors);
         self.bursts = self.bursts.saturating_add(other.bursts);
         self.micros = self.micros.saturating_add(other.micros);
+        self.client_errors.add(&other.client_errors);
+        self.stalls.add(&other.stalls);
     }
 
     #[must_use]
     pub fn successes(&self) -> u64 {
-        self.requests.saturating_sub(self.errors)
+        self.requests.saturating_sub(self.errors).saturating_sub(self.client_errors.count)
     }
 
     #[must_use]
-    pub fn error_rate(&self) -> f64 {
-        self.errors as f64 / self.requests.max(1) as f64
+    pub fn faults(&self, fault: RequestFault) -> FaultCounts {
+        match fault {
+            RequestFault::Error => FaultCounts { count: self.errors, bursts: self.bursts },
+            RequestFault::ClientError => self.client_errors,
+            RequestFault::Stall => self.stalls,
+        }
+    }
+
+    #[must_use]
+    pub fn rate(&self, fault: RequestFault) -> f64 {
+        self.faults(fault).count as f64 / self.requests.max(1) as f64
     }
 
     #[must_use]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{CanaryCounts, RequestCounts, Share};
+use super::{CanaryCounts, FaultCounts, RequestCounts, RequestFault, Share};
 
 /// How long a suspect canary gets no request. It bounds the errors at any request rate, and lets the verdict arrive.
 const PAUSE: Duration = Duration::from_millis(400);
@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// The open requests of a canary that has never succeeded, and may hang.
 const PROBES_MAX: u32 = 4;
 
-/// A version's burst of errors ends with this many successes in a row.
+/// A version's burst ends with this many requests in a row that do not have the fault.
 const BURST_GAP: u32 = 5;
 
 /// Errors that go on for this many requests of the canary count again.
@@ -30,7 +30,7 @@ pub enum Side {
 pub enum RequestOutcome {
     /// With the time until the response's headers.
     Success(Duration),
-    Error,
+    Failure(RequestFault),
     /// The client left at once, or the host could not be reached.
     Unknown,
 }
@@ -42,10 +42,27 @@ pub struct TrafficSplit {
     unreported: CanaryCounts,
     paused_until: Duration,
     open_probes: u32,
-    /// By side, the successes that would end its burst.
+    /// By [`RequestFault`].
+    bursts: [Burst; 3],
+}
+
+#[derive(Debug, Default)]
+struct Burst {
+    /// By side, the good requests that would end it.
     gaps: [u32; 2],
-    /// The canary's requests when the last burst began.
-    burst_start: u64,
+    /// The canary's requests when it began.
+    start: u64,
+}
+
+impl Burst {
+    fn add_fault(&mut self, side: Side, canary_requests: u64) -> FaultCounts {
+        let is_new = self.gaps == [0; 2] || canary_requests >= self.start + BURST_REQUESTS_MAX;
+        if is_new {
+            self.start = canary_requests;
+        }
+        self.gaps[side as usize] = BURST_GAP;
+        FaultCounts { count: 1, bursts: is_new.into() }
+    }
 }
 
 impl TrafficSplit {
@@ -81,7 +98,8 @@ impl TrafficSplit {
         }
         self.total.add(&change);
         self.unreported.add(&change);
-        let is_suspect = change.canary.errors > 0 && self.total.has_more_errors(2.0);
+        let is_worse = |fault| change.canary.faults(fault).count > 0 && self.total.has_more(fault, 2.0, 0.0);
+        let is_suspect = is_worse(RequestFault::Error) || is_worse(RequestFault::Stall);
         if is_suspect {
             self.paused_until = now + PAUSE;
         }
@@ -89,28 +107,25 @@ impl TrafficSplit {
     }
 
     fn count(&mut self, side: Side, outcome: RequestOutcome) -> RequestCounts {
-        let requests = self.total.canary.requests;
-        let begins_burst = self.gaps == [0; 2] || requests >= self.burst_start + BURST_REQUESTS_MAX;
-        let gap = &mut self.gaps[side as usize];
+        let mut counts = RequestCounts::default();
         match outcome {
-            RequestOutcome::Unknown => RequestCounts::default(),
-            RequestOutcome::Success(time) => {
-                *gap = gap.saturating_sub(1);
-                RequestCounts {
-                    requests: 1,
-                    errors: 0,
-                    bursts: 0,
-                    micros: time.as_micros().try_into().unwrap_or(u64::MAX),
+            RequestOutcome::Unknown => return counts,
+            RequestOutcome::Success(time) => counts.micros = time.as_micros().try_into().unwrap_or(u64::MAX),
+            RequestOutcome::Failure(fault) => {
+                let new = self.bursts[fault as usize].add_fault(side, self.total.canary.requests);
+                match fault {
+                    RequestFault::Error => counts = RequestCounts { errors: 1, bursts: new.bursts, ..counts },
+                    RequestFault::ClientError => counts.client_errors = new,
+                    // The request is still open.
+                    RequestFault::Stall => return RequestCounts { stalls: new, ..counts },
                 }
-            }
-            RequestOutcome::Error => {
-                *gap = BURST_GAP;
-                if begins_burst {
-                    self.burst_start = requests;
-                }
-                RequestCounts { requests: 1, errors: 1, bursts: begins_burst.into(), micros: 0 }
             }
         }
+        for fault in RequestFault::ALL.into_iter().filter(|fault| outcome != RequestOutcome::Failure(*fault)) {
+            let gap = &mut self.bursts[fault as usize].gaps[side as usize];
+            *gap = gap.saturating_sub(1);
+        }
+        RequestCounts { requests: 1, ..counts }
     }
 
     /// Returns the counts since the last call.

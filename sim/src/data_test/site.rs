@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlRequest, LoadReport, ROUTE, RequestOutcome, RouteKey, RouteRecord, Service, ServiceId, ServiceMode,
-    ServiceRecord, ServiceSpec, Side, TaskId, TrafficSplit, Version,
+    ControlRequest, LoadReport, ROUTE, RequestFault, RequestOutcome, RouteKey, RouteRecord, Service, ServiceId,
+    ServiceMode, ServiceRecord, ServiceSpec, Side, TaskId, TrafficSplit, Version,
 };
 
 use super::swarm::{HOSTS, Swarm, service};
@@ -175,7 +175,7 @@ impl Site {
                 let fails = side == Side::Canary && self.rng.chance(per_mille);
                 split.record(
                     side,
-                    if fails { RequestOutcome::Error } else { RequestOutcome::Success(TICK) },
+                    if fails { RequestOutcome::Failure(RequestFault::Error) } else { RequestOutcome::Success(TICK) },
                     self.elapsed,
                 );
             }

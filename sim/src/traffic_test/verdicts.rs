@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use shoal_manager_core::traffic::judge::{Judge, Verdict};
-use shoal_proto::model::{RequestOutcome, Share, Side, TrafficSplit};
+use shoal_proto::model::{RequestFault, RequestOutcome, Share, Side, TrafficSplit};
 
 use crate::rng::SimRng;
 
@@ -19,6 +19,8 @@ struct Traffic {
     /// Bursts per million requests.
     bursts: [u64; 2],
     burst_length: u32,
+    /// A request that stalls never ends.
+    fault: RequestFault,
     /// A burst fails the next requests of both versions, as an outage of their database does.
     is_shared: bool,
     millis: [u64; 2],
@@ -30,6 +32,7 @@ const EQUAL: Traffic = Traffic {
     proxies: 1,
     bursts: [1000; 2],
     burst_length: 1,
+    fault: RequestFault::Error,
     is_shared: false,
     millis: [20; 2],
 };
@@ -65,12 +68,15 @@ impl Traffic {
             }
             // One request in 50 is 30 times as slow.
             let millis = self.millis[side as usize] * if rng.bits().is_multiple_of(50) { 30 } else { 1 };
-            let outcome =
-                if *left > 0 { RequestOutcome::Error } else { RequestOutcome::Success(Duration::from_millis(millis)) };
+            let outcome = if *left > 0 {
+                RequestOutcome::Failure(self.fault)
+            } else {
+                RequestOutcome::Success(Duration::from_millis(millis))
+            };
             *left = left.saturating_sub(1);
             if side == Side::Canary {
                 run.requests += 1;
-                run.errors += u64::from(outcome == RequestOutcome::Error);
+                run.errors += u64::from(outcome == RequestOutcome::Failure(self.fault));
             }
             if (chosen.is_some() && split.record(side, outcome, now)) || now >= *report_at {
                 *report_at = now + REPORT_PERIOD;
@@ -136,6 +142,34 @@ fn a_version_that_mostly_fails_is_not_taken_for_one_burst() {
                 run.requests
             );
         }
+    }
+}
+
+#[test]
+fn a_version_with_more_4xx_responses_or_hung_requests_is_rolled_back() {
+    for (fault, bursts, reason) in [
+        (RequestFault::ClientError, [10_000, 1_000_000], "refused every request"),
+        (RequestFault::ClientError, [10_000, 200_000], "had more 4xx responses"),
+        (RequestFault::ClientError, [100_000, 600_000], "had more 4xx responses"),
+        (RequestFault::Stall, [1000, 1_000_000], "left every request hanging"),
+        (RequestFault::Stall, [1000, 300_000], "left more requests hanging"),
+    ] {
+        for traffic in (Traffic { fault, bursts, ..EQUAL }).setups() {
+            (0..20).for_each(|seed| assert_eq!(traffic.run(seed).verdict, Verdict::RollBack(reason), "{traffic:?}"));
+        }
+    }
+}
+
+#[test]
+fn crawlers_long_polls_and_a_few_stale_pages_do_not_fail_a_version() {
+    for (fault, bursts) in [
+        (RequestFault::ClientError, [200_000; 2]),
+        (RequestFault::ClientError, [0, 5000]),
+        (RequestFault::Stall, [50_000; 2]),
+    ] {
+        let traffic = Traffic { fault, bursts, proxies: 3, ..EQUAL };
+        let alarms = (0..100).filter(|seed| traffic.run(*seed).verdict != Verdict::Promote).count();
+        assert!(alarms <= 2, "{traffic:?}: {alarms}");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
@@ -20,6 +20,11 @@ pub(crate) enum BodyError {
 }
 
 pub(crate) trait Guard: Unpin {
+    /// The sender has yet to send the next frame.
+    fn on_wait(&mut self, _: &mut Context<'_>) {}
+
+    fn on_frame(&mut self) {}
+
     /// The sender has cut the body short.
     fn on_broken(&mut self) {}
 }
@@ -89,7 +94,12 @@ impl<G: Guard> hyper::body::Body for Body<G> {
         let Some(stream) = &mut self.stream else {
             return Poll::Ready(self.text.take().map(|text| Ok(Frame::data(text))));
         };
-        let Ok(frame) = ready!(Pin::new(stream).poll_frame(context)).transpose() else {
+        let Poll::Ready(frame) = Pin::new(stream).poll_frame(context) else {
+            self.guard.on_wait(context);
+            return Poll::Pending;
+        };
+        self.guard.on_frame();
+        let Ok(frame) = frame.transpose() else {
             self.guard.on_broken();
             return Poll::Ready(Some(Err(BodyError::Broken)));
         };

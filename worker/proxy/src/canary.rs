@@ -1,14 +1,18 @@
 //! Chooses between a service's canary and its stable version, and records how each request ends.
 
 use std::hash::{BuildHasher, RandomState};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::task::Context;
 use std::time::Instant;
 
+use hyper::header::CONTENT_TYPE;
 use hyper::{HeaderMap, StatusCode};
-use shoal_proto::model::{CanaryCounts, RequestOutcome, Share, Side, TrafficSplit, Version};
+use shoal_proto::model::{CanaryCounts, RequestFault, RequestOutcome, Share, Side, TrafficSplit, Version};
 use tokio::sync::Notify;
+use tokio::time::{Sleep, sleep};
 
-use crate::limits::PATIENCE;
+use crate::limits::{HANG_TIME, PATIENCE};
 use crate::lock;
 use crate::upstream::Upstream;
 
@@ -49,7 +53,15 @@ impl Split {
             // Each `RandomState` has new keys.
             _ => lock(&self.state).choose(self.share, RandomState::new().hash_one(0), start - self.since)?,
         };
-        Some(Observation { split: Arc::clone(self), side, start, outcome: None })
+        Some(Observation {
+            split: Arc::clone(self),
+            side,
+            start,
+            outcome: None,
+            wait: None,
+            has_stalled: false,
+            is_event_stream: false,
+        })
     }
 }
 
@@ -70,32 +82,70 @@ pub(crate) struct Observation {
     pub(crate) side: Side,
     start: Instant,
     outcome: Option<RequestOutcome>,
+    /// Since when the task has sent nothing, and the timer for a stall.
+    wait: Option<(Instant, Pin<Box<Sleep>>)>,
+    has_stalled: bool,
+    /// Its body may pause for any time, and ends when the client leaves.
+    is_event_stream: bool,
 }
 
 impl Observation {
-    pub(crate) fn on_status(&mut self, status: StatusCode) {
+    pub(crate) fn on_response(&mut self, status: StatusCode, headers: &HeaderMap) {
+        let kind = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        self.is_event_stream = kind.starts_with("text/event-stream") || kind.starts_with("application/grpc");
+        self.wait = None;
         self.outcome = Some(if status.is_server_error() {
-            RequestOutcome::Error
+            RequestOutcome::Failure(RequestFault::Error)
+        } else if status.is_client_error() {
+            RequestOutcome::Failure(RequestFault::ClientError)
         } else {
             RequestOutcome::Success(self.start.elapsed())
         });
     }
 
+    /// A stall is recorded at once, because a request that hangs may never end.
+    pub(crate) fn on_wait(&mut self, context: &mut Context<'_>) {
+        if self.is_event_stream {
+            return;
+        }
+        let (_, timer) = self.wait.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(HANG_TIME))));
+        if !self.has_stalled && timer.as_mut().poll(context).is_ready() {
+            self.has_stalled = true;
+            self.record(RequestOutcome::Failure(RequestFault::Stall));
+        }
+    }
+
+    pub(crate) fn on_frame(&mut self) {
+        self.wait = None;
+    }
+
     /// Records a request that got no complete response.
     pub(crate) fn abort(observation: &mut Option<Self>, is_fault_of_task: bool) {
         if let Some(mut observation) = observation.take() {
-            observation.outcome = Some(if is_fault_of_task { RequestOutcome::Error } else { RequestOutcome::Unknown });
+            observation.wait = None;
+            observation.outcome = Some(if is_fault_of_task {
+                RequestOutcome::Failure(RequestFault::Error)
+            } else {
+                RequestOutcome::Unknown
+            });
+        }
+    }
+
+    fn record(&self, outcome: RequestOutcome) {
+        let split = &self.split;
+        if lock(&split.state).record(self.side, outcome, split.since.elapsed()) {
+            split.urgent.notify_one();
         }
     }
 }
 
 impl Drop for Observation {
     fn drop(&mut self) {
-        let abandoned =
-            || if self.start.elapsed() > PATIENCE { RequestOutcome::Error } else { RequestOutcome::Unknown };
-        let split = &self.split;
-        if lock(&split.state).record(self.side, self.outcome.unwrap_or_else(abandoned), split.since.elapsed()) {
-            split.urgent.notify_one();
+        let waiting_since =
+            if self.outcome.is_none() { Some(self.start) } else { self.wait.as_ref().map(|(since, _)| *since) };
+        if waiting_since.is_some_and(|since| since.elapsed() > PATIENCE) {
+            self.outcome = Some(RequestOutcome::Failure(RequestFault::Error));
         }
+        self.record(self.outcome.unwrap_or(RequestOutcome::Unknown));
     }
 }

@@ -4,9 +4,12 @@
 //! may have crashed its task, so it goes to another replica only if that task has been stopped or lost.
 
 use std::error::Error;
+use std::future::poll_fn;
 use std::io::ErrorKind;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Context;
 use std::time::Instant;
 
 use hyper::body::{Body as _, Incoming};
@@ -36,6 +39,14 @@ pub(crate) struct Guards {
 }
 
 impl Guard for Guards {
+    fn on_wait(&mut self, context: &mut Context<'_>) {
+        self.observation.iter_mut().for_each(|observation| observation.on_wait(context));
+    }
+
+    fn on_frame(&mut self) {
+        self.observation.iter_mut().for_each(Observation::on_frame);
+    }
+
     fn on_broken(&mut self) {
         Observation::abort(&mut self.observation, true);
     }
@@ -72,7 +83,7 @@ impl<'a> Forward<'a> {
         let (mut response, lease) =
             sent.inspect_err(|status| Observation::abort(&mut observation, status.is_server_error()))?;
         if let Some(observation) = &mut observation {
-            observation.on_status(response.status());
+            observation.on_response(response.status(), response.headers());
         }
         if response.headers().contains_key(TRANSFER_ENCODING) {
             response.headers_mut().remove(CONTENT_LENGTH);
@@ -193,7 +204,7 @@ impl<'a> Forward<'a> {
             }
             if let Some(connection) = connection {
                 let copy = can_repeat.then(|| copy_head(&request));
-                match lease.send(connection, request).await {
+                match observed(lease.send(connection, request), observation).await {
                     Ok(response) => return Ok((response, lease)),
                     Err(mut error) => {
                         let unsent = error.take_message();
@@ -224,6 +235,15 @@ impl<'a> Forward<'a> {
         }
         Err(StatusCode::BAD_GATEWAY)
     }
+}
+
+async fn observed<T>(response: impl Future<Output = T>, observation: &mut Option<Observation>) -> T {
+    let mut response = pin!(response);
+    poll_fn(|context| {
+        observation.iter_mut().for_each(|observation| observation.on_wait(context));
+        response.as_mut().poll(context)
+    })
+    .await
 }
 
 fn copy_head(request: &Request<Body>) -> Request<Body> {

@@ -64,6 +64,9 @@ pub(crate) const GAUGE_WINDOW: Duration = Duration::from_millis(900);
 /// A client that leaves after waiting this long counts as an error of the version that it waited for.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
+/// During a canary, a request has stalled if its task sends nothing for this long.
+pub(crate) const HANG_TIME: Duration = Duration::from_secs(5);
+
 /// How long a task's open requests delay its stop signal. Its node waits at most 3 s for all others.
 pub(crate) const DRAIN_TIME: Duration = Duration::from_millis(2500);
 

@@ -26,6 +26,9 @@ pub(crate) const LATENCY_BATCH: u64 = 30;
 /// A canary must be this many times as bad, because with enough traffic any difference is significant.
 pub(crate) const WORSE_FACTOR: f64 = 1.5;
 
+/// It may also have this much more of its responses in the 4xx range, because one stale page or expired login causes many.
+pub(crate) const CLIENT_ERROR_MARGIN: f64 = 0.05;
+
 /// It may also be this many milliseconds slower, because it may be on a farther node.
 pub(crate) const LATENCY_MARGIN_MS: f64 = 5.0;
 

@@ -1,17 +1,17 @@
-//! Compares a canary with the stable version, with two sequential tests.
+//! Compares a canary with the stable version, with a sequential test for each kind of fault and one for latency.
 //!
 //! Each test multiplies likelihood ratios over events that fall on the canary with a known probability if the versions are
-//! equal. By Ville's inequality, it can be read after every event without raising the rate of false alarms. For errors, an
+//! equal. By Ville's inequality, it can be read after every event without raising the rate of false alarms. For faults, an
 //! event is a burst. For latency, it is a comparison of two means (a sign test).
 
 use std::time::Duration;
 
-use shoal_proto::model::{BURST_REQUESTS_MAX, CanaryCounts, RequestCounts, Share};
+use shoal_proto::model::{BURST_REQUESTS_MAX, CanaryCounts, RequestCounts, RequestFault, Share};
 use shoal_syntax::human::counted;
 
 use crate::limits::{
-    ALARM_RATIO, BURST_SUCCESSES, ERROR_BATCH_TIME, FAILURES_AT_START, INCONCLUSIVE_AFTER, LATENCY_BATCH,
-    LATENCY_MARGIN_MS, LATENCY_WARM_UP, PROMOTE_AFTER, PROMOTE_SUSPECT_AFTER, WORSE_FACTOR,
+    ALARM_RATIO, BURST_SUCCESSES, CLIENT_ERROR_MARGIN, ERROR_BATCH_TIME, FAILURES_AT_START, INCONCLUSIVE_AFTER,
+    LATENCY_BATCH, LATENCY_MARGIN_MS, LATENCY_WARM_UP, PROMOTE_AFTER, PROMOTE_SUSPECT_AFTER, WORSE_FACTOR,
 };
 
 /// The alternatives: how many times as likely the canary is to have an event.
@@ -53,15 +53,81 @@ struct ErrorBatch {
     distinct: f64,
 }
 
+#[derive(Debug)]
+struct FaultTest {
+    fault: RequestFault,
+    test: SequentialTest,
+    batch: Option<ErrorBatch>,
+    /// The canary's counts since its last burst that was used.
+    since_burst: Option<RequestCounts>,
+}
+
+impl FaultTest {
+    fn new(fault: RequestFault) -> Self {
+        Self { fault, test: SequentialTest([1.0; ODDS.len()]), batch: None, since_burst: None }
+    }
+
+    fn add(&mut self, counts: &CanaryCounts, now: Duration) {
+        if let Some(since) = &mut self.since_burst {
+            since.add(&counts.canary);
+        }
+        let canary = counts.canary.faults(self.fault).bursts;
+        let stable = counts.stable.faults(self.fault).bursts;
+        if canary > 0 || stable > 0 {
+            let batch = self.batch.get_or_insert(ErrorBatch { since: now, ..ErrorBatch::default() });
+            batch.canary += canary as f64;
+            batch.stable += stable as f64;
+            batch.distinct = batch.distinct.max(canary as f64);
+        }
+    }
+
+    fn close_batch(&mut self, share: f64, now: Duration) {
+        let Some(batch) = self.batch.take_if(|batch| now >= batch.since + ERROR_BATCH_TIME) else { return };
+        let is_same_burst = self.since_burst.is_some_and(|since| {
+            since.requests.saturating_sub(since.faults(self.fault).count) < BURST_SUCCESSES
+                && since.requests < BURST_REQUESTS_MAX
+        });
+        if batch.canary == 0.0 || is_same_burst {
+            return self.test.add(0.0, batch.stable, share);
+        }
+        self.since_burst = Some(RequestCounts::default());
+        self.test.add(batch.distinct, batch.stable * batch.distinct / batch.canary, share);
+    }
+
+    /// Returns whether the difference is large enough to matter.
+    fn is_worse(&self, total: &CanaryCounts) -> bool {
+        let margin = if self.fault == RequestFault::ClientError { CLIENT_ERROR_MARGIN } else { 0.0 };
+        total.has_more(self.fault, WORSE_FACTOR, margin)
+    }
+
+    /// Visitors cause 4xx responses and long waits, so most sites have some. Any sign of more errors counts.
+    fn is_suspect(&self, total: &CanaryCounts) -> bool {
+        self.test.ratio() > 1.0 && (self.fault == RequestFault::Error || self.is_worse(total))
+    }
+
+    /// Returns why the canary must be rolled back.
+    fn alarm(&self, total: &CanaryCounts) -> Option<&'static str> {
+        let (always, more) = match self.fault {
+            RequestFault::Error => ("failed every request", "had more errors"),
+            RequestFault::ClientError => ("refused every request", "had more 4xx responses"),
+            RequestFault::Stall => ("left every request hanging", "left more requests hanging"),
+        };
+        let CanaryCounts { stable, canary } = total;
+        let does_stable_work = stable.requests > 0 && stable.rate(self.fault) < 0.25;
+        let failures = canary.faults(self.fault).count;
+        if failures >= FAILURES_AT_START.max(canary.requests) && canary.successes() == 0 && does_stable_work {
+            return Some(always);
+        }
+        (self.test.ratio() > ALARM_RATIO && self.is_worse(total)).then_some(more)
+    }
+}
+
 /// Times are measured from the start of the comparison.
 #[derive(Debug)]
 pub struct Judge {
     share: Share,
     total: CanaryCounts,
-    errors: SequentialTest,
-    error_batch: Option<ErrorBatch>,
-    /// The canary's counts since its last burst that was used.
-    since_burst: Option<RequestCounts>,
+    faults: [FaultTest; 3],
     latency: SequentialTest,
     latency_batch: CanaryCounts,
     latency_due: Duration,
@@ -73,9 +139,7 @@ impl Judge {
         Self {
             share,
             total: CanaryCounts::default(),
-            errors: SequentialTest([1.0; ODDS.len()]),
-            error_batch: None,
-            since_burst: None,
+            faults: RequestFault::ALL.map(FaultTest::new),
             latency: SequentialTest([1.0; ODDS.len()]),
             latency_batch: CanaryCounts::default(),
             latency_due: Duration::ZERO,
@@ -84,33 +148,18 @@ impl Judge {
 
     /// Adds one proxy's report.
     pub fn add(&mut self, counts: &CanaryCounts, now: Duration) {
-        self.close_error_batch(now);
+        self.close_fault_batches(now);
         self.total.add(counts);
-        if let Some(since) = &mut self.since_burst {
-            since.add(&counts.canary);
-        }
-        if counts.canary.bursts > 0 || counts.stable.bursts > 0 {
-            let batch = self.error_batch.get_or_insert(ErrorBatch { since: now, ..ErrorBatch::default() });
-            batch.canary += counts.canary.bursts as f64;
-            batch.stable += counts.stable.bursts as f64;
-            batch.distinct = batch.distinct.max(counts.canary.bursts as f64);
-        }
+        self.faults.iter_mut().for_each(|test| test.add(counts, now));
         if now >= LATENCY_WARM_UP {
             self.latency_batch.add(counts);
             self.close_latency_batch(now);
         }
     }
 
-    fn close_error_batch(&mut self, now: Duration) {
-        let Some(batch) = self.error_batch.take_if(|batch| now >= batch.since + ERROR_BATCH_TIME) else { return };
-        let is_same_burst = self
-            .since_burst
-            .is_some_and(|since| since.successes() < BURST_SUCCESSES && since.requests < BURST_REQUESTS_MAX);
-        if batch.canary == 0.0 || is_same_burst {
-            return self.errors.add(0.0, batch.stable, self.actual_share());
-        }
-        self.since_burst = Some(RequestCounts::default());
-        self.errors.add(batch.distinct, batch.stable * batch.distinct / batch.canary, self.actual_share());
+    fn close_fault_batches(&mut self, now: Duration) {
+        let share = self.actual_share();
+        self.faults.iter_mut().for_each(|test| test.close_batch(share, now));
     }
 
     fn close_latency_batch(&mut self, now: Duration) {
@@ -132,41 +181,46 @@ impl Judge {
     }
 
     pub fn verdict(&mut self, now: Duration) -> Verdict {
-        self.close_error_batch(now);
-        let CanaryCounts { stable, canary } = self.total;
-        let does_stable_work = stable.requests > 0 && stable.error_rate() < 0.25;
-        if canary.errors >= FAILURES_AT_START && canary.successes() == 0 && does_stable_work {
-            return Verdict::RollBack("failed every request");
-        }
-        if self.errors.ratio() > ALARM_RATIO && self.total.has_more_errors(WORSE_FACTOR) {
-            return Verdict::RollBack("had more errors");
+        self.close_fault_batches(now);
+        if let Some(fault) = self.faults.iter().find_map(|test| test.alarm(&self.total)) {
+            return Verdict::RollBack(fault);
         }
         if self.latency.ratio() > ALARM_RATIO {
             return Verdict::RollBack("was slower");
         }
-        let is_suspect = self.errors.ratio() > 1.0 || self.latency.ratio() > 1.0;
-        let (requests, time) = if is_suspect { PROMOTE_SUSPECT_AFTER } else { PROMOTE_AFTER };
-        match canary.successes() >= requests {
+        let (requests, time) = if self.is_suspect() { PROMOTE_SUSPECT_AFTER } else { PROMOTE_AFTER };
+        match self.total.canary.successes() >= requests {
             true if now >= time => Verdict::Promote,
             false if now >= INCONCLUSIVE_AFTER => Verdict::TooLittleTraffic,
             _ => Verdict::Wait,
         }
     }
 
+    /// Returns whether there is any sign that the canary is worse.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.faults.iter().any(|test| test.is_suspect(&self.total)) || self.latency.ratio() > 1.0
+    }
+
     #[must_use]
     pub fn evidence(&self) -> String {
         let CanaryCounts { stable, canary } = self.total;
-        let errors = format!(
+        let mut text = format!(
             "{} in {}, against {} in {}",
             counted(grouped(canary.errors), "error"),
             counted(grouped(canary.requests), "request"),
             grouped(stable.errors),
             grouped(stable.requests)
         );
-        if self.latency.ratio() <= 1.0 {
-            return errors;
+        for (fault, noun) in [(RequestFault::ClientError, "4xx response"), (RequestFault::Stall, "hung request")] {
+            if self.faults[fault as usize].is_worse(&self.total) {
+                let [canary, stable] = [canary, stable].map(|counts| grouped(counts.faults(fault).count));
+                text += &format!(", and {} against {stable}", counted(canary, noun));
+            }
         }
-        format!("{errors}, and a mean of {:.0} ms against {:.0} ms", canary.mean_millis(), stable.mean_millis())
+        if self.latency.ratio() > 1.0 {
+            text += &format!(", and a mean of {:.0} ms against {:.0} ms", canary.mean_millis(), stable.mean_millis());
+        }
+        text
     }
 }
 

@@ -1,9 +1,12 @@
 //! Canaries, sleeping services, and what the proxy reports about them.
 
+use std::time::Duration;
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shoal_proto::model::{CanaryRoute, LoadReport, ServiceRecord, Share, Version};
 use shoal_proxy::control::Request;
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use crate::fixture::{Proxy, assert_has, get};
 
@@ -66,6 +69,52 @@ async fn errors_and_resets_are_reported_at_once() {
         proxy.channel.next_tag().await.unwrap();
         assert_eq!(sample(&mut proxy).await.canaries[0].2.canary.errors, 1, "{response}");
     }
+}
+
+#[tokio::test]
+async fn a_404_is_no_success() {
+    let mut proxy = with_canary(Share::ALL, &[2]).await;
+    let mut client = proxy.send(&get("/", "")).await;
+    let (_, mut task) = proxy.accept().await;
+    task.head().await;
+    task.write("HTTP/1.1 404 Not Found\nContent-Length: 0\n\n").await;
+    client.response(404).await;
+    let counts = sample(&mut proxy).await.canaries[0].2.canary;
+    assert_eq!((counts.client_errors.count, counts.errors, counts.successes()), (1, 0, 0));
+}
+
+#[tokio::test]
+async fn a_hung_request_counts_while_it_is_open_but_an_event_stream_may_pause() {
+    let mut proxy = with_canary(Share::ALL, &[2]).await;
+    task_for(&mut proxy, "").await;
+    let mut open = Vec::new();
+    for response in
+        ["HTTP/1.1 200 OK\nContent-Type: text/event-stream\n\n", "HTTP/1.1 200 OK\nContent-Length: 9\n\npart", ""]
+    {
+        let mut client = proxy.send(&get("/", "")).await;
+        let (_, mut task) = proxy.accept().await;
+        task.head().await;
+        task.write(response).await;
+        if !response.is_empty() {
+            client.response(200).await;
+        }
+        open.push((client, task));
+    }
+    let mut total = sample(&mut proxy).await.canaries[0].2.canary;
+    let stalled = async {
+        while total.stalls.count < 2 {
+            sleep(Duration::from_millis(100)).await;
+            total.add(&sample(&mut proxy).await.canaries[0].2.canary);
+        }
+    };
+    timeout(Duration::from_secs(30), stalled).await.unwrap();
+    assert_eq!((total.requests, total.errors), (1, 0));
+    for (client, task) in open {
+        drop(client);
+        task.rest().await;
+    }
+    total.add(&sample(&mut proxy).await.canaries[0].2.canary);
+    assert_eq!((total.stalls.count, total.errors, total.successes()), (2, 2, 2));
 }
 
 #[tokio::test]
