@@ -14,13 +14,15 @@ use tokio::time::{Sleep, sleep};
 
 use crate::limits::{HANG_TIME, PATIENCE};
 use crate::lock;
-use crate::upstream::Upstream;
+use crate::upstream::{Upstream, opaque};
 
 /// One comparison, for all routes of a service.
 #[derive(Debug)]
 pub(crate) struct Split {
     pub(crate) id: Version,
     pub(crate) share: Share,
+    /// The name of the cookie that keeps a browser on one version, whose pages name assets that the other may lack.
+    pub(crate) cookie: String,
     since: Instant,
     state: Mutex<TrafficSplit>,
     /// Asks the daemon to take a sample.
@@ -28,28 +30,37 @@ pub(crate) struct Split {
 }
 
 impl Split {
-    pub(crate) fn new(id: Version, share: Share, urgent: &Arc<Notify>) -> Arc<Self> {
-        Arc::new(Self { id, share, since: Instant::now(), state: Mutex::default(), urgent: Arc::clone(urgent) })
+    pub(crate) fn new(service: &str, id: Version, share: Share, urgent: &Arc<Notify>) -> Arc<Self> {
+        let cookie = format!("shoal_canary_{}", opaque(service));
+        Arc::new(Self { id, share, cookie, since: Instant::now(), state: Mutex::default(), urgent: Arc::clone(urgent) })
     }
 
     pub(crate) fn take_counts(&self) -> CanaryCounts {
         lock(&self.state).take_counts()
     }
 
-    /// Chooses a request's version. `None` means the stable one, outside the comparison.
+    /// Returns whether requests are divided between the versions.
+    pub(crate) fn is_active(&self, canary: &Upstream) -> bool {
+        self.share != Share::NONE && !canary.backends.load().is_empty()
+    }
+
+    /// The value of an earlier comparison matches neither version.
+    pub(crate) fn cookie_value(&self, side: Side) -> String {
+        format!("{}-{side:?}", self.id.0)
+    }
+
+    /// Chooses a request's version. `None` means the stable one, outside the comparison. `session` is the value of the
+    /// sticky cookie, or else of the version's.
     pub(crate) fn choose(
         self: &Arc<Self>,
         stable: &Upstream,
         canary: &Upstream,
         session: Option<&str>,
     ) -> Option<Observation> {
-        if self.share == Share::NONE || canary.backends.load().is_empty() {
-            return None;
-        }
         let start = Instant::now();
         let side = match session {
-            Some(session) if canary.has_session(session) => Side::Canary,
-            Some(session) if stable.has_session(session) => Side::Stable,
+            Some(session) if canary.has_session(session) || session == self.cookie_value(Side::Canary) => Side::Canary,
+            Some(session) if stable.has_session(session) || session == self.cookie_value(Side::Stable) => Side::Stable,
             // Each `RandomState` has new keys.
             _ => lock(&self.state).choose(self.share, RandomState::new().hash_one(0), start - self.since)?,
         };

@@ -65,20 +65,18 @@ pub(crate) struct Forward<'a> {
 impl<'a> Forward<'a> {
     pub(crate) async fn run(mut self, mut request: Request<Body>) -> Result<Reply, StatusCode> {
         self.frame(&mut request)?;
-        let session = self.rule.cookie.as_ref().and_then(|name| headers::cookie(request.headers(), name));
         let rule = self.rule;
         let mut measured = rule.gauge.as_ref().map(|gauge| gauge.open(rule.can_sleep));
-        let mut observation = None;
-        let mut upstream = &rule.upstream;
-        if let Some((split, canary)) = &rule.canary {
-            let requested = requested_side(request.headers())?;
-            if requested.is_none() {
-                observation = split.choose(upstream, canary, session.as_deref());
-            }
-            if requested.or(observation.as_ref().map(|it| it.side)) == Some(Side::Canary) {
-                upstream = canary;
-            }
-        }
+        let requested = if rule.canary.is_some() { requested_side(request.headers())? } else { None };
+        let comparison = rule.canary.as_ref().filter(|(split, canary)| requested.is_none() && split.is_active(canary));
+        let cookie = rule.cookie.as_ref().or(comparison.map(|(split, _)| &split.cookie));
+        let session = cookie.and_then(|name| headers::cookie(request.headers(), name));
+        let mut observation =
+            comparison.and_then(|(split, canary)| split.choose(&rule.upstream, canary, session.as_deref()));
+        let upstream = match (&rule.canary, requested.or(observation.as_ref().map(|it| it.side))) {
+            (Some((_, canary)), Some(Side::Canary)) => canary,
+            _ => &rule.upstream,
+        };
         let sent = self.send(request, upstream, session.as_deref(), &mut observation).await;
         let (mut response, lease) =
             sent.inspect_err(|status| Observation::abort(&mut observation, status.is_server_error()))?;
@@ -102,13 +100,20 @@ impl<'a> Forward<'a> {
         }
         // A session must not get stuck on a canary that fails.
         let may_stick = observation.is_none() || !response.status().is_server_error();
-        if let Some(name) = &self.rule.cookie
+        if let Some(name) = cookie
             && may_stick
-            && session.as_ref() != Some(&lease.backend.session)
         {
-            let secure = if self.rule.route.is_tls { "; Secure" } else { "" };
-            let cookie = format!("{name}={}; Path=/; HttpOnly; SameSite=Lax{secure}", lease.backend.session);
-            response.headers_mut().append(SET_COOKIE, cookie.try_into().map_err(|_| StatusCode::BAD_GATEWAY)?);
+            let value = match comparison {
+                Some((split, _)) if rule.cookie.is_none() => {
+                    split.cookie_value(observation.as_ref().map_or(Side::Stable, |it| it.side))
+                }
+                _ => lease.backend.session.clone(),
+            };
+            if session.as_ref() != Some(&value) {
+                let secure = if rule.route.is_tls { "; Secure" } else { "" };
+                let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}");
+                response.headers_mut().append(SET_COOKIE, cookie.try_into().map_err(|_| StatusCode::BAD_GATEWAY)?);
+            }
         }
         *response.version_mut() = Version::HTTP_11;
         let mut reply: Reply = response.map(Body::response);

@@ -156,7 +156,7 @@ impl Service {
         if let Some(canary) = &record.canary {
             next.add_upstreams(self, Side::Canary, &canary.backends, removed);
             let known = self.split.clone().filter(|split| split.id == canary.id && split.share == canary.share);
-            next.split = Some(known.unwrap_or_else(|| Split::new(canary.id, canary.share, urgent)));
+            next.split = Some(known.unwrap_or_else(|| Split::new(&record.name, canary.id, canary.share, urgent)));
         }
         if record.is_measured {
             next.gauge = Some(self.gauge.clone().unwrap_or_else(|| Gauge::new(urgent)));

@@ -1,5 +1,6 @@
 //! Canaries, sleeping services, and what the proxy reports about them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -43,6 +44,27 @@ async fn the_canary_gets_its_share() {
     assert!(seen.abs_diff(150) < 64, "{seen}");
     let counts = sample(&mut proxy).await.canaries[0].2;
     assert_eq!((counts.canary.successes(), counts.stable.successes()), (seen, 600 - seen));
+}
+
+#[tokio::test]
+async fn a_browser_stays_on_its_version_until_the_next_canary() {
+    let mut proxy = with_canary(Share(5000), &[2]).await;
+    let mut cookies = BTreeMap::new();
+    while cookies.len() < 2 {
+        let mut client = proxy.send(&get("/", "")).await;
+        let (number, task) = proxy.accept().await;
+        task.answer().await;
+        let head = client.response(204).await;
+        let cookie = head.lines().find_map(|line| line.strip_prefix("Set-")?.split(';').next()).unwrap();
+        cookies.insert(number, format!("{cookie}\n"));
+    }
+    for (number, cookie) in cookies.iter().cycle().take(40) {
+        assert_eq!(task_for(&mut proxy, cookie).await, *number);
+    }
+    let canary =
+        Some(CanaryRoute { id: Version(2), share: Share::ALL, backends: proxy.record(1, SHOP, &[2]).backends });
+    proxy.put(1, ServiceRecord { canary, ..proxy.record(1, SHOP, &[1]) }).await;
+    assert_eq!(task_for(&mut proxy, &cookies[&1]).await, 2);
 }
 
 #[tokio::test]
@@ -103,6 +125,7 @@ async fn a_hung_request_counts_while_it_is_open_but_an_event_stream_may_pause() 
     let mut total = sample(&mut proxy).await.canaries[0].2.canary;
     let stalled = async {
         while total.stalls.count < 2 {
+            // tidy: allow sleep-in-test: the proxy reports a stall only when it is asked for a sample.
             sleep(Duration::from_millis(100)).await;
             total.add(&sample(&mut proxy).await.canaries[0].2.canary);
         }
