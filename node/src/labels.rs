@@ -3,7 +3,9 @@
 //! Such a label has no effect, but earlier releases accepted it, so it is not refused. The managers validate the values
 //! of the labels that do have an effect. A test compares the registry with docs/reference/labels.md.
 
-use shoal_proto::model::{AUTOSCALE, AutoscaleSettings, Labels, ROUTE, RouteSpec, ServiceSpec};
+use shoal_proto::model::{
+    AUTOSCALE, AutoscaleSettings, CANARY, CanaryDeadlines, Labels, ROUTE, RouteSpec, ServiceSpec,
+};
 
 use crate::limits::VALIDATION_ERRORS_MAX;
 
@@ -39,6 +41,8 @@ const REGISTRY: &[(&str, &[LabelTarget])] = &[
     ("shoal.backup.to", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.backup.verify-schedule", &[LabelTarget::Service, LabelTarget::Swarm]),
     ("shoal.canary", &[LabelTarget::Service]),
+    ("shoal.canary.promote-after", &[LabelTarget::Service]),
+    ("shoal.canary.rollback-after", &[LabelTarget::Service]),
     ("shoal.confined", &[LabelTarget::Service]),
     ("shoal.depends-on", &[LabelTarget::Service]),
     ("shoal.devices", &[LabelTarget::ServiceContainer]),
@@ -127,6 +131,11 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
         && option != ROUTE
     {
         found.push(format!("label {option:?} has no effect without the label {ROUTE}"));
+    }
+    if let Some(option) = CanaryDeadlines::label(&spec.labels)
+        && !spec.labels.contains_key(CANARY)
+    {
+        found.push(format!("label {option:?} has no effect without the label {CANARY}"));
     }
     found.extend(autoscale_warning(&spec.labels));
     found.extend(shoal_manager::protection::warnings::of_spec(spec));

@@ -55,7 +55,7 @@ pub use assignment::{
 };
 pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment};
 pub use autoscale::{AUTOSCALE, AutoscaleSettings, Scale};
-pub use canary::{CANARY, Canary, CanaryStage, Share};
+pub use canary::{CANARY, Canary, CanaryDeadlines, CanaryStage, Share};
 pub use certificate::{AcmeOrder, Certificate, CertificateSubject, Issued, SelfTest};
 pub use cidr::{Cidr, CidrError, address_tail};
 pub use cluster::{

@@ -83,7 +83,8 @@ fn anonymous_volume(usage: &ContainerUsage) -> Option<(TaskId, String)> {
 }
 
 fn proxy_period(routes: &RouteTable) -> Option<Duration> {
-    if routes.services().filter_map(|service| service.canary.as_ref()).any(|canary| canary.share != Share::NONE) {
+    let mut canaries = routes.services().filter_map(|service| service.canary.as_ref());
+    if canaries.any(|canary| canary.share != Share::NONE && !canary.backends.is_empty()) {
         return Some(CANARY_PERIOD);
     }
     routes.services().any(|service| service.is_measured && !service.backends.is_empty()).then_some(LOAD_PERIOD)

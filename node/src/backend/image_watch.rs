@@ -49,7 +49,7 @@ impl Daemon {
             last_checked.retain(|id, _| watched.contains_key(id));
             let due = watched.into_values().filter(|(service, interval)| {
                 let is_due = last_checked.get(&service.id).is_none_or(|at| at.elapsed() >= *interval);
-                is_due && !service.is_updating()
+                is_due && !service.is_changing_tasks()
             });
             let due: Vec<Service> = due.map(|(service, _)| service).collect();
             last_checked.extend(due.iter().map(|service| (service.id, Instant::now())));

@@ -2,12 +2,44 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::duration;
 
 use super::{Labels, Version};
 
 pub const CANARY: &str = "shoal.canary";
+
+/// When a comparison ends without a verdict. By default, it never does.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CanaryDeadlines {
+    /// It applies only while there is no sign that the canary is worse.
+    pub promote_after: Option<Duration>,
+    pub rollback_after: Option<Duration>,
+}
+
+impl CanaryDeadlines {
+    pub const PROMOTE_AFTER: &str = "shoal.canary.promote-after";
+    pub const ROLLBACK_AFTER: &str = "shoal.canary.rollback-after";
+
+    pub fn from_labels(labels: &Labels) -> Result<Self, String> {
+        let parse = |key: &str| {
+            let Some(value) = labels.get(key) else { return Ok(None) };
+            match duration::parse_with_days(value.trim()) {
+                Ok(time) if time.as_secs() > 0 => Ok(Some(time)),
+                _ => Err(format!("label {key}: invalid value {value:?}: use a duration of at least 1s, such as 5m")),
+            }
+        };
+        Ok(Self { promote_after: parse(Self::PROMOTE_AFTER)?, rollback_after: parse(Self::ROLLBACK_AFTER)? })
+    }
+
+    /// Returns the first of their labels that is set.
+    #[must_use]
+    pub fn label(labels: &Labels) -> Option<&'static str> {
+        [Self::PROMOTE_AFTER, Self::ROLLBACK_AFTER].into_iter().find(|key| labels.contains_key(*key))
+    }
+}
 
 /// A canary that has not been promoted or rolled back yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -106,6 +106,12 @@ impl Service {
         let state = self.update_status.as_ref().map(|status| status.state);
         matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
     }
+
+    /// Like [`Self::is_updating`], but not while a canary awaits its verdict, which can take weeks on a quiet site.
+    #[must_use]
+    pub fn is_changing_tasks(&self) -> bool {
+        self.is_updating() && self.canary.as_ref().is_none_or(|canary| canary.stage == super::CanaryStage::Starting)
+    }
 }
 
 /// The user's specification of a service.

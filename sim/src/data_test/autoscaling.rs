@@ -170,12 +170,43 @@ fn an_update_of_a_sleeping_service_is_judged() {
     let mut site = Site::new(8, routed(1, "autoscale=0-4 autoscale.idle=5s canary=50%"));
     site.expect("");
     site.swarm.update(|spec| set_version(spec, "2"));
-    site.expect("1 + 2");
+    site.run(4);
+    assert_eq!(site.backends(), "1 + 2");
+    site.expect(" + ");
     site.requests = 40;
     site.run(15);
     site.expect("2 2 2 2");
     site.requests = 0;
     site.expect("");
+}
+
+#[test]
+fn a_service_shrinks_sleeps_and_wakes_while_its_canary_is_undecided() {
+    for share in ["10%", "0%"] {
+        let mut site = Site::new(13, routed(2, &format!("autoscale=1-2 autoscale.requests=50 canary={share}")));
+        site.swarm.update(|spec| set_version(spec, "2"));
+        site.run(310);
+        assert_eq!(site.replicas(), 1);
+        site.swarm.update(|spec| set_labels(spec, "autoscale=0-2 autoscale.idle=10s"));
+        site.expect(" + ");
+        site.requests = 1;
+        site.expect(if share == "0%" { "1 + 2 2" } else { "1 + 2" });
+        assert_eq!(site.served.len(), 1);
+    }
+}
+
+#[test]
+fn a_canary_reaches_its_deadline_also_while_its_service_sleeps() {
+    for (label, backends) in [("promote-after", "2"), ("rollback-after", "1")] {
+        let mut site =
+            Site::new(14, routed(1, &format!("autoscale=0-1 autoscale.idle=5s canary=10% canary.{label}=40s")));
+        site.swarm.update(|spec| set_version(spec, "2"));
+        site.expect(" + ");
+        site.expect("");
+        assert!(!site.service().is_updating(), "{}", site.message());
+        site.requests = 1;
+        site.expect(backends);
+    }
 }
 
 #[test]

@@ -110,6 +110,23 @@ fn blue_green_waits_for_the_user_and_then_switches_to_the_same_tasks_at_once() {
 }
 
 #[test]
+fn the_labels_say_what_a_lack_of_traffic_means() {
+    let mut site = with_canary(10, 2, "10% canary.promote-after=40s canary.rollback-after=70s", "2");
+    site.expect("1 1 + 2");
+    site.run(20);
+    site.expect("2 2");
+    assert_has(&site.message(), "canary promoted by shoal.canary.promote-after: 0 errors in 0 requests");
+
+    // One error is too few for a verdict, but it is a sign.
+    site.swarm.update(|spec| set_version(spec, "3"));
+    site.expect("2 2 + 3");
+    site.fail_one_canary_request();
+    site.expect("2 2 + 3");
+    site.expect("2 2");
+    assert_has(&site.message(), "no verdict within shoal.canary.rollback-after: 1 error in 1 request");
+}
+
+#[test]
 fn further_updates_keep_the_stable_version() {
     let mut site = with_canary(3, 2, "10%", "2");
     site.expect("1 1 + 2");
@@ -214,6 +231,13 @@ fn what_cannot_have_a_canary_is_refused_with_the_reason() {
     for value in ["10", "100%", "-1%", "0.001%", "NaN%", "ten%"] {
         assert_has(&refusal(&|spec| set_labels(spec, &format!("canary={value}"))), &format!("invalid value {value:?}"));
     }
+    for (labels, problem) in [
+        ("canary.promote-after=5", "invalid value \"5\""),
+        ("canary.rollback-after=1m canary=0%", "the decision is by hand"),
+        ("canary.promote-after=2m canary.rollback-after=1m", "rolled back first"),
+    ] {
+        assert_has(&refusal(&|spec| set_labels(spec, labels)), problem);
+    }
     assert_has(&refusal(&|spec| set_labels(spec, "route=")), "has no route");
     assert_has(&refusal(&|spec| set_labels(spec, "at-most-one=true")), "is at-most-one");
     assert_has(&refusal(&|spec| spec.task.container.mounts.push(mount("data", "/data"))), "writable local volume");
@@ -229,4 +253,9 @@ fn older_managers_cannot_be_given_the_labels() {
         let refusal = swarm.request(ControlRequest::CreateService { spec: Box::new(routed(1, labels)) }).unwrap_err();
         assert_has(&refusal.message, "requires format version 11");
     }
+    let spec = Box::new(routed(1, "canary=10% canary.promote-after=1m"));
+    assert_has(
+        &swarm.request(ControlRequest::CreateService { spec }).unwrap_err().message,
+        "requires format version 12",
+    );
 }

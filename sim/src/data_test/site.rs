@@ -127,6 +127,12 @@ impl Site {
         }
     }
 
+    pub(super) fn fail_one_canary_request(&mut self) {
+        let id = self.service().canary.as_ref().unwrap().id;
+        let split = self.splits.entry((0, id)).or_default();
+        split.record(Side::Canary, RequestOutcome::Failure(RequestFault::Error), self.elapsed);
+    }
+
     pub(super) fn run(&mut self, seconds: u64) {
         for _ in 0..4 * seconds {
             self.elapsed += TICK;
@@ -159,8 +165,9 @@ impl Site {
         let requests = (record.is_measured && self.requests > 0).then_some((self.id, self.requests * 1000));
         let mut report = LoadReport { requests: Some(requests.into_iter().collect()), ..LoadReport::default() };
         let assigned = &self.swarm.world.hosts[host].agent.as_ref()?.core.assignments().tasks;
-        for task in record.backends.keys().filter(|task| assigned.get(task).is_some_and(|it| it.reports_cpu)) {
-            report.cpu.insert(*task, (self.millicores / record.backends.len() as u64).min(1000));
+        let tasks = record.backends.keys().chain(record.canary.iter().flat_map(|canary| canary.backends.keys()));
+        for task in tasks.filter(|task| assigned.get(task).is_some_and(|it| it.reports_cpu)) {
+            report.cpu.insert(*task, (self.millicores / record.backends.len().max(1) as u64).min(1000));
             if let Some(target) = self.anonymous_volume {
                 report.anonymous_volumes.insert(*task, target.to_owned());
             }

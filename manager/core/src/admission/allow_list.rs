@@ -23,6 +23,7 @@ use crate::store::Tables;
 /// The service labels that affect only the service, without their prefix.
 const HARMLESS_LABELS: &str = "at-most-one autoscale autoscale.cpu autoscale.idle autoscale.requests \
     canary backup.command backup.keep backup.schedule backup.timezone backup.verify-schedule one-off-of pre-start \
+    canary.promote-after canary.rollback-after \
     rebalance reschedule-after route.allow route.h2c route.max-body route.redirect route.sticky route.strip-prefix schedule \
     schedule.concurrency schedule.history schedule.missed schedule.timezone snapshot.command \
     snapshot.max-freeze snapshot.skip standby standby.failover-after standby.max-age wait-for-volumes watch-image";

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    AT_MOST_ONE, AUTOSCALE, AutoscaleSettings, CANARY, ControlError, MountKind, ROUTE, RouteSpec, Service, ServiceSpec,
-    Share,
+    AT_MOST_ONE, AUTOSCALE, AutoscaleSettings, CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec,
+    Service, ServiceSpec, Share,
 };
 
 use super::Problems;
@@ -14,7 +14,7 @@ use crate::protection::labels::{BACKUP_COMMAND, is_requested};
 
 pub(super) fn check_traffic(existing: Option<&Service>, spec: &ServiceSpec, problems: &mut Problems) {
     // An earlier release stored any label. One that is invalid and unchanged stays without effect.
-    for check in [canary_problem, autoscale_problem] {
+    for check in [canary_problem, deadline_problem, autoscale_problem] {
         if let Some(problem) = check(spec)
             && existing.and_then(|existing| check(&existing.spec)).as_ref() != Some(&problem)
         {
@@ -35,6 +35,20 @@ pub(crate) fn canary_problem(spec: &ServiceSpec) -> Option<String> {
         return Some(format!("label {CANARY}: the service {reason}: remove the label"));
     }
     (!spec.labels.contains_key(ROUTE)).then(|| format!("label {CANARY}: the service has no route, so its requests cannot be divided or judged: add the label {ROUTE}"))
+}
+
+fn deadline_problem(spec: &ServiceSpec) -> Option<String> {
+    let label = CanaryDeadlines::label(&spec.labels)?;
+    match CanaryDeadlines::from_labels(&spec.labels) {
+        Err(problem) => Some(problem),
+        Ok(_) if Share::from_labels(&spec.labels) == Ok(Some(Share::NONE)) => Some(format!(
+            "label {label}: with {CANARY}=0%, the decision is by hand: remove the label, or use a share above 0%"
+        )),
+        Ok(CanaryDeadlines { promote_after: Some(promote), rollback_after: Some(rollback) }) if promote >= rollback => {
+            Some(format!("label {label}: the canary is rolled back first, after {rollback:?}: use a shorter time"))
+        }
+        Ok(_) => None,
+    }
 }
 
 /// Returns why no second version can run beside this one.

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Canary, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Service, ServiceId, ServiceSpec, Share,
-    Task, TaskState, UpdateState, UpdateStatus, Version,
+    Canary, CanaryDeadlines, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Service, ServiceId,
+    ServiceSpec, Share, Task, TaskState, UpdateState, UpdateStatus, Version,
 };
 
 use crate::admission::{canary_problem, check_beside_stable};
@@ -141,7 +141,13 @@ pub(super) fn message(service: &Service, evidence: Option<&str>) -> String {
         }
         CanaryStage::Ready => format!("canary at {share}{evidence}"),
         CanaryStage::Inconclusive => {
-            format!("canary at {share}{evidence}: too little traffic to tell; wait, or run {decide}")
+            let label = CanaryDeadlines::PROMOTE_AFTER;
+            let wait = if service.spec.labels.contains_key(label) {
+                "wait".to_owned()
+            } else {
+                format!("wait, add the label {label}")
+            };
+            format!("canary at {share}{evidence}: too little traffic to tell; {wait}, or run {decide}")
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Feeds the nodes' reports to the judges and the scalers, and writes their decisions. A sleeping service costs it nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use shoal_proto::model::{
-    Canary, CanaryStage, LoadReport, NodeId, ReleaseFailure, Service, ServiceId, Share, TaskId, TaskState, Timestamp,
-    UpdateState, UpdateStatus, Version,
+    Canary, CanaryDeadlines, CanaryStage, LoadReport, NodeId, ReleaseFailure, Service, ServiceId, Share, TaskId,
+    TaskState, Timestamp, UpdateState, UpdateStatus, Version,
 };
 
 use super::judge::{Judge, Verdict};
@@ -114,7 +115,27 @@ impl Controller {
             let Some(service) = pending.tables().service(*id).cloned() else { continue };
             let Some(canary) = service.canary.as_ref().filter(|canary| canary.id == comparison.id) else { continue };
             let judge = &mut comparison.judge;
-            match judge.verdict(now.since(comparison.since)) {
+            let elapsed = now.since(comparison.since);
+            let deadlines = CanaryDeadlines::from_labels(&service.spec.labels).unwrap_or_default();
+            let has_passed = |deadline: Option<Duration>| deadline.is_some_and(|deadline| elapsed >= deadline);
+            match judge.verdict(elapsed) {
+                Verdict::Wait | Verdict::TooLittleTraffic
+                    if has_passed(deadlines.promote_after) && !judge.is_suspect() =>
+                {
+                    canary::promote(
+                        pending,
+                        *id,
+                        &format!(" by {}: {}", CanaryDeadlines::PROMOTE_AFTER, judge.evidence()),
+                    );
+                }
+                Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.rollback_after) => {
+                    let reason = format!(
+                        "the canary had no verdict within {}: {}",
+                        CanaryDeadlines::ROLLBACK_AFTER,
+                        judge.evidence()
+                    );
+                    roll_back(pending, random, &service, &reason, None);
+                }
                 Verdict::TooLittleTraffic if canary.stage != CanaryStage::Inconclusive => {
                     pending.change(*id, |service| set_stage(service, CanaryStage::Inconclusive));
                 }
@@ -144,7 +165,8 @@ impl Controller {
                 self.scale_at = now;
                 return;
             }
-            let first = tables.service_tasks(*id).find(|task| is_live(task)).cloned();
+            let first =
+                tables.service_tasks(*id).find(|task| is_live(task) && !service.is_canary_slot(task.slot)).cloned();
             pending.change(*id, |service| {
                 scale::set(service, replicas, &reason);
                 if let (0, Some(scale), Some(task)) = (replicas, &mut service.scale, first) {

@@ -116,7 +116,7 @@ impl Samples {
         settings: &AutoscaleSettings,
         running: &[&Task],
     ) -> Option<String> {
-        if service.is_updating() || service.is_held {
+        if service.is_changing_tasks() || service.is_held {
             return Some("it is being updated".to_owned());
         }
         if running.is_empty() {

@@ -7,10 +7,10 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AUTOSCALE, AssignmentDiff, CANARY, CONFINED, ClusterSpec, ContainerSpec, ControlRequest, DEPENDS_ON, DataWork,
-    EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings,
-    ROUTE, ReleaseTarget, Resources, Rollback, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
-    ServiceMode, ServiceSpec, Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
+    AUTOSCALE, AssignmentDiff, CANARY, CONFINED, CanaryDeadlines, ClusterSpec, ContainerSpec, ControlRequest,
+    DEPENDS_ON, DataWork, EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges,
+    Protection, ProxySettings, ROUTE, ReleaseTarget, Resources, Rollback, SecretOrConfigRef, SecretOrConfigSpec,
+    SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
 };
 use shoal_syntax::host_access::{API, HostAccess};
 
@@ -53,19 +53,26 @@ fn has_service(request: &ControlRequest, matches: impl Fn(&ServiceSpec) -> bool)
     }
 }
 
+/// An older leader would restore the old secrets, ignore the labels, or let the canary wait forever.
+fn request_needs_version_12(request: &ControlRequest) -> bool {
+    let keeps_secrets = match request {
+        ControlRequest::UpdateService { rollback, .. } => *rollback == Rollback::KeepSecrets,
+        ControlRequest::Release { release } | ControlRequest::CheckRelease { release } => release.policy.keeps_secrets,
+        _ => false,
+    };
+    keeps_secrets
+        || has_labels(request, needs_version_12, needs_version_12)
+        || has_service(request, |spec| CanaryDeadlines::label(&spec.labels).is_some())
+}
+
 /// The version that the managers need for the writes that a request causes.
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
-        // An older leader would restore the old secrets.
-        Request::UpdateService { rollback: Rollback::KeepSecrets, .. } => V12,
-        Request::Release { release } | Request::CheckRelease { release } if release.policy.keeps_secrets => V12,
-        _ if has_labels(request, needs_version_12, needs_version_12) => V12,
+        _ if request_needs_version_12(request) => V12,
         // An older leader would give a canary all traffic, and reset the number of replicas.
         Request::PromoteService { .. } => V11,
-        _ if has_service(request, |spec| spec.labels.contains_key(CANARY) || spec.labels.contains_key(AUTOSCALE)) => {
-            V11
-        }
+        _ if has_service(request, |spec| [CANARY, AUTOSCALE].iter().any(|key| spec.labels.contains_key(*key))) => V11,
         // An older leader would treat every client as an administrator.
         Request::Access { .. } => V10,
         Request::UpdateCluster { spec, .. } if spec.labels.contains_key(UserPort::PORT) => V10,
