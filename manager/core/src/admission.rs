@@ -21,6 +21,7 @@ mod routes;
 mod secret_config;
 mod secret_refs;
 mod service;
+mod stored_labels;
 mod subnets;
 mod task;
 mod templates;
@@ -30,7 +31,7 @@ mod volume;
 pub(crate) use allow_list::AllowList;
 pub(crate) use allowances::{check_allowances, confine, confine_for_author, confinement, is_allowed};
 pub(crate) use certificates::{check_all_certificates, check_certificates};
-pub(crate) use cluster::check_cluster;
+pub(crate) use cluster::{check_cluster, check_cluster_update};
 pub use control_characters::check_node_description;
 pub(crate) use dependencies::check_dependencies;
 pub use image_watch::{WATCH_IMAGE, watch_interval};
@@ -38,13 +39,12 @@ pub(crate) use moves::{AdmittedMove, admit_container_move, admit_drain_moves, ad
 pub(crate) use network::{admit_network, check_network_removal, is_encrypted, is_encrypted_by_yaml_boolean};
 pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
 pub(crate) use ownership::stack_of_user;
-pub(crate) use protection::check_swarm_backups;
-pub(crate) use routes::check_proxy_settings;
 pub(crate) use secret_config::{
     SecretOrConfigChange, VERSION_OF, check_secret_or_config, check_secret_or_config_change,
     check_secret_or_config_removal, check_secret_or_config_size, is_unused_old_version,
 };
 pub(crate) use service::{check_service, check_service_change};
+pub(crate) use stored_labels::is_earlier_spec;
 pub(crate) use subnets::requested_mtu;
 pub(crate) use traffic::{autoscale_problem, canary_problem, check_beside_stable};
 pub(crate) use volume::{check_volume, check_volume_removal};

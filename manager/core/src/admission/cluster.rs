@@ -1,11 +1,43 @@
 //! Validation of the cluster settings.
 
-use shoal_proto::model::{ClusterSpec, ControlError, LogConfig, WaitForVolumes};
+use shoal_proto::model::{
+    ClusterSpec, ControlError, ControlErrorKind, LogConfig, NODE_GRACE_PERIOD, ProxySettings, UserPort,
+    WAIT_FOR_VOLUMES, WaitForVolumes,
+};
 
 use super::Problems;
 use super::control_characters::check_default_log_tag;
+use super::protection::check_swarm_backups;
+use super::routes::check_proxy_settings;
+use super::stored_labels::are_same;
 use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
 use crate::reconcile::liveness::parse_grace_period;
+use crate::routes::AcmeSettings;
+use crate::store::Tables;
+
+/// Checks only the groups of labels that change, because an earlier release stored any value.
+pub(crate) fn check_cluster_update(
+    tables: &Tables,
+    stored: &ClusterSpec,
+    spec: &ClusterSpec,
+) -> Result<(), ControlError> {
+    let is_changed = |prefix: &&str| !are_same(&stored.labels, &spec.labels, prefix);
+    let mut checked = spec.clone();
+    for label in [NODE_GRACE_PERIOD, WAIT_FOR_VOLUMES].into_iter().filter(|label| !is_changed(label)) {
+        checked.labels.remove(label);
+    }
+    check_cluster(&checked)?;
+    if [ProxySettings::PREFIX, AcmeSettings::PREFIX].iter().any(is_changed) {
+        check_proxy_settings(tables, &spec.labels)?;
+    }
+    if ["shoal.backup.", "shoal.snapshot.", "shoal.standby"].iter().any(is_changed) {
+        check_swarm_backups(tables, &spec.labels)?;
+    }
+    if is_changed(&"shoal.users.") {
+        UserPort::from_labels(&spec.labels).map_err(|text| ControlError::new(ControlErrorKind::Invalid, text))?;
+    }
+    Ok(())
+}
 
 /// Validates a cluster spec. Zero values select the defaults.
 pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {

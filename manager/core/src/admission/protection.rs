@@ -126,7 +126,7 @@ fn check_labels(
     is_requested(labels).then_some(settings)
 }
 
-pub(crate) fn check_swarm_backups(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
+pub(super) fn check_swarm_backups(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     if let Some(settings) = check_labels(tables, tables.cluster().map(|it| &it.spec.labels), labels, &mut problems) {
         problems.add_if(settings.standby.is_some(), || {

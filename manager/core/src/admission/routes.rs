@@ -185,7 +185,7 @@ pub(super) fn check_new_content(
     }
 }
 
-pub(crate) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
+pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     match ProxySettings::from_labels(labels) {
         Err(problem) => problems.add(problem),

@@ -4,21 +4,18 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{
     AT_MOST_ONE, ControlError, ControlErrorKind, EndpointOptions, NetworkDriver, PublishMode, Service, ServiceId,
-    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, WaitForVolumes,
+    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use shoal_syntax::host_access::{DEVICES, PRIVILEGED, SHM_SIZE};
 
 use super::Problems;
 use super::control_characters::check_control_characters;
 use super::image_watch::watch_interval;
 use super::name::check_service_name;
 use super::ports::{check_conflicts, check_endpoint, check_reserved_ports, without_ingress_ports};
-use super::protection::check_protection;
-use super::routes::check_routes;
 use super::secret_refs::check_secret_and_config_refs;
+use super::stored_labels::check_later_labels;
 use super::task::check_task;
 use super::templates::check_templates;
-use super::traffic::check_traffic;
 use crate::cron::{SCHEDULE, Schedule};
 use crate::limits::{OVERLAYS_MAX, REPLICAS_MAX};
 use crate::reconcile::scheduler::REBALANCE;
@@ -38,17 +35,14 @@ pub(crate) fn check_service(
     check_mode(&spec.mode, &mut problems);
     check_schedule(spec, &mut problems);
     check_at_most_one(spec, &mut problems);
-    check_placement_labels(spec, &mut problems);
-    check_misplaced_labels(spec, existing, &mut problems);
+    check_rebalance(spec, &mut problems);
     check_reschedule_after(spec, &mut problems);
     watch_interval(spec).err().into_iter().for_each(|problem| problems.add(problem));
     check_update("update", &spec.update, &mut problems);
     check_update("rollback", &spec.rollback, &mut problems);
     check_endpoint(&spec.endpoint, &mut problems);
     check_networks(tables, spec, &mut problems);
-    check_routes(tables, existing, spec, &mut problems);
-    check_protection(tables, existing, spec, &mut problems);
-    check_traffic(existing, spec, &mut problems);
+    check_later_labels(tables, existing, spec, &mut problems);
     check_secret_and_config_refs(tables, &spec.task.container, &mut problems);
     check_templates(spec, &mut problems);
     check_control_characters(spec, existing.map(|existing| &existing.spec), &mut problems);
@@ -114,22 +108,9 @@ fn check_schedule(spec: &ServiceSpec, problems: &mut Problems) {
     }
 }
 
-fn check_placement_labels(spec: &ServiceSpec, problems: &mut Problems) {
+fn check_rebalance(spec: &ServiceSpec, problems: &mut Problems) {
     if let Some(value) = spec.labels.get(REBALANCE) {
         problems.add_if(!is_boolean(value), || invalid_boolean_message(REBALANCE, value));
-    }
-    if let Err(problem) = WaitForVolumes::from_labels(&spec.labels) {
-        problems.add(problem);
-    }
-}
-
-/// Rejects container labels that were newly set on the service, where they would have no effect.
-fn check_misplaced_labels(spec: &ServiceSpec, existing: Option<&Service>, problems: &mut Problems) {
-    for label in [PRIVILEGED, DEVICES, SHM_SIZE] {
-        let is_stored = existing.is_some_and(|existing| existing.spec.labels.contains_key(label));
-        problems.add_if(spec.labels.contains_key(label) && !is_stored, || {
-            format!("label {label} applies only to containers: set it with --container-label, or outside deploy in a stack file")
-        });
     }
 }
 

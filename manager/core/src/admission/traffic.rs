@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{
     AT_MOST_ONE, AUTOSCALE, AutoscaleSettings, CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec,
-    Service, ServiceSpec, Share,
+    ServiceSpec, Share,
 };
 
 use super::Problems;
@@ -12,14 +12,9 @@ use crate::limits::{HIGH_LOAD, REPLICAS_MAX};
 use crate::local_volumes::mounts::local_mounts;
 use crate::protection::labels::{BACKUP_COMMAND, is_requested};
 
-pub(super) fn check_traffic(existing: Option<&Service>, spec: &ServiceSpec, problems: &mut Problems) {
-    // An earlier release stored any label. One that is invalid and unchanged stays without effect.
+pub(super) fn check_traffic(spec: &ServiceSpec, problems: &mut Problems) {
     for check in [canary_problem, deadline_problem, autoscale_problem] {
-        if let Some(problem) = check(spec)
-            && existing.and_then(|existing| check(&existing.spec)).as_ref() != Some(&problem)
-        {
-            problems.add(problem);
-        }
+        problems.0.extend(check(spec));
     }
 }
 

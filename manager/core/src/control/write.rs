@@ -2,7 +2,7 @@
 
 use shoal_proto::model::{
     Certificate, Cluster, ClusterSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Node, NodeId,
-    NodeSpec, Role, Rotation, UserPort, Version,
+    NodeSpec, Role, Rotation, Version,
 };
 
 use super::lookup::find_node_strictly;
@@ -12,8 +12,7 @@ use super::releases::{admit, direct, history, one_off};
 use super::{conflict_diff, find_network, find_service, moves, secrets, services, users, volume_records, volumes};
 use crate::ObjectKey;
 use crate::admission::{
-    check_at_most_one_tasks, check_cluster, check_network_removal, check_node_removal, check_node_update,
-    check_proxy_settings, check_swarm_backups,
+    check_at_most_one_tasks, check_cluster_update, check_network_removal, check_node_removal, check_node_update,
 };
 use crate::protection::requests;
 use crate::random::Random;
@@ -137,10 +136,7 @@ fn update_cluster(
     let cluster = pending_state.tables().cluster().ok_or_else(|| not_found("cluster", "default"))?;
     let mut cluster = Cluster::clone(cluster);
     check_version(pending_state, ObjectKey::Cluster, version)?;
-    check_cluster(&spec)?;
-    check_proxy_settings(pending_state.tables(), &spec.labels)?;
-    check_swarm_backups(pending_state.tables(), &spec.labels)?;
-    UserPort::from_labels(&spec.labels).map_err(|text| ControlError::new(ControlErrorKind::Invalid, text))?;
+    check_cluster_update(pending_state.tables(), &cluster.spec, &spec)?;
     cluster.spec = spec;
     if let Some(token) = rotation.worker {
         cluster.join_tokens.worker = token;

@@ -20,6 +20,7 @@ mod recovery;
 mod rotation;
 mod routes;
 mod secrets;
+mod stored_labels;
 mod supplied_certificates;
 mod unreadable_log;
 mod versions;

@@ -10,7 +10,7 @@ use shoal_proto::model::{
 
 use super::history;
 use crate::ObjectKey;
-use crate::admission::{check_certificates, check_dependencies};
+use crate::admission::{check_certificates, check_dependencies, is_earlier_spec};
 use crate::control::objects::{not_found, unused_id};
 use crate::control::services::{create_service, update_service};
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
@@ -94,7 +94,8 @@ pub(super) fn check_labels(
     if is_changed(ONE_OFF_OF) {
         return Err(invalid(format!("only Shoal sets the label {ONE_OFF_OF}: use `shoal service run`")));
     }
-    if is_changed(DEPENDS_ON) {
+    let is_stored_as_is = spec.dependencies().is_err() && is_earlier_spec(tables, spec);
+    if is_changed(DEPENDS_ON) && !is_stored_as_is {
         check_dependencies(tables, spec).map_err(invalid)?;
     }
     Ok(())
