@@ -242,7 +242,7 @@ export function staleCopy(slot) {
     subjects: [slot],
     title: `The data of ${slot.Service ? slot.Subject : 'the swarm'} is at risk`,
     cause: slot.Problems.join('; '),
-    fix: 'Shoal keeps trying. `shoal backup status` shows the age of each copy.',
+    fix: `Shoal keeps trying. \`shoal backup status\` shows the age of each copy.${slot.DataMissing ? recoveryAdvice([slot]) : ''}`,
   };
 }
 

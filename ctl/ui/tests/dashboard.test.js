@@ -237,6 +237,21 @@ describe('the dashboard', () => {
     await removeService('db');
   });
 
+  it('shows the age and the last verification of backups', async () => {
+    await sandbox.store('secret', 'backup-keys', 'RESTIC_PASSWORD=test');
+    const labels = [`to=${sandbox.directory}/backups`, 'secret=backup-keys', 'schedule=@yearly'];
+    const options = ['--mount=source=files,target=/files', ...labels.map((label) => `--label=shoal.backup.${label}`)];
+    await createService('files', options, 'busybox:1', 'sleep', '1d');
+    await sandbox.shoal('backup', 'create', 'files');
+    await open('/services/files', 'files');
+    await sees(region(page, 'Backups'), ' s old');
+    await sees(region(page, 'Backups'), 'never');
+    await sandbox.shoal('backup', 'verify', 'files');
+    await open('/volumes', 'Volumes');
+    await sees(region(page, 'Backups').getByRole('row', { name: 'files.1' }), 'passed');
+    await removeService('files');
+  });
+
   it('reports tasks that keep failing, and a paused update', async () => {
     await open('/', 'Overview');
     await createService('flaky', ['--restart-delay=100ms', '--restart-max-attempts=3'], 'busybox:1', 'false');

@@ -8,6 +8,7 @@
 
 import { sentences } from '../advice.js';
 import { serviceActions } from '../components/actions.js';
+import { backupsCard } from '../components/backups.js';
 import { usageCharts } from '../components/chart.js';
 import { badge, bar, card, facts, none, relativeTime, tags } from '../components/elements.js';
 import { filterResults, problemList, taskExplanation } from '../components/problems.js';
@@ -19,7 +20,7 @@ import { isJob, rolloutTone, schedulingError } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, count, number, sentence } from '../format.js';
 import { serviceProblems, serviceStatus, volumeProblems } from '../health.js';
-import { explanation, taskHistory } from '../queries.js';
+import { explanation, protections, taskHistory } from '../queries.js';
 import { load } from '../resource.js';
 import { hasRole, mayAct } from '../rights.js';
 import { url } from '../router.js';
@@ -82,6 +83,7 @@ function tasksTab(service) {
     canaryCard(service) || rollout(service),
     autoscaling(service),
     schedule(service),
+    backupsCard((protections().data ?? []).filter((slot) => slot.Service === service.name)),
     usageCharts(historyOf(service)),
     failure(error),
     tasks(service),

@@ -1,16 +1,17 @@
-// The list of cluster volumes and of each node's volumes, and what uses them.
+// The list of cluster volumes and of each node's volumes, what uses them, and their backups.
 
 /** @import {Screen} from '../components/shell.js' */
 /** @import {Child} from '../dom.js' */
 /** @import {Resource} from '../resource.js' */
 /** @import {ClusterVolume, NodeVolumes, VolumeRecord} from '../types.js' */
 
+import { backupsCard } from '../components/backups.js';
 import { card, filterInput, nodeLink, none, serviceLinks, statusText, tags } from '../components/elements.js';
 import { empty, failure, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { h } from '../dom.js';
 import { compareText, count, matches, shortName } from '../format.js';
-import { lastEvent } from '../queries.js';
+import { lastEvent, protections } from '../queries.js';
 import { load } from '../resource.js';
 import { parameter, url } from '../router.js';
 import { allServices } from '../store.js';
@@ -31,6 +32,8 @@ export function volumesScreen() {
         'Volumes on nodes',
         whenLoaded(local, (response) => nodeVolumes(response.Nodes ?? [])),
       ),
+      failure(protections().error),
+      backupsCard((protections().data ?? []).filter((slot) => matches(parameter('q'), [slot.Subject]))),
     ],
   };
 }

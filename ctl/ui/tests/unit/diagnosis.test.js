@@ -103,6 +103,7 @@ it('standby copies and backups are named before any advice that gives up data', 
   assert.deepEqual(commands(down), ['service failover db.1', 'backup restore files.1']);
   const record = { Name: 'data', User: 'files.1', Problem: 'to give it up: shoal volume forget data' };
   assert.deepEqual(commands(leftBehind(record, slots)), ['backup restore files.1']);
+  assert.deepEqual(commands(staleCopy({ ...slots[0], DataMissing: true, Problems: [] })), ['service failover db.1']);
 });
 
 it('a full disk is a problem of its own, and waiting for I/O is not one of space', () => {

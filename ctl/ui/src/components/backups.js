@@ -1,0 +1,67 @@
+// Shows the backups and standby copies of slots, as `shoal backup status` does.
+
+/** @import {Child} from '../dom.js' */
+/** @import {Protection, RecoveryPoint} from '../types.js' */
+
+import { h } from '../dom.js';
+import { duration, sentence, timestamp } from '../format.js';
+import { url } from '../router.js';
+import { card, none, relativeTime, statusText } from './elements.js';
+import { pagedTable } from './table.js';
+
+/** @type {import('./table.js').Column<Protection>[]} */
+const COLUMNS = [
+  { title: 'Data of', cell: subject },
+  { title: 'Last backup', cell: (slot) => (slot.Repository || slot.Backup ? age(slot.Backup) : none()) },
+  { title: 'Last verification', cell: verification },
+  { title: 'Standby copy', cell: (slot) => (slot.Standby ? [age(slot.Standby), ` on ${slot.StandbyNode}`] : none()) },
+  { title: 'Status', cell: status },
+  { title: 'Repository', cell: (slot) => slot.Repository || none(), style: 'wide muted' },
+];
+
+/**
+ * @param {Protection[]} slots
+ * @returns {Child}
+ */
+export function backupsCard(slots) {
+  if (slots.length === 0) return false;
+  return card(
+    'Backups',
+    pagedTable('backups', slots, (slot) => slot.Subject, COLUMNS),
+  );
+}
+
+/** @param {Protection} slot */
+function subject({ Subject, Service }) {
+  return h('strong', {}, Service ? h('a', { href: url('services', Service) }, Subject) : 'The swarm');
+}
+
+/**
+ * The age is the leader's, so a wrong clock in the browser cannot make a copy look fresh.
+ * @param {RecoveryPoint | null} point
+ */
+function age(point) {
+  if (!point) return statusText({ tone: 'warning', label: 'none' });
+  const title = `${timestamp(Date.parse(point.Time))}: ${point.Contents.join(', ')}`;
+  return h('time', { title }, `${duration(point.AgeSeconds * 1000)} old`);
+}
+
+/**
+ * @param {Protection} slot
+ * @returns {Child}
+ */
+function verification({ Repository, Last: { verify } }) {
+  if (!verify) return Repository ? statusText({ tone: 'neutral', label: 'never' }) : none();
+  const result = statusText(verify.Failed ? { tone: 'bad', label: 'failed' } : { tone: 'good', label: 'passed' });
+  return [result, ' ', relativeTime(Date.parse(verify.Time))];
+}
+
+/**
+ * @param {Protection} slot
+ * @returns {Child}
+ */
+function status({ Problems, Running }) {
+  const work = Object.entries(Running).map(([name, { Status }]) => h('div.detail', {}, `${name}: ${Status}`));
+  const state = statusText(Problems.length > 0 ? { tone: 'bad', label: 'at risk' } : { tone: 'good', label: 'ok' });
+  return h('div', { title: Problems.map(sentence).join('\n') }, state, work);
+}
