@@ -123,16 +123,11 @@ impl SlotView<'_> {
         }
     }
 
-    /// Returns whether an earlier, up-to-date task still serves the slot. The task at `index` was then only a
-    /// rebalancing attempt.
+    /// Returns whether an earlier, up-to-date task runs in the slot or is about to. The task at `index` was then only a
+    /// rebalancing attempt, or belonged to an update that was rolled back.
     fn is_served_by_earlier_task(&self, index: usize) -> bool {
         let (tables, service) = (self.tables, self.service);
-        // After a rollback, an earlier task that is still starting is enough.
-        let is_abandoned = !is_current(tables, service, self.tasks[index]);
-        let serves = |task: &Task| {
-            is_live(task)
-                && (task.status.state == TaskState::Running || (is_abandoned && !task.status.state.is_terminal()))
-        };
+        let serves = |task: &Task| is_live(task) && !task.status.state.is_terminal();
         self.tasks[..index]
             .iter()
             .any(|task| serves(task) && !is_on_evacuated_node(tables, task) && is_current(tables, service, task))
