@@ -20,11 +20,14 @@ pub(super) async fn inspect(
     RegistryAuth(auth): RegistryAuth,
 ) -> HandlerResult {
     let name = rest.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
-    let is_docker_cli = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
-    let found = if params.flag_or("service", is_docker_cli) {
+    let found = if params.flag_or("service", is_docker_cli(&headers)) {
         app.backend.resolve_service_image(name, auth.unwrap_or_default()).await?
     } else {
         app.backend.inspect_distribution(name, auth.unwrap_or_default()).await?
     };
     response::json(&found)
+}
+
+pub(super) fn is_docker_cli(headers: &HeaderMap) -> bool {
+    headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"))
 }

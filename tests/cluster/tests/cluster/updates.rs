@@ -32,7 +32,9 @@ fn unhealthy_tasks_are_replaced_and_failed_updates_roll_back() {
     };
     swarm.cli_ok("service update -d --health-cmd true --health-start-period 0s --env-add V=1 app");
     wait_update_status("completed [V=1]");
-    swarm.cli_ok("service update -d --health-cmd false --update-failure-action rollback --env-add V=2 app");
+    let update = "service update --health-cmd false --update-failure-action rollback --env-add V=2 app";
+    let error = swarm.hosts[0].docker(&update.split(' ').collect::<Vec<_>>()).expect_failure();
+    assert!(error.contains("service rolled back: "), "{error}");
     wait_update_status("rollback_completed [V=1]");
     for client in [Client::Docker, Client::Shoal] {
         swarm.cli_ok("service update -d --env-add V=3 app");
