@@ -273,7 +273,14 @@ impl ControlPlane {
         self.step_down();
         if let Some(term) = leader_term {
             let random = self.random.fork();
-            let init = LeaderInit { term, tables: &self.tables, raft: &self.raft, random, now: self.now };
+            let init = LeaderInit {
+                term,
+                node: self.config.node,
+                tables: &self.tables,
+                raft: &self.raft,
+                random,
+                now: self.now,
+            };
             let mut leader_state = match LeaderState::begin(init) {
                 Ok(leader_state) => leader_state,
                 Err(error) => return self.halt(&error),

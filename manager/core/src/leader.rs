@@ -126,6 +126,7 @@ pub(crate) struct LeadershipLost;
 /// The inputs for a new leader.
 pub(crate) struct LeaderInit<'a> {
     pub(crate) term: u64,
+    pub(crate) node: NodeId,
     pub(crate) tables: &'a Tables,
     pub(crate) raft: &'a RaftNode,
     pub(crate) random: Random,
@@ -136,7 +137,7 @@ impl LeaderState {
     /// Creates the state of a newly elected leader. The pending state is the committed store plus the unapplied log
     /// entries.
     pub(crate) fn begin(init: LeaderInit<'_>) -> Result<Self, RestoreError> {
-        let LeaderInit { term, tables, raft: raft_node, random, now } = init;
+        let LeaderInit { term, node, tables, raft: raft_node, random, now } = init;
         let mut ahead = tables.clone();
         for entry in raft_node.unapplied() {
             proposals::apply_entry(&mut ahead, &Committed::from_entry(entry))?;
@@ -144,7 +145,7 @@ impl LeaderState {
         let written = ahead.written_at();
         let clock = SwarmClock::new(now, written);
         let now = clock.now();
-        let mut heartbeats = Heartbeats::default();
+        let mut heartbeats = Heartbeats::new(node);
         let grace = heartbeat_timeout(ahead.cluster().map(AsRef::as_ref));
         ahead.nodes().for_each(|node| heartbeats.expect(node.id, grace));
         let mut leader = Self {

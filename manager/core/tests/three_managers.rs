@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use shoal_manager_core::{Answer, ControlPlane, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored};
+use shoal_manager_core::{Answer, ControlPlane, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, ClusterId, ClusterSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Id, JoinTokens,
@@ -209,6 +209,15 @@ fn time_does_not_go_back_when_the_next_leader_has_a_slow_clock() {
 fn lease_does_not_expire_early_when_the_next_leader_has_a_fast_clock() {
     let mut managers = Managers::swarm();
     managers.ahead.extend(managers.planes.keys().filter(|at| **at != 1).map(|at| (*at, HOUR)));
+    // Until its own worker has connected, a leader waits for other nodes for longer than a lease.
+    let opened = Input::SessionOpened {
+        node: node(1),
+        session: SessionId(1),
+        description: Box::default(),
+        observed_address: [10, 0, 0, 1].into(),
+        data_path_address: None,
+    };
+    managers.inputs.push_back((1, opened));
     let lost = node(9);
     managers.send(1, |id| Input::AdmitNode { id, node: lost, role: Role::Worker, availability: Availability::Active });
     let status = |managers: &Managers, at: u64| managers.planes[&at].tables().node(lost).unwrap().status.clone();

@@ -25,6 +25,10 @@ pub(super) struct Heartbeats {
     /// The nodes whose kernel has answered in place of their daemon since their last heartbeat. This outlasts the
     /// peers' reports, because a restarted daemon answers probes before it has a session.
     daemon_away: BTreeSet<NodeId>,
+    /// Until when a daemon that has returned counts as still starting.
+    starting_until: BTreeMap<NodeId, Duration>,
+    /// The leader's own node, until its worker has connected. The daemon is then too busy starting to serve others.
+    unconnected_leader: Option<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +39,10 @@ struct Deadline {
 }
 
 impl Heartbeats {
+    pub(super) fn new(leader: NodeId) -> Self {
+        Self { unconnected_leader: Some(leader), ..Self::default() }
+    }
+
     /// Advances the listening time by the time since the last call, up to a cap.
     pub(super) fn advance(&mut self, time: Duration) {
         self.listened += time.min(LISTENING_GAP_MAX);
@@ -50,6 +58,7 @@ impl Heartbeats {
     pub(super) fn on_connect(&mut self, node: NodeId, grace: Duration) {
         self.expect(node, grace);
         self.connected.insert(node);
+        self.unconnected_leader.take_if(|leader| *leader == node);
         self.daemon_away.remove(&node);
         self.wait_for_others(grace);
     }
@@ -74,6 +83,7 @@ impl Heartbeats {
         self.deadlines.remove(&node);
         self.awaited.remove(&node);
         self.connected.remove(&node);
+        self.starting_until.remove(&node);
         self.daemon_away.remove(&node);
     }
 
@@ -87,6 +97,16 @@ impl Heartbeats {
         self.daemon_away.contains(&node)
     }
 
+    /// Records that the node's daemon has returned, and may be slow for `duration`.
+    pub(super) fn on_return(&mut self, node: NodeId, duration: Duration) {
+        self.starting_until.insert(node, self.listened + duration);
+    }
+
+    /// Returns whether the node's daemon has only just returned, or is this leader's own and has yet to connect.
+    pub(super) fn is_starting(&self, node: NodeId) -> bool {
+        self.unconnected_leader == Some(node) || self.starting_until.get(&node).is_some_and(|end| self.listened < *end)
+    }
+
     /// Returns whether this leader has listened for `duration`, and the node has never connected to it.
     pub(super) fn is_unheard_for(&self, node: NodeId, duration: Duration) -> bool {
         self.listened >= duration && !self.connected.contains(&node)
@@ -94,8 +114,12 @@ impl Heartbeats {
 
     /// Returns whether the node has missed its deadline.
     pub(super) fn is_overdue(&self, node: NodeId) -> bool {
-        let is_past = self.deadlines.get(&node).is_some_and(|deadline| self.listened >= deadline.at);
-        is_past && (self.listened >= self.arriving_until || !self.awaited.contains(&node))
+        let Some(deadline) = self.deadlines.get(&node) else { return false };
+        let arriving_until = match self.unconnected_leader {
+            Some(_) => deadline.grace * NEW_LEADER_GRACE_MAX,
+            None => self.arriving_until,
+        };
+        self.listened >= deadline.at && (self.listened >= arriving_until || !self.awaited.contains(&node))
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use shoal_proto::model::{Departure, NodeId, NodeState};
 
 use super::LeaderState;
-use crate::limits::HOST_SILENCE;
+use crate::limits::{HOST_SILENCE, NODE_GRACE_DEFAULT};
 use crate::reconcile::liveness::{self, Contact, heartbeat_timeout};
 use crate::reconcile::{Plan, failure_detector};
 use crate::{Output, SessionId};
@@ -34,6 +34,16 @@ impl LeaderState {
         None
     }
 
+    /// Handles a new session, before the node's status changes. A daemon that has just started is often too busy to send
+    /// its first heartbeats in time, and so keeps its claim to the grace period for a while.
+    pub(super) fn note_return(&mut self, id: NodeId) {
+        let Some(status) = self.pending_state.tables().node(id).map(|node| &node.status) else { return };
+        let was_away = status.state == NodeState::Disconnected || self.heartbeats.was_daemon_away(id);
+        if was_away || status.departure == Some(Departure::Restart) {
+            self.heartbeats.on_return(id, NODE_GRACE_DEFAULT);
+        }
+    }
+
     /// Removes nodes that too many peers cannot reach from load balancing, and restores those that respond again.
     pub(super) fn update_suspects(&mut self) {
         let tables = self.pending_state.tables();
@@ -59,7 +69,7 @@ impl LeaderState {
         }
         if self.is_host_silent(node, HOST_SILENCE) {
             Contact::HostGone
-        } else if self.heartbeats.was_daemon_away(node) {
+        } else if self.heartbeats.was_daemon_away(node) || self.heartbeats.is_starting(node) {
             Contact::DaemonAway
         } else {
             Contact::Silent
@@ -67,11 +77,14 @@ impl LeaderState {
     }
 
     /// Returns whether the node is a manager that this leader has not heard from for a whole heartbeat timeout, and
-    /// whose host is silent. It is typically the previous leader, and needs no extra time to find this one.
+    /// whose host is silent. It is typically the previous leader, and needs no extra time to find this one. If it has
+    /// announced a restart, a few lost probes are too little evidence.
     fn is_lost_manager(&self, node: NodeId) -> bool {
         let tables = self.pending_state.tables();
         self.is_host_silent(node, Duration::ZERO)
-            && tables.node(node).is_some_and(|node| node.manager.is_some())
+            && tables
+                .node(node)
+                .is_some_and(|it| it.manager.is_some() && it.status.departure != Some(Departure::Restart))
             && self.heartbeats.is_unheard_for(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)))
     }
 

@@ -31,6 +31,7 @@ impl LeaderState {
         if self.pending_state.tables().node(node).is_none() {
             return Some(Output::CloseSession { node, session, reason: CloseReason::UnknownNode });
         }
+        self.note_return(node);
         self.heartbeats.on_connect(node, heartbeat_timeout(self.pending_state.tables().cluster().map(AsRef::as_ref)));
         // The worker reports its faults and clock offset again in the new session, and sends nothing if there are none.
         self.fault_reports.remove(node);

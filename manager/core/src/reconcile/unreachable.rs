@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use shoal_proto::model::{Availability, Labels, Service, Task, TaskState, Timestamp};
 
-use super::predicates::{is_lost, may_overlap, may_start_first};
+use super::liveness::grace_period;
+use super::predicates::{is_disconnected, is_lost, may_overlap, may_start_first};
 use crate::cron::parse_duration;
 use crate::store::Tables;
 
@@ -28,7 +29,12 @@ pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Tas
 
 /// Returns when a replacement for a task on an unreachable node should start.
 pub(super) fn replacement_due(tables: &Tables, service: &Service, task: &Task) -> Timestamp {
-    unreachable_since(tables, task) + reschedule_delay(&service.spec.labels).unwrap_or_default()
+    let mut delay = reschedule_delay(&service.spec.labels).unwrap_or_default();
+    if task.node.is_some_and(|node| is_disconnected(tables, node)) {
+        // The task needs the daemon and gets no connections now, but an upgrade must not replace it.
+        delay = delay.max(grace_period(tables) / 2);
+    }
+    unreachable_since(tables, task) + delay
 }
 
 /// Returns when the task's node became unreachable.

@@ -112,7 +112,7 @@ fn announced_restart_keeps_the_tasks_for_a_minute() {
 }
 
 #[test]
-fn announcement_survives_a_leader_change_and_ends_with_the_next_session() {
+fn announcement_survives_a_leader_change_and_ends_a_minute_after_the_return() {
     let mut host = swarm();
     deploy(&mut host, web(2));
     announce(&mut host, Departure::Restart);
@@ -123,7 +123,30 @@ fn announcement_survives_a_leader_change_and_ends_with_the_next_session() {
     connect_worker(&mut host);
     assert_eq!(outcome(&host), (NodeState::Ready, 2, 2));
     host.advance(Duration::from_secs(10));
+    assert_eq!(outcome(&host), (NodeState::Disconnected, 2, 2), "the new daemon is too busy to send heartbeats");
+    connect_worker(&mut host);
+    for _ in 0..60 {
+        host.input(Input::Heartbeat { node: worker(), session: WORKER_SESSION });
+        host.advance(Duration::from_secs(1));
+    }
+    host.advance(TIMEOUT);
     assert_eq!(outcome(&host).0, NodeState::Down);
+}
+
+#[test]
+fn manager_that_starts_slowly_after_a_crash_keeps_all_tasks() {
+    let mut host = swarm();
+    deploy(&mut host, web(2));
+    let mut host = host.restart_with(|_| {});
+    host.advance(Duration::from_secs(25));
+    connect_worker(&mut host);
+    for _ in 0..20 {
+        host.input(Input::Heartbeat { node: worker(), session: WORKER_SESSION });
+        host.advance(Duration::from_secs(1));
+    }
+    assert_eq!(host.plane.tables().node(node()).unwrap().status.state, NodeState::Disconnected);
+    host.open();
+    assert_eq!(outcome(&host), (NodeState::Ready, 2, 2));
 }
 
 #[test]
@@ -185,7 +208,7 @@ fn disconnected_node_gets_no_tasks_and_delays_no_update() {
 }
 
 #[test]
-fn task_on_an_encrypted_network_gets_no_grace_period() {
+fn task_on_an_encrypted_network_leaves_load_balancing_but_outlasts_a_slow_restart() {
     let mut host = swarm();
     let driver_options = Labels::from([("encrypted".to_owned(), String::new())]);
     let network = NetworkSpec { name: "private".to_owned(), driver_options, ..NetworkSpec::default() };
@@ -196,6 +219,12 @@ fn task_on_an_encrypted_network_gets_no_grace_period() {
     deploy(&mut host, spec);
     announce(&mut host, Departure::Restart);
     host.advance(TIMEOUT);
+    assert_eq!(outcome(&host), (NodeState::Disconnected, 2, 1));
+    host.advance(Duration::from_secs(28));
+    connect_worker(&mut host);
+    assert_eq!(outcome(&host), (NodeState::Ready, 2, 2));
+    announce(&mut host, Departure::Restart);
+    host.advance(TIMEOUT + Duration::from_secs(31));
     assert_eq!(outcome(&host), (NodeState::Disconnected, 3, 1));
 }
 
