@@ -11,4 +11,5 @@ mod protection;
 mod releases;
 mod site;
 mod swarm;
+mod updates;
 mod upgrade;

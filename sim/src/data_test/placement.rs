@@ -119,8 +119,10 @@ fn a_task_does_not_leave_because_its_predecessor_holds_the_port_or_the_memory() 
     assert_eq!(swarm.writers(), [home]);
     swarm.set_availability(home, Availability::Pause);
     force_update(&mut swarm);
-    assert_eq!(swarm.writers(), [], "a paused node is no reason to leave the data either");
+    assert_eq!(swarm.writers(), [home], "a paused node is no reason to leave the data either");
+    let starts = swarm.world.scenario.starts.len();
     swarm.set_availability(home, Availability::Active);
+    swarm.run_while("the update goes on", |swarm| swarm.world.scenario.starts.len() == starts);
     swarm.expect_writers(&[home]);
 }
 

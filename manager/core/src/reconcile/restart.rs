@@ -12,7 +12,7 @@ use std::time::Duration;
 use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskState, Timestamp, Version};
 
 use super::backoff;
-use super::migration::{Migrations, should_migrate};
+use super::migration::{Migrations, is_paused, should_migrate};
 use super::plan::{Plan, Step};
 use super::predicates::{
     awaits_client, confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_disconnected, is_live,
@@ -20,6 +20,7 @@ use super::predicates::{
 };
 use super::restart_policy::may_restart;
 use super::unreachable::is_presumed_running;
+use super::update::stops_first;
 use crate::limits::{AT_MOST_ONE_POLL, STOP_GRACE, STOP_WAIT_MARGIN};
 use crate::store::{Slot, Tables};
 
@@ -153,6 +154,16 @@ impl SlotView<'_> {
             if self.service.spec.is_at_most_one() && self.tasks[..index].iter().any(is_kept_by_drain) {
                 continue;
             }
+            // A stop-first update stops the old task once this one can be placed. A drain needs no update for that.
+            if let Some(old) = self.tasks[..index].iter().find(|earlier| self.awaits_stop_first(earlier)) {
+                if !is_paused(self.service) {
+                    continue;
+                }
+                if !is_kept_by_drain(old) {
+                    plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+                    continue;
+                }
+            }
             match self.hold(index, now) {
                 Some(hold) => {
                     plan.wake_at(hold.until);
@@ -161,6 +172,15 @@ impl SlotView<'_> {
                 None => plan.push(Step::SetDesired { task: task.id, state: self.final_state() }),
             }
         }
+    }
+
+    /// Returns whether the task runs with an earlier spec, and must stop before its replacement starts.
+    fn awaits_stop_first(&self, task: &Task) -> bool {
+        stops_first(self.service)
+            && is_live(task)
+            && task.status.state == TaskState::Running
+            && !is_lost(self.tables, task)
+            && !is_current(self.tables, self.service, task)
     }
 
     /// Records in the task's status why an at-most-one task is waiting, because the wait can last as long as a lease.
@@ -186,7 +206,9 @@ impl SlotView<'_> {
         }
         let before = self.tasks[..index].iter().filter(|other| is_stopping(self.tables, other));
         let grace = before.clone().filter_map(|other| other.spec.container.stop_grace_period);
-        let until = task.meta.created_at + grace.fold(STOP_GRACE, Duration::max) + STOP_WAIT_MARGIN;
+        // The earlier task may have been told to stop long after this one was created.
+        let since = before.clone().map(|other| other.meta.updated_at).fold(task.meta.created_at, Timestamp::max);
+        let until = since + grace.fold(STOP_GRACE, Duration::max) + STOP_WAIT_MARGIN;
         let stopping: Vec<TaskId> = before.map(|other| other.id).collect();
         (now < until && !stopping.is_empty()).then_some(StartHold { until, stopping })
     }

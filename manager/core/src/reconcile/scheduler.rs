@@ -31,7 +31,7 @@ use crate::store::Tables;
 use node_set::NodeSet;
 use volume_affinity::VolumeAffinity;
 
-pub(crate) use conflicts::{capacity_conflict, exclusive_conflict};
+pub(crate) use conflicts::{capacity_conflict, exclusive_conflict, fits_after};
 pub(crate) use filter_results::evaluate_filters;
 pub(crate) use move_target::{MoveTargets, rejection};
 pub use rebalance::{REBALANCE, is_rebalance_enabled, rebalance};

@@ -10,16 +10,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    FailureAction, NodeId, Service, Task, TaskId, TaskSpec, TaskState, Timestamp, UpdateConfig, UpdateOrder,
+    FailureAction, Id as _, NodeId, Service, Task, TaskId, TaskSpec, TaskState, Timestamp, UpdateConfig, UpdateOrder,
     UpdateState,
 };
 
+use super::execute::new_task;
 use super::plan::{Plan, Step};
 use super::predicates::{
-    accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_stopping, same_spec,
+    accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_lost, is_stopping,
+    same_spec,
 };
 use super::restart_policy::is_finished;
-use super::scheduler::exclusive_conflict;
+use super::scheduler::{exclusive_conflict, fits_after};
 use super::unreachable::is_presumed_running;
 use crate::store::{Slot, Tables};
 use status::StatusWriter;
@@ -97,6 +99,13 @@ fn unplaced_before(service: &Service, started: Timestamp, tasks: &[&Arc<Task>]) 
 
 fn config(service: &Service, rolling_back: bool) -> &UpdateConfig {
     if rolling_back { &service.spec.rollback } else { &service.spec.update }
+}
+
+/// Returns whether the service's latest update or rollback stops each old task before it starts the new one.
+pub(super) fn stops_first(service: &Service) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    let rolling_back = matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused));
+    !service.spec.mode.is_job() && config(service, rolling_back).order == UpdateOrder::StopFirst
 }
 
 fn is_created_by_update(service: &Service, started: Timestamp, task: &Task) -> bool {
@@ -331,17 +340,24 @@ impl Update<'_> {
             if starts_first && !must_wait { TaskState::Running } else { TaskState::Ready },
         );
         plan.push(Step::Create { service, slot: slot_id, run: None, desired });
-        if let Some(old) = slot.serving().filter(|_| !starts_first) {
+        if starts_first {
+            return;
+        }
+        let new = new_task((self.tables, self.now), TaskId::from_random(0), (service, slot_id, None), desired);
+        if let Some(old) = slot.serving()
+            && !new.is_some_and(|new| self.would_be_stranded(slot, &new))
+        {
             plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
         }
     }
 
-    /// Stops the old tasks once a new one is running, or at once for stop-first. If an exclusive resource forced them
+    /// Stops the old tasks once a new one is running or, for stop-first, can be placed. If an exclusive resource forced them
     /// to stop first despite a start-first order, returns its description.
     fn stop_old_tasks(&self, slot: &SlotView<'_>, plan: &mut Plan) -> Option<String> {
         let new = slot.current.last()?;
         let waits = self.waits_for_new_task(slot);
-        let conflict = if waits { self.find_conflict(slot, new) } else { None };
+        let starts_first = self.config.order == UpdateOrder::StartFirst;
+        let conflict = if waits && starts_first { self.find_conflict(slot, new) } else { None };
         if !waits || conflict.is_some() {
             for old in &slot.old {
                 plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
@@ -356,9 +372,20 @@ impl Update<'_> {
         conflict
     }
 
-    /// Returns whether an old task keeps running until a new one runs.
+    /// Returns whether an old task keeps running, because the new one is not far enough.
     fn waits_for_new_task(&self, slot: &SlotView<'_>) -> bool {
-        !slot.has_running_new_task() && self.config.order == UpdateOrder::StartFirst
+        match self.config.order {
+            UpdateOrder::StartFirst => !slot.has_running_new_task(),
+            UpdateOrder::StopFirst => slot.current.last().is_some_and(|new| self.would_be_stranded(slot, new)),
+        }
+    }
+
+    /// Returns whether stopping the slot's old task would leave nothing running, because no node can take `new`.
+    fn would_be_stranded(&self, slot: &SlotView<'_>, new: &Task) -> bool {
+        let runs = |old: &&Arc<Task>| old.status.state == TaskState::Running && !is_lost(self.tables, old);
+        new.status.state < TaskState::Assigned
+            && !slot.has_running_new_task()
+            && slot.serving().filter(runs).is_some_and(|old| !fits_after(self.tables, new, old))
     }
 
     /// Describes the exclusive resource that an old task of the slot holds and that an unschedulable new task needs.

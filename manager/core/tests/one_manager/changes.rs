@@ -338,7 +338,7 @@ fn reordering_env_is_a_no_op_unless_it_changes_a_value() {
 
 #[test]
 fn new_constraint_replaces_tasks_at_the_update_pace() {
-    for (constraint, running, up_to_date) in [("node.role==manager", 3, 3), ("node.labels.mistyped==yes", 2, 1)] {
+    for (constraint, running, up_to_date) in [("node.role==manager", 3, 3), ("node.labels.mistyped==yes", 3, 1)] {
         let mut host = host_with_running(web(3));
         change(&mut host, |spec| spec.task.placement.constraints.push(constraint.to_owned()));
         host.advance(Duration::from_secs(40));

@@ -1,12 +1,13 @@
 //! Detects when one task blocks another by holding a resource that they cannot share.
 
-use shoal_proto::model::{GenericAmount, PortConfig, Task};
+use shoal_proto::model::{GenericAmount, Node, PortConfig, Task};
 use shoal_syntax::human::counted;
 
 use super::candidate::Candidate;
 use super::filter::rejections;
 use super::filter_reasons::FilterReason;
 use super::units::{Cpus, Mebibytes};
+use super::volume_affinity::VolumeAffinity;
 use super::volumes::ObstacleCause;
 use crate::store::{Tables, occupies};
 
@@ -55,4 +56,31 @@ pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> 
     let mut without = Candidate::new(tables, node, Some(&load));
     without.service_tasks = tables.active_on(task.service, node.id).saturating_sub(1);
     rejections(task, &without).next().is_none().then_some(lacking)
+}
+
+/// Returns whether `task` could be placed once `holder`, which it replaces, has stopped.
+pub(crate) fn fits_after(tables: &Tables, task: &Task, holder: &Task) -> bool {
+    let fits = |node: &Node| {
+        let mut load = tables.load(node.id);
+        let mut service_tasks = tables.active_on(task.service, node.id);
+        if holder.node == Some(node.id) {
+            load.subtract(holder);
+            service_tasks = service_tasks.saturating_sub(1);
+        }
+        let candidate = Candidate { service_tasks, ..Candidate::new(tables, node, Some(&load)) };
+        rejections(task, &candidate)
+            .all(|reason| matches!(reason, FilterReason::Volume(_)) && holder.has_cluster_volumes())
+    };
+    let fits_in_place = || holder.node.and_then(|node| tables.node(node)).is_some_and(|node| fits(node));
+    match VolumeAffinity::for_task(tables, task) {
+        // A move places the slot's tasks by its own rules.
+        _ if tables.move_holding(holder).is_some() => true,
+        // A global service's task has its node already.
+        _ if task.slot == 0 => fits_in_place(),
+        VolumeAffinity::Node(data) if data.is_required => fits(data.node),
+        VolumeAffinity::Blocked { remedy, .. } if !remedy.is_empty() => false,
+        VolumeAffinity::Anywhere | VolumeAffinity::Node(_) | VolumeAffinity::Blocked { .. } => {
+            fits_in_place() || tables.nodes().any(|node| fits(node))
+        }
+    }
 }

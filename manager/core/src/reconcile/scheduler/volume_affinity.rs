@@ -276,7 +276,7 @@ impl<'a> Search<'a, '_> {
             return Err(VolumeAffinity::blocked(reason, SEE_MOVES));
         }
         match self.earlier_tasks(found.node.id).find(|earlier| self.must_wait_for(earlier)) {
-            Some(earlier) if accepts_tasks(found.node) => {
+            Some(earlier) if accepts_tasks(found.node) && (!is_live(earlier) || self.will_fit(found.node)) => {
                 let reason = format!("{}: waiting for task {} to stop", self.locations(&mounted), earlier.id);
                 Err(VolumeAffinity::blocked(reason, ""))
             }
