@@ -368,6 +368,9 @@ pub struct UpdateStatus {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[serde(rename = "obstacle")]
     pub pending_reason: String,
+    /// Since when the update has been waiting only for nodes to confirm the new routing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lagging_since: Option<Timestamp>,
 }
 
 impl UpdateStatus {
@@ -383,6 +386,7 @@ impl UpdateStatus {
             stopped_first,
             abandoned_image,
             pending_reason,
+            lagging_since: None,
         }
     }
 

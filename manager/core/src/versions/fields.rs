@@ -57,7 +57,7 @@ checked_fields! {
     Canary { id, share, stage, slots }
     Scale { replicas, reason, last_node, last_slot }
     UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order }
-    UpdateStatus { state, started_at, completed_at, message, stopped_first, abandoned_image, pending_reason }
+    UpdateStatus { state, started_at, completed_at, message, stopped_first, abandoned_image, pending_reason, lagging_since }
     EndpointSpec { mode, ports }
     PortConfig { name, protocol, target_port, published_port, mode, host_address }
     Endpoint { spec, ports, virtual_ips }

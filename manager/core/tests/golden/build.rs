@@ -380,8 +380,10 @@ impl Fixture {
         ];
         let state = states.iter().find(|(word, _)| words.has(word)).map(|(_, state)| *state).ok_or("no state")?;
         let started_at = words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time);
+        let lagging_since = words.seconds("lagging")?.map(|time| Timestamp(0) + time);
         self.pending_state.change(id, |service| {
-            service.update_status = Some(UpdateStatus::new(state, state_text(state), started_at));
+            service.update_status =
+                Some(UpdateStatus { lagging_since, ..UpdateStatus::new(state, state_text(state), started_at) });
         });
         Ok(())
     }

@@ -42,6 +42,7 @@ fn create_update_and_remove_produce_events() {
     let started_at = Timestamp(0);
     let status = |state| {
         Some(UpdateStatus {
+            lagging_since: None,
             abandoned_image: String::new(),
             state,
             started_at,

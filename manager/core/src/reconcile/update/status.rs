@@ -50,7 +50,8 @@ impl StatusWriter<'_> {
     }
 
     /// Marks the update as completed once every node's data path has converged. `lagging` are the nodes that have not;
-    /// they get a limited time after `monitored_until`.
+    /// they get a limited time. It begins with the first call after `monitored_until`, which is long past for a promoted
+    /// canary.
     pub(super) fn complete(&self, rolling_back: bool, lagging: &[NodeId], monitored_until: Timestamp, plan: &mut Plan) {
         let (state, waiting, text) = if rolling_back {
             (UpdateState::RollbackCompleted, UpdateState::RollbackStarted, "rollback completed")
@@ -60,9 +61,11 @@ impl StatusWriter<'_> {
         let mut text = self.with_cause(text);
         if !lagging.is_empty() {
             let names = node_names(self.tables, lagging);
-            if self.now < monitored_until + CONVERGENCE_MAX {
+            let known = self.service.update_status.as_ref().and_then(|status| status.lagging_since);
+            let since = known.filter(|since| *since >= monitored_until).unwrap_or(self.now);
+            if self.now < since + CONVERGENCE_MAX {
                 let text = self.with_cause(&format!("waiting for {names} to confirm the new service routing"));
-                let status = self.status(waiting, text);
+                let status = UpdateStatus { lagging_since: Some(since), ..self.status(waiting, text) };
                 if self.service.update_status.as_ref() != Some(&status) {
                     plan.push(self.store(status));
                 }
