@@ -50,8 +50,8 @@ mod volume_record;
 pub use access::{AccessRequest, Actor, ActorKind, CONFINED, Confinement, StackPolicy, User, UserKey, UserPort};
 pub use assignment::{
     AssignmentDiff, AssignmentSet, AttachmentDiff, Drained, HostAttachment, NetworkAssignment, NetworkService,
-    NetworkTask, PeerEndpoints, Revision, SecretOrConfigAssignment, ServiceBackend, ServiceEndpoints, ServiceSet,
-    TaskAssignment, TaskReport,
+    NetworkTask, PeerEndpoints, Revision, RouteCheck, SecretOrConfigAssignment, ServiceBackend, ServiceEndpoints,
+    ServiceSet, TaskAssignment, TaskReport,
 };
 pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment};
 pub use autoscale::{AUTOSCALE, AutoscaleSettings, Scale};

@@ -264,6 +264,12 @@ pub(crate) fn scheduling_error(poll: &ServicePoll) -> Option<&str> {
     poll.tasks.iter().find(is_unschedulable).map(|task| task.status.err.as_str())
 }
 
+/// Returns why a started task is not ready, such as a closed port.
+pub(crate) fn start_error(poll: &ServicePoll) -> Option<&str> {
+    let is_held_up = |task: &&Task| task.status.state == TaskState::Starting && !task.status.err.is_empty();
+    poll.tasks.iter().find(is_held_up).map(|task| task.status.err.as_str())
+}
+
 /// Describes tasks that exited on their own while the service is short of tasks.
 #[derive(Debug)]
 pub(crate) struct EndedTasks<'a> {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::api::fetch;
 use super::failure_logs;
-use super::progress::{Goal, Progress, ServicePoll, Verdict, ended_tasks, scheduling_error};
+use super::progress::{Goal, Progress, ServicePoll, Verdict, ended_tasks, scheduling_error, start_error};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
 use crate::output::console::note;
@@ -38,7 +38,7 @@ struct Watch<'a> {
     started: Instant,
     /// The time of the daemon's last successful response.
     last_response: Instant,
-    /// Whether the hint about an unschedulable task has been shown.
+    /// Whether the hint about a task that cannot start has been shown.
     hinted: bool,
     /// Whether to print each stage of a canary, because no progress line shows it.
     reports_canary: bool,
@@ -153,7 +153,7 @@ impl<'a> Watch<'a> {
         self.screen.replace(&lines).map(|()| true)
     }
 
-    /// Prints a one-time hint on why a task is unschedulable. The watch continues, because a suitable node may join.
+    /// Prints a one-time hint on why a task is unschedulable or not ready. The watch continues, because that may change.
     fn hint(&mut self, poll: &ServicePoll) {
         if self.reports_canary
             && let (Some(canary), Some(status)) = (&poll.service.canary, &poll.service.update_status)
@@ -170,6 +170,12 @@ impl<'a> Watch<'a> {
             note(&format!(
                 "hint: service {name}: {reason}: change the service or add a suitable node; Ctrl-C stops watching"
             ));
+        }
+        if !self.hinted
+            && let Some(reason) = start_error(poll)
+        {
+            self.hinted = true;
+            note(&format!("hint: service {}: a task is not ready: {reason}", poll.service.spec.name));
         }
     }
 

@@ -18,8 +18,7 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    NetworkId, Node, NodeId, NodeState, Protection, Revision, SecretOrConfigId, Service, ServiceId, Task, Timestamp,
-    Volume, VolumeRecord,
+    NetworkId, Node, NodeId, NodeState, Protection, ROUTE, Revision, SecretOrConfigId, Service, ServiceId, Task, Timestamp, Volume, VolumeRecord,
 };
 
 use crate::output::CloseReason;
@@ -304,7 +303,12 @@ impl Dispatcher {
         let versions = [service.before.as_deref(), service.after.as_deref()];
         let networks: BTreeSet<NetworkId> =
             versions.into_iter().flatten().flat_map(|service| assignments::networks_of(tables, service)).collect();
-        if versions.into_iter().flatten().filter(|service| assignments::needs_task_samples(service)).count() == 1 {
+        let [before, after] = versions.map(|service| {
+            let route =
+                service.and_then(|it| Some((it.spec.labels.get(ROUTE)?, it.update_status.as_ref().map(|it| it.state))));
+            (service.is_some_and(assignments::needs_task_samples), route)
+        });
+        if before != after {
             for (task, node) in tables.service_tasks(id).filter_map(|task| Some((task.id, task.node?))) {
                 self.mark_stale(node, |stale| stale.tasks.insert(task));
             }
@@ -348,7 +352,8 @@ impl Dispatcher {
         if let Some(service) = task.id(|task| task.service).filter(|_| was_starting != starts) {
             self.discovery.stale.names.extend(was.iter().chain(&is).map(|(network, ..)| (*network, service)));
         }
-        let backend_ports = |task: &Task| is_backend(task).then_some(task.status.ports.listening);
+        let backend_ports =
+            |task: &Task| is_backend(task).then(|| (task.status.ports.listening, task.status.ports.routed.clone()));
         let [was_backend, is_backend] = versions.map(|task| task.and_then(backend_ports));
         if let Some(service) = task.id(|task| task.service).filter(|_| was_backend != is_backend) {
             let networks: BTreeSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();

@@ -354,6 +354,10 @@ pub const NETWORK_NAME_LENGTH: usize = 63;
 /// bridge take one each.
 pub const OVERLAYS_MAX: usize = 60;
 
+/// How long a new task in an update may take to listen on its routes' ports, unless its spec has a start period. A request
+/// waits as long for a sleeping service.
+pub const LISTEN_LIMIT: Duration = Duration::from_secs(60);
+
 /// How long a finished update waits for a lagging node. It then completes and names the node.
 pub const CONVERGENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -431,6 +435,9 @@ pub const FAILURE_NOTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The maximum routes stored per node. It is as many as a correct worker reports.
 pub const ROUTES_PER_NODE: usize = 256;
+
+/// The maximum ports of routes stored in a task's status. Services have a handful.
+pub const ROUTED_PORTS_MAX: usize = 2048;
 
 /// The maximum conflicting published ports named in a node's status.
 pub const TAKEN_PORTS_PER_NODE: usize = 5;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -76,6 +77,20 @@ pub struct TaskAssignment {
     /// The node reports its CPU use and its anonymous volumes, for autoscaling.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_cpu: bool,
+    /// Set if the task's service has routes. An older worker ignores it, and waits only briefly for their ports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route_check: Option<RouteCheck>,
+}
+
+/// What a routed task must do before it is ready.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteCheck {
+    /// The ports of the service's current routes.
+    pub ports: BTreeSet<u16>,
+    /// The task fails if one stays closed for this long. `None` waits without a limit.
+    pub limit: Option<Duration>,
+    /// The process that has been reported as ready, and so stays ready across a restart of the daemon.
+    pub ready_pid: Option<i32>,
 }
 
 /// A task's attachment to a network of which each node has its own instance.

@@ -62,6 +62,9 @@ pub struct RouteBackend {
     /// On the ingress network.
     pub address: IpAddr,
     pub node: NodeId,
+    /// Maps a route's port to the one that this task still listens on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ports: BTreeMap<u16, u16>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,13 +1,14 @@
 //! A task: a single run of one service slot on one node.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cidr, GenericResources, Labels, Listening, Meta, Mount, NetworkId, NodeId, PortConfig, ServiceId, TaskId, TaskSpec,
-    Timestamp, Version,
+    Cidr, GenericResources, Labels, Listening, Meta, Mount, NetworkId, NodeId, PortConfig, Route, RouteSpec, ServiceId,
+    TaskId, TaskSpec, Timestamp, Version,
 };
 
 /// A task in the state store.
@@ -60,6 +61,12 @@ impl Task {
     #[must_use]
     pub fn has_cluster_volumes(&self) -> bool {
         self.spec.container.mounts.iter().any(Mount::is_cluster)
+    }
+
+    /// Returns the routes that its service had when the task was created.
+    #[must_use]
+    pub fn original_routes(&self) -> Vec<Route> {
+        RouteSpec::from_labels(&self.service_labels).unwrap_or_default().unwrap_or_default().routes
     }
 
     /// Returns the slot number shown to users. It starts at 1, or at 0 for a replicated job.
@@ -212,9 +219,24 @@ pub struct PortStatus {
     pub host_address: Option<IpAddr>,
     /// The address families on which the task listens, for published ports of either mode.
     pub listening: Listening,
+    /// For each port of its original and its current routes, whether it had a listener. An older worker reports none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub routed: BTreeMap<u16, bool>,
 }
 
 impl PortStatus {
+    /// Returns whether a route's port was found open.
+    #[must_use]
+    pub fn is_open(&self, port: u16) -> bool {
+        self.routed.get(&port) == Some(&true)
+    }
+
+    /// Returns whether a route's port was found closed.
+    #[must_use]
+    pub fn is_closed(&self, port: u16) -> bool {
+        self.routed.get(&port) == Some(&false)
+    }
+
     fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -104,7 +104,7 @@ pub enum Action {
     AwaitPorts {
         task: TaskId,
         ports: BTreeSet<u16>,
-        /// The timeout, after which the task continues regardless.
+        /// The timeout, after which the result names the closed ports.
         limit: Duration,
     },
     /// Send the stop signal, and kill the container after the grace period. Result: `ContainerExited` followed by

@@ -39,7 +39,8 @@ pub struct CoreLimits {
     pub drain: Duration,
     /// The longest that a stop is delayed by hosts that do not acknowledge, or by a service set that cannot be applied.
     pub drain_max: Duration,
-    /// How long to wait for a task without a health check to listen on its published ports.
+    /// How long to wait for a task without a health check to listen on its published ports. The wait for a route's
+    /// port is repeated in steps of this length.
     pub listen_max: Duration,
     /// The interval at which an unacknowledged report is resent.
     pub report_repeat: Duration,

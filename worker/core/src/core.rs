@@ -32,7 +32,7 @@ use crate::outbox::Outbox;
 use crate::outputs::Outputs;
 use crate::peer_health::PeerHealth;
 use crate::secrets::SecretStore;
-use crate::task::{ContainerPhase, PortsCheck, TaskMachine, UNHEALTHY};
+use crate::task::{ContainerPhase, TaskMachine, UNHEALTHY};
 use crate::verifier::Verifier;
 use crate::{Action, AdoptedContainer, CoreConfig, FailureKind, Input, Operation, PersistedState};
 
@@ -266,9 +266,7 @@ impl WorkerCore {
                 }
                 machine.failed(operation, &failure, out.now, &self.config.limits);
             }
-            Input::PortsAwaited { closed, listening, .. } if machine.ports == PortsCheck::InProgress => {
-                machine.set_listeners(closed, listening);
-            }
+            Input::PortsAwaited { closed, listening, .. } => machine.set_listeners(closed, listening),
             Input::Healthy { .. } => {
                 if let ContainerPhase::Running { healthy } = &mut machine.container {
                     *healthy = true;

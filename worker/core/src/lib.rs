@@ -5,6 +5,7 @@
 //!
 //! - [`core`](WorkerCore) owns the assignments and routes inputs.
 //! - `task` is the state machine of one task, and `step` chooses its next action from the desired and the known state.
+//! - `ports` decides when a started task is ready, from the listeners on its ports.
 //! - `images` shares one pull among tasks, `image_search` follows the leader's choice of sources for it, and
 //!   `image_holdings` tells the leader which images this host has.
 //! - `datapath` reconciles networks, peers and published services.
@@ -40,6 +41,7 @@ mod outputs;
 mod peer_health;
 mod persisted_state;
 mod persistence;
+mod ports;
 mod retry;
 mod secrets;
 mod step;

@@ -7,21 +7,17 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_proto::model::{
-    AssignmentSet, LocalNetwork, PortProtocol, RestartCondition, RouteSpec, Task, TaskState, Timestamp,
-};
+use shoal_proto::model::{AssignmentSet, LocalNetwork, RestartCondition, Task, TaskState, Timestamp};
 
 use crate::datapath::DataPath;
 use crate::lease::Lease;
+use crate::ports::{decide_listeners, decide_ready};
 use crate::secrets::{Availability, SecretStore};
-use crate::task::{ContainerPhase, Ending, ImageStatus, PortsCheck, Stop, TaskMachine, UNHEALTHY};
+use crate::task::{ContainerPhase, Ending, ImageStatus, Stop, TaskMachine, UNHEALTHY};
 use crate::{CoreLimits, EndpointPlan, NetworkNamespace, Operation};
 
 /// The status message of a task whose container has stopped for a host shutdown.
 pub(crate) const INTERRUPTED: &str = "stopped: its host is shutting down";
-
-/// The number of closed ports that a status message names. A service may publish thousands.
-const NAMED_PORTS_MAX: usize = 10;
 
 /// The next step of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,13 +30,15 @@ pub(crate) enum Step {
     Advance(TaskState, Cow<'static, str>),
     /// Record the task's terminal state.
     End(Ending),
-    /// Record in the status why its secrets are unavailable.
-    ReportUnavailable(String),
+    /// Record in the status why it cannot go on: a secret is unavailable, or a port is closed.
+    ReportError(String),
+    /// Stop the task, and fail it with this error.
+    Fail(String),
     /// Start or join the pull of its image.
     WantImage,
     /// Stop waiting for its image.
     LeaveImage,
-    /// Wait, up to the timeout, until its published ports have listeners.
+    /// Wait, up to the timeout, until these ports have listeners.
     AwaitPorts(BTreeSet<u16>, Duration),
     /// Begin draining the task before it is stopped.
     BeginStop,
@@ -90,19 +88,6 @@ impl StepContext<'_> {
     /// Returns whether the task needs no lease or the lease is valid.
     fn may_start(&self, machine: &TaskMachine) -> bool {
         !machine.is_leased() || self.lease.is_valid(self.now, self.limits)
-    }
-
-    /// Returns the task's TCP target ports that are published or routed.
-    fn published(&self, machine: &TaskMachine) -> BTreeSet<u16> {
-        let Some(task) = machine.task() else { return BTreeSet::new() };
-        let ingress_ports = self.assignments.services.get(&task.service).map(|service| &service.ports);
-        let ports = ingress_ports.into_iter().flatten().chain(&task.host_ports);
-        let routes = RouteSpec::from_labels(&task.service_labels).unwrap_or_default().unwrap_or_default().routes;
-        ports
-            .filter(|port| port.protocol == PortProtocol::Tcp)
-            .map(|port| port.target_port)
-            .chain(routes.iter().map(|route| route.port))
-            .collect()
     }
 }
 
@@ -172,7 +157,7 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
             ImageStatus::Ready(_) => match context.secret_availability(machine) {
                 // Show the reason in the task's status. The next successful step clears it.
                 Availability::Unavailable(reason) if machine.status.error != reason => {
-                    Step::ReportUnavailable(reason.to_owned())
+                    Step::ReportError(reason.to_owned())
                 }
                 Availability::Unavailable(_) | Availability::Pending => Step::Wait,
                 Availability::Ready if lacks_endpoint && !context.has_networks(machine) => Step::Wait,
@@ -187,46 +172,6 @@ fn must_not_repeat(task: &Task) -> bool {
     task.job_iteration.is_some()
         && task.spec.restart.condition == RestartCondition::None
         && task.desired > TaskState::Ready
-}
-
-/// Marks a task as running, and so as a backend, once it can accept connections. Without a health check, that is when
-/// its ports have listeners.
-fn decide_ready(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
-    let message: Cow<'static, str> = match &machine.ports {
-        PortsCheck::NotStarted if machine.needs_endpoint() => {
-            let published = context.published(machine);
-            if !published.is_empty() {
-                return Step::AwaitPorts(published, context.limits.listen_max);
-            }
-            "started".into()
-        }
-        PortsCheck::InProgress => return Step::Wait,
-        PortsCheck::Known { closed } if !closed.is_empty() => {
-            let mut ports: Vec<String> = closed.iter().take(NAMED_PORTS_MAX).map(u16::to_string).collect();
-            if closed.len() > NAMED_PORTS_MAX {
-                ports.push(format!("and {} more", closed.len() - NAMED_PORTS_MAX));
-            }
-            let waited = context.limits.listen_max.as_secs();
-            format!("started; nothing listened on TCP {} within {waited} s", ports.join(", ")).into()
-        }
-        PortsCheck::Known { .. } if machine.status.ports.listening.only_family().is_some() => {
-            let family = machine.status.ports.listening.only_family().unwrap_or_default();
-            format!("started; listening on {family} only").into()
-        }
-        PortsCheck::NotStarted | PortsCheck::Skipped | PortsCheck::Known { .. } => "started".into(),
-    };
-    Step::Advance(TaskState::Running, message)
-}
-
-/// Checks once which IP families a running task listens on, if that was skipped: after a daemon restart, or with a
-/// health check.
-fn decide_listeners(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
-    let is_known = !matches!(machine.ports, PortsCheck::NotStarted | PortsCheck::Skipped);
-    if is_known || machine.status.state != TaskState::Running || !machine.needs_endpoint() {
-        return Step::Wait;
-    }
-    let published = context.published(machine);
-    if published.is_empty() { Step::Wait } else { Step::AwaitPorts(published, Duration::ZERO) }
 }
 
 fn decide_start(machine: &TaskMachine, context: &StepContext<'_>) -> Step {

@@ -3,7 +3,7 @@
 //! `step` decides what to do, and the shell does it. Invariants: at most one operation is in progress; the reported
 //! state only advances; a finished task never starts again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
@@ -32,6 +32,8 @@ pub(crate) struct TaskMachine {
     pub(crate) container: ContainerPhase,
     pub(crate) container_id: Option<String>,
     pub(crate) ports: PortsCheck,
+    /// When the first check of its ports began.
+    pub(crate) awaits_ports_since: Option<Timestamp>,
     /// Why the task must fail although it is still assigned: it is unhealthy, ran out of retries, or lost its lease.
     pub(crate) fail_reason: Option<String>,
     pub(crate) stop: Option<Stop>,
@@ -68,13 +70,16 @@ pub(crate) enum ContainerPhase {
     Unusable,
 }
 
-/// The state of the listener check on a task's published ports.
+/// The state of the listener check on a task's published and routed ports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PortsCheck {
     NotStarted,
     /// Skipped, because a health check determines readiness.
     Skipped,
-    InProgress,
+    InProgress {
+        /// The ports whose result goes into the status.
+        reported: BTreeSet<u16>,
+    },
     Known {
         closed: BTreeSet<u16>,
     },
@@ -122,6 +127,7 @@ impl TaskMachine {
             container: ContainerPhase::Absent,
             container_id: None,
             ports: PortsCheck::NotStarted,
+            awaits_ports_since: None,
             fail_reason: None,
             stop: None,
             interrupted: false,
@@ -147,7 +153,8 @@ impl TaskMachine {
             AdoptedState::Lost => ContainerPhase::Unusable,
             AdoptedState::Running { pid, started_at, healthy } => {
                 self.status.pid = Some(pid);
-                self.advance(if healthy { TaskState::Running } else { TaskState::Starting }, "started", started_at);
+                let is_ready = healthy && self.route_check().is_none_or(|check| check.ready_pid == Some(pid));
+                self.advance(if is_ready { TaskState::Running } else { TaskState::Starting }, "started", started_at);
                 ContainerPhase::Running { healthy }
             }
         };
@@ -254,7 +261,8 @@ impl TaskMachine {
         self.status.error = ending.error;
         self.status.exit = exit.map(|exit| exit.exit);
         self.status.pid = None;
-        self.status.ports = PortStatus::default();
+        self.status.ports.routed.retain(|_, is_open| !*is_open);
+        self.status.ports = PortStatus { routed: self.status.ports.routed.clone(), ..PortStatus::default() };
         self.status.draining = false;
     }
 
@@ -265,15 +273,20 @@ impl TaskMachine {
         self.endpoint = Some(endpoint);
     }
 
-    /// Records the result of the listener check.
+    /// Records the result of the listener check, unless it comes too late.
     pub(crate) fn set_listeners(&mut self, closed: BTreeSet<u16>, listening: Listening) {
+        let PortsCheck::InProgress { reported } = &self.ports else { return };
+        if self.status.state.is_terminal() {
+            return;
+        }
+        self.status.ports.routed = reported.iter().map(|port| (*port, !closed.contains(port))).collect();
         self.ports = PortsCheck::Known { closed };
         self.status.ports.listening = listening;
     }
 
     /// Returns the status fields whose changes are reported even if the state stays the same.
-    pub(crate) fn reported_details(&self) -> (String, Listening) {
-        (self.status.error.clone(), self.status.ports.listening)
+    pub(crate) fn reported_details(&self) -> (String, Listening, BTreeMap<u16, bool>) {
+        (self.status.error.clone(), self.status.ports.listening, self.status.ports.routed.clone())
     }
 
     /// Records that the container was created.
@@ -288,6 +301,7 @@ impl TaskMachine {
         if self.container == ContainerPhase::Created {
             self.status.pid = Some(pid);
             self.container = ContainerPhase::Running { healthy: !awaits_health };
+            self.awaits_ports_since = None;
             // A health check is a better readiness signal than a listening socket.
             self.ports = if awaits_health { PortsCheck::Skipped } else { PortsCheck::NotStarted };
         }

@@ -13,10 +13,11 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use shoal_proto::model::{
-    AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, Revision, SecretOrConfigAssignment,
-    SecretOrConfigId, TaskState, Timestamp,
+    AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, ROUTE, Revision, RouteCheck,
+    SecretOrConfigAssignment, SecretOrConfigId, TaskState, Timestamp,
 };
 use shoal_worker_core::{
     Action, AdoptedContainer, AdoptedState, CoreConfig, EndpointInfo, Failure, FailureKind, Input, Operation,
@@ -137,7 +138,8 @@ impl Harness {
     }
 
     /// Applies changes such as `t1=running`, `t1=running@n1`, `t1=running+p1`, `-t1`, `p1`, `unavailable=p1`, `-p1`,
-    /// `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80` and `drained=t1`. `p1` is a secret and `s` is the service.
+    /// `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80`, `route=t1:80`, `route=t1:80:limited`, `route=t1:80:ready` and
+    /// `drained=t1`. `p1` is a secret and `s` is the service.
     fn assign(&mut self, changes: &[&str]) -> Vec<Action> {
         let before = if self.revision == Revision(0) { AssignmentSet::default() } else { self.set.clone() };
         for change in changes {
@@ -169,6 +171,16 @@ impl Harness {
             let unavailable_reason = Some("the vault is sealed".to_owned());
             let payload = SecretOrConfigAssignment { unavailable_reason, ..secret(number(name)) };
             self.secrets.insert(secret_id(number(name)), Some(Arc::new(payload)));
+        } else if let Some(text) = change.strip_prefix("route=") {
+            let (name, settings) = text.split_once(':').unwrap();
+            let (port, option) = settings.split_once(':').unwrap_or((settings, ""));
+            let assigned = Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap());
+            assigned.task.service_labels.entry(ROUTE.to_owned()).or_insert(format!("http://web:{port}"));
+            assigned.route_check = Some(RouteCheck {
+                ports: [port.parse().unwrap()].into(),
+                limit: (option == "limited").then_some(Duration::from_secs(60)),
+                ready_pid: (option == "ready").then_some(100),
+            });
         } else if let Some(name) = change.strip_prefix("drained=") {
             set.drained.insert(task_id(number(name)), Drained { index: 1 });
         } else if let Some((name, spec)) = change.split_once('=') {

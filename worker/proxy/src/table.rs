@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
@@ -180,12 +181,15 @@ impl Service {
         for port in self.record.spec.routes.iter().map(|route| route.port).collect::<BTreeSet<_>>() {
             let upstream = last.upstreams.get(&(port, side)).cloned().unwrap_or_default();
             let known = upstream.backends.load_full();
-            let all = backends.iter().map(|(id, task)| match known.binary_search_by_key(id, |backend| backend.task) {
-                Ok(index) => Arc::clone(&known[index]),
-                Err(_) => {
-                    let counters = Arc::clone(&self.tasks[&task.name]);
-                    counters.forget_recent();
-                    Backend::new(*id, (task.address, port).into(), counters)
+            let all = backends.iter().map(|(id, task)| {
+                let address = SocketAddr::new(task.address, task.ports.get(&port).copied().unwrap_or(port));
+                match known.binary_search_by_key(id, |backend| backend.task) {
+                    Ok(index) if known[index].address == address => Arc::clone(&known[index]),
+                    _ => {
+                        let counters = Arc::clone(&self.tasks[&task.name]);
+                        counters.forget_recent();
+                        Backend::new(*id, address, counters)
+                    }
                 }
             });
             removed.extend(upstream.set(all.collect()));

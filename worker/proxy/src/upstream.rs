@@ -86,7 +86,7 @@ impl Upstream {
 #[derive(Debug)]
 pub(crate) struct Backend {
     pub(crate) task: TaskId,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     /// The value of its sticky cookie.
     pub(crate) session: String,
     pub(crate) counters: Arc<Counters>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use shoal_proto::model::{
     CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
-    Meta, Rollback, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
+    Meta, Rollback, RouteSpec, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
 
 use super::conflict_diff;
@@ -128,13 +128,20 @@ pub(super) fn update_service(
         if !changes_only_order(before, &service.spec) {
             rerun_job(&mut service, before, new_version);
         }
-    } else if endpoint_changed || (wakes && rollback == Rollback::No) {
+    } else if endpoint_changed || (rollback == Rollback::No && (wakes || adds_route_port(before, &service.spec))) {
         // Docker replaces the tasks for a port change, so clients wait for the update to complete.
         service.update_status = Some(UpdateStatus::new(UpdateState::Updating, IN_PROGRESS, pending_state.now()));
     }
     let kind = if skips_canary(canary::baseline(&stored).0, &service.spec) { UpdateKind::Back } else { kind };
     canary::put_updated(pending_state, &stored, service, kind)?;
     Ok(ControlReply::Done)
+}
+
+/// Such a change is an update even if it replaces no task, so that it fails if the port is closed.
+fn adds_route_port(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let [old, new] =
+        [before, after].map(|spec| RouteSpec::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
+    new.routes.iter().any(|route| old.routes.iter().all(|known| known.port != route.port))
 }
 
 pub(super) fn promote_service(

@@ -15,6 +15,7 @@ use crate::admission::{is_encrypted, requested_mtu};
 use crate::protection::slot::{has_standby, is_withheld};
 use crate::reconcile::allocator::overlays;
 use crate::reconcile::predicates::is_lost;
+use crate::reconcile::readiness::route_check;
 use crate::reconcile::volumes::plugin_view;
 use crate::store::Tables;
 
@@ -46,6 +47,7 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
         rollback_image,
         has_standby: has_standby(tables, task),
         reports_cpu: reports_cpu(tables, task),
+        route_check: route_check(tables, task),
     }
 }
 

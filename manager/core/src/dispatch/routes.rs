@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, RouteBackend, RouteDiff, RouteKey,
+    CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, Route, RouteBackend, RouteDiff, RouteKey,
     RouteRecord, RouteTable, SecretOrConfig, ServiceId, ServiceRecord, Share, Side, Task, TaskId,
 };
 use shoal_syntax::text;
@@ -106,9 +106,20 @@ pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> BTreeM
     let ingress = tables.ingress().map(|network| network.id);
     let backend = |task: &Arc<Task>| {
         let (_, node, address) = task_addresses(task).find(|(network, ..)| Some(*network) == ingress)?;
-        Some((task.id, RouteBackend { name: task_name(task), address, node }))
+        Some((task.id, RouteBackend { name: task_name(task), address, node, ports: original_ports(tables, task) }))
     };
     backends(tables, service, side).filter_map(backend).collect()
+}
+
+/// Keeps a task on its original port until it is known to listen on a route's new one.
+fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
+    let ports = &task.status.ports;
+    let routes = tables.route_spec(task.service).into_iter().flat_map(|spec| &spec.routes);
+    let original = |route: &Route| {
+        let known = task.original_routes().into_iter().find(|it| it.host == route.host && it.path == route.path)?;
+        ports.is_open(known.port).then_some((route.port, known.port))
+    };
+    routes.filter(|route| !ports.routed.is_empty() && !ports.is_open(route.port)).filter_map(original).collect()
 }
 
 fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -> Option<RouteRecord> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, DataJobAssignment, DataJobId, Drained, MoveAssignment, MoveId, NetworkAssignment,
-    NetworkAttachment, NetworkId, NodeId, RecordedVolume, Revision, RouteKey, SecretOrConfigAssignment,
+    NetworkAttachment, NetworkId, NodeId, RecordedVolume, Revision, RouteCheck, RouteKey, SecretOrConfigAssignment,
     SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskId, TaskState, VolumeAssignment, VolumeId,
 };
 
@@ -20,6 +20,7 @@ use super::secrets::SessionSecrets;
 use crate::local_volumes::identity::recorded_on;
 use crate::protection::assignments::node_jobs;
 use crate::protection::slot::has_standby;
+use crate::reconcile::readiness::route_check;
 use crate::routes::PROXY_VERSION;
 use crate::store::Tables;
 use crate::versions::required::withhold_unreadable;
@@ -82,6 +83,7 @@ struct SentTask {
     attachments: Vec<NetworkAttachment>,
     has_standby: bool,
     reports_cpu: bool,
+    route_check: Option<RouteCheck>,
 }
 
 impl SentTask {
@@ -91,6 +93,7 @@ impl SentTask {
             attachments: task.attachments.clone(),
             has_standby: has_standby(tables, task),
             reports_cpu: assignments::reports_cpu(tables, task),
+            route_check: route_check(tables, task),
         }
     }
 }

@@ -18,8 +18,9 @@ use crate::reconcile::new_task;
 use crate::reconcile::predicates::{
     accepts_tasks, exited_on_its_own, is_current, is_down_or_removed, is_eligible, is_live, is_stuck, node_name,
 };
-use crate::reconcile::readiness::{Readiness, dependencies};
+use crate::reconcile::readiness::{Readiness, dependencies, has_closed_route};
 use crate::reconcile::scheduler::evaluate_filters;
+use crate::reconcile::update::ROLLED_BACK;
 use crate::store::{Slot, Tables};
 
 /// Explains the state of the service's tasks at `now`.
@@ -109,7 +110,7 @@ fn task_to_explain<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task
         return None;
     }
     match tasks.iter().rev().find(|task| is_live(task)) {
-        Some(live) => (!runs(live)).then_some(*live),
+        Some(live) => (!runs(live) || has_closed_route(tables, live)).then_some(*live),
         None => (exited_on_its_own(newest) || service.spec.mode.is_job()).then_some(*newest),
     }
 }
@@ -180,6 +181,8 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
             (current + u64::from(is_current(tables, service, task)), all + 1)
         });
         notes.push(format!("{}: {current} of {} up to date", update.text(), counted(all, "task")));
+    } else if let Some(update) = service.update_status.as_ref().filter(|it| it.message.contains(ROLLED_BACK)) {
+        notes.push(update.text());
     }
     if is_stuck(tables, service) {
         notes.push(format!("no more tasks are created while {BLOCKED_TASKS_MAX} are waiting for a node or an address"));

@@ -14,6 +14,7 @@ use crate::reconcile::liveness::grace_period;
 use crate::reconcile::predicates::{
     ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost, node_name,
 };
+use crate::reconcile::readiness::has_closed_route;
 use crate::reconcile::restart::start_hold;
 use crate::reconcile::restart_policy::is_finished;
 use crate::reconcile::scheduler::{capacity_conflict, evaluate_filters};
@@ -242,6 +243,9 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
     }
     match task.status.error.as_str() {
         "" => Diagnosis::new(Stage::Start, reason),
+        error if has_closed_route(tables, task) => {
+            Diagnosis::new(Stage::Start, format!("was started on {node}, but {error}")).with_remedy(OPEN_PORT)
+        }
         error => {
             reason = format!("{reason}; the last attempt failed: {error}");
             Diagnosis::new(Stage::Start, reason)
@@ -275,6 +279,10 @@ fn running(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
     let service = tables.service(task.service);
     let Some(service) = service.filter(|service| !is_current(tables, service, task)) else {
+        if has_closed_route(tables, task) {
+            let reason = format!("running on {node}, but {}", task.status.error);
+            return Diagnosis::new(Stage::Running, reason).with_remedy(OPEN_PORT);
+        }
         let left = records::of_slot(tables, task).into_iter().filter(|record| record.is_left_behind());
         let problems = left.map(|record| format!("; {}", advice::left_behind(tables, &record)));
         let problems: String = problems.collect();
@@ -371,6 +379,9 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; it will not be replaced: {why}")).with_remedy(remedy);
     Diagnosis { is_final: true, ..diagnosis }
 }
+
+const OPEN_PORT: &str =
+    "make the program listen on that port, and not only on 127.0.0.1, or correct the label shoal.route";
 
 /// The advice for a task that was rejected. It has no logs, because its container never ran.
 const FIX_START: &str = "fix the cause of the error in the service or on the node";

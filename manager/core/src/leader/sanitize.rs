@@ -10,7 +10,7 @@ use shoal_proto::model::{
 
 use crate::limits::{
     ADDRESSES_PER_PORT, ATTACHMENT_BYTES_PER_NODE, ATTACHMENT_NAMES_MAX, ATTACHMENTS_PER_NODE, NODE_MEMORY_MAX,
-    NODE_NANO_CPUS_MAX, ROUTES_PER_NODE, STATUS_TEXT_BYTES, TAKEN_PORTS_PER_NODE,
+    NODE_NANO_CPUS_MAX, ROUTED_PORTS_MAX, ROUTES_PER_NODE, STATUS_TEXT_BYTES, TAKEN_PORTS_PER_NODE,
 };
 use crate::store::Tables;
 
@@ -29,6 +29,7 @@ pub(super) fn description(reported: NodeDescription) -> NodeDescription {
 /// Truncates a task status so that it fits in a log entry with others.
 pub(super) fn bound_status(reported: &mut TaskStatus, task: &Task) {
     reported.ports.ports.truncate(task.host_ports.len() * ADDRESSES_PER_PORT);
+    reported.ports.routed = reported.ports.routed.clone().into_iter().take(ROUTED_PORTS_MAX).collect();
     let names = reported.ports.ports.iter_mut().map(|port| &mut port.name);
     let texts = [&mut reported.message, &mut reported.error].into_iter().chain(&mut reported.container_id).chain(names);
     texts.for_each(|text| text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES)));

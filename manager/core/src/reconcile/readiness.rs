@@ -1,16 +1,18 @@
-//! Decides whether a service has reached its spec, and whether the services that it depends on have.
+//! Decides whether a service has reached its spec, whether the services that it depends on have, and what a routed task
+//! must do to be ready.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Condition, EntryStage, ReleaseFailure, RestartCondition, RevisionState, RunOutcome, Service, ServiceMode,
-    ServiceSpec, Task, TaskState, Timestamp, UpdateState,
+    Condition, EntryStage, NodeState, ReleaseFailure, RestartCondition, RevisionState, RouteCheck, RunOutcome, Service,
+    ServiceMode, ServiceSpec, Task, TaskState, Timestamp, UpdateState,
 };
 
 use super::job;
 use super::predicates::{accepts_tasks, exited_on_its_own, is_current, is_eligible, is_live, is_lost};
 use super::restart_policy::is_finished;
+use crate::limits::LISTEN_LIMIT;
 use crate::store::{Slot, Tables};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +66,12 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
             continue;
         }
         let mut live = tasks.iter().filter(|task| is_live(task) && !is_lost(tables, task));
-        if live.clone().all(|task| is_current(tables, service, task)) && live.any(|task| meets(task, condition)) {
+        let serves = |task: &Task| {
+            condition == Condition::Started || !(has_closed_route(tables, task) || has_unchecked_route(tables, task))
+        };
+        if live.clone().all(|task| is_current(tables, service, task))
+            && live.any(|task| meets(task, condition) && serves(task))
+        {
             ready += 1;
         } else if is_live(newest) && !newest.status.error.is_empty() {
             obstacle = format!(": {}", newest.status.error);
@@ -75,6 +82,48 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
         _ => tables.nodes().filter(|node| takes_tasks(node.id)).count() as u64,
     };
     if ready >= wanted { Readiness::Ready } else { Readiness::Pending(format!("{ready}/{wanted} ready{obstacle}")) }
+}
+
+/// Returns what the task's worker must check, if its service has routes.
+pub(crate) fn route_check(tables: &Tables, task: &Task) -> Option<RouteCheck> {
+    if task.status.state.is_terminal() {
+        return None;
+    }
+    let spec = tables.route_spec(task.service)?;
+    let start_period = task.spec.container.health_check.as_ref().map(|check| check.start_period);
+    let limit = start_period.filter(|period| !period.is_zero()).unwrap_or(LISTEN_LIMIT);
+    let is_running = task.status.state == TaskState::Running;
+    Some(RouteCheck {
+        ports: spec.routes.iter().map(|route| route.port).collect(),
+        limit: (!is_running && is_on_trial(tables, task)).then_some(limit),
+        ready_pid: if is_running { task.status.pid } else { None },
+    })
+}
+
+/// Returns whether an update, a canary or an atomic release depends on the task. Any other task may start as slowly as it
+/// likes, because its replacement would be no faster.
+fn is_on_trial(tables: &Tables, task: &Task) -> bool {
+    let Some(service) = tables.service(task.service) else { return false };
+    let is_updating = service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating);
+    let release = service.spec.stack().and_then(|stack| tables.active_revision(stack));
+    let is_released = release.is_some_and(|it| it.policy.is_atomic && it.state == RevisionState::Applying);
+    let is_stable = service.canary.is_some() && !service.is_canary_slot(task.slot);
+    (is_updating || is_released) && !is_stable && is_current(tables, service, task)
+}
+
+/// Returns whether the task's worker has found the port of one of its service's routes closed.
+pub(crate) fn has_closed_route(tables: &Tables, task: &Task) -> bool {
+    let mut routes = tables.route_spec(task.service).into_iter().flat_map(|spec| &spec.routes);
+    routes.any(|route| task.status.ports.is_closed(route.port))
+}
+
+/// Returns whether a route has got a port that the task's worker is about to check.
+pub(crate) fn has_unchecked_route(tables: &Tables, task: &Task) -> bool {
+    let checked = &task.status.ports.routed;
+    let mut routes = tables.route_spec(task.service).into_iter().flat_map(|spec| &spec.routes);
+    let is_connected =
+        task.node.and_then(|node| tables.node(node)).is_some_and(|it| it.status.state == NodeState::Ready);
+    is_connected && !checked.is_empty() && routes.any(|route| !checked.contains_key(&route.port))
 }
 
 /// A task is `Starting` until it is healthy.

@@ -20,6 +20,7 @@ use super::predicates::{
     accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_lost, is_stopping,
     same_spec,
 };
+use super::readiness::{has_closed_route, has_unchecked_route};
 use super::restart_policy::is_finished;
 use super::scheduler::{exclusive_conflict, fits_after};
 use super::unreachable::is_presumed_running;
@@ -236,7 +237,8 @@ impl<'a> SlotView<'a> {
 
     /// Returns whether nothing is left to do in this slot.
     fn is_done(&self, update: &Update<'_>) -> bool {
-        !self.is_dirty() && !self.is_in_progress(update)
+        let is_unchecked = self.current.iter().any(|task| has_unchecked_route(update.tables, task));
+        !self.is_dirty() && !self.is_in_progress(update) && !is_unchecked
     }
 }
 
@@ -405,10 +407,11 @@ impl Update<'_> {
                 && self.slots.iter().any(SlotView::has_running_new_task))
     }
 
-    /// Returns why a new task cannot be scheduled, or an empty string if all can.
+    /// Returns why a new task cannot be scheduled or cannot serve its routes, or an empty string if all can.
     fn obstacle(&self) -> &str {
         let mut new = self.slots.iter().filter(|slot| !slot.is_done(self)).flat_map(|slot| &slot.current);
-        let blocked = new.find(|task| task.status.state < TaskState::Assigned && !task.status.error.is_empty());
+        let is_stuck = |task: &Task| task.status.state < TaskState::Assigned || has_closed_route(self.tables, task);
+        let blocked = new.find(|task| is_stuck(task) && !task.status.error.is_empty());
         blocked.map_or("", |task| task.status.error.as_str())
     }
 
@@ -421,17 +424,24 @@ impl Update<'_> {
         if self.config.failure_action == FailureAction::Continue {
             return None;
         }
-        let failed: Vec<_> = self
-            .slots
-            .iter()
-            .filter_map(|slot| slot.new_tasks(self).find(|task| is_failure(self.config, task)))
-            .collect();
+        // A route may get another port without any task being replaced.
+        let is_cut_off = |task: &&Arc<Task>| {
+            !rolling_back && task.status.state == TaskState::Running && has_closed_route(self.tables, task)
+        };
+        let mut failed = Vec::new();
+        for slot in &self.slots {
+            let exited = slot.new_tasks(self).find(|task| is_failure(self.config, task));
+            failed.extend(exited.or(slot.current.iter().copied().find(is_cut_off)));
+        }
         let touched = |slot: &&SlotView<'_>| slot.is_dirty() || slot.new_tasks(self).next().is_some();
         let total = self.slots.iter().filter(touched).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "slot counts are far below 2^23")]
         let ratio = failed.len() as f32 / total as f32;
         let last = failed.last().filter(|_| ratio > self.config.max_failure_ratio)?;
-        let cause = format!("due to failure or early termination of task {}", last.id);
+        let mut cause = format!("due to failure or early termination of task {}", last.id);
+        if has_closed_route(self.tables, last) && !last.status.error.is_empty() {
+            cause = format!("{cause}: {}", last.status.error);
+        }
         let mut plan = Plan::default();
         match (rolling_back, self.config.failure_action) {
             (false, FailureAction::Rollback) if self.service.previous_spec.is_some() => {

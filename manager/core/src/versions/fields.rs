@@ -92,7 +92,7 @@ checked_fields! {
     }
     TaskStatus { timestamp, state, message, error, container_id, pid, exit, ports, draining, ran_from, was_healthy }
     TaskExit { code, oom_killed }
-    PortStatus { ports, host_address, listening }
+    PortStatus { ports, host_address, listening, routed }
     NetworkAttachment { network, address, aliases }
 
     // Other objects

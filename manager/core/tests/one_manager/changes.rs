@@ -5,18 +5,101 @@ use std::time::Duration;
 
 use shoal_manager_core::{Input, RequestId};
 use shoal_proto::model::{
-    AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, GivenParts, Mount, MountKind, NodeState, PortConfig,
-    Rollback, ServiceMode, ServiceSpec, Task, TaskFilter, TaskState, TaskStatus, UpdateOrder, UpdateState,
-    VolumeOptions,
+    AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, FailureAction, GivenParts, Mount, MountKind,
+    NodeState, PortConfig, ROUTE, Rollback, ServiceMode, ServiceSpec, Task, TaskFilter, TaskReport, TaskState,
+    TaskStatus, UpdateOrder, UpdateState, VolumeOptions,
 };
 
-use super::host::{Host, get, node, web};
+use super::host::{Host, SESSION, get, node, web};
+use super::routes;
 
 fn host_with_running(spec: ServiceSpec) -> Host {
     let mut host = Host::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
     host.report(TaskState::Running);
     host
+}
+
+/// Runs one task of a service with a route to port 80, and a start-first update that rolls back.
+fn host_with_route() -> Host {
+    let mut host = routes::swarm();
+    routes::create(&mut host, "web", "http://shop:80").unwrap();
+    assert_eq!(route_checks(&host), [(vec![80], None)], "outside an update, a task may take as long as it needs");
+    report_ports(&mut host, TaskState::Running, &[(80, true)]);
+    change(&mut host, |spec| {
+        spec.update.order = UpdateOrder::StartFirst;
+        spec.update.failure_action = FailureAction::Rollback;
+    });
+    host
+}
+
+/// Reports the newest task's state and which ports are open.
+fn report_ports(host: &mut Host, state: TaskState, routed: &[(u16, bool)]) {
+    let task = host.plane.tables().tasks().max_by_key(|task| task.meta.created_at).unwrap().id;
+    let mut status = TaskStatus::new(state, "", host.now);
+    status.ports.routed = routed.iter().copied().collect();
+    status.error = routed.iter().filter(|(_, is_open)| !is_open).map(|(port, _)| format!("{port} is closed")).collect();
+    host.input(Input::Reports { node: node(), session: SESSION, reports: vec![TaskReport { task, status }] });
+    host.advance(Duration::from_millis(200));
+}
+
+fn route_checks(host: &Host) -> Vec<(Vec<u16>, Option<u64>)> {
+    let checks = host.assignments.tasks.values().filter_map(|assigned| assigned.route_check.clone());
+    let mut all: Vec<_> = checks.map(|it| (Vec::from_iter(it.ports), it.limit.map(|limit| limit.as_secs()))).collect();
+    all.sort();
+    all
+}
+
+/// Returns the port on which the proxy reaches each task.
+fn proxied_ports(host: &Host) -> Vec<u16> {
+    let record = host.routes.services().next().unwrap();
+    let port = record.spec.routes[0].port;
+    record.backends.values().map(|backend| *backend.ports.get(&port).unwrap_or(&port)).collect()
+}
+
+fn set_route(spec: &mut ServiceSpec, port: u16) {
+    spec.labels.insert(ROUTE.to_owned(), format!("http://shop:{port}"));
+}
+
+fn update_text(host: &mut Host) -> String {
+    get(host).service.update_status.unwrap().text()
+}
+
+#[test]
+fn update_with_a_closed_port_is_rolled_back_while_the_old_task_serves() {
+    let mut host = host_with_route();
+    change(&mut host, |spec| {
+        spec.task.force_update = 1;
+        set_route(spec, 81);
+    });
+    host.advance(Duration::from_secs(1));
+    assert_eq!(route_checks(&host), [(vec![81], None), (vec![81], Some(60))]);
+    report_ports(&mut host, TaskState::Starting, &[(81, false)]);
+    host.advance(Duration::from_secs(50));
+    assert_eq!(update_text(&mut host), "update in progress; a new task is pending: 81 is closed");
+    assert_eq!(proxied_ports(&host), [80]);
+    report_ports(&mut host, TaskState::Failed, &[(81, false)]);
+    host.report_status(&TaskStatus::new(TaskState::Running, "", host.now));
+    host.advance(Duration::from_secs(6));
+    let text = update_text(&mut host);
+    assert!(text.starts_with("rollback completed: update rolled back") && text.ends_with(": 81 is closed"), "{text}");
+    assert_eq!(proxied_ports(&host), [80]);
+    let reply = host.request(ControlRequest::ExplainService { reference: "web".to_owned() }).unwrap();
+    assert!(format!("{reply:?}").contains("81 is closed"), "{reply:?}");
+}
+
+#[test]
+fn route_moves_to_another_port_only_if_the_task_listens_there() {
+    for (is_open, port, outcome) in [(true, 81, "update completed"), (false, 80, "rollback completed")] {
+        let mut host = host_with_route();
+        change(&mut host, |spec| set_route(spec, 81));
+        host.advance(Duration::from_secs(10));
+        assert_eq!((update_text(&mut host).as_str(), proxied_ports(&host)), ("update in progress", vec![80]));
+        report_ports(&mut host, TaskState::Running, &[(80, true), (81, is_open)]);
+        host.advance(Duration::from_secs(6));
+        assert!(update_text(&mut host).starts_with(outcome), "{}", update_text(&mut host));
+        assert_eq!((proxied_ports(&host), host.plane.tables().tasks().count()), (vec![port], 1));
+    }
 }
 
 fn update(host: &mut Host, spec: ServiceSpec, version: shoal_proto::model::Version) -> ControlRequest {

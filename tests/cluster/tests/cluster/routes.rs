@@ -134,15 +134,19 @@ fn the_commands_say_where_a_route_is_served_and_why_not() {
     swarm.cli_ok("swarm update --proxy-https-port 8443 --proxy-nodes node.role==worker");
     wait_has("v1https://shop.internal:8443/", || curl(&swarm, 1, "-w %{url_effective} shop.internal | tr -d '\n'"));
     wait_until_eq("the old ports are open", TIMEOUT, &false, || listens(&swarm, 0, 80) || listens(&swarm, 1, 443));
-    swarm.cli_ok("service update -d --label-add shoal.route=shop.internal:81 web");
+    // Only a new route can lead to a closed port. An existing one would stay on the task's old port.
+    swarm.cli_ok("service update -d --label-add shoal.route=shop.internal/new:81 web");
     wait_has("of its last 10 requests failed", || {
-        curl(&swarm, 1, "https://shop.internal:8443");
+        curl(&swarm, 1, "https://shop.internal:8443/new");
         swarm.cli(0, &["route", "ls"])
     });
-    assert_has(&swarm.cli_ok("explain https://shop.internal:8443"), &["task web.1: ", "listens on the route's port"]);
+    assert_has(
+        &swarm.cli_ok("explain https://shop.internal:8443/new"),
+        &["task web.1: ", "listens on the route's port"],
+    );
     assert_has(&swarm.cli(0, &["doctor"]).out, &["route https://shop.internal", "requests failed"]);
     swarm.cli_ok("service scale -d web=0");
-    wait_has("no task is ready", || swarm.cli(0, &["explain", "https://shop.internal:8443"]));
+    wait_has("no task is ready", || swarm.cli(0, &["explain", "https://shop.internal:8443/new"]));
     swarm.cli_ok("service rm web");
     swarm.cli_ok(&format!("service create --name web --update-monitor 100ms -p 80:80 {image}"));
     swarm.wait_responses(1, 80, 1);

@@ -54,7 +54,8 @@ impl WorkerCore {
                 self.outbox.changed(id);
             }
             Step::End(ending) => self.end(id, ending, out),
-            Step::ReportUnavailable(reason) => {
+            Step::Fail(reason) => machine.fail_reason = Some(reason),
+            Step::ReportError(reason) => {
                 machine.status.error = reason;
                 self.outbox.changed(id);
             }
@@ -69,7 +70,8 @@ impl WorkerCore {
                 }
             }
             Step::AwaitPorts(ports, limit) => {
-                machine.ports = PortsCheck::InProgress;
+                machine.ports = PortsCheck::InProgress { reported: machine.reported_ports() };
+                machine.awaits_ports_since.get_or_insert(out.now);
                 out.actions.push(Action::AwaitPorts { task: id, ports, limit });
             }
             Step::BeginStop => {

@@ -86,6 +86,7 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
         rollback_image: None,
         has_standby: false,
         reports_cpu: false,
+        route_check: None,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

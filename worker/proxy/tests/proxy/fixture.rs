@@ -88,6 +88,7 @@ impl Proxy {
                     name: format!("web.{task}"),
                     address: task_address(*task).into(),
                     node: NodeId::from_random(1),
+                    ports: Default::default(),
                 },
             )
         };

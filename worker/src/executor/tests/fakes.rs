@@ -36,6 +36,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
         rollback_image: None,
         has_standby: false,
         reports_cpu: false,
+        route_check: None,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

@@ -77,6 +77,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
         rollback_image: None,
         has_standby: false,
         reports_cpu: false,
+        route_check: None,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),
