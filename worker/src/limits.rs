@@ -149,6 +149,9 @@ pub(crate) const PROXY_APPLY_WAIT: Duration = Duration::from_secs(1);
 /// How often a starting or draining proxy is asked.
 pub(crate) const PROXY_POLL: Duration = Duration::from_millis(10);
 
+/// How often a proxy is asked whether the longer requests of a removed task have ended.
+pub(crate) const PROXY_BUSY_POLL: Duration = Duration::from_millis(200);
+
 /// The pause between starts of the proxy, and between looks at those that are stopping.
 pub(crate) const PROXY_RETRY: Duration = Duration::from_secs(1);
 

@@ -5,16 +5,19 @@
 
 mod process;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use shoal_proto::model::RouteTable;
+use shoal_proto::model::{RouteTable, TaskId};
 use shoal_proxy::control::{Channel, Reply, Request};
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::limits::{PROXY_APPLY_WAIT, PROXY_POLL, PROXY_RETRY, PROXY_TIMEOUT, REQUEST_QUEUE_CAPACITY};
+use crate::limits::{
+    PROXY_APPLY_WAIT, PROXY_BUSY_POLL, PROXY_POLL, PROXY_RETRY, PROXY_TIMEOUT, REQUEST_QUEUE_CAPACITY,
+};
 pub use process::PROXY_DIRECTORY;
 pub(crate) use process::Processes;
 
@@ -24,6 +27,7 @@ type Query = (Request, oneshot::Sender<Result<Reply, String>>);
 pub struct ProxyHandle {
     wanted: watch::Sender<Option<Arc<RouteTable>>>,
     progress: watch::Receiver<Progress>,
+    busy_tasks: watch::Receiver<BTreeSet<TaskId>>,
     queries: mpsc::Sender<Query>,
     urgent: Arc<Notify>,
 }
@@ -47,7 +51,8 @@ impl ProxyHandle {
         }
     }
 
-    /// Waits until the proxy has the latest routes, and the tasks that they lack have finished their requests.
+    /// Waits until the proxy has the latest routes, and the tasks that they lack have finished their requests or
+    /// have had a short time to do so.
     pub(crate) async fn drained(&self) {
         drop(
             self.progress
@@ -55,6 +60,11 @@ impl ProxyHandle {
                 .wait_for(|progress| !progress.is_draining && progress.handled == *self.wanted.borrow())
                 .await,
         );
+    }
+
+    /// Returns the tasks that have left the routes and still have open requests.
+    pub(crate) fn open_requests(&self) -> watch::Receiver<BTreeSet<TaskId>> {
+        self.busy_tasks.clone()
     }
 
     pub(crate) fn routes(&self) -> watch::Receiver<Option<Arc<RouteTable>>> {
@@ -86,6 +96,7 @@ impl Default for ProxyHandle {
         Self {
             wanted: watch::Sender::default(),
             progress: watch::channel(Progress::default()).1,
+            busy_tasks: watch::channel(BTreeSet::new()).1,
             queries: mpsc::channel(1).0,
             urgent: Arc::default(),
         }
@@ -97,6 +108,7 @@ pub(crate) struct ProxySupervisor {
     processes: Processes,
     wanted: watch::Receiver<Option<Arc<RouteTable>>>,
     progress: watch::Sender<Progress>,
+    busy_tasks: watch::Sender<BTreeSet<TaskId>>,
     queries: mpsc::Receiver<Query>,
     urgent: Arc<Notify>,
     channel: Option<Channel>,
@@ -109,9 +121,11 @@ impl ProxySupervisor {
     pub(crate) fn new(processes: Processes) -> (Self, ProxyHandle) {
         let (sender, queries) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let progress = watch::Sender::default();
+        let busy_tasks = watch::Sender::default();
         let handle = ProxyHandle {
             wanted: watch::Sender::default(),
             progress: progress.subscribe(),
+            busy_tasks: busy_tasks.subscribe(),
             queries: sender,
             urgent: Arc::default(),
         };
@@ -120,6 +134,7 @@ impl ProxySupervisor {
                 processes,
                 wanted: handle.wanted.subscribe(),
                 progress,
+                busy_tasks,
                 queries,
                 urgent: Arc::clone(&handle.urgent),
                 channel: None,
@@ -134,8 +149,14 @@ impl ProxySupervisor {
     pub(crate) async fn run(mut self) {
         loop {
             let is_draining = self.reconcile().await;
-            let is_unfinished = is_draining || self.error.is_some() || self.processes.has_others();
-            let mut pause = std::pin::pin!(sleep(if is_draining { PROXY_POLL } else { PROXY_RETRY }));
+            let is_busy = !self.busy_tasks.borrow().is_empty();
+            let is_unfinished = is_busy || self.error.is_some() || self.processes.has_others();
+            let period = match (is_draining, is_busy) {
+                (true, _) => PROXY_POLL,
+                (false, true) => PROXY_BUSY_POLL,
+                (false, false) => PROXY_RETRY,
+            };
+            let mut pause = std::pin::pin!(sleep(period));
             loop {
                 tokio::select! {
                     Ok(()) = self.wanted.changed() => break,
@@ -165,18 +186,21 @@ impl ProxySupervisor {
         {
             tracing::error!(error, "failed to serve the routes; retrying");
         }
-        let is_draining = outcome == Ok(true);
-        self.error = outcome.err();
+        self.error = outcome.as_ref().err().cloned();
+        let Reply { is_draining, busy_tasks, .. } = outcome.unwrap_or_default();
+        if *self.busy_tasks.borrow() != busy_tasks {
+            self.busy_tasks.send_replace(busy_tasks);
+        }
         self.progress.send_replace(Progress { handled: Some(routes), is_draining });
         is_draining
     }
 
-    async fn apply(&mut self, routes: &Arc<RouteTable>) -> io::Result<bool> {
+    async fn apply(&mut self, routes: &Arc<RouteTable>) -> io::Result<Reply> {
         let Some(ports) = routes.settings().map(|settings| settings.ports()) else {
             self.channel = None;
             self.sent = Arc::default();
             self.processes.forget_current();
-            return self.processes.stop_others().await.map(|()| false);
+            return self.processes.stop_others().await.map(|()| Reply::default());
         };
         let mut opened = Ok(());
         if self.channel.is_none() || self.processes.ports() != Some(ports) {
@@ -195,7 +219,7 @@ impl ProxySupervisor {
         let reply = self.call(&Request::Apply(self.sent.difference(routes))).await?;
         self.sent = Arc::clone(routes);
         self.processes.stop_others().await?;
-        opened.map(|()| reply.is_draining)
+        opened.map(|()| reply)
     }
 
     async fn call(&mut self, request: &Request) -> io::Result<Reply> {

@@ -18,7 +18,8 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    NetworkId, Node, NodeId, NodeState, Protection, ROUTE, Revision, SecretOrConfigId, Service, ServiceId, Task, Timestamp, Volume, VolumeRecord,
+    NetworkId, Node, NodeId, NodeState, Protection, ROUTE, Revision, SecretOrConfigId, Service, ServiceId, Task,
+    TaskId, Timestamp, Volume, VolumeRecord,
 };
 
 use crate::output::CloseReason;
@@ -106,8 +107,13 @@ impl Dispatcher {
         std::mem::take(&mut self.sessions).into_iter().map(|(node, session)| session.close(node, reason)).collect()
     }
 
-    /// Records that the worker has applied this revision in its kernel.
-    pub(crate) fn applied(&mut self, node: NodeId, revision: Revision) {
+    /// Records that the worker has applied this revision in its kernel, and to which former backends its proxy still has
+    /// requests open.
+    pub(crate) fn applied(&mut self, node: NodeId, revision: Revision, open_requests: BTreeSet<TaskId>) {
+        for (task, host) in self.drains.set_open_requests(node, open_requests) {
+            self.is_urgent = true;
+            self.mark_stale(host, |stale| stale.tasks.insert(task));
+        }
         if let Some(session) = self.sessions.get_mut(&node) {
             session.acknowledge(revision);
             self.drains.acknowledged(node, session.applied());

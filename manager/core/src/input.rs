@@ -1,6 +1,6 @@
 //! The inputs of the control plane. They are serializable so that any run can be replayed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bytes::Bytes;
@@ -9,8 +9,8 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Actor, AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, DataJobReports,
     Departure, ImageReport, JoinTokens, LoadReport, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults,
-    ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskReport, Timestamp,
-    Verification, VolumeReport,
+    ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskId, TaskReport,
+    Timestamp, Verification, VolumeReport,
 };
 
 use crate::Member;
@@ -139,7 +139,13 @@ pub enum Input {
         reports: Vec<TaskReport>,
     },
     /// A worker has applied the assignments of this revision in its kernel.
-    Applied { node: NodeId, session: SessionId, revision: Revision },
+    Applied {
+        node: NodeId,
+        session: SessionId,
+        revision: Revision,
+        /// The tasks that have left its routes, and to which its proxy still has requests open.
+        open_requests: BTreeSet<TaskId>,
+    },
     /// The complete set of data-path faults that a worker's probes have found.
     PathFaults { node: NodeId, session: SessionId, faults: PathFaults },
     /// The measured offset of a worker's clock has changed.

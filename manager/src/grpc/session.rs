@@ -17,7 +17,9 @@ use shoal_proto::grpc::{
     Assignments, Cluster, Departure as WireDeparture, HeartbeatReply, ImagePlan, ManagerFrame, Register, Renewed,
     Welcome, WorkerFrame,
 };
-use shoal_proto::model::{Departure, NodeDescription, NodeId, NodePressure, PathFaults, Revision, Role, Timestamp};
+use shoal_proto::model::{
+    Departure, NodeDescription, NodeId, NodePressure, PathFaults, Revision, Role, TaskId, Timestamp,
+};
 use shoal_syntax::human::byte_size;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -183,7 +185,12 @@ impl Session {
             WorkerKind::Heartbeat(beat) if beat.lease > 0 => Input::Renew { node, session, number: beat.lease },
             WorkerKind::Heartbeat(_) => Input::Heartbeat { node, session },
             WorkerKind::Statuses(it) => Input::Reports { node, session, reports: parse(&it.reports, "task reports")? },
-            WorkerKind::Applied(applied) => Input::Applied { node, session, revision: Revision(applied.revision) },
+            WorkerKind::Applied(applied) => {
+                let tasks = applied.busy_task_ids.iter().map(|id| id.parse::<TaskId>());
+                let open_requests =
+                    tasks.collect::<Result<_, _>>().map_err(|_| Status::invalid_argument("invalid task ID"))?;
+                Input::Applied { node, session, revision: Revision(applied.revision), open_requests }
+            }
             WorkerKind::PathFaults(faults) => Input::PathFaults { node, session, faults: path_faults(faults)? },
             WorkerKind::Pressure(report) => {
                 let pressure = NodePressure {

@@ -109,7 +109,7 @@ impl Worker {
 
     /// Acknowledges the latest assignments as applied.
     pub(crate) async fn applied(&self) -> Result<(), Status> {
-        self.send(WorkerKind::Applied(Applied { revision: self.revision.0 })).await
+        self.send(WorkerKind::Applied(Applied { revision: self.revision.0, ..Applied::default() })).await
     }
 
     pub(crate) async fn report(&self, reports: &[TaskReport]) -> Result<(), Status> {

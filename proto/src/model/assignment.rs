@@ -80,6 +80,9 @@ pub struct TaskAssignment {
     /// Set if the task's service has routes. An older worker ignores it, and waits only briefly for their ports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route_check: Option<RouteCheck>,
+    /// The task is draining, and a proxy still has requests open to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_open_requests: bool,
 }
 
 /// What a routed task must do before it is ready.

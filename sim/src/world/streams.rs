@@ -142,7 +142,7 @@ impl<S: Scenario> World<S> {
             #[cfg(test)]
             Up::Load(report) => Input::Load { node, session, report },
             Up::LocalVolumes(report) => Input::LocalVolumes { node, session, report },
-            Up::Applied(revision) => Input::Applied { node, session, revision },
+            Up::Applied(revision) => Input::Applied { node, session, revision, open_requests: Default::default() },
             Up::Closed => {
                 self.close_manager_end(session);
                 Input::SessionClosed { node, session }

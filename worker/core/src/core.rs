@@ -341,6 +341,7 @@ impl WorkerCore {
         }
         for (id, machine) in &mut self.tasks {
             machine.drained = self.assignments.drained.contains_key(id);
+            machine.had_open_requests |= self.assignments.tasks.get(id).is_some_and(|it| it.has_open_requests);
         }
         self.datapath.assign(&self.assignments);
         out.services_changed = true;

@@ -216,10 +216,13 @@ fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
 
 /// Drains a task before sending the stop signal: first from this host's services, then from all hosts, as confirmed by
 /// the managers. A task that the managers have already deleted gets a fixed delay instead, in which the other hosts are
-/// updated.
+/// updated. Open requests extend the wait to the stop grace period, unless the task has failed or is losing its lease.
 fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let Some(Stop { since, served, drained_at }) = machine.stop else { return Step::BeginStop };
-    let latest = since + context.limits.drain_max;
+    let mut latest = since + context.limits.drain_max;
+    if machine.had_open_requests && machine.fail_reason.is_none() && context.may_start(machine) {
+        latest = latest.max(since + machine.stop_grace(context.limits));
+    }
     let due = match drained_at {
         _ if !served || context.now >= latest => context.now,
         _ if context.may_serve(machine) => latest,

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use shoal_proto::model::{
     Listening, NetworkId, PortStatus, Task, TaskAssignment, TaskExit, TaskId, TaskState, TaskStatus, Timestamp,
@@ -43,6 +44,8 @@ pub(crate) struct TaskMachine {
     pub(crate) was_cut_short: bool,
     /// Whether the managers have confirmed that no host sends it new connections.
     pub(crate) drained: bool,
+    /// Whether a proxy has had open requests to it since it left its routes. A new leader does not know that at first.
+    pub(crate) had_open_requests: bool,
     pub(crate) operation: Option<Operation>,
     pub(crate) retry: Retry,
     /// When the next step is due if no input arrives.
@@ -133,6 +136,7 @@ impl TaskMachine {
             interrupted: false,
             was_cut_short: false,
             drained: false,
+            had_open_requests: false,
             operation: None,
             retry: Retry::default(),
             wake: None,
@@ -404,10 +408,15 @@ impl TaskMachine {
                 task,
                 container: container?,
                 signal: spec.and_then(|spec| spec.stop_signal.clone()),
-                grace: spec.and_then(|spec| spec.stop_grace_period).unwrap_or(limits.stop_grace),
+                grace: self.stop_grace(limits),
             },
             Operation::RemoveContainer => Action::RemoveContainer { task, container: container?, last: self.withdrawn },
         })
+    }
+
+    /// Returns the time between the stop signal and the kill.
+    pub(crate) fn stop_grace(&self, limits: &CoreLimits) -> Duration {
+        self.task().and_then(|task| task.spec.container.stop_grace_period).unwrap_or(limits.stop_grace)
     }
 
     /// Returns the terminal state of a task whose container exited on its own.

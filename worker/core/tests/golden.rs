@@ -138,8 +138,8 @@ impl Harness {
     }
 
     /// Applies changes such as `t1=running`, `t1=running@n1`, `t1=running+p1`, `-t1`, `p1`, `unavailable=p1`, `-p1`,
-    /// `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80`, `route=t1:80`, `route=t1:80:limited`, `route=t1:80:ready` and
-    /// `drained=t1`. `p1` is a secret and `s` is the service.
+    /// `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80`, `route=t1:80`, `route=t1:80:limited`, `route=t1:80:ready`,
+    /// `busy=t1` and `drained=t1`. `p1` is a secret and `s` is the service.
     fn assign(&mut self, changes: &[&str]) -> Vec<Action> {
         let before = if self.revision == Revision(0) { AssignmentSet::default() } else { self.set.clone() };
         for change in changes {
@@ -181,6 +181,8 @@ impl Harness {
                 limit: (option == "limited").then_some(Duration::from_secs(60)),
                 ready_pid: (option == "ready").then_some(100),
             });
+        } else if let Some(name) = change.strip_prefix("busy=") {
+            Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).has_open_requests = true;
         } else if let Some(name) = change.strip_prefix("drained=") {
             set.drained.insert(task_id(number(name)), Drained { index: 1 });
         } else if let Some((name, spec)) = change.split_once('=') {

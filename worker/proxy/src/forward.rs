@@ -145,17 +145,25 @@ impl<'a> Forward<'a> {
 
     /// Waits until the upstream has a task, if one is about to start. Returns `None` if none does.
     async fn wait_for_task(&self, upstream: &Upstream) -> Option<()> {
-        let (deadline, _permit) = match &self.rule.gauge {
-            Some(gauge) if self.rule.can_sleep => {
-                (self.record.start + WAKE_TIME, Some(gauge.waiting.try_acquire().ok()?))
-            }
-            _ => (upstream.expects_task_until()?, None),
+        let permit = match &self.rule.gauge {
+            Some(gauge) if self.rule.can_sleep => Some(gauge.waiting.try_acquire().ok()?),
+            _ => None,
         };
-        let changed = upstream.changed.notified();
-        if upstream.backends.load().is_empty() {
-            timeout_at(deadline.into(), changed).await.ok()?;
+        let latest = self.record.start + WAKE_TIME;
+        loop {
+            let changed = upstream.changed.notified();
+            if !upstream.backends.load().is_empty() {
+                return Some(());
+            }
+            // The last task's open requests postpone its stop, and so its replacement.
+            let deadline = if permit.is_some() { latest } else { upstream.expects_task_until()?.min(latest) };
+            if deadline <= Instant::now() {
+                return None;
+            }
+            if timeout_at(deadline.into(), changed).await.is_ok() {
+                return Some(());
+            }
         }
-        Some(())
     }
 
     /// A request that was drawn for the canary goes to the stable version if it has to be tried again.

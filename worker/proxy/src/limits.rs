@@ -49,7 +49,7 @@ pub(crate) const ATTEMPTS_MAX: usize = 4;
 /// A task that failed looks idle, so it is avoided for this long.
 pub(crate) const PENALTY_TIME: Duration = Duration::from_secs(2);
 
-/// How long requests wait after a service has lost its last task, as in a stop-first update.
+/// How long requests wait after a service's last task has left and finished its requests, as in a stop-first update.
 pub(crate) const HOLD_TIME: Duration = Duration::from_secs(10);
 
 /// How long a request waits for a sleeping service. It allows for a download of the image.
@@ -67,7 +67,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 /// During a canary, a request has stalled if its task sends nothing for this long.
 pub(crate) const HANG_TIME: Duration = Duration::from_secs(5);
 
-/// How long a task's open requests delay its stop signal. Its node waits at most 3 s for all others.
+/// How long a removed task's open requests delay this node's confirmation of the change. An older leader knows no other
+/// way to delay the stop signal, and the task's node then waits at most 3 s.
 pub(crate) const DRAIN_TIME: Duration = Duration::from_millis(2500);
 
 /// A removed task that has open requests and does not answer a connection in this time is taken to be cut off.

@@ -124,8 +124,10 @@ impl Server {
                 Request::Stats => shared.table.load().stats(),
                 Request::Log(after) => shared.log.read(after),
             };
-            self.draining.retain(|(backend, since)| backend.requests.load(Relaxed) > 0 && since.elapsed() < DRAIN_TIME);
-            channel.send(&Reply { is_draining: !self.draining.is_empty(), ..reply }).await?;
+            self.draining.retain(|(backend, _)| backend.requests.load(Relaxed) > 0);
+            let is_draining = self.draining.iter().any(|(_, since)| since.elapsed() < DRAIN_TIME);
+            let busy_tasks = self.draining.iter().map(|(backend, _)| backend.task).collect();
+            channel.send(&Reply { is_draining, busy_tasks, ..reply }).await?;
         }
     }
 

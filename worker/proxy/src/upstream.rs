@@ -35,7 +35,8 @@ use crate::stats::Counters;
 pub(crate) struct Upstream {
     pub(crate) backends: ArcSwap<Vec<Arc<Backend>>>,
     turn: AtomicUsize,
-    emptied_at: Mutex<Option<Instant>>,
+    /// While it has no backends, the last ones.
+    leaving: Mutex<Vec<Arc<Backend>>>,
     pub(crate) changed: Notify,
 }
 
@@ -44,8 +45,13 @@ impl Upstream {
     pub(crate) fn set(&self, backends: Vec<Arc<Backend>>) -> Vec<Arc<Backend>> {
         let mut removed = Vec::clone(&self.backends.load());
         removed.retain(|old| backends.binary_search_by_key(&old.task, |backend| backend.task).is_err());
-        if backends.is_empty() && !removed.is_empty() {
-            *lock(&self.emptied_at) = Some(Instant::now());
+        for backend in &removed {
+            *lock(&backend.left_at) = Some(Instant::now());
+        }
+        if !backends.is_empty() {
+            lock(&self.leaving).clear();
+        } else if !removed.is_empty() {
+            lock(&self.leaving).clone_from(&removed);
         }
         self.backends.store(Arc::new(backends));
         self.changed.notify_waiters();
@@ -54,7 +60,9 @@ impl Upstream {
 
     /// Returns until when a replacement for the last task may be about to start.
     pub(crate) fn expects_task_until(&self) -> Option<Instant> {
-        lock(&self.emptied_at).map(|at| at + HOLD_TIME)
+        let left_at =
+            |it: &Arc<Backend>| if it.requests.load(Relaxed) > 0 { Some(Instant::now()) } else { *lock(&it.left_at) };
+        lock(&self.leaving).iter().filter_map(left_at).max().map(|at| at + HOLD_TIME)
     }
 
     pub(crate) fn has_session(&self, session: &str) -> bool {
@@ -94,6 +102,8 @@ pub(crate) struct Backend {
     pub(crate) tunnels: AtomicUsize,
     has_failed: AtomicBool,
     is_removed: AtomicBool,
+    /// When it was removed or, if that was later, when a request to it last ended.
+    left_at: Mutex<Option<Instant>>,
     /// By thread, with the time of the last use.
     pools: [Mutex<Vec<(Sender, Instant)>>; THREADS_MAX],
     /// The Tokio tasks that run its connections.
@@ -122,6 +132,7 @@ impl Backend {
             tunnels: 0.into(),
             has_failed: false.into(),
             is_removed: false.into(),
+            left_at: Mutex::default(),
             pools: Default::default(),
             drivers: Mutex::default(),
         })
@@ -249,6 +260,9 @@ impl Drop for Lease {
             if pool.len() < POOL_SIZE && !self.backend.is_removed.load(Relaxed) {
                 pool.push((sender, Instant::now()));
             }
+        }
+        if self.backend.is_removed.load(Relaxed) {
+            *lock(&self.backend.left_at) = Some(Instant::now());
         }
         self.backend.requests.fetch_sub(1, Relaxed);
     }

@@ -265,6 +265,7 @@ impl Driver {
                     local_volumes: self.local_volumes.clone(),
                     is_disk_full: self.is_disk_full.clone(),
                     load: self.load.clone(),
+                    open_requests: self.runner.proxy.open_requests(),
                     data_path_address: session.data_path_address,
                     connect: session.connect,
                     outgoing: Arc::clone(&self.outgoing),

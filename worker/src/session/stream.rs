@@ -1,6 +1,6 @@
 //! One session stream, from `Register` until it ends.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use shoal_network::{host_routes, host_routes_changed_from};
@@ -14,7 +14,8 @@ use shoal_proto::grpc::{
     PathFaults, Pressure, Register, TaskStatuses, Verified, VolumesReleased, WorkerFrame,
 };
 use shoal_proto::model::{
-    self, AssignmentDiff, HostRoute, LoadReport, NodeDescription, ReleasedVolumes, Role, TunnelKey, VolumeReport,
+    self, AssignmentDiff, HostRoute, LoadReport, NodeDescription, ReleasedVolumes, Role, TaskId, TunnelKey,
+    VolumeReport,
 };
 use shoal_worker_core::Input;
 use tokio::sync::{mpsc, watch};
@@ -93,6 +94,9 @@ pub(super) struct Stream {
     /// For each heartbeat in flight, the last report and announcement that were sent. Its reply acknowledges both.
     heartbeats: VecDeque<(Option<u64>, u64)>,
     last_report: Option<u64>,
+    /// The last revision that was reported as applied.
+    applied: u64,
+    open_requests: watch::Receiver<BTreeSet<TaskId>>,
     announcer: SessionAnnouncer,
     announced: Announcement,
     /// Signals when the host is renamed after registration.
@@ -153,6 +157,8 @@ impl Stream {
             period: HEARTBEAT_DEFAULT,
             heartbeats: VecDeque::new(),
             last_report: None,
+            applied: 0,
+            open_requests: parts.open_requests.clone(),
             announcer: parts.announcer.open_session(),
             announced: Announcement::default(),
             hostname,
@@ -190,6 +196,7 @@ impl Stream {
         let mut local_volumes = self.local_volumes.clone();
         local_volumes.mark_changed();
         let mut load = parts.load.subscribe();
+        let mut open_requests = parts.open_requests.clone();
         loop {
             let deadline = last_received + self.period * HEARTBEATS_MISSED;
             let outcome = tokio::select! {
@@ -224,6 +231,7 @@ impl Stream {
                     self.announce(announcement, parts).await
                 }
                 Ok(()) = local_volumes.changed() => self.send_local_volumes().await,
+                Ok(()) = open_requests.changed() => self.send_applied(self.applied).await,
                 report = load.recv() => self.send_load(report.ok()).await,
                 Ok(()) = released.changed() => {
                     let volumes = released.borrow_and_update().clone();
@@ -394,9 +402,15 @@ impl Stream {
             self.last_report = sequence.or(self.last_report);
         }
         match applied {
-            Some(revision) => send(&self.frames, ToManager::Applied(Applied { revision: revision.0 })).await,
+            Some(revision) => self.send_applied(revision.0).await,
             None => Ok(()),
         }
+    }
+
+    async fn send_applied(&mut self, revision: u64) -> Result<(), SessionEnd> {
+        self.applied = revision;
+        let busy_task_ids = self.open_requests.borrow().iter().map(ToString::to_string).collect();
+        send(&self.frames, ToManager::Applied(Applied { revision, busy_task_ids })).await
     }
 
     fn set_period(&mut self, milliseconds: u64) {

@@ -114,7 +114,9 @@ impl ControlPlane {
             Input::Departure { node, session, departure } => leader_state.departure(node, session, departure),
             Input::Renew { node, session, number } => leader_state.renew(node, session, number),
             Input::Reports { node, session, reports } => leader_state.reports(node, session, reports),
-            Input::Applied { node, session, revision } => leader_state.applied(node, session, revision),
+            Input::Applied { node, session, revision, open_requests } => {
+                leader_state.applied(node, session, revision, open_requests)
+            }
             Input::PathFaults { node, session, faults } => leader_state.path_faults(node, session, faults),
             Input::Shortage { node, session, shortage } => leader_state.shortage(node, session, shortage),
             Input::VolumesReleased { node, session, volumes } => leader_state.volumes_released(node, session, volumes),

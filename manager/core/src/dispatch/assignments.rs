@@ -48,6 +48,7 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
         has_standby: has_standby(tables, task),
         reports_cpu: reports_cpu(tables, task),
         route_check: route_check(tables, task),
+        has_open_requests: false,
     }
 }
 

@@ -2,10 +2,10 @@
 //!
 //! A task leaves its service's endpoints when it is told to stop, or when its worker reports that it is draining. The
 //! worker sends the stop signal only after every reachable node has confirmed the change in its kernel, or its own
-//! deadline has passed. This state is derived from the store and from acknowledgements, so a new leader asks every node
-//! again.
+//! deadline has passed. If a node's proxy still has requests open to the task, the worker is told to extend that deadline.
+//! This state is derived from the store and from acknowledgements, so a new leader asks every node again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{Drained, NodeId, Revision, ServiceId, Task, TaskId, TaskState};
@@ -17,6 +17,8 @@ use crate::store::{Difference, Tables};
 #[derive(Debug, Default)]
 pub(super) struct Drains {
     tasks: BTreeMap<TaskId, DrainingTask>,
+    /// For each node, the tasks that have left its routes and to which it still has requests open.
+    open_requests: BTreeMap<NodeId, BTreeSet<TaskId>>,
 }
 
 #[derive(Debug)]
@@ -42,7 +44,8 @@ impl Drains {
     /// Loads the draining tasks from the store. Which nodes have acknowledged them is unknown.
     pub(super) fn from_tables(tables: &Tables) -> Self {
         let entry = |task: &Arc<Task>| Some((task.id, DrainingTask::new(task, tables.index(), Progress::Sent)?));
-        Self { tasks: tables.leaving_tasks().filter(|task| is_draining(task)).filter_map(entry).collect() }
+        let tasks = tables.leaving_tasks().filter(|task| is_draining(task)).filter_map(entry).collect();
+        Self { tasks, open_requests: BTreeMap::new() }
     }
 
     /// Handles a task change. Returns the task and its node if that worker's drain state is now stale.
@@ -69,6 +72,7 @@ impl Drains {
 
     /// Handles a closed session, which will never acknowledge what it was sent.
     pub(super) fn closed(&mut self, node: NodeId) {
+        self.open_requests.remove(&node);
         for drain in self.in_progress() {
             drain.pending_acks.remove(&node);
         }
@@ -81,6 +85,22 @@ impl Drains {
                 drain.pending_acks.remove(&node);
             }
         }
+    }
+
+    /// Replaces a node's list of tasks with open requests. Returns those that are draining, with their nodes.
+    pub(super) fn set_open_requests(&mut self, node: NodeId, tasks: BTreeSet<TaskId>) -> Vec<(TaskId, NodeId)> {
+        let draining = tasks.iter().filter_map(|id| Some((*id, self.tasks.get(id)?.node))).collect();
+        if tasks.is_empty() {
+            self.open_requests.remove(&node);
+        } else {
+            self.open_requests.insert(node, tasks);
+        }
+        draining
+    }
+
+    /// Returns whether the task is draining and some node still has requests open to it.
+    pub(super) fn has_open_requests(&self, task: TaskId) -> bool {
+        self.tasks.contains_key(&task) && self.open_requests.values().any(|tasks| tasks.contains(&task))
     }
 
     /// Records that all changes have been sent. `pending_acks` returns the unacknowledged revisions for a service.
@@ -104,7 +124,8 @@ impl Drains {
         let all_connected = nodes.into_iter().all(has_session);
         let mut settled = Vec::new();
         for (id, drain) in &mut self.tasks {
-            if all_connected && drain.progress == Progress::Sent && drain.pending_acks.is_empty() {
+            let is_acknowledged = all_connected && drain.progress == Progress::Sent && drain.pending_acks.is_empty();
+            if is_acknowledged && !self.open_requests.values().any(|tasks| tasks.contains(id)) {
                 drain.progress = Progress::Drained;
                 settled.push((*id, drain.node));
             }

@@ -7,7 +7,8 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, DataJobAssignment, DataJobId, Drained, MoveAssignment, MoveId, NetworkAssignment,
     NetworkAttachment, NetworkId, NodeId, RecordedVolume, Revision, RouteCheck, RouteKey, SecretOrConfigAssignment,
-    SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskId, TaskState, VolumeAssignment, VolumeId,
+    SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskAssignment, TaskId, TaskState, VolumeAssignment,
+    VolumeId,
 };
 
 use super::assignments::{self, is_assigned};
@@ -84,16 +85,18 @@ struct SentTask {
     has_standby: bool,
     reports_cpu: bool,
     route_check: Option<RouteCheck>,
+    has_open_requests: bool,
 }
 
 impl SentTask {
-    fn from_task(tables: &Tables, task: &Task) -> Self {
+    fn from_task(tables: &Tables, task: &Task, has_open_requests: bool) -> Self {
         Self {
             desired: task.desired,
             attachments: task.attachments.clone(),
             has_standby: has_standby(tables, task),
             reports_cpu: assignments::reports_cpu(tables, task),
             route_check: route_check(tables, task),
+            has_open_requests,
         }
     }
 }
@@ -247,10 +250,12 @@ impl Session {
             }
             return;
         };
-        let sent = SentTask::from_task(tables, task);
+        let has_open_requests = flush.drains.has_open_requests(id);
+        let sent = SentTask::from_task(tables, task, has_open_requests);
         if self.tasks.get(&id) != Some(&sent) {
             self.tasks.insert(id, sent);
-            diff.tasks.insert(id, Some(Arc::new(assignments::assignment(tables, task))));
+            let assignment = TaskAssignment { has_open_requests, ..assignments::assignment(tables, task) };
+            diff.tasks.insert(id, Some(Arc::new(assignment)));
         }
     }
 

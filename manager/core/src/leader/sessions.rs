@@ -1,11 +1,11 @@
 //! Handles worker sessions and the reports that arrive on them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, AttachmentSpec, ImageReport, LoadReport, NodeDescription, NodeId, NodePressure,
-    NodeState, PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskReport,
+    NodeState, PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskId, TaskReport,
     TaskState, TaskStatus, Timestamp, VolumeReport,
 };
 
@@ -66,10 +66,17 @@ impl LeaderState {
     }
 
     /// Records that a worker has applied a revision in its kernel.
-    pub(crate) fn applied(&mut self, node: NodeId, session: SessionId, revision: Revision) -> Option<Output> {
+    pub(crate) fn applied(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        revision: Revision,
+        mut open_requests: BTreeSet<TaskId>,
+    ) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
-            self.dispatcher.applied(node, revision);
+            open_requests.retain(|task| self.pending_state.tables().task(*task).is_some());
+            self.dispatcher.applied(node, revision, open_requests);
         }
         rejection
     }

@@ -208,7 +208,9 @@ impl SlotView<'_> {
         let grace = before.clone().filter_map(|other| other.spec.container.stop_grace_period);
         // The earlier task may have been told to stop long after this one was created.
         let since = before.clone().map(|other| other.meta.updated_at).fold(task.meta.created_at, Timestamp::max);
-        let until = since + grace.fold(STOP_GRACE, Duration::max) + STOP_WAIT_MARGIN;
+        // The open requests of a routed task may take as long as its exit.
+        let periods = if self.tables.route_spec(self.service.id).is_some() { 2 } else { 1 };
+        let until = since + grace.fold(STOP_GRACE, Duration::max).saturating_mul(periods) + STOP_WAIT_MARGIN;
         let stopping: Vec<TaskId> = before.map(|other| other.id).collect();
         (now < until && !stopping.is_empty()).then_some(StartHold { until, stopping })
     }

@@ -102,6 +102,20 @@ fn route_moves_to_another_port_only_if_the_task_listens_there() {
     }
 }
 
+#[test]
+fn task_is_not_drained_while_a_proxy_has_requests_open_to_it() {
+    let mut host = host_with_route();
+    let task = *host.assignments.tasks.keys().next().unwrap();
+    host.is_slow = true;
+    change(&mut host, |spec| spec.mode = web(0).mode);
+    let revision = host.last_revision;
+    host.input(Input::Applied { node: node(), session: SESSION, revision, open_requests: [task].into() });
+    host.advance(Duration::from_secs(5));
+    assert!(host.assignments.tasks[&task].has_open_requests && host.assignments.drained.is_empty());
+    host.acknowledge();
+    assert!(host.assignments.drained.contains_key(&task));
+}
+
 fn update(host: &mut Host, spec: ServiceSpec, version: shoal_proto::model::Version) -> ControlRequest {
     let service = get(host).service.id;
     ControlRequest::UpdateService { service, version, spec: Box::new(spec), rollback: Rollback::No }

@@ -1,6 +1,6 @@
 //! The test harness: a control plane, an in-memory disk, and one worker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -177,7 +177,7 @@ impl Host {
                         self.assignments.apply(diff);
                         self.last_revision = revision;
                         if !self.is_slow {
-                            inputs.push(Input::Applied { node: to, session, revision });
+                            inputs.push(Input::Applied { node: to, session, revision, open_requests: BTreeSet::new() });
                         }
                     }
                     _ => {}
@@ -193,7 +193,12 @@ impl Host {
 
     /// Acknowledges the last revision as applied.
     pub(crate) fn acknowledge(&mut self) {
-        self.input(Input::Applied { node: node(), session: SESSION, revision: self.last_revision });
+        self.input(Input::Applied {
+            node: node(),
+            session: SESSION,
+            revision: self.last_revision,
+            open_requests: BTreeSet::new(),
+        });
     }
 
     pub(crate) fn request(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {

@@ -24,12 +24,13 @@ impl WorkerCore {
         self.is_shutting_down && self.adopted && !self.tasks.values().any(has_process)
     }
 
-    /// Returns the longest stop grace period of the tasks that have not finished.
+    /// Returns the longest stop grace period of the tasks that have not finished. That of a routed task counts twice,
+    /// because its open requests may use up one before the signal.
     #[must_use]
     pub fn longest_stop_grace(&self) -> Duration {
-        let tasks = self.tasks.values().filter(|machine| !machine.is_finished()).filter_map(TaskMachine::task);
-        let periods = tasks.filter_map(|task| task.spec.container.stop_grace_period);
-        periods.fold(self.config.limits.stop_grace, Duration::max)
+        let limits = &self.config.limits;
+        let period = |it: &TaskMachine| it.stop_grace(limits).saturating_mul(1 + u32::from(it.route_check().is_some()));
+        self.tasks.values().filter(|it| !it.is_finished()).map(period).fold(limits.stop_grace, Duration::max)
     }
 
     pub(super) fn begin_shutdown(&mut self, out: &mut Outputs) {

@@ -87,6 +87,7 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
         has_standby: false,
         reports_cpu: false,
         route_check: None,
+        has_open_requests: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

@@ -118,12 +118,14 @@ async fn a_removed_task_finishes_its_requests_while_new_ones_wait_for_its_succes
     client.response(204).await;
     client.write(&get("/again", "")).await;
     assert_has(&old.head().await, "/again");
-    assert!(proxy.set_service(1, SHOP, &[]).await.is_draining);
+    let reply = proxy.set_service(1, SHOP, &[]).await;
+    assert!(reply.is_draining && reply.busy_tasks.len() == 1);
     let mut waiting = proxy.send(&get("/", "")).await;
     old.write(KEEP_ALIVE).await;
     client.response(204).await;
     assert_eq!(old.rest().await, "");
-    assert!(!proxy.channel.call(&Request::Stats).await.unwrap().is_draining);
+    let reply = proxy.channel.call(&Request::Stats).await.unwrap();
+    assert!(!reply.is_draining && reply.busy_tasks.is_empty());
     proxy.set_service(1, SHOP, &[2]).await;
     // The proxy may have probed the old task.
     loop {

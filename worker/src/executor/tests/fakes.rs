@@ -37,6 +37,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
         has_standby: false,
         reports_cpu: false,
         route_check: None,
+        has_open_requests: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

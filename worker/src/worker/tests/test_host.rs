@@ -78,6 +78,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
         has_standby: false,
         reports_cpu: false,
         route_check: None,
+        has_open_requests: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),
