@@ -25,13 +25,15 @@ use shoal_manager_core::{Answer, Output, RequestId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ClusterSpec, GenericAmount, GenericResources, Id, NODE_GRACE_PERIOD, NodeDescription, NodeId, NodeState, Platform,
-    Plugin, ResourceReservations, Task, TaskId, Timestamp,
+    Plugin, ResourceReservations, Task, TaskId, TaskState, Timestamp,
 };
 use shoal_worker_core::{Action, WorkerCore};
 
 use crate::event::{Event, Outcome};
 use crate::host::Host;
-use crate::limits::{CAS_CLIENTS, CLIENTS, EVENTS, FORMATION_MAX, HOSTS, MANAGERS, RACK, RECENTLY_UNREACHABLE, STEPS};
+use crate::limits::{
+    CAS_CLIENTS, CLIENTS, EVENTS, FORMATION_MAX, HOSTS, MANAGERS, OPEN_REQUESTS, RACK, RECENTLY_UNREACHABLE, STEPS,
+};
 use crate::network::HostId;
 use crate::rng::SimRng;
 use crate::scenario::{Latencies, Scenario};
@@ -39,7 +41,7 @@ use crate::trace::Trace;
 use crate::world::{World, WorldParts};
 pub use check::Violation;
 use check::{Checks, secrets};
-use client::{CasClient, Client, exits_soon};
+use client::{CasClient, Client, exits_soon, listen_delay};
 use faults::Faults;
 use phases::Phase;
 
@@ -170,17 +172,21 @@ impl World<FaultTest> {
         format!("{}, {} runs of jobs", self.fault_rates.stats, self.scenario.checks.history.committed().runs)
     }
 
-    /// Checks that when a task is stopped as drained, no host still routes connections to it. Hosts that were recently
-    /// unreachable are exempt, because the leader did not wait for them.
+    /// Checks that when a task is stopped as drained, no host still routes connections to it or has a request open to it.
+    /// Hosts that were recently unreachable are exempt, because the leader did not wait for them. Without faults, no
+    /// running task is stopped in any other way while it has an open request.
     fn check_drained(&mut self, host: HostId, task: TaskId) {
         let stopping_host = &self.hosts[host.0];
         let Some(assignments) = stopping_host.agent.as_ref().map(|agent| agent.core.assignments()) else { return };
         let Some(service) = assignments.tasks.get(&task).map(|assigned| assigned.task.service) else { return };
-        if !assignments.drained.contains_key(&task) {
+        let is_drained = assignments.drained.contains_key(&task);
+        let now = self.queue.now();
+        let committed = self.scenario.checks.history.committed();
+        let is_running = committed.tasks.get(&task).is_some_and(|task| task.status.state == TaskState::Running);
+        if !(is_drained || (is_running && self.scenario.fault_mode == FaultMode::Quiet)) {
             return;
         }
-        let now = self.queue.now();
-        let nodes = &self.scenario.checks.history.committed().nodes;
+        let nodes = &committed.nodes;
         let was_reachable = |node| {
             let status = nodes.get(&node).map(|node| &node.status);
             status.is_some_and(|status| {
@@ -191,7 +197,13 @@ impl World<FaultTest> {
             let services = other.kernel.services.as_ref();
             was_reachable(other.node) && services.is_some_and(|services| services.routes_to(service, task))
         };
-        if let Some(other) = self.hosts.iter().find(routes_to_task) {
+        let has_request = |other: &&Host| {
+            was_reachable(other.node) && other.kernel.open_requests.get(&task).is_some_and(|end| *end > now)
+        };
+        if let Some(other) = self.hosts.iter().find(has_request) {
+            let found = format!("{host:?} stops {task}, to which {:?} has a request open", other.id);
+            self.scenario.violate("open requests finish before the stop signal", found);
+        } else if is_drained && let Some(other) = self.hosts.iter().find(routes_to_task) {
             let found = format!("{host:?} stops {task}, to which {:?} still routes connections", other.id);
             self.scenario.violate("a drained task gets no connections", found);
         }
@@ -253,6 +265,11 @@ fn at_most_one_tasks(host: &Host) -> impl Iterator<Item = (TaskId, &str)> {
 }
 
 impl Scenario for FaultTest {
+    /// Long requests stop with the faults, because each one delays an update that must converge in time.
+    fn open_requests(&self) -> Option<(u32, u64)> {
+        self.phase.is_chaos().then_some(OPEN_REQUESTS)
+    }
+
     fn violate(&mut self, invariant: &'static str, found: String) {
         self.checks.violate(invariant, found);
     }
@@ -330,6 +347,10 @@ impl Scenario for FaultTest {
 
     fn exits_on_its_own(task: &Task) -> bool {
         task.job_iteration.is_some() || exits_soon(task)
+    }
+
+    fn listen_delay(task: &Task) -> Duration {
+        listen_delay(task)
     }
 
     fn on_task_stop(world: &mut World<Self>, host: HostId, task: TaskId) {

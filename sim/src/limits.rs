@@ -124,3 +124,10 @@ pub(crate) const NODE_RETRY: Duration = Duration::from_millis(500);
 /// A node that was unreachable within this time may return with stale state. It is longer than any message is in
 /// transit.
 pub(crate) const RECENTLY_UNREACHABLE: Duration = Duration::from_secs(15);
+
+/// A proxy in fifty has a request open to a task that leaves its route, so most tasks have one somewhere. Half of them
+/// outlast the three seconds that a stop waits for other hosts, and none the stop grace period.
+pub(crate) const OPEN_REQUESTS: (u32, u64) = (20, 6_000);
+
+/// How long a slow routed task takes to listen. An update allows it half of that.
+pub(crate) const SLOW_START: Duration = Duration::from_secs(8);

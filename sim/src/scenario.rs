@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::time::Duration;
 
 use shoal_manager_core::store::Tables;
 use shoal_manager_core::{Answer, Output, RequestId};
@@ -20,6 +21,12 @@ use crate::world::World;
 pub(crate) trait Scenario: fmt::Debug + Sized {
     /// Whether the workers report their local volumes.
     const REPORTS_VOLUMES: bool = false;
+
+    /// Returns the chance, in thousandths, that a proxy has a request open to a task that leaves its route now, and the
+    /// longest time for which it stays open, in milliseconds.
+    fn open_requests(&self) -> Option<(u32, u64)> {
+        None
+    }
 
     /// Reports an invariant violation.
     fn violate(&mut self, invariant: &'static str, found: String);
@@ -66,6 +73,11 @@ pub(crate) trait Scenario: fmt::Debug + Sized {
     /// Returns whether the task's process exits on its own.
     fn exits_on_its_own(task: &Task) -> bool {
         task.job_iteration.is_some()
+    }
+
+    /// Returns how long a routed task's port stays closed after its start.
+    fn listen_delay(_: &Task) -> Duration {
+        Duration::ZERO
     }
 
     /// Called just before a task's container is stopped.

@@ -3,12 +3,12 @@
 //! This module owns the frames in transit and tracks which ends are open. Across a partition frames wait, as with TCP
 //! retransmission, until it heals or one end gives up.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_manager_core::CloseReason;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, AttachmentSpec, DataJobReports, Departure, ImagePlan, ImageReport, MoveReports,
-    NodeId, PathFaults, Revision, TaskReport, Timestamp, Verification, VolumeReport,
+    NodeId, PathFaults, Revision, TaskId, TaskReport, Timestamp, Verification, VolumeReport,
 };
 
 use crate::host::SwarmInfo;
@@ -48,7 +48,8 @@ pub(crate) enum Up {
     /// A heartbeat that also announces that the node is about to go away.
     Departure(Departure),
     Reports(Vec<TaskReport>),
-    Applied(Revision),
+    /// With the former backends that still have open requests.
+    Applied(Revision, BTreeSet<TaskId>),
     PathFaults(PathFaults),
     Verified(Verification),
     Images(ImageReport),

@@ -15,6 +15,7 @@ mod images;
 mod managers;
 mod moves;
 mod nodes;
+mod routes;
 mod streams;
 
 use std::collections::BTreeMap;

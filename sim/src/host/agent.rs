@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use shoal_manager_core::SessionId;
-use shoal_proto::model::{ImageGrant, NodeDescription, NodeId, TaskId, Timestamp};
+use shoal_proto::model::{ImageGrant, NodeDescription, NodeId, Revision, TaskId, Timestamp};
 use shoal_worker_core::{Action, CoreConfig, PersistedState, PullId, StateUpdate, WorkerCore, WriteQueue};
 
 use crate::limits::RECONNECT;
@@ -58,6 +58,8 @@ pub(crate) struct LiveSession {
     /// For each heartbeat in flight, the last report sent before it. The heartbeat's response acknowledges that report.
     pub(crate) heartbeats: VecDeque<Option<u64>>,
     pub(crate) last_report: Option<u64>,
+    /// The revision and the tasks with open requests that were last reported.
+    pub(crate) applied: (Revision, BTreeSet<TaskId>),
     /// The volumes that were last reported.
     pub(crate) volumes: Option<shoal_proto::model::VolumeReport>,
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use shoal_proto::model::{
     AttachmentId, AttachmentSpec, NetworkAssignment, NetworkId, Peers, PortConfig, PortProtocol, PublishMode,
@@ -22,6 +23,8 @@ pub(crate) struct Kernel {
     pub(crate) endpoints: BTreeMap<TaskId, EndpointPlan>,
     pub(crate) networks: BTreeMap<NetworkId, KernelNetwork>,
     pub(crate) services: Option<Arc<ServiceSet>>,
+    /// When the proxy's last request to each of its former backends ends, in simulated time.
+    pub(crate) open_requests: BTreeMap<TaskId, Timestamp>,
     /// The overlay attachments that standalone containers request. Those containers restart with their host.
     pub(crate) attachments: BTreeMap<AttachmentId, AttachmentSpec>,
     pub(crate) images: BTreeSet<String>,
@@ -48,6 +51,8 @@ pub(crate) struct Container {
     pub(crate) service: Option<ServiceId>,
     /// It exits on its own.
     pub(crate) is_job: bool,
+    /// How long after its start it listens on its route's port.
+    pub(crate) listen_delay: Duration,
     /// It has a health check.
     pub(crate) has_health_check: bool,
     /// The service name if this is an at-most-one task, which needs a lease.
@@ -163,6 +168,7 @@ impl Kernel {
             stopping: false,
             service: None,
             is_job: false,
+            listen_delay: Duration::ZERO,
             has_health_check: false,
             at_most_one_service: None,
         };
@@ -215,6 +221,7 @@ impl Kernel {
         self.endpoints.clear();
         self.networks.clear();
         self.services = None;
+        self.open_requests.clear();
         for container in self.containers.values_mut().filter(|container| container.is_running()) {
             container.state = AdoptedState::Lost;
         }

@@ -89,6 +89,7 @@ impl<S: Scenario> World<S> {
             match action {
                 Action::Report { sequence, reports } => {
                     self.check_running_tasks_healthy(host, &reports);
+                    self.check_running_tasks_listen(host, &reports);
                     self.report_volumes(host);
                     let session = self.hosts[host.0].agent.as_mut().and_then(|agent| agent.session.as_mut());
                     if let Some(live) = session {
@@ -100,7 +101,7 @@ impl<S: Scenario> World<S> {
                 Action::ReportPathFaults(faults) => self.send_to_leader(host, Up::PathFaults(faults)),
                 Action::ReportVerification(verification) => self.send_to_leader(host, Up::Verified(verification)),
                 Action::ReportAttachments(attachments) => self.send_to_leader(host, Up::Attachments(attachments)),
-                Action::Applied { revision } => self.send_to_leader(host, Up::Applied(revision)),
+                Action::Applied { revision } => self.report_applied(host, Some(revision)),
                 Action::RenewLease { number } => self.send_to_leader(host, Up::Renew(number)),
                 Action::ReportImages(report) => self.send_to_leader(host, Up::Images(report)),
                 Action::GrantImages(grants) => self.grant_images(host, grants),
@@ -263,6 +264,7 @@ impl<S: Scenario> World<S> {
                     last_received: now,
                     heartbeats: Default::default(),
                     last_report: None,
+                    applied: Default::default(),
                     volumes: None,
                 });
                 self.report_volumes(host);
@@ -292,6 +294,7 @@ impl<S: Scenario> World<S> {
         live.heartbeats.push_back(live.last_report);
         self.send_up(session, Up::Heartbeat);
         self.report_volumes(host);
+        self.report_applied(host, None);
         self.probe_peers(host);
         S::on_agent_heartbeat(self, host);
         self.schedule_daemon_event(HEARTBEAT, host, DaemonEvent::Heartbeat { session });

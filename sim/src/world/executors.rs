@@ -104,7 +104,7 @@ impl<S: Scenario> World<S> {
         {
             return Some(failed);
         }
-        if let Some(input) = self.end_download(host, action) {
+        if let Some(input) = self.end_download(host, action).or_else(|| self.apply_to_routes(host, action)) {
             return Some(input);
         }
         let host_state = &mut self.hosts[host.0];
@@ -114,6 +114,7 @@ impl<S: Scenario> World<S> {
             && let Some(container) = host_state.kernel.containers.get_mut(&task.id)
         {
             container.is_job = S::exits_on_its_own(task);
+            container.listen_delay = S::listen_delay(task);
         }
         if let Action::StartContainer { task, .. } = action {
             self.schedule_job_exit(host, *task);

@@ -142,7 +142,7 @@ impl<S: Scenario> World<S> {
             #[cfg(test)]
             Up::Load(report) => Input::Load { node, session, report },
             Up::LocalVolumes(report) => Input::LocalVolumes { node, session, report },
-            Up::Applied(revision) => Input::Applied { node, session, revision, open_requests: Default::default() },
+            Up::Applied(revision, open_requests) => Input::Applied { node, session, revision, open_requests },
             Up::Closed => {
                 self.close_manager_end(session);
                 Input::SessionClosed { node, session }
@@ -295,7 +295,7 @@ fn describe_up(frame: &Up) -> String {
         Up::LocalVolumes(report) => format!("{} volumes", report.volumes.len()),
         Up::DataJobs(reports) => format!("{} data jobs", reports.len()),
         Up::Moves(reports) => format!("{} moves", reports.len()),
-        Up::Applied(revision) => format!("applied {}", revision.0),
+        Up::Applied(revision, open) => format!("applied {} with open requests to {open:?}", revision.0),
         Up::Closed => "closed".to_owned(),
     }
 }

@@ -19,7 +19,7 @@ use crate::event::{Outcome, Reply};
 use crate::limits::{RACK, SERVICES_PER_CLIENT};
 use crate::rng::SimRng;
 pub(crate) use cas_client::{CasClient, SharedObject, tag_in};
-pub(crate) use workload::{exits_soon, is_driver_backed};
+pub(crate) use workload::{exits_soon, is_driver_backed, listen_delay};
 
 /// The label that records which operation last wrote an object.
 pub(crate) const OPERATION: &str = "operation";
@@ -458,7 +458,10 @@ impl Change {
                     spec.task.networks = network.iter().cloned().map(workload::on_network).collect();
                 }
             }
-            Self::Ports => workload::toggle_ports(&mut spec.endpoint.ports),
+            Self::Ports => {
+                workload::toggle_ports(&mut spec.endpoint.ports);
+                workload::toggle_route(spec);
+            }
             Self::SecretOrConfig(toggled) => {
                 let held = &mut spec.task.container.secrets_and_configs;
                 let before = held.len();

@@ -9,13 +9,13 @@ use shoal_manager_core::reconcile::scheduler::REBALANCE;
 use shoal_manager_core::reconcile::unreachable::RESCHEDULE_AFTER;
 use shoal_proto::model::{
     AT_MOST_ONE, EndpointMode, EndpointSpec, FailureAction, FileTarget, HealthCheck, Labels, NetworkAttachmentSpec,
-    Placement, PortConfig, PortProtocol, PublishMode, ResourceReservations, Resources, RestartPolicy, SecretDriver,
-    SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode,
-    ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateOrder,
+    Placement, PortConfig, PortProtocol, PublishMode, ROUTE, ResourceReservations, Resources, RestartPolicy,
+    SecretDriver, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
+    ServiceMode, ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateOrder,
 };
 
 use crate::fault_test::Theme;
-use crate::limits::REPLICAS;
+use crate::limits::{REPLICAS, SLOW_START};
 use crate::rng::SimRng;
 
 /// Returns a random replica count.
@@ -32,6 +32,23 @@ pub(super) fn set_image(task: &mut TaskSpec, version: u64) {
     task.container.image = format!("{name}:{version}{pin}");
     let check = || HealthCheck { test: vec!["CMD".to_owned(), "/healthy".to_owned()], ..HealthCheck::default() };
     task.container.health_check = version.is_multiple_of(3).then(check);
+    if version % 3 == 2 {
+        task.container.health_check = Some(HealthCheck { start_period: SLOW_START / 2, ..HealthCheck::default() });
+    }
+}
+
+/// One routed task in four is too slow for an update, in the versions that have a start period.
+pub(crate) fn listen_delay(task: &Task) -> Duration {
+    let has_period = task.spec.container.health_check.as_ref().is_some_and(|check| !check.start_period.is_zero());
+    let is_slow = has_period && task.service_labels.contains_key(ROUTE) && task.id.bits().is_multiple_of(4);
+    if is_slow { SLOW_START } else { Duration::ZERO }
+}
+
+/// Moves a service's route, if it has one, to the other port on which its tasks listen.
+pub(super) fn toggle_route(spec: &mut ServiceSpec) {
+    if let Some(route) = spec.labels.get_mut(ROUTE) {
+        *route = format!("http://{}:{}", spec.name, if route.ends_with(":80") { 81 } else { 80 });
+    }
 }
 
 /// Returns whether the task exits soon on its own.
@@ -131,13 +148,17 @@ pub(super) fn service(rng: &mut SimRng, name: String, (client, theme): (usize, T
     if is_flaky {
         task.container.image = FLAKY.to_owned();
     }
+    let mut labels = match (mode.is_job(), is_at_most_one) {
+        (true, _) => schedule(rng),
+        (_, true) => [(AT_MOST_ONE.to_owned(), "true".to_owned())].into(),
+        _ => labels(rng, &mode),
+    };
+    if !mode.is_job() && !on_host_network && rng.chance(200) {
+        labels.insert(ROUTE.to_owned(), format!("http://{name}:80"));
+    }
     ServiceSpec {
         name,
-        labels: match (mode.is_job(), is_at_most_one) {
-            (true, _) => schedule(rng),
-            (_, true) => [(AT_MOST_ONE.to_owned(), "true".to_owned())].into(),
-            _ => labels(rng, &mode),
-        },
+        labels,
         task,
         mode,
         update: update(rng, tight),

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use shoal_manager_core::store::occupies;
 use shoal_proto::model::{
     AttachmentAllocation, NetworkId, NetworkService, NetworkTask, Node, NodeId, PeerEndpoints, PeerTable, PublishMode,
-    SecretOrConfigId, SecretOrConfigRef, Service, ServiceBackend, ServiceEndpoints, ServiceId, ServiceSet, Task,
-    TaskId, TaskState,
+    ROUTE, SecretOrConfigId, SecretOrConfigRef, Service, ServiceBackend, ServiceEndpoints, ServiceId, ServiceRecord,
+    ServiceSet, Task, TaskId, TaskState,
 };
 
 use super::{Swarm, runs};
@@ -67,7 +67,7 @@ impl Swarm<'_> {
             let names = names.map(|(key, service)| (*key, Arc::clone(service))).collect();
             let attachments = self.expected_attachments(&networks);
             let services = ServiceSet {
-                routes: Some(Default::default()),
+                routes: kernel.services.as_ref().and_then(|set| set.routes.clone()),
                 published: published.clone(),
                 discovery: names,
                 standalone_names: attachments,
@@ -75,8 +75,21 @@ impl Swarm<'_> {
             if kernel.services.as_deref() != Some(&services) {
                 return Some(format!("{:?} routes {:?}, expected {services:?}", host.id, kernel.services));
             }
-            self.check_networks(host, &peers, &networks)
+            self.check_routes(host).or_else(|| self.check_networks(host, &peers, &networks))
         })
+    }
+
+    /// Checks that a host's proxy has exactly the running tasks of the routed services, each on the route's own port.
+    fn check_routes(&self, host: &Host) -> Option<String> {
+        let routed = self.committed().services.values().filter(|service| service.spec.labels.contains_key(ROUTE));
+        let running = |id| self.tasks_of(id).filter(|task| runs(task)).map(|task| task.id).collect();
+        let expected: BTreeMap<&String, Vec<TaskId>> = routed.map(|it| (&it.spec.name, running(it.id))).collect();
+        let on_own_port = |record: &ServiceRecord| {
+            record.backends.iter().filter(|(_, backend)| backend.ports.is_empty()).map(|(task, _)| *task).collect()
+        };
+        let table = host.kernel.services.as_ref().and_then(|set| set.routes.as_ref());
+        let found = table.map(|table| table.services().map(|record| (&record.name, on_own_port(record))).collect());
+        (found.as_ref() != Some(&expected)).then(|| format!("{:?} proxies {found:?}, expected {expected:?}", host.id))
     }
 
     /// Returns the networks that a host with these tasks needs.

@@ -1,0 +1,75 @@
+//! Simulates routed traffic: programs that are slow to listen, and requests that are open when a task leaves its route.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{Listening, Revision, ServiceSet, TaskId, TaskReport, TaskState};
+use shoal_worker_core::{Action, AdoptedState, Input};
+
+use super::World;
+use crate::network::HostId;
+use crate::scenario::Scenario;
+use crate::stream::Up;
+
+impl<S: Scenario> World<S> {
+    /// Returns whether the task's program runs but has not opened its ports yet.
+    fn is_opening_ports(&self, host: HostId, task: TaskId) -> bool {
+        let host_state = &self.hosts[host.0];
+        let Some(container) = host_state.kernel.containers.get(&task) else { return false };
+        let AdoptedState::Running { started_at, .. } = container.state else { return false };
+        host_state.clock(self.queue.now()).since(started_at) < container.listen_delay
+    }
+
+    /// Applies what an action means for routes. Returns its result if that depends on them.
+    pub(super) fn apply_to_routes(&mut self, host: HostId, action: &Action) -> Option<Input> {
+        match action {
+            Action::AwaitPorts { task, ports, .. } if self.is_opening_ports(host, *task) => {
+                Some(Input::PortsAwaited { task: *task, closed: ports.clone(), listening: Listening::default() })
+            }
+            Action::SetServices(services) => {
+                self.leave_requests_open(host, services);
+                None
+            }
+            _ => None,
+        }
+    }
+
+    fn leave_requests_open(&mut self, host: HostId, next: &ServiceSet) {
+        let Some((per_mille, millis)) = self.scenario.open_requests() else { return };
+        let kernel = &mut self.hosts[host.0].kernel;
+        let (Some(before), Some(after)) = (kernel.services.as_deref().and_then(backends), backends(next)) else {
+            return;
+        };
+        for task in before.difference(&after) {
+            if self.rng.chance(per_mille) {
+                kernel.open_requests.insert(*task, self.queue.now() + self.rng.millis(0..millis));
+            }
+        }
+    }
+
+    /// Tells the leader about a newly applied revision, or about a change of the open requests.
+    pub(super) fn report_applied(&mut self, host: HostId, revision: Option<Revision>) {
+        let now = self.queue.now();
+        let host_state = &mut self.hosts[host.0];
+        host_state.kernel.open_requests.retain(|_, end| *end > now);
+        let open: BTreeSet<TaskId> = host_state.kernel.open_requests.keys().copied().collect();
+        let Some(session) = host_state.agent.as_mut().and_then(|agent| agent.session.as_mut()) else { return };
+        let report = (revision.unwrap_or(session.applied.0), open);
+        if report != session.applied {
+            session.applied = report.clone();
+            self.send_to_leader(host, Up::Applied(report.0, report.1));
+        }
+    }
+
+    pub(super) fn check_running_tasks_listen(&mut self, host: HostId, reports: &[TaskReport]) {
+        for report in reports.iter().filter(|report| report.status.state == TaskState::Running) {
+            if self.is_opening_ports(host, report.task) {
+                let found = format!("{} on {host:?}", report.task);
+                self.scenario.violate("a routed task is reported running only once it listens", found);
+            }
+        }
+    }
+}
+
+fn backends(services: &ServiceSet) -> Option<BTreeSet<TaskId>> {
+    Some(services.routes.as_ref()?.services().flat_map(|service| service.backends.keys().copied()).collect())
+}
