@@ -1,9 +1,12 @@
-//! Health checks determine when a task counts as running and whether an update is rolled back. Registry credentials are
+//! Health checks and the ports of routes determine when a task counts as running and whether an update is rolled back. Registry credentials are
 //! distributed with a service.
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Swarm, hold_for, wait_until_eq};
+use shoal_cluster_tests::{Client, Follower, HttpPoller, Swarm, hold_for, wait_until_eq};
+
+use super::releases::{Project, assert_has};
+use super::routes::{curl, wait_has};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -43,6 +46,56 @@ fn unhealthy_tasks_are_replaced_and_failed_updates_roll_back() {
         wait_update_status("rollback_completed [V=1]");
         assert_eq!(swarm.exec_in_task("app", 0, "echo $V").ok(), "1");
     }
+}
+
+/// Listens on `PORT`. `/cgi-bin/slow` takes longer than a stop waits for other nodes.
+const SITE: &str = r#"
+version: '3.8'
+services:
+  web:
+    image: IMAGE
+    init: true
+    environment: {PORT: '${PORT}'}
+    healthcheck: {start_period: 1s}
+    command:
+      - sh
+      - -c
+      - |
+        mkdir -p /www/cgi-bin; echo port $$PORT >/www/index.html
+        printf '#!/bin/sh\necho Content-Type: text/plain; echo; echo begun; sleep 5; echo finished' >/www/cgi-bin/slow
+        chmod +x /www/cgi-bin/slow; exec httpd -f -h /www -p $$PORT
+    deploy:
+      replicas: 1
+      labels: {shoal.route: 'http://test:${ROUTE}'}
+      placement: {constraints: [node.role==manager]}
+      update_config: {order: start-first, monitor: 100ms, failure_action: rollback}
+      rollback_config: {monitor: 100ms}
+"#;
+
+#[test]
+fn no_request_fails_through_a_wrong_port_a_new_port_and_scaling_down() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    project.write("compose.yaml", &SITE.replace("IMAGE", &registry.push_shell("shell", "1")));
+    let deploy =
+        |ports: &str| project.shell(&format!("{ports} shoal stack deploy --detach=false -c compose.yaml shop"));
+    deploy("PORT=80 ROUTE=80").ok();
+    wait_has("port 80", || curl(&swarm, 1, "http://test"));
+    let poller = HttpPoller::start(swarm.external_namespace(), vec![swarm.hosts[1].port(80)], 10);
+
+    assert_has(&deploy("PORT=81 ROUTE=80").expect_failure(), &["nothing listened on the route's port 80"]);
+    assert_has(&swarm.cli_ok("explain shop_web"), &["rolled back", "route's port 80"]);
+    assert_has(&deploy("PORT=80 ROUTE=81").expect_failure(), &["nothing listens on the route's port 81"]);
+    deploy("PORT=81 ROUTE=81").ok();
+    wait_has("port 81", || curl(&swarm, 1, "http://test"));
+    poller.finish_ok();
+
+    let url = format!("http://{}/cgi-bin/slow", swarm.hosts[1].address());
+    let mut stream = Follower::start(swarm.lan.command(3, "curl").args(["-sSN", "-H", "Host: test", &url]));
+    stream.wait_line(&["begun"], TIMEOUT);
+    swarm.cli_ok("service scale -d shop_web=0");
+    stream.wait_line(&["finished"], TIMEOUT);
 }
 
 #[test]
