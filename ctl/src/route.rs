@@ -2,10 +2,10 @@
 
 mod logs;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::Subcommand;
-use shoal_api::types::{Route, RouteCa, RouteList, Timestamp};
+use shoal_api::types::{Route, RouteCa, RouteList, RouteRetry};
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::{note, print, print_formatted, print_line};
@@ -55,9 +55,9 @@ impl RouteCommand {
 
 async fn retry(client: &Client, host: &str) -> Result<(), Error> {
     let call = client.post("/shoal/routes/retry", "retry the certificates").query("host", host);
-    let attempts: BTreeMap<String, Option<Timestamp>> = call.fetch().await?;
-    for (name, at) in &attempts {
-        let outcome = match at {
+    let attempts: Vec<RouteRetry> = call.fetch().await?;
+    for RouteRetry { name, next_attempt } in &attempts {
+        let outcome = match next_attempt {
             Some(at) => {
                 format!("next attempt at {}, to stay within the CA's rate limit", timestamp_unix(at.0.unix_timestamp()))
             }

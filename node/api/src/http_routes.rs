@@ -1,11 +1,9 @@
 //! The backend trait for the HTTP routes of services.
 
-use std::collections::BTreeMap;
-
 use async_trait::async_trait;
 
 use crate::error::ApiError;
-use crate::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, Timestamp};
+use crate::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
 
 #[async_trait]
 pub trait RouteBackend: Send + Sync {
@@ -15,9 +13,8 @@ pub trait RouteBackend: Send + Sync {
     /// Creates the CA if the swarm has none yet.
     async fn route_ca(&self) -> Result<RouteCa, ApiError>;
 
-    /// Ends the wait of failed certificates: that of the host, or all that the caller may if it is empty. Returns each one's
-    /// next attempt, where `None` means now.
-    async fn retry_certificates(&self, host: &str) -> Result<BTreeMap<String, Option<Timestamp>>, ApiError>;
+    /// Ends the wait of failed certificates: that of the host, or all that the caller may if it is empty.
+    async fn retry_certificates(&self, host: &str) -> Result<Vec<RouteRetry>, ApiError>;
 
     async fn access_logs(&self, request: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError>;
 

@@ -1,9 +1,9 @@
 //! API backend for HTTP routes. It reads this manager's copy of the store, so it works without a quorum.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, Timestamp};
+use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
 use shoal_api::{ApiError, Caller, RouteBackend};
 use shoal_manager::access::may_see_named;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
@@ -53,7 +53,7 @@ impl RouteBackend for Routes {
         Ok(RouteCa { certificate: created.map_err(ApiError::unavailable)? })
     }
 
-    async fn retry_certificates(&self, host: &str) -> Result<BTreeMap<String, Option<Timestamp>>, ApiError> {
+    async fn retry_certificates(&self, host: &str) -> Result<Vec<RouteRetry>, ApiError> {
         let tables = self.tables().await?;
         let caller = Caller::current();
         let mut hosts = BTreeSet::new();
@@ -73,7 +73,10 @@ impl RouteBackend for Routes {
         Caller::note(|entry| host.clone_into(&mut entry.object));
         let control = control_of(&self.nodes.swarm)?;
         let attempts = certificates::retry(control.manager(), &tables, &hosts).await.map_err(ApiError::unavailable)?;
-        Ok(attempts.into_iter().map(|(name, at)| (name, at.map(convert::timestamp))).collect())
+        Ok(attempts
+            .into_iter()
+            .map(|(name, at)| RouteRetry { name, next_attempt: at.map(convert::timestamp) })
+            .collect())
     }
 
     async fn access_logs(&self, request: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError> {

@@ -1,5 +1,7 @@
 //! The checks of `shoal doctor` that concern the other nodes.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::join_all;
 use shoal_api::types::{DoctorCheck, Filters, Node, NodeState, NodeStatus, Protection};
 use shoal_api::{BackendParts as _, SwarmBackend as _};
@@ -31,7 +33,7 @@ pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
                     checks.push(ok("nodes", format!("{} ready", nodes.len())));
                 }
                 checks.extend(problems);
-                checks.extend(failing_routes(backend).await);
+                checks.extend(route_problems(backend).await);
                 for slot in slots {
                     let name = format!("data of {}", slot.subject);
                     checks.extend(
@@ -53,12 +55,24 @@ pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
     checks
 }
 
-async fn failing_routes(backend: &Daemon) -> Vec<DoctorCheck> {
+async fn route_problems(backend: &Daemon) -> Vec<DoctorCheck> {
     let list = backend.http_routes().routes("", "", true).await.unwrap_or_default();
-    let failing = list.routes.into_iter().filter(|route| !route.problem.is_empty());
-    failing
-        .map(|it| warning(&format!("route {}", it.url), it.problem, format!("run 'shoal explain {}'", it.url)))
-        .collect()
+    let mut checks = Vec::new();
+    let mut hosts = BTreeSet::new();
+    for route in list.routes {
+        let fix = format!("run 'shoal explain {}'", route.url);
+        if !route.problem.is_empty() {
+            checks.push(warning(&format!("route {}", route.url), route.problem, &fix));
+        }
+        if let Some(certificate) = route.certificate
+            && !certificate.problem.is_empty()
+            && hosts.insert(route.host.clone())
+        {
+            let message = format!("{}: {}", certificate.state, certificate.problem);
+            checks.push(warning(&format!("certificate of {}", route.host), message, fix));
+        }
+    }
+    checks
 }
 
 async fn manager(address: &str) -> DoctorCheck {

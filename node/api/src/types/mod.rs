@@ -111,7 +111,7 @@ pub use resources::{
 };
 pub use route::{
     AccessLog, AccessLogEntry, AccessLogRequest, NodeTraffic, ProxyNode, Route, RouteCa, RouteCertificate, RouteList,
-    RouteTask, RouteTraffic,
+    RouteRetry, RouteTask, RouteTraffic,
 };
 pub use secret::{Config, ConfigSpec, Secret, SecretSpec};
 pub use service::{

@@ -37,7 +37,7 @@ pub struct Route {
     pub options: BTreeMap<String, String>,
     pub certificate: Option<RouteCertificate>,
     pub traffic: Option<RouteTraffic>,
-    /// Says that its recent requests fail, if the nodes were asked.
+    /// Describes the failures of its recent requests, if the nodes were asked for them.
     pub problem: String,
 }
 
@@ -64,7 +64,7 @@ pub struct RouteTask {
     pub service: String,
     pub hostname: String,
     pub traffic: Option<RouteTraffic>,
-    /// Says that its recent requests fail, if the nodes were asked.
+    /// Describes the failures of its recent requests, if the nodes were asked for them.
     pub problem: String,
 }
 
@@ -141,4 +141,14 @@ pub struct AccessLogEntry {
 pub struct RouteCa {
     /// In PEM.
     pub certificate: String,
+}
+
+/// A certificate whose wait was ended.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RouteRetry {
+    /// The host, or the directory's URL for the ACME account.
+    pub name: String,
+    /// `None` means now.
+    pub next_attempt: Option<Timestamp>,
 }

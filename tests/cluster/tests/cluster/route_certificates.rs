@@ -7,11 +7,11 @@ use serde_json::json;
 use shoal_cluster_tests::{Client, Follower, Swarm};
 
 use super::releases::{Project, assert_has};
-use super::routes::{TIMEOUT, curl, outside, wait_has};
+use super::routes::{TIMEOUT, outside, wait_has, wait_serves};
 
 /// Writes a certificate to `ca.pem`, and with its key to `both.pem`.
 fn self_sign(swarm: &Swarm, name: &str) {
-    let request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -addext basicConstraints=CA:FALSE";
+    let request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 5 -subj /CN=test -addext basicConstraints=CA:FALSE";
     outside(
         swarm,
         &format!("{request} -addext 'subjectAltName={name}' -keyout both.pem -out ca.pem; cat ca.pem >> both.pem"),
@@ -87,7 +87,7 @@ fn a_new_leader_finishes_the_orders_and_renews_them() {
     swarm.hosts[leader].start_daemon();
     for host in 0..3 {
         for url in ["http://one.test", "https://two.test"] {
-            wait_has("v1", || curl(&swarm, host, url));
+            wait_serves(&swarm, host, url);
         }
     }
     let lines = pebble.wait("two renewals", TIMEOUT, |lines| count(lines, "Issued certificate") >= 4);
@@ -130,28 +130,29 @@ fn a_failed_validation_is_explained_and_retried_and_a_secret_takes_its_place() {
     let address = swarm.hosts[0].address();
     outside(&swarm, &format!(r#"curl -sSf -d '{{"ip": "{address}"}}' http://127.0.0.1:8055/set-default-ipv4"#)).ok();
     fs::write(&hosts_file, format!("{address} a.shop.test\n")).unwrap();
-    wait_has("v1", || curl(&swarm, 0, "https://a.shop.test"));
+    wait_serves(&swarm, 0, "https://a.shop.test");
     assert_has(&project.shoal("route retry c.shop.test").expect_failure(), &["no HTTPS route"]);
     assert_eq!(project.shoal("route retry b.shop.test").ok(), "b.shop.test: trying again");
-    wait_has("v1", || curl(&swarm, 0, "https://b.shop.test"));
+    wait_serves(&swarm, 0, "https://b.shop.test");
     let lines = pebble.wait("two certificates", TIMEOUT, |lines| count(lines, "Issued certificate") >= 2);
     assert_eq!(count(lines, "set INVALID by completed challenge"), 2, "{lines:#?}");
     // The second round replaces the secret's content.
     for _ in 0..2 {
         self_sign(&swarm, "DNS:*.shop.test");
         release("'shoal.route=*.shop.test:80', shoal.route.certificate=tls").ok();
-        wait_has("v1", || curl(&swarm, 0, "https://a.shop.test"));
+        wait_serves(&swarm, 0, "https://a.shop.test");
     }
     self_sign(&swarm, "DNS:other.test");
     assert_has(&project.shoal("secret update shop_tls ../both.pem").expect_failure(), &["not for *.shop.test"]);
     self_sign(&swarm, "DNS:*.shop.test");
     project.shell("iconv -t UTF-16 ../both.pem | shoal secret update shop_tls -").ok();
-    wait_has("v1", || curl(&swarm, 0, "https://a.shop.test"));
+    wait_serves(&swarm, 0, "https://a.shop.test");
+    assert_has(&project.shoal("doctor").out, &["certificate of *.shop.test", "expiring", "secret update shop_tls"]);
     let refused = release("'shoal.route=*.shop.test:80,other.test:80', shoal.route.certificate=tls");
     assert_has(
         &refused.expect_failure(),
         &["secret shop_tls: the certificate is for *.shop.test, and not for other.test"],
     );
-    assert_eq!(project.shoal("route ls --format {{.Source}}:{{.Certificate}}").ok(), "secret:valid");
+    assert_eq!(project.shoal("route ls --format {{.Source}}:{{.Certificate}}").ok(), "secret:expiring");
     project.shoal("down").ok();
 }

@@ -33,6 +33,15 @@ pub(super) fn wait_has(part: &str, command: impl Fn() -> CommandOutput) {
     });
 }
 
+/// The exit code matters, because the error "tlsv1 alert" also contains the page's text.
+#[track_caller]
+pub(super) fn wait_serves(swarm: &Swarm, host: usize, url: &str) {
+    wait_for(url, TIMEOUT, || {
+        let output = curl(swarm, host, url);
+        if output.code == 0 && output.out.contains("v1") { Ok(()) } else { Err(output.out + &output.err) }
+    });
+}
+
 fn listens(swarm: &Swarm, host: usize, port: u16) -> bool {
     let address = swarm.hosts[host].port(port);
     in_netns(&swarm.external_namespace(), || TcpStream::connect(address).is_ok())
@@ -110,7 +119,7 @@ fn the_commands_say_where_a_route_is_served_and_why_not() {
     // A node that cannot serve leaves no client waiting on its other port.
     assert!(!listens(&swarm, 1, 80));
     drop(squatter);
-    wait_has("v1", || curl(&swarm, 1, "https://shop.internal/cart"));
+    wait_serves(&swarm, 1, "https://shop.internal/cart");
     assert_eq!(
         swarm.cli_ok("route logs -n 1 --format {{.Node}},{{.Client}},{{.URL}},{{.Task}} web"),
         format!("host2,{},https://shop.internal/cart,web.1", swarm.lan.address(3))

@@ -1,9 +1,7 @@
 //! A swarm without HTTP routes.
 
-use std::collections::BTreeMap;
-
 use async_trait::async_trait;
-use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, Timestamp};
+use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
 use shoal_api::{ApiError, RouteBackend};
 
 use super::Fake;
@@ -18,8 +16,8 @@ impl RouteBackend for Fake {
         Ok(RouteCa::default())
     }
 
-    async fn retry_certificates(&self, _: &str) -> Result<BTreeMap<String, Option<Timestamp>>, ApiError> {
-        Ok(BTreeMap::new())
+    async fn retry_certificates(&self, _: &str) -> Result<Vec<RouteRetry>, ApiError> {
+        Ok(Vec::new())
     }
 
     async fn access_logs(&self, _: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError> {
