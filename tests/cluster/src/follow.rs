@@ -20,14 +20,17 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Starts a process with the program, arguments and environment of `command`. Lines from stdout and stderr are read
-    /// as they arrive.
+    /// Starts a process with the program, arguments, directory and environment of `command`. Lines from stdout and
+    /// stderr are read as they arrive.
     #[must_use]
     pub fn start(command: &mut Command) -> Self {
         let text = format!("{command:?}");
         // Tests that run in the background ignore SIGINT, and their children would inherit that.
         let mut wrapper = Command::new("env");
         wrapper.arg("--default-signal=INT").arg(command.get_program()).args(command.get_args());
+        if let Some(directory) = command.get_current_dir() {
+            wrapper.current_dir(directory);
+        }
         for (key, value) in command.get_envs() {
             match value {
                 Some(value) => wrapper.env(key, value),

@@ -101,3 +101,4 @@ mod volume_backups;
 mod volume_commands;
 mod volume_plugins;
 mod web_application;
+mod web_application_faults;

@@ -18,9 +18,13 @@ pub(super) struct Project<'a> {
 
 impl<'a> Project<'a> {
     pub(super) fn new(swarm: &'a Swarm) -> Self {
-        let directory = swarm.directory().join("shop");
-        fs::create_dir(&directory).unwrap();
-        Self { swarm, directory }
+        let project = Self::open(swarm);
+        fs::create_dir(&project.directory).unwrap();
+        project
+    }
+
+    pub(super) fn open(swarm: &'a Swarm) -> Self {
+        Self { swarm, directory: swarm.directory().join("shop") }
     }
 
     pub(super) fn write(&self, name: &str, text: &str) {
@@ -28,7 +32,7 @@ impl<'a> Project<'a> {
     }
 
     /// Runs a shell line in the directory, with both clients set up for the first host.
-    fn command(&self, line: &str) -> Command {
+    pub(super) fn command(&self, line: &str) -> Command {
         let mut command = Command::new("timeout");
         let path = format!("{}:{}", binary("shoal").parent().unwrap().display(), std::env::var("PATH").unwrap());
         let host = format!("unix://{}", self.swarm.hosts[0].socket().display());

@@ -27,19 +27,21 @@ services:
   db:
     image: IMAGE
     volumes: [BINDS]
-    environment: {PATH: "PROGRAMS:/bin", PGDATA: /var/lib/postgresql/data}
+    environment: {PATH: "PROGRAMS:/bin", PGDATA: /var/lib/postgresql/data, PGHOST: 127.0.0.1}
     stop_signal: SIGINT
     command:
       - sh
       - -ec
       - |
-        chown guest $$PGDATA
-        su guest -s /bin/sh -c "PROGRAMS/initdb -U postgres --pwfile $$POSTGRES_PASSWORD_FILE --no-sync --wal-segsize=1"
-        echo host all all all password >> $$PGDATA/pg_hba.conf
+        if [ ! -e $$PGDATA/PG_VERSION ]; then
+          chown guest $$PGDATA
+          su guest -s /bin/sh -c "PROGRAMS/initdb -U postgres --pwfile $$POSTGRES_PASSWORD_FILE --no-sync --wal-segsize=1"
+          echo host all all all password >> $$PGDATA/pg_hba.conf
+        fi
         exec start-stop-daemon -S -c guest -x PROGRAMS/postgres -- -h '*' -c unix_socket_directories= -c shared_buffers=4MB
 "#;
 
-fn copy_example(project: &Project<'_>, image: &str) {
+pub(super) fn copy_example(project: &Project<'_>, image: &str) {
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/examples/web-app");
     run_ok("cp", &["-rT", example, project.directory.to_str().unwrap()]);
     let binds = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
