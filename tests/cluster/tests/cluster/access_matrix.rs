@@ -148,7 +148,7 @@ fn deploy(swarm: &Swarm, stack: &str, image: &str, port: u16) {
         "services:
   web:
     image: {image}
-    command: [sh, -c, 'echo {stack}; exec sleep 1d']
+    command: [sh, -c, 'echo {stack}; exec httpd -f']
     environment: [TOKEN={ENV_VALUE}]
     labels: [shoal.api=read-only]
     ports: ['{port}:80']
