@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-[ $# -gt 0 ] || set -- fc443f3 b2113ef
+[ $# -gt 0 ] || set -- fc443f3 b2113ef db27912
 
 tests/scripts/install-packages.sh
 source tests/scripts/build-settings.sh

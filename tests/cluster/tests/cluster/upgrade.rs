@@ -15,6 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer than the heartbeat timeout, after which the tasks of a node that seems down would be replaced.
 const SETTLE: Duration = Duration::from_secs(5);
 const HOSTS: usize = 3;
+const FIRST_VERSION_WITH_VOLUME_RECORDS: u32 = 6;
+const FIRST_VERSION_WITH_COPIES: u32 = 9;
 /// Numbers its output until `/stop` exists, then exits with code 7.
 const COUNTER: &str = "i=0; until [ -e /stop ]; do i=$((i+1)); printf 'line '; usleep 5000; echo $i; done; exit 7";
 /// Reads the secret, the config and the volume, and calls a service over the encrypted network.
@@ -33,8 +35,12 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
     let passphrase = write(&swarm, "passphrase", "correct horse");
     swarm.cli_ok(&format!("swarm backup -o {backup} --passphrase-file {passphrase}"));
 
-    let before = running(&swarm);
     let old_version = format_version(&swarm.hosts[0]);
+    let has_copies = old_version >= FIRST_VERSION_WITH_COPIES;
+    if has_copies {
+        protect_a_volume(&swarm, &shell);
+    }
+    let before = running(&swarm);
     let published = swarm.hosts.iter().map(|host| host.port(8080)).chain([swarm.hosts[0].port(8081)]);
     let traffic = HttpPoller::start(swarm.external_namespace(), published.collect(), 200);
     for index in 0..HOSTS {
@@ -51,7 +57,14 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
         assert_eq!(swarm.exec_in_task("app", index, READ_ALL).ok(), "secret\nconfig\nvolume\nreached");
         assert_output_and_exit_code_are_complete(host);
     }
-    assert_volumes_are_recorded(&swarm, &shell);
+    if has_copies {
+        assert_copies_continue(&swarm);
+    }
+    assert_volumes_are_recorded(&swarm);
+    // A swarm that already has records does not record the volume of a standalone container.
+    if old_version < FIRST_VERSION_WITH_VOLUME_RECORDS {
+        assert_left_volume_is_found(&swarm, &shell);
+    }
     swarm.cli_ok("service update -d --env-add UPGRADED=1 web");
     let state = || swarm.cli(0, &["service", "inspect", "web", "--format", "{{.UpdateStatus.State}}"]).out;
     wait_until_eq("the state of an update after the upgrade", TIMEOUT, &"completed\n", state);
@@ -91,14 +104,37 @@ fn leave_a_volume(swarm: &Swarm, shell: &str) {
     swarm.hosts[0].docker(&["run", "--rm", "-v", "rows:/data", shell, "sh", "-c", "echo rows > /data/file"]).ok();
 }
 
-/// The records come from the tasks and from the nodes' reports, and a new service finds the volume that was left.
-fn assert_volumes_are_recorded(swarm: &Swarm, shell: &str) {
+fn protect_a_volume(swarm: &Swarm, shell: &str) {
+    let manager = &swarm.hosts[0];
+    manager.create_secret("keys", "RESTIC_PASSWORD=password");
+    let to = format!("shoal.backup.to={}/repository", swarm.directory().display());
+    let options = format!("-l {to} -l shoal.backup.secret=keys -l shoal.standby=2s --mount src=protected,dst=/data");
+    swarm.cli_ok(&format!("service create -d --name protected {options} --stop-signal KILL {shell} sleep 1d"));
+    manager.wait_fresh_standby("protected.1");
+    manager.shoal_line("backup create protected").ok();
+}
+
+/// The standby copy and the series of backups accept the volume with the identity that it has now.
+fn assert_copies_continue(swarm: &Swarm) {
+    let manager = &swarm.hosts[0];
+    manager.wait_fresh_standby("protected.1");
+    let created = manager.shoal_line("backup create protected");
+    assert_eq!((created.code, created.err.as_str()), (0, ""));
+    assert_eq!(manager.shoal_line("backup ls protected --format ={{.Kind}}").ok(), "=\n=manual");
+    assert!(manager.shoal_line("service failover protected").ok().contains("with all writes"));
+}
+
+/// The records come from the tasks and from the nodes' reports.
+fn assert_volumes_are_recorded(swarm: &Swarm) {
     let expected = "data/host1/app data/host2/app data/host3/app rows/host1/";
     wait_until_eq("the recorded volumes", TIMEOUT, &expected.to_owned(), || {
         let list = swarm.hosts[0].shoal(&["volume", "ls", "--swarm", "--format", "{{.Name}}/{{.Node}}/{{.Users}}"]);
-        let rows: BTreeSet<&str> = list.out.lines().collect();
+        let rows: BTreeSet<&str> = list.out.lines().filter(|row| !row.starts_with("protected")).collect();
         Vec::from_iter(rows).join(" ")
     });
+}
+
+fn assert_left_volume_is_found(swarm: &Swarm, shell: &str) {
     let options = "--label shoal.wait-for-volumes=always --mount src=rows,dst=/data --stop-signal KILL";
     swarm.cli_ok(&format!("service create -d --name db {options} {shell} sleep 1d"));
     swarm.wait_running(0, "db", 1, &[]);
