@@ -169,7 +169,10 @@ fn a_plan_shows_what_follows_the_promotion() {
     let Ok(ControlReply::Planned(forecast)) = site.swarm.request(ControlRequest::Plan { what_if }) else {
         panic!("expected a forecast")
     };
-    assert_eq!((forecast.services[0].desired, forecast.services[0].after), (3, 2));
+    // The canary fits, but the third replacement does not, so its old task stays.
+    let service = &forecast.services[0];
+    assert_eq!((service.desired, service.after, service.waiting.len()), (3, 3, 1), "{service:?}");
+    assert_has(&forecast.notes.concat(), "assumes that it is promoted");
 }
 
 #[test]
