@@ -323,7 +323,7 @@ fn scaling_and_a_drain_leave_a_release_running_but_an_update_ends_it() {
     it.wait_start("s_api fix");
     assert_eq!(it.states()[3], RevisionState::Superseded);
     for count in 0..25 {
-        it.update("s_db", |spec| spec.task.container.args = vec![format!("count {count}")]);
+        it.update("s_db", |spec| drop(spec.labels.insert("count".to_owned(), count.to_string())));
     }
     assert_eq!(it.states().len(), 20);
     assert_eq!(it.swarm.tables().unwrap().revision_entries().count(), 20);

@@ -8,7 +8,7 @@ pub(crate) const REVISIONS_KEPT: usize = 20;
 /// The size of the specs in one revision. A revert writes them in one log entry, and a stack's history is one reply.
 pub(crate) const REVISION_BYTES: usize = 2 << 20;
 
-/// Direct changes that follow each other within this time share a revision, as those of one
+/// Changes of different services that follow each other within this time share a revision, as those of one
 /// `docker stack deploy` do.
 pub(crate) const DIRECT_CHANGE_GAP: Duration = Duration::from_secs(10);
 

@@ -8,7 +8,6 @@ mod control;
 mod control_characters;
 mod cycles;
 mod dry_run;
-mod history;
 mod host;
 mod host_access;
 mod images;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AUTOSCALE, ControlError, ControlErrorKind, ControlReply, DEPENDS_ON, EntryStage, ONE_OFF_OF, RevisionEntry,
-    RevisionOrigin, Rollback, Service, ServiceId, ServiceSpec, StackRevision, TaskSpec, Version,
+    RevisionOrigin, Rollback, Service, ServiceId, ServiceSpec, StackRevision, Version,
 };
 
 use super::history;
@@ -150,28 +150,17 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
         last.origin == RevisionOrigin::Direct
             && last.author == history::author(pending)
             && pending.now().since(last.since) < DIRECT_CHANGE_GAP
-            && last.failure.is_none()
-            && tables.entry_named(last.id, &spec.name).is_none_or(|earlier| can_merge(earlier, after))
+            && tables.entry_named(last.id, &spec.name).is_none()
             && tables.entries_of(last.id).len() < DIRECT_CHANGES_MAX
     };
     let revision = match tables.stack_revisions(stack).pop().filter(is_open) {
         Some(last) => StackRevision { since: pending.now(), ..StackRevision::clone(&last) },
         None => history::next_revision(pending, unused_id(random, |id| tables.revision(*id).is_none()), stack),
     };
-    let entry = match tables.entry_named(revision.id, &spec.name) {
-        Some(earlier) => RevisionEntry { after: after.cloned().map(Arc::new), ..RevisionEntry::clone(earlier) },
-        None => history::new_entry(pending, random, revision.id, before, after),
-    };
+    let entry = history::new_entry(pending, random, revision.id, before, after);
     pending.put(RevisionEntry { stage: EntryStage::Applied(pending.now()), ..entry });
     pending.put(revision);
     history::trim(pending, stack);
-}
-
-/// Returns whether a change can join the service's last one. A service's first spec, and each new spec of its tasks, must
-/// stay a target for rollbacks. A restart is no new spec.
-fn can_merge(earlier: &RevisionEntry, next: Option<&ServiceSpec>) -> bool {
-    let (Some(_), Some(last), Some(next)) = (&earlier.before, &earlier.after, next) else { return false };
-    last.task == TaskSpec { force_update: last.task.force_update, ..next.task.clone() }
 }
 
 /// Keeps a release from undoing the request. It adopts a new replica count, and any other change ends it.
