@@ -111,7 +111,7 @@ impl<S: Scenario> World<S> {
                     self.send_to_leader(host, Up::DataJobs(reports));
                 }
                 Action::BeginDataJob(assignment) => self.begin_data_job(host, assignment),
-                Action::CancelDataJob(id) => self.cancel_data_job(host, id),
+                Action::CancelDataJob(id) => self.hosts[host.0].cancel_data_job(id),
                 Action::AnnounceShutdown => self.announce(host, Departure::Shutdown),
                 Action::HoldLease { until } => self.hold_lease(host, until),
                 Action::Resync => self.end_session(host, None),

@@ -24,18 +24,6 @@ impl<S: Scenario> World<S> {
         self.begin_operation(host, Action::BeginDataJob(assignment));
     }
 
-    pub(super) fn cancel_data_job(&mut self, host: HostId, id: DataJobId) {
-        if let Some(agent) = &mut self.hosts[host.0].agent {
-            agent.data_jobs.remove(&id);
-        }
-    }
-
-    /// Returns whether the action is a standby's wait for a snapshot, which lasts until it is cancelled.
-    pub(super) fn data_job_waits(&self, host: HostId, action: &Action) -> bool {
-        let host = &self.hosts[host.0];
-        matches!(action, Action::BeginDataJob(it) if it.job.node != host.node && has_job(host, it.job.id))
-    }
-
     pub(super) fn end_data_job(&mut self, host: HostId, assignment: &DataJobAssignment) -> Input {
         let id = assignment.job.id;
         let snapshot =
@@ -106,6 +94,19 @@ impl<S: Scenario> World<S> {
             }
         }
         Ok(success)
+    }
+}
+
+impl Host {
+    pub(super) fn cancel_data_job(&mut self, id: DataJobId) {
+        if let Some(agent) = &mut self.agent {
+            agent.data_jobs.remove(&id);
+        }
+    }
+
+    /// Returns whether the action is a standby's wait for a snapshot, which lasts until it is cancelled.
+    pub(super) fn data_job_waits(&self, action: &Action) -> bool {
+        matches!(action, Action::BeginDataJob(it) if it.job.node != self.node && has_job(self, it.job.id))
     }
 }
 

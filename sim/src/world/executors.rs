@@ -77,7 +77,7 @@ impl<S: Scenario> World<S> {
     pub(crate) fn on_operation_done(&mut self, host: HostId, operation: u64) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         let Some(action) = agent.operations.remove(&operation) else { return };
-        if self.move_step_waits(host, &action) || self.data_job_waits(host, &action) {
+        if self.move_step_waits(host, &action) || self.hosts[host.0].data_job_waits(&action) {
             return self.begin_operation(host, action);
         }
         let fails = self.fault_rates.operation_fails(&mut self.rng);
@@ -100,7 +100,7 @@ impl<S: Scenario> World<S> {
             return self.apply_move_step(host, *id, step);
         }
         if let Action::CreateContainer { task, .. } = action
-            && let Some(failed) = self.check_volumes(host, task)
+            && let Some(failed) = self.hosts[host.0].check_volumes(task)
         {
             return Some(failed);
         }

@@ -9,7 +9,7 @@ use shoal_worker_core::{Action, Failure, FailureKind, Input, MoveInput, MoveReco
 
 use super::World;
 use crate::host::Host;
-use crate::host::moves::{Copies, StoredMove, Transfer, identities, volume_names};
+use crate::host::moves::{Copies, HostData, StoredMove, Transfer, identities, volume_names};
 use crate::network::HostId;
 use crate::scenario::Scenario;
 use crate::stream::Up;
@@ -29,21 +29,6 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Examines the recorded volumes of a task whose container is to be created. Returns the failure if it must wait.
-    pub(super) fn check_volumes(&mut self, host: HostId, task: &Task) -> Option<Input> {
-        let Host { agent: Some(agent), kernel, .. } = &mut self.hosts[host.0] else { return None };
-        let mut fault = None;
-        for mount in &task.spec.container.mounts {
-            if let MountKind::Volume { source, .. } = &mount.kind
-                && let Some(recorded) = agent.core.assignments().local_volumes.get(source)
-            {
-                fault = recorded.fault(kernel.data.examine(source)).or(fault);
-            }
-        }
-        let failure = Failure { message: format!("a volume {}", fault?), kind: FailureKind::Early };
-        Some(Input::OperationFailed { task: task.id, operation: Operation::CreateContainer, failure })
-    }
-
     /// Sends the list of the host's volumes if it has changed in this session.
     pub(crate) fn report_volumes(&mut self, host: HostId) {
         let host = &mut self.hosts[host.0];
@@ -52,16 +37,7 @@ impl<S: Scenario> World<S> {
         if !S::REPORTS_VOLUMES || host.description.format_version < FormatVersion::V6 {
             return;
         }
-        let data = &host.kernel.data;
-        let names = data.copies.keys().chain(data.unnoticed.keys());
-        let volumes = names.map(|name| (name.clone(), VolumeStorage::DataRoot)).collect();
-        let mut report = VolumeReport { volumes, ..VolumeReport::default() };
-        if host.description.format_version >= FormatVersion::V12 {
-            report.removed.extend(&data.removed);
-            for (name, identity) in identities(&data.copies).iter().chain(&data.unnoticed) {
-                report.identify(name, *identity);
-            }
-        }
+        let report = volume_report(&host.kernel.data, host.description.format_version);
         if session.volumes.as_ref() != Some(&report) {
             session.volumes = Some(report.clone());
             let id = session.id;
@@ -182,4 +158,34 @@ fn stored(id: MoveId, subject: &MoveSubject, stage: MoveStage) -> StoredMove {
 /// Returns the input that answers a step, if it gets one.
 pub(super) fn result(id: MoveId, step: &MoveStep, result: Result<(), String>) -> Option<Input> {
     (*step != MoveStep::Cancel).then_some(Input::Move(MoveInput::Done { id, result }))
+}
+
+impl Host {
+    /// Examines the recorded volumes of a task whose container is to be created. Returns the failure if it must wait.
+    pub(super) fn check_volumes(&mut self, task: &Task) -> Option<Input> {
+        let Self { agent: Some(agent), kernel, .. } = self else { return None };
+        let mut fault = None;
+        for mount in &task.spec.container.mounts {
+            if let MountKind::Volume { source, .. } = &mount.kind
+                && let Some(recorded) = agent.core.assignments().local_volumes.get(source)
+            {
+                fault = recorded.fault(kernel.data.examine(source)).or(fault);
+            }
+        }
+        let failure = Failure { message: format!("a volume {}", fault?), kind: FailureKind::Early };
+        Some(Input::OperationFailed { task: task.id, operation: Operation::CreateContainer, failure })
+    }
+}
+
+fn volume_report(data: &HostData, version: FormatVersion) -> VolumeReport {
+    let names = data.copies.keys().chain(data.unnoticed.keys());
+    let volumes = names.map(|name| (name.clone(), VolumeStorage::DataRoot)).collect();
+    let mut report = VolumeReport { volumes, ..VolumeReport::default() };
+    if version >= FormatVersion::V12 {
+        report.removed.extend(&data.removed);
+        for (name, identity) in identities(&data.copies).iter().chain(&data.unnoticed) {
+            report.identify(name, *identity);
+        }
+    }
+    report
 }

@@ -2,27 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{Listening, Revision, ServiceSet, TaskId, TaskReport, TaskState};
+use shoal_proto::model::{Listening, Revision, ServiceSet, TaskId, TaskReport, TaskState, Timestamp};
 use shoal_worker_core::{Action, AdoptedState, Input};
 
 use super::World;
+use crate::host::Host;
 use crate::network::HostId;
 use crate::scenario::Scenario;
 use crate::stream::Up;
 
 impl<S: Scenario> World<S> {
-    /// Returns whether the task's program runs but has not opened its ports yet.
-    fn is_opening_ports(&self, host: HostId, task: TaskId) -> bool {
-        let host_state = &self.hosts[host.0];
-        let Some(container) = host_state.kernel.containers.get(&task) else { return false };
-        let AdoptedState::Running { started_at, .. } = container.state else { return false };
-        host_state.clock(self.queue.now()).since(started_at) < container.listen_delay
-    }
-
     /// Applies what an action means for routes. Returns its result if that depends on them.
     pub(super) fn apply_to_routes(&mut self, host: HostId, action: &Action) -> Option<Input> {
         match action {
-            Action::AwaitPorts { task, ports, .. } if self.is_opening_ports(host, *task) => {
+            Action::AwaitPorts { task, ports, .. } if self.hosts[host.0].is_opening_ports(*task, self.queue.now()) => {
                 Some(Input::PortsAwaited { task: *task, closed: ports.clone(), listening: Listening::default() })
             }
             Action::SetServices(services) => {
@@ -62,11 +55,20 @@ impl<S: Scenario> World<S> {
 
     pub(super) fn check_running_tasks_listen(&mut self, host: HostId, reports: &[TaskReport]) {
         for report in reports.iter().filter(|report| report.status.state == TaskState::Running) {
-            if self.is_opening_ports(host, report.task) {
+            if self.hosts[host.0].is_opening_ports(report.task, self.queue.now()) {
                 let found = format!("{} on {host:?}", report.task);
                 self.scenario.violate("a routed task is reported running only once it listens", found);
             }
         }
+    }
+}
+
+impl Host {
+    /// Returns whether the task's program runs but has not opened its ports yet.
+    fn is_opening_ports(&self, task: TaskId, now: Timestamp) -> bool {
+        let Some(container) = self.kernel.containers.get(&task) else { return false };
+        let AdoptedState::Running { started_at, .. } = container.state else { return false };
+        self.clock(now).since(started_at) < container.listen_delay
     }
 }
 
