@@ -2,7 +2,7 @@
 //!
 //! An exec leads its own session. While any such session has a process, the node asks a manager about its user, over the
 //! peer service `users` unless it is one itself. The sessions are saved in the exec root, because they outlive the daemon.
-//! A process that has left both the session and its parent cannot be told from the container's own.
+//! A process that has left both the session and its parent is indistinguishable from the container's own.
 
 use std::error::Error;
 use std::path::PathBuf;

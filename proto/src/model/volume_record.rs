@@ -39,7 +39,7 @@ impl WaitForVolumes {
     }
 }
 
-/// Tells the data in a volume or a directory from any other data that takes its place. It survives moves, restores and
+/// Identifies the data in a volume or a directory, so that a replacement is detected. It survives moves, restores and
 /// failovers of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]

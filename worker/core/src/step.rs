@@ -30,7 +30,7 @@ pub(crate) enum Step {
     Advance(TaskState, Cow<'static, str>),
     /// Record the task's terminal state.
     End(Ending),
-    /// Record in the status why it cannot go on: a secret is unavailable, or a port is closed.
+    /// Record in the status why the task is waiting: a secret is unavailable, or a port is closed.
     ReportError(String),
     /// Stop the task, and fail it with this error.
     Fail(String),

@@ -17,7 +17,7 @@ pub(crate) struct HeadScan {
     matched: usize,
     has_lines: bool,
     is_done: bool,
-    /// What hyper refuses in the current part of the request line.
+    /// The bytes that hyper rejects in the current part of the request line.
     refused: &'static [u8],
     bytes_after_head: u64,
     /// The bytes after some head were not exactly its body. These may not be a head either, and must not be changed.

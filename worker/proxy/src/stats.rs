@@ -102,7 +102,7 @@ impl AccessLog {
     pub(crate) fn add(&self, record: Record, status: StatusCode) {
         let time = record.start.elapsed();
         record.route.iter().chain(&record.task).for_each(|counters| counters.add(status, time));
-        // Redirects, refusals and clients that left say nothing about the tasks.
+        // The proxy's own redirects and refusals, and cancelled requests, are no measure of the tasks' health.
         if status.is_server_error() || (record.task.is_some() && status != CLIENT_LEFT) {
             for counters in record.route.iter().chain(&record.task) {
                 counters.add_recent(record.start + time, status.is_server_error());

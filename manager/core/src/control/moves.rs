@@ -45,7 +45,8 @@ pub(super) fn create(
     Ok(ControlReply::Move(Box::new(view(pending_state.tables(), &ReportedMoves::default(), &object))))
 }
 
-/// Returns what the source checks for a deployer. The slot may have volumes that its service was refused or no longer mounts.
+/// Returns the limits that the source node enforces on a deployer's move. They are needed because the slot may have
+/// volumes that its service may not use or no longer mounts.
 fn confine(tables: &Tables, service: &Service, admitted: &AdmittedMove) -> Result<Confinement, ControlError> {
     let mut involved = tables.node(admitted.source).into_iter().chain(tables.managers());
     if let Some(old) = involved.find(|node| node.description.format_version < FormatVersion::V12) {
