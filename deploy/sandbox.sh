@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs three Shoal hosts and an image registry in network namespaces on this machine, for docs/getting-started.md.
+# Runs three Shoal hosts and an image registry in network namespaces on this machine, for docs/start/quick-start.md.
 # The hosts can reach each other and the registry, and nothing else. Run it as root, with shoald and shoal on the PATH.
 # SHOAL_SANDBOX names the namespaces, the cgroup and the directory in /tmp, so that several sandboxes can coexist.
 set -euo pipefail
@@ -81,7 +81,7 @@ start_host() {
 up() {
     local program host
     for program in shoald shoal busybox curl docker-registry ip nsenter; do
-        command -v "$program" >/dev/null || fail "$program is not on the PATH; see docs/getting-started.md"
+        command -v "$program" >/dev/null || fail "$program is not on the PATH; see docs/start/quick-start.md"
     done
     if ldd "$(command -v busybox)" >/dev/null 2>&1; then fail "busybox must be static; install busybox-static"; fi
     mkdir -m 700 "$state" 2>/dev/null || fail "$state exists; remove the sandbox with: ${SHOAL_SANDBOX:+SHOAL_SANDBOX=$name }$0 down"

@@ -1,4 +1,4 @@
-# Prometheus and Grafana for a Shoal swarm. docs/monitoring.md explains how to deploy this stack.
+# Prometheus and Grafana for a Shoal swarm. docs/operate/monitoring.md explains how to deploy this stack.
 services:
   prometheus:
     image: prom/prometheus:v3.5.0

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures Shoal beside Debian's docker.io in swarm mode, and its data path beside direct connections and HAProxy, in one
-# run on this machine, and prints the tables of docs/performance.md. As root, on Debian 12 or Ubuntu with Rust.
+# run on this machine, and prints the tables of docs/reference/performance.md. As root, on Debian 12 or Ubuntu with Rust.
 # Usage: tests/bench/run.sh [--shoal-alone] [--short] [NAME...]
 #   scale first-answer failover    beside docker.io
 #   image-fan-out                  five nodes start one image from a slow registry, beside docker.io

@@ -1,4 +1,4 @@
-# Copy this file to compose.override.yaml to protect the database. See docs/web-application.md.
+# Copy this file to compose.override.yaml to protect the database. See docs/start/web-application.md.
 services:
   db:
     deploy:

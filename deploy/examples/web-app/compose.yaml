@@ -1,4 +1,4 @@
-# A web application for `shoal up`. docs/web-application.md explains it.
+# A web application for `shoal up`. docs/start/web-application.md explains it.
 name: shop
 
 x-app: &app

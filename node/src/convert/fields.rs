@@ -404,8 +404,12 @@ fn manual_table(schema: Schema) -> String {
 
 #[test]
 fn the_manual_agrees_with_the_table() {
-    let page = include_str!("../../../docs/compatibility.md");
+    let page = include_str!("../../../docs/reference/compatibility.md");
     let tables = [CONTAINER_CREATE, SERVICE_SPEC].map(manual_table);
     let is_in_page = |table: &String| page.contains(&format!("\n\n{table}\n"));
-    assert!(tables.iter().all(is_in_page), "docs/compatibility.md must contain these tables:\n\n{}", tables.join("\n"));
+    assert!(
+        tables.iter().all(is_in_page),
+        "docs/reference/compatibility.md must contain these tables:\n\n{}",
+        tables.join("\n")
+    );
 }

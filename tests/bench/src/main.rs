@@ -1,5 +1,5 @@
-//! Benchmarks Shoal against Debian's docker.io in swarm mode by running the same Docker CLI commands against both in
-//! one run. Also compares Shoal's data path with direct connections and HAProxy. Results: docs/performance.md.
+//! Benchmarks Shoal against Debian's docker.io in swarm mode, with the same Docker CLI commands in one run. Also
+//! compares Shoal's data path with direct connections and HAProxy. Results: docs/reference/performance.md.
 
 mod access;
 mod against;

@@ -114,7 +114,7 @@ fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
         required: false,
         problem: (!affected.is_empty()).then_some(problem),
         fix: format!(
-            "accept forwarded packets from and to interface group {BRIDGE_GROUP:#x}; docs/firewalls.md has the rules"
+            "accept forwarded packets from and to interface group {BRIDGE_GROUP:#x}; see docs/operate/firewalls.md"
         ),
     })
 }

@@ -1,4 +1,4 @@
-//! The bounds and periods of canaries and autoscaling. docs/canaries.md and docs/autoscaling.md state them.
+//! The bounds and periods of canaries and autoscaling. docs/reference/limits.md states them.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The classification of every field in Docker's container-create and service schemas, API 1.24 to 1.56.
 //!
 //! To add support for a field, convert it in the daemon and change its row. The daemon's tests check each row, and
-//! that docs/compatibility.md agrees with this table.
+//! that docs/reference/compatibility.md agrees with this table.
 
 use super::Handling::{Applied, AppliedOnly, Map, NoEffect, Object, Refused, RefusedExcept};
 use super::{Handling, Schema};

@@ -1,5 +1,5 @@
 //! Hosts with common firewalls: the default rules of ufw and firewalld, and two default-drop rule sets. Each allows
-//! 2377/tcp and 4788-4790/udp, as docs/firewalls.md requires, and has no other rules for Shoal.
+//! 2377/tcp and 4788-4790/udp, as docs/operate/firewalls.md requires, and has no other rules for Shoal.
 
 use std::collections::BTreeSet;
 use std::path::Path;

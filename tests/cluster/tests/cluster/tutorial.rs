@@ -1,4 +1,4 @@
-//! Runs the commands of docs/getting-started.md, in order, and checks what the page says about each.
+//! Runs the commands of docs/start/quick-start.md, in order, and checks what the page says about each.
 //!
 //! The commands are the lines that start with `$ ` in the page's `console` blocks. With `--nocapture`, the test prints
 //! a transcript from which the page's output can be updated.
@@ -10,7 +10,7 @@ use std::time::Duration;
 use shoal_cluster_tests::{CommandOutput, binary, run, wait_for};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-const PAGE: &str = include_str!("../../../../docs/getting-started.md");
+const PAGE: &str = include_str!("../../../../docs/start/quick-start.md");
 const STACK_FILE: &str = include_str!("../../../../deploy/demo/shop.yml");
 const DOCKERFILE: &str = include_str!("../../../../deploy/demo/web/Dockerfile");
 /// Generous, because other cluster tests run at the same time.

@@ -1,5 +1,5 @@
 //! Runs the scenarios in `scenarios/` against Shoal and Debian's dockerd, and compares their output. Only the scenarios
-//! that docs/compatibility.md lists may differ, and those must. See README.md.
+//! that docs/reference/compatibility.md lists may differ, and those must. See README.md.
 
 #![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
 
@@ -57,6 +57,9 @@ fn each_name_identifies_one_scenario() {
         assert!(names.insert(name.clone()), "two scenarios are named {name}");
     }
     for name in manual::listed_scenarios() {
-        assert!(names.contains(name), "docs/compatibility.md lists the scenario {name}, which does not exist");
+        assert!(
+            names.contains(name),
+            "docs/reference/compatibility.md lists the scenario {name}, which does not exist"
+        );
     }
 }

@@ -1,10 +1,10 @@
-//! Reads the deliberate differences from docs/compatibility.md, which is their only list.
+//! Reads the deliberate differences from docs/reference/compatibility.md, which is their only list.
 
 use std::collections::BTreeSet;
 
 /// Returns the scenarios that are expected to differ.
 pub(crate) fn listed_scenarios() -> BTreeSet<&'static str> {
-    parse(include_str!("../../../../docs/compatibility.md"))
+    parse(include_str!("../../../../docs/reference/compatibility.md"))
 }
 
 /// Returns the code spans in the last column of the tables under "What differs".

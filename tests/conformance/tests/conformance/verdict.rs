@@ -12,9 +12,9 @@ pub(crate) fn check(docker: &CommandOutput, shoal: &CommandOutput, is_listed: bo
         }
     }
     match (agrees(&docker.out, &shoal.out), is_listed) {
-        (true, true) => Err("no longer differs; remove it from docs/compatibility.md".to_owned()),
+        (true, true) => Err("no longer differs; remove it from docs/reference/compatibility.md".to_owned()),
         (false, false) => Err(format!(
-            "differs; fix Shoal, or list it in docs/compatibility.md\n--- dockerd\n{}--- Shoal\n{}",
+            "differs; fix Shoal, or list it in docs/reference/compatibility.md\n--- dockerd\n{}--- Shoal\n{}",
             docker.out, shoal.out
         )),
         _ => Ok(()),
