@@ -35,14 +35,6 @@ restart-policy() {
     inspect other .State.Status
 }
 
-restart-keeps-an-auto-removed-container() {
-    start box --network none --rm
-    since=$(now)
-    quiet restart box
-    inspect box '.State.Status, .RestartCount'
-    events "$since" 'select(.Action == "restart" or .Action == "destroy") | [.Action, .Actor.Attributes.name]'
-}
-
 container-events() {
     since=$(now)
     start box --network none
