@@ -17,7 +17,7 @@ use shoal_cluster_tests::{Client, Swarm, binary, http_get, in_netns, run, run_ok
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The index of the host that runs Prometheus.
 const OBSERVER: usize = 2;
-const MANUAL: &str = "../../docs/operate/monitoring.md";
+const MANUAL: &str = "../../docs/reference/metrics.md";
 /// A label value with every character that the exposition formats escape.
 const AWKWARD: &str = "say \"hi\"\\\nup 1";
 /// The restarts of the service `crash`, summed over all managers that have led.
