@@ -18,7 +18,7 @@ use shoal_cluster_tests::binary;
 
 use compare::Correction;
 
-/// The results of earlier releases that were wrong. Each is also described in docs/upgrading.md.
+/// The results of earlier releases that were wrong. Each is also described in docs/reference/releases.md.
 const CORRECTIONS: &[Correction] = &[
     Correction {
         difference: "b2113ef: [images] POST /build/cancel: status was 501, is 400",
