@@ -1,4 +1,4 @@
-//! The bounds of the proxy. docs/deploy/routes.md lists those that clients can reach.
+//! The bounds of the proxy. docs/reference/limits.md lists those that clients can reach.
 
 use std::time::Duration;
 
