@@ -32,6 +32,7 @@ mod meta;
 mod moves;
 mod network;
 mod node;
+mod old_messages;
 mod peers;
 mod protection;
 mod release;
@@ -128,9 +129,10 @@ pub use secret_config::{
 pub use service::{
     Endpoint, EndpointMode, EndpointSpec, FailureAction, HostBinding, LogDriver, NetworkAttachmentSpec, Placement,
     PortConfig, PortProtocol, Preference, PublishMode, ResourceLimits, ResourceReservations, Resources,
-    RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
-    UpdateState, UpdateStatus, VirtualIp,
+    RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, TaskSpec, UpdateCause, UpdateConfig,
+    UpdateOrder, UpdateState, UpdateStatus, VirtualIp,
 };
+pub use shoal_syntax::reason::{ErrorCode, TaskReason, UpdateReason};
 pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskStatus};
 pub use traffic_split::{BURST_REQUESTS_MAX, RequestOutcome, Side, TrafficSplit};
 pub use traffic_stats::{EndpointState, TaskEndpoint, TaskTraffic};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec, CronStatus, CsiVolume, Forecast,
-    HostVerification, MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff,
+    AccessRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec, CronStatus, CsiVolume, ErrorCode,
+    Forecast, HostVerification, MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff,
     ProtectionRequest, ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId,
     SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Survival, Task,
     TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome,
@@ -280,6 +280,9 @@ pub struct ControlError {
     pub kind: ControlErrorKind,
     /// Names the field, the value and the fix.
     pub message: String,
+    /// Set if a client acts on this error. An older manager sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<ErrorCode>,
 }
 
 /// The category of a [`ControlError`].
@@ -310,6 +313,20 @@ pub enum ControlErrorKind {
 impl ControlError {
     #[must_use]
     pub fn new(kind: ControlErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), code: None }
+    }
+
+    /// Adds the code by which clients recognize the error.
+    #[must_use]
+    pub fn with_code(self, code: ErrorCode) -> Self {
+        Self { code: Some(code), ..self }
+    }
+
+    /// Creates the error of a swarm without a leader, with Docker's message.
+    #[must_use]
+    pub fn no_leader() -> Self {
+        let text = "The swarm does not have a leader. It's possible that too few managers are online. Make sure more \
+                    than half of the managers are online.";
+        Self::new(ControlErrorKind::Unavailable, text).with_code(ErrorCode::NoLeader)
     }
 }

@@ -231,6 +231,9 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
+    /// The message of a drained node that has no tasks left and no fault. It is stored, so it must not be reworded.
+    pub const DRAINED: &str = "drained";
+
     /// Returns whether the host is shutting down. The node is down, but still stops its tasks and reports on them.
     #[must_use]
     pub fn is_shutting_down(&self) -> bool {

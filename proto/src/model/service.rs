@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AutoscaleSettings, Canary, Cidr, ContainerSpec, CronState, GivenParts, Labels, Meta, NetworkId, Platform, Scale,
-    ServiceId, Timestamp, Version,
+    ServiceId, Timestamp, UpdateReason, Version, old_messages,
 };
 
 /// A service in the state store.
@@ -371,23 +371,53 @@ pub struct UpdateStatus {
     /// Since when the update has been waiting only for nodes to confirm the new routing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lagging_since: Option<Timestamp>,
+    /// Why the update was rolled back or promoted. Read it with [`Self::cause`].
+    #[serde(default, rename = "cause", skip_serializing_if = "Option::is_none")]
+    pub stored_cause: Option<UpdateCause>,
+}
+
+/// Why an update was rolled back or promoted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateCause {
+    pub reason: UpdateReason,
+    /// The clause that the update's later messages repeat.
+    pub text: String,
+}
+
+impl UpdateCause {
+    pub(super) fn new(reason: UpdateReason, message: &str) -> Self {
+        let first_clause = message.split(';').next().unwrap_or_default();
+        Self { reason, text: first_clause.to_owned() }
+    }
 }
 
 impl UpdateStatus {
     /// Creates the status of an update that is unfinished and not blocked.
     #[must_use]
     pub fn new(state: UpdateState, message: impl Into<String>, started_at: Timestamp) -> Self {
-        let [stopped_first, abandoned_image, pending_reason] = Default::default();
         Self {
             state,
             started_at,
             completed_at: None,
             message: message.into(),
-            stopped_first,
-            abandoned_image,
-            pending_reason,
+            stopped_first: String::new(),
+            abandoned_image: String::new(),
+            pending_reason: String::new(),
             lagging_since: None,
+            stored_cause: None,
         }
+    }
+
+    /// Records the reason, with the first clause of the message, as the cause.
+    #[must_use]
+    pub fn caused_by(self, reason: UpdateReason) -> Self {
+        Self { stored_cause: Some(UpdateCause::new(reason, &self.message)), ..self }
+    }
+
+    /// Returns why the update was rolled back or promoted, also if an older manager wrote the status.
+    #[must_use]
+    pub fn cause(&self) -> Option<UpdateCause> {
+        self.stored_cause.clone().or_else(|| old_messages::update_cause(&self.message))
     }
 
     /// Returns the message, followed by the reason why a new task is pending, if any.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Cidr, GenericResources, Labels, Listening, Meta, Mount, NetworkId, NodeId, PortConfig, Route, RouteSpec, ServiceId,
-    TaskId, TaskSpec, Timestamp, Version,
+    TaskId, TaskReason, TaskSpec, Timestamp, Version, old_messages,
 };
 
 /// A task in the state store.
@@ -141,6 +141,9 @@ pub struct TaskStatus {
     /// Human-readable error. Empty if there was none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
+    /// The typed form of an error or message that the managers have set. Read it with [`Self::reason`].
+    #[serde(default, rename = "reason", skip_serializing_if = "Option::is_none")]
+    pub stored_reason: Option<TaskReason>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container_id: Option<String>,
     /// The host PID of the container's init process, while it is running.
@@ -163,6 +166,9 @@ pub struct TaskStatus {
 }
 
 impl TaskStatus {
+    /// Precedes the progress of the image's download in the message of a task that is being prepared.
+    pub const PROGRESS_PREFIX: &str = "preparing: ";
+
     /// Creates a status without any container information.
     #[must_use]
     pub fn new(state: TaskState, message: impl Into<String>, timestamp: Timestamp) -> Self {
@@ -171,6 +177,7 @@ impl TaskStatus {
             state,
             message: message.into(),
             error: String::new(),
+            stored_reason: None,
             container_id: None,
             pid: None,
             exit: None,
@@ -179,6 +186,12 @@ impl TaskStatus {
             ran_from: None,
             was_healthy: false,
         }
+    }
+
+    /// Returns why the managers hold the task back or have stopped it, also if an older manager wrote the status.
+    #[must_use]
+    pub fn reason(&self) -> Option<TaskReason> {
+        self.stored_reason.or_else(|| old_messages::task_reason(self))
     }
 
     /// Returns whether the task was running and its worker is recreating the container after a host reboot.

@@ -12,6 +12,7 @@ pub mod hex;
 pub mod host_access;
 pub mod human;
 pub mod json_keys;
+pub mod reason;
 pub mod reference;
 pub mod size;
 pub mod text;

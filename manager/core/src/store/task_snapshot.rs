@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize, Serializer};
 use shoal_proto::model::{
     GenericResources, Labels, Meta, NetworkAttachment, NodeId, PortConfig, PortStatus, ServiceId, Task, TaskExit,
-    TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    TaskId, TaskReason, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
 /// A block of decoded tasks. Their specs have yet to be filled in.
@@ -42,6 +42,7 @@ struct Columns {
     states: Column<TaskState>,
     messages: Column<String>,
     errors: Column<String>,
+    reasons: Column<Option<TaskReason>>,
     containers: Column<Option<String>>,
     pids: Column<Option<i32>>,
     exits: Column<Option<TaskExit>>,
@@ -136,6 +137,7 @@ impl Columns {
             state,
             message,
             error,
+            stored_reason,
             container_id,
             pid,
             exit,
@@ -148,6 +150,7 @@ impl Columns {
         self.states.push(state);
         self.messages.push(message);
         self.errors.push(error);
+        self.reasons.push(stored_reason);
         self.containers.push(container_id);
         self.pids.push(pid);
         self.exits.push(exit);
@@ -202,6 +205,7 @@ impl Columns {
             state: self.states.pop()?,
             message: self.messages.pop()?,
             error: self.errors.pop()?,
+            stored_reason: self.reasons.pop().unwrap_or_default(),
             container_id: self.containers.pop()?,
             pid: self.pids.pop()?,
             exit: self.exits.pop()?,
@@ -253,7 +257,8 @@ mod tests {
 
     #[test]
     fn round_trips() {
-        let tasks: Vec<Arc<Task>> = (0..100).map(|number| Arc::new(sample_task(number))).collect();
+        let mut tasks: Vec<Arc<Task>> = (0..100).map(|number| Arc::new(sample_task(number))).collect();
+        Arc::make_mut(&mut tasks[7]).status.stored_reason = Some(TaskReason::Resources);
         let written = tasks.iter().map(|task| &**task).collect();
         let bytes = codec::encode(&BlockRef(written)).unwrap();
         assert_eq!(codec::decode::<Block>(&bytes).unwrap().0, tasks);

@@ -57,7 +57,11 @@ checked_fields! {
     Canary { id, share, stage, slots }
     Scale { replicas, reason, last_node, last_slot }
     UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order }
-    UpdateStatus { state, started_at, completed_at, message, stopped_first, abandoned_image, pending_reason, lagging_since }
+    UpdateStatus {
+        state, started_at, completed_at, message, stopped_first, abandoned_image, pending_reason, lagging_since,
+        stored_cause
+    }
+    UpdateCause { reason, text }
     EndpointSpec { mode, ports }
     PortConfig { name, protocol, target_port, published_port, mode, host_address }
     Endpoint { spec, ports, virtual_ips }
@@ -90,7 +94,9 @@ checked_fields! {
         id, meta, spec, spec_version, service, service_name, service_labels, slot, node, status, desired, host_ports,
         attachments, job_iteration, failures, generic
     }
-    TaskStatus { timestamp, state, message, error, container_id, pid, exit, ports, draining, ran_from, was_healthy }
+    TaskStatus {
+        timestamp, state, message, error, stored_reason, container_id, pid, exit, ports, draining, ran_from, was_healthy
+    }
     TaskExit { code, oom_killed }
     PortStatus { ports, host_address, listening, routed }
     NetworkAttachment { network, address, aliases }

@@ -348,6 +348,7 @@ impl Fixture {
                 state,
                 message: String::new(),
                 error: words.get("error").unwrap_or_default().replace('_', " "),
+                stored_reason: None,
                 container_id: None,
                 pid: None,
                 exit: None,

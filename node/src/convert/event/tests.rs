@@ -43,6 +43,7 @@ fn create_update_and_remove_produce_events() {
     let status = |state| {
         Some(UpdateStatus {
             lagging_since: None,
+            stored_cause: None,
             abandoned_image: String::new(),
             state,
             started_at,

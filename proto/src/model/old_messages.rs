@@ -1,0 +1,93 @@
+//! Reads the reasons of statuses that were written before format version 12, which have only their messages.
+//!
+//! The phrases are those of the released versions. They stay as they are when today's messages are reworded.
+
+use super::{TaskReason, TaskState, TaskStatus, UpdateCause, UpdateReason};
+
+/// A phrase of each scheduling filter's message, and the filter's reason.
+const FILTERS: [(&str, TaskReason); 7] = [
+    ("insufficient resources", TaskReason::Resources),
+    ("missing plugin", TaskReason::Plugin),
+    ("scheduling constraints", TaskReason::Constraint),
+    ("unsupported platform", TaskReason::Platform),
+    ("host-mode port", TaskReason::HostPort),
+    ("max replicas", TaskReason::MaxReplicas),
+    ("CSI volume", TaskReason::ClusterVolume),
+];
+
+pub(super) fn task_reason(status: &TaskStatus) -> Option<TaskReason> {
+    if status.message == "stopped to move its volumes" {
+        return Some(TaskReason::Moved);
+    }
+    match status.error.as_str() {
+        "" => None,
+        "assigned node no longer meets constraints" => Some(TaskReason::Evicted),
+        _ if status.state == TaskState::New => Some(TaskReason::Address),
+        error if status.state == TaskState::Pending => Some(placement_reason(error)),
+        _ => None,
+    }
+}
+
+fn placement_reason(error: &str) -> TaskReason {
+    if error.starts_with("its volume ") {
+        return TaskReason::LocalVolume;
+    }
+    // The message names the filter that rejected the most nodes first.
+    let filters = error.strip_prefix("no suitable node (").unwrap_or_default();
+    let first = filters.split([';', ')']).next().unwrap_or_default();
+    let known = FILTERS.iter().find(|(phrase, _)| first.contains(phrase));
+    known.map_or(TaskReason::NodeUnavailable, |(_, reason)| *reason)
+}
+
+pub(super) fn update_cause(message: &str) -> Option<UpdateCause> {
+    let (start, reason) = match message.find("update rolled back") {
+        Some(start) if message.contains(" canary ") => (start, UpdateReason::CanaryFailed),
+        Some(start) => (start, UpdateReason::Failed),
+        None => (message.find("canary promoted")?, UpdateReason::CanaryPromoted),
+    };
+    Some(UpdateCause::new(reason, &message[start..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec;
+    use crate::model::{Timestamp, UpdateState, UpdateStatus};
+
+    #[test]
+    fn a_task_s_message_counts_only_without_a_stored_reason() {
+        let several = "no suitable node (missing plugin on 2 nodes; insufficient resources on 1 node): max replicas";
+        for (state, message, error, expected) in [
+            (TaskState::New, "", "network a has no free address", Some(TaskReason::Address)),
+            (TaskState::Pending, "", several, Some(TaskReason::Plugin)),
+            (TaskState::Pending, "", "its volume a is on b, which is down", Some(TaskReason::LocalVolume)),
+            (TaskState::Pending, "", "no suitable node", Some(TaskReason::NodeUnavailable)),
+            (TaskState::Running, "", "assigned node no longer meets constraints", Some(TaskReason::Evicted)),
+            (TaskState::Shutdown, "stopped to move its volumes", "", Some(TaskReason::Moved)),
+            (TaskState::Pending, "", "", None),
+            (TaskState::Failed, "", "its volume is full", None),
+        ] {
+            let mut status = TaskStatus { error: error.to_owned(), ..TaskStatus::new(state, message, Timestamp(0)) };
+            assert_eq!(status.reason(), expected, "{message}{error}");
+            status.stored_reason = Some(TaskReason::HostPort);
+            assert_eq!(status.reason(), Some(TaskReason::HostPort));
+        }
+    }
+
+    #[test]
+    fn an_update_s_message_counts_only_without_a_stored_cause() {
+        let status = |message| UpdateStatus::new(UpdateState::RollbackStarted, message, Timestamp(0));
+        let old = status("rollback completed: update rolled back due to failure; host2 is unreachable");
+        assert_eq!(old.cause(), Some(UpdateCause::new(UpdateReason::Failed, "update rolled back due to failure")));
+        assert_eq!(status("manually requested rollback").cause(), None);
+        let reworded = status("undone; see the logs").caused_by(UpdateReason::CanaryFailed);
+        assert_eq!(reworded.cause(), Some(UpdateCause { reason: UpdateReason::CanaryFailed, text: "undone".into() }));
+    }
+
+    #[test]
+    fn a_reason_from_a_newer_release_decodes() {
+        let bytes = codec::encode(&"from_a_newer_release").unwrap();
+        assert_eq!(codec::decode::<TaskReason>(&bytes).unwrap(), TaskReason::Unknown);
+        assert_eq!(codec::decode::<UpdateReason>(&bytes).unwrap(), UpdateReason::Unknown);
+    }
+}
