@@ -5,9 +5,10 @@ use shoal_api::types::{AuditEntry, AuditLog};
 use time::OffsetDateTime;
 
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::escape;
 use crate::flags::timestamp::unix_timestamp;
 use crate::output::console::note;
-use crate::output::{ListFormat, Listing, Row, escape};
+use crate::output::{ListFormat, Listing, Row};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -46,10 +46,10 @@ pub(crate) use paths::make_absolute;
 pub(crate) use project::{include, select_profiles, take, texts};
 pub(crate) use scope::{Dialect, IMAGE_LABEL, STACK_LABEL, StackContext, path};
 use scope::{Named, Scope};
-use variables::VariableError;
 pub(crate) use variables::expand;
-use yaml::YamlError;
-pub(crate) use yaml::{TagPath, apply_tags, ignored_tag};
+pub(crate) use yaml::{TagPath, apply_tags, ignored_tag, with_line};
+
+use crate::error::StackError;
 
 /// The objects of a stack, with the names that they have in the swarm.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -107,67 +107,6 @@ pub(crate) struct EnvFile {
     pub(crate) is_required: bool,
     /// Whether values are literal, as for `docker stack deploy`. Otherwise, the file has the syntax of `.env`.
     pub(crate) is_raw: bool,
-}
-
-/// An error in a stack file.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum StackError {
-    #[error("invalid YAML")]
-    Syntax(#[from] YamlError),
-    #[error(transparent)]
-    Variable(#[from] VariableError),
-    #[error("line {line}")]
-    Line { line: usize, source: Box<StackError> },
-    #[error(
-        "unknown key {key:?} in {}: {}",
-        if location.is_empty() { "the file" } else { location.as_str() },
-        similar.map_or_else(|| "correct or remove it".to_owned(), |similar| format!("did you mean {similar}?"))
-    )]
-    Key { location: String, key: String, similar: Option<&'static str> },
-    #[error("{location}")]
-    Value { location: String, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("{location}.{key} is not supported in a swarm: {instead}")]
-    OtherVersion { location: String, key: String, instead: &'static str },
-    #[error("Compose file version {0} is not supported for stacks: use version: \"3\", or omit it")]
-    Version(String),
-    #[error(
-        "services.{0}.image is missing: a stack can only run images that are already built, unless you add --build"
-    )]
-    NoImage(String),
-    #[error("services.{0}.image is empty: the variable that it uses is not set")]
-    EmptyImage(String),
-    #[error(
-        "services.{service}.{section} refers to {name}, which is not declared in the top-level {section}: add it there"
-    )]
-    Undeclared { service: String, section: &'static str, name: String },
-    #[error("{section}.{name} has no file: set file: PATH, or external: true if it already exists in the swarm")]
-    NoFile { section: &'static str, name: String },
-    #[error("top-level object must be a mapping that contains services")]
-    NoMapping,
-    #[error("the file has no services")]
-    NoServices,
-}
-
-impl StackError {
-    /// Returns the error for an invalid value at a path such as `services.web.ports`.
-    pub(crate) fn at(location: impl Into<String>, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self::Value { location: location.into(), source: source.into() }
-    }
-
-    /// Adds the number of the line in `text`, the file's content, that the error is about.
-    pub(crate) fn with_line(self, text: &str) -> Self {
-        let line = if let Self::Key { location, key, .. } | Self::OtherVersion { location, key, .. } = &self {
-            yaml::line_of(text, &yaml::child(location, key))
-        } else if let Self::Value { location, .. } = &self {
-            yaml::line_of(text, location)
-        } else {
-            None
-        };
-        match line {
-            Some(line) => Self::Line { line, source: Box::new(self) },
-            None => self,
-        }
-    }
 }
 
 /// Parses a YAML document, without interpolation or validation.

@@ -8,9 +8,8 @@ use shoal_api::types::{DoctorCheck, DoctorReport, DoctorStatus};
 
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, reason};
 use crate::limits::DOCTOR_PING_TIMEOUT;
-use crate::output::Inspection;
 use crate::output::console::{note, print, print_formatted};
-use crate::output::escape::decode_for_display;
+use crate::output::{Inspection, decode_for_display};
 use crate::shoald;
 use crate::system::FormatArgs;
 use crate::transport::{Client, Endpoint};

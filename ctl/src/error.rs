@@ -1,7 +1,13 @@
 //! The CLI's errors and exit codes. An error report shows what failed, the chain of causes, and a `hint:` with the next
 //! command to run.
 //!
-//! Every part of the CLI returns `Error`. No other module prints errors or chooses their exit codes.
+//! Every part of the CLI returns `Error`. No other module prints errors or chooses their exit codes. The errors that
+//! `Error` wraps are defined in its submodules, so that it imports none of the modules that return it.
+
+mod flag;
+mod stack;
+mod template;
+mod transport;
 
 use std::error::Error as _;
 use std::fmt::Write;
@@ -10,14 +16,11 @@ use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
 
-use crate::compose::StackError;
-use crate::flags::FlagError;
-use crate::flags::pair::PairError;
-use crate::output::escape;
-use crate::output::template::TemplateError;
-use crate::transport::endpoint::AddressOrigin;
-use crate::transport::host::HostError;
-use crate::transport::stream::FrameError;
+use crate::escape;
+pub(crate) use flag::{FlagError, PairError, SubnetError};
+pub(crate) use stack::{StackError, VariableError, YamlError};
+pub(crate) use template::TemplateError;
+pub(crate) use transport::{AddressOrigin, FrameError, HostError};
 
 /// The command succeeded.
 pub(crate) const EXIT_SUCCESS: u8 = 0;
@@ -284,8 +287,8 @@ impl Error {
             Self::Connect { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
                 "the socket belongs to root: run the command with sudo, or as a user of the socket's group".into()
             }
-            Self::Connect { origin, .. } => format!("is shoald running? {}", address_advice(origin)),
-            Self::Host { origin, .. } => address_advice(origin),
+            Self::Connect { origin, .. } => format!("is shoald running? {}", origin.advice()),
+            Self::Host { origin, .. } => origin.advice(),
             Self::Handshake { hint, .. } => (*hint).into(),
             Self::SshProgram { .. } => "ssh:// addresses need the OpenSSH client on the PATH".into(),
             Self::NoContext { .. } => "`docker context ls` lists the contexts; `--context default` uses none".into(),
@@ -372,20 +375,6 @@ fn command_code(message: &str) -> Option<u8> {
         Some(EXIT_NOT_FOUND)
     } else {
         None
-    }
-}
-
-fn address_advice(origin: &AddressOrigin) -> String {
-    match origin {
-        AddressOrigin::Flag => "check the address given with --host".into(),
-        AddressOrigin::ShoalHost => "check the address in the environment variable SHOAL_HOST".into(),
-        AddressOrigin::DockerHost => {
-            "the address comes from the environment variable DOCKER_HOST; --host or SHOAL_HOST overrides it".into()
-        }
-        AddressOrigin::Context { name, selected_by } => {
-            format!("the address comes from context {name:?}, selected by {selected_by}; `--context default` uses none")
-        }
-        AddressOrigin::Default => "start it, or select another daemon with --host or SHOAL_HOST".into(),
     }
 }
 

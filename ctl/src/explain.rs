@@ -8,9 +8,8 @@ use serde_json::Value;
 use shoal_api::types::{ServiceExplanation, TaskExplanation};
 
 use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::Inspection;
 use crate::output::console::{print, print_formatted};
-use crate::output::escape::decode_for_display;
+use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 use text::service_text;
 pub(crate) use text::task_text;

@@ -6,7 +6,6 @@ pub(crate) mod capability;
 pub(crate) mod csv;
 pub(crate) mod duration;
 pub(crate) mod enum_value;
-pub(crate) mod error;
 pub(crate) mod external_ca;
 pub(crate) mod host_entry;
 pub(crate) mod listing_flags;
@@ -24,6 +23,5 @@ pub(crate) mod subnets;
 pub(crate) mod timestamp;
 pub(crate) mod ulimit;
 
-pub(crate) use error::FlagError;
 pub(crate) use listing_flags::ListFlags;
 pub(crate) use log_flags::LogFlags;

@@ -12,6 +12,7 @@ mod container;
 mod doctor;
 mod dry_run;
 mod error;
+mod escape;
 mod explain;
 mod flags;
 mod image;

@@ -2,7 +2,6 @@
 //! formats for sizes and ages, and `console` the two output streams.
 
 pub(crate) mod console;
-pub(crate) mod escape;
 pub(crate) mod human;
 pub(crate) mod inspection;
 mod list_format;
@@ -15,6 +14,6 @@ pub(crate) mod table;
 pub(crate) mod template;
 pub(crate) mod usage_figures;
 
-pub(crate) use inspection::Inspection;
+pub(crate) use inspection::{Inspection, decode_for_display};
 pub(crate) use list_format::ListFormat;
 pub(crate) use listing::{Listing, Row, Style};

@@ -8,9 +8,10 @@ use clap::Subcommand;
 use shoal_api::types::{Route, RouteCa, RouteList, RouteRetry};
 
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::escape;
 use crate::output::console::{note, print, print_formatted, print_line};
 use crate::output::human::timestamp_unix;
-use crate::output::{Listing, Row, Style, escape};
+use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 
 #[derive(Subcommand, Debug)]

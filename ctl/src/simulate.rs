@@ -12,14 +12,12 @@ use shoal_api::types::{
 };
 
 use crate::compose::StackService;
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
-use crate::flags::FlagError;
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, FlagError};
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};
 use crate::limits::SIMULATED_NODES_MAX;
-use crate::output::Inspection;
 use crate::output::console::{print, print_formatted};
-use crate::output::escape::decode_for_display;
+use crate::output::{Inspection, decode_for_display};
 use crate::stack::FileFlags;
 use label::NodeLabel;
 

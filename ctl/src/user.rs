@@ -11,10 +11,11 @@ use shoal_syntax::access::{OidcTrust, Rights, UserRole, WHOLE_SWARM};
 
 use self::context::ContextFlags;
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::escape;
 use crate::input::read_text;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
 use crate::output::console::{note, print_line};
-use crate::output::{ListFormat, Listing, Row, escape};
+use crate::output::{ListFormat, Listing, Row};
 use crate::transport::Client;
 
 #[derive(Subcommand, Debug)]

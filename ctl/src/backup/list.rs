@@ -8,9 +8,10 @@ use time::format_description::well_known::Rfc3339;
 
 use super::{SWARM_PATH, fetch_status, service_path};
 use crate::error::Error;
+use crate::escape;
 use crate::output::console::note;
 use crate::output::human::age_unix;
-use crate::output::{ListFormat, Listing, Row, escape};
+use crate::output::{ListFormat, Listing, Row};
 use crate::transport::Client;
 
 /// Formats a time as `--at` accepts it, rounded down to a second.

@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep};
 
 use super::fetch_status;
 use crate::error::Error;
+use crate::escape;
 use crate::limits::{POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
 use crate::output::console::{note, print_line};
-use crate::output::escape;
 use crate::output::human::size;
 use crate::output::screen::{Line, Screen};
 use crate::service::is_transient;

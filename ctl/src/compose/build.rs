@@ -7,7 +7,8 @@ use super::file::truth;
 use super::merge::long_build;
 use super::schema::BUILD;
 use super::scope::Scope;
-use super::{DataSource, StackError, decode_at, shape};
+use super::{DataSource, decode_at, shape};
+use crate::error::StackError;
 use crate::image::is_url;
 
 /// Paths are absolute, and the lists have the syntax of the flags of `shoal build`.

@@ -7,7 +7,6 @@ use shoal_api::types::{
     Ulimit,
 };
 
-use super::StackError;
 use super::container_file::{
     CommandFile, ContainerFile, CredentialFile, DeviceFile, HealthFile, HostsFile, LongReference, OneOrMore,
     ReferenceFile, UlimitFile,
@@ -15,6 +14,7 @@ use super::container_file::{
 use super::file::{Pairs, Scalar, SecretOrConfigFile};
 use super::mounts::{self, mount};
 use super::scope::Scope;
+use crate::error::StackError;
 use crate::flags::capability;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::host_entry::HostEntry;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::StackError;
 use super::variables::expand_text;
+use crate::error::StackError;
 
 /// Adds the variables in `text` to `variables`. `outer` has those that take precedence, and `unset` collects the names
 /// that are used without a value.

@@ -2,9 +2,9 @@
 
 use shoal_api::types::{BindOptions, Driver, Empty, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
-use super::StackError;
 use super::container_file::{LongMount, MountFile};
 use super::scope::{Named, Scope};
+use crate::error::StackError;
 use crate::flags::quantity::Bytes;
 
 /// Converts one entry of `volumes`.

@@ -7,7 +7,8 @@ use super::merge::list_to_map;
 use super::project::{take, texts};
 use super::schema::STANDALONE;
 use super::shorthands::append;
-use super::{DEFAULT, StackError, decode_at};
+use super::{DEFAULT, decode_at};
+use crate::error::StackError;
 
 /// `expose` needs nothing, because a network reaches every port.
 pub(super) const KEYS: [&str; 7] = ["container_name", "expose", "ipc", "links", "network_mode", "pid", "security_opt"];

@@ -12,7 +12,8 @@ use super::merge::list_to_map;
 use super::project::texts;
 use super::schema::DEPENDS_ON;
 use super::scope::Dialect;
-use super::{StackError, decode_at, shape};
+use super::{decode_at, shape};
+use crate::error::StackError;
 
 /// For each service, those that it waits for, each with the suffix that names its condition in the label.
 pub(super) type Dependencies = BTreeMap<String, BTreeMap<String, &'static str>>;

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use super::{DECLARATIONS, StackError};
+use super::DECLARATIONS;
+use crate::error::StackError;
 
 /// Returns a single value or the elements of a list, as text.
 pub(crate) fn texts(value: &Value) -> Vec<String> {

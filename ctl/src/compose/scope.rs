@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use shoal_api::types::{Driver, SecretSpec};
 
 use super::file::{External, NetworkFile, Pairs, SecretOrConfigFile, VolumeFile};
-use super::{DataSource, StackError, StackSecretOrConfig};
+use super::{DataSource, StackSecretOrConfig};
+use crate::error::StackError;
 
 /// A stack's name and the directory that its relative paths are resolved against.
 #[derive(Clone, Copy, Debug)]

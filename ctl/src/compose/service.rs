@@ -12,7 +12,8 @@ use super::file::{
     ResourcesFile, RestartFile, Scalar, ServiceFile, UpdateFile,
 };
 use super::scope::{IMAGE_LABEL, Scope};
-use super::{DEFAULT, EnvFile, StackError, StackService};
+use super::{DEFAULT, EnvFile, StackService};
+use crate::error::StackError;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::publish::{PublishError, PublishedPorts};
 

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::StackError;
 use super::merge::map_to_list;
 use super::schema::{FILE, Field, IGNORED_KEYS, OTHER_VERSION_KEYS, Shape};
 use super::yaml::child;
+use crate::error::StackError;
 
 /// Checks and normalizes a document. Returns the keys in it that have no effect in a swarm.
 pub(super) fn normalize(document: &mut Value) -> Result<BTreeSet<String>, StackError> {

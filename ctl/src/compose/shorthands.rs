@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
-use super::StackError;
+use crate::error::StackError;
 use crate::flags::quantity::{Bytes, NanoCpus};
 
 /// `service` is normalized, and `path` is its location.

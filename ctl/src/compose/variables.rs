@@ -3,13 +3,7 @@
 
 use serde_json::Value;
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum VariableError {
-    #[error("invalid interpolation in {0:?}: use ${{NAME}}, or $$ for a dollar sign")]
-    Syntax(String),
-    #[error("required variable {name} is missing a value: {message}")]
-    Required { name: String, message: String },
-}
+use crate::error::VariableError;
 
 /// Interpolates variables in every string of `value`. Returns the names of those that are unset.
 ///

@@ -4,12 +4,8 @@ use serde_json::Value;
 use serde_saphyr::granit_parser::{Event, Parser};
 use serde_saphyr::{Error, Options, UserMessageFormatter};
 
+use crate::error::{StackError, YamlError};
 use crate::limits::{STACK_DEPTH_MAX, STACK_NODES_MAX};
-
-/// Why a text is not a YAML document that a stack can be read from.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct YamlError(String);
 
 /// Parses one document. Empty documents, such as the one after a final `---`, do not count.
 pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
@@ -35,6 +31,21 @@ pub(crate) fn ignored_tag(text: &str) -> Option<String> {
 /// Returns the path of a mapping's entry, such as `services.web`. The document's own path is empty.
 pub(super) fn child(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+}
+
+/// Adds to an error the number of the line in `text`, the file's content, that it is about.
+pub(crate) fn with_line(error: StackError, text: &str) -> StackError {
+    let line = if let StackError::Key { location, key, .. } | StackError::OtherVersion { location, key, .. } = &error {
+        line_of(text, &child(location, key))
+    } else if let StackError::Value { location, .. } = &error {
+        line_of(text, location)
+    } else {
+        None
+    };
+    match line {
+        Some(line) => StackError::Line { line, source: Box::new(error) },
+        None => error,
+    }
 }
 
 /// Returns the line of the key or list element at a path such as `services.web.ports[0]`. A key that comes from an

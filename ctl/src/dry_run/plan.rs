@@ -9,15 +9,13 @@ use serde_json::Value;
 use shoal_api::types::{Forecast, HostName, PlanRequest, ServiceForecast, ServiceSpec, decode};
 use shoal_syntax::human::counted;
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, FlagError};
 use crate::explain::task_text;
-use crate::flags::FlagError;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::output::console::{print, print_formatted};
-use crate::output::escape::decode_for_display;
 use crate::output::table::aligned;
-use crate::output::{Inspection, human};
+use crate::output::{Inspection, decode_for_display, human};
 use crate::service::CreateArgs;
 use crate::transport::Client;
 

@@ -9,11 +9,10 @@ use shoal_api::types::{DomainSurvival, Survival};
 use shoal_syntax::human::counted;
 
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
-use crate::output::Inspection;
 use crate::output::console::{print, print_formatted};
-use crate::output::escape::decode_for_display;
 use crate::output::order::natural;
 use crate::output::table::aligned;
+use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

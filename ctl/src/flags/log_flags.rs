@@ -3,8 +3,8 @@
 use clap::Args;
 use time::OffsetDateTime;
 
-use super::FlagError;
 use super::timestamp::unix_timestamp;
+use crate::error::FlagError;
 use crate::transport::call::Call;
 
 #[derive(Args, Debug)]

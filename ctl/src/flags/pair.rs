@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::str::FromStr;
 
-use crate::error::Error;
+use crate::error::{Error, PairError};
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::transport::Filters;
@@ -20,22 +20,6 @@ pub(crate) struct Pair {
 /// A list filter: `key=value`, with the key in lower case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Filter(Pair);
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PairError {
-    #[error("invalid label '{0}': empty name")]
-    Label(String),
-    #[error("label '{0}' contains whitespaces")]
-    LabelBlank(String),
-    #[error("invalid environment variable: {0}")]
-    Variable(String),
-    #[error("no variable name on line '{0}'")]
-    Line(String),
-    #[error("bad format of filter (expected name=value)")]
-    NoValue,
-    #[error("variable '{0}' contains whitespaces")]
-    Blank(String),
-}
 
 impl FromStr for Pair {
     type Err = Infallible;

@@ -8,6 +8,7 @@ use shoal_api::types::IpamConfig;
 
 use super::network_address::cidr;
 use super::pair::{Pair, to_map};
+use crate::error::SubnetError;
 
 #[derive(Args, Debug)]
 pub(crate) struct SubnetFlags {
@@ -23,22 +24,6 @@ pub(crate) struct SubnetFlags {
     /// Auxiliary addresses that are not allocated to containers ("name=address")
     #[arg(long, value_name = "map")]
     aux_address: Vec<Pair>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SubnetError {
-    #[error("every ip-range or gateway must have a corresponding subnet")]
-    TooFew,
-    #[error("invalid subnet: invalid CIDR address: {0}")]
-    Form(String),
-    #[error("multiple overlapping subnet configuration is not supported")]
-    Overlap,
-    #[error("no matching subnet for {0} {1}")]
-    Outside(&'static str, String),
-    #[error("cannot configure multiple ranges ({second}, {first}) on the same subnet ({subnet})")]
-    Ranges { first: String, second: String, subnet: String },
-    #[error("cannot configure multiple gateways ({second}, {first}) for the same subnet ({subnet})")]
-    Gateways { first: String, second: String, subnet: String },
 }
 
 impl SubnetFlags {

@@ -5,8 +5,8 @@ use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime, PrimitiveDateTime};
 
-use super::FlagError;
 use super::duration::Nanoseconds;
+use crate::error::FlagError;
 
 /// Converts a flag value to the Unix timestamp string that the API expects.
 pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime) -> Result<String, FlagError> {

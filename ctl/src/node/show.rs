@@ -13,8 +13,7 @@ use super::list::{availability, manager, state};
 use super::name::resolve;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::{print, print_formatted};
-use crate::output::escape::decode_for_display;
-use crate::output::{Inspection, human};
+use crate::output::{Inspection, decode_for_display, human};
 use crate::service::{TaskListFlags, render_tasks};
 use crate::transport::{Client, Filters};
 

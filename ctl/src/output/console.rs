@@ -5,8 +5,8 @@
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
-use super::escape;
 use crate::error::Error;
+use crate::escape;
 use crate::limits::CONFIRMATION_BYTES_MAX;
 
 /// Clears a terminal and moves the cursor to the top, before a live table is redrawn.

@@ -5,8 +5,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::ser::{PrettyFormatter, Serializer};
 
-use super::escape;
-use super::template::{Template, TemplateError};
+use super::template::Template;
+use crate::error::{Error, TemplateError};
+use crate::escape;
 
 /// The output format for inspected objects. A template is parsed before any API request, so that an invalid one fails
 /// early.
@@ -56,6 +57,12 @@ fn indented(value: &Value) -> String {
         // Serializing a JSON value to memory cannot fail. Fall back to the equivalent compact form.
         Err(_) => format!("{value}\n"),
     }
+}
+
+/// Decodes a response for human-readable output, with its strings escaped. Never send the result back to the daemon.
+pub(crate) fn decode_for_display<T: DeserializeOwned>(response: Value, action: &'static str) -> Result<T, Error> {
+    serde_json::from_value(escape::strings(response))
+        .map_err(|source| Error::InvalidResponse { action, source: source.into() })
 }
 
 #[cfg(test)]

@@ -5,9 +5,10 @@
 
 use serde_json::{Map, Value};
 
-use super::escape;
 use super::table::{aligned, aligned_verbatim};
-use super::template::{Template, TemplateError};
+use super::template::Template;
+use crate::error::TemplateError;
+use crate::escape;
 
 /// One column of a list: the placeholder and the header above it.
 pub(crate) type Column = (&'static str, &'static str);

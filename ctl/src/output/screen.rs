@@ -7,8 +7,8 @@ use std::time::Instant;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::console::{is_terminal, print_error_line, print_line};
-use super::escape;
 use crate::error::Error;
+use crate::escape;
 use crate::limits::EVIDENCE_INTERVAL;
 
 /// A progress line, identified across updates by its `id`.

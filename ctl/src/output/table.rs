@@ -1,7 +1,7 @@
 //! Aligned columns in Docker's layout: three spaces between columns, and a minimum width of ten characters for all but
 //! the last.
 
-use super::escape;
+use crate::escape;
 
 /// Lines up `rows`, one line each, the last column unpadded. Control characters in cells are escaped.
 pub(crate) fn aligned(rows: &[Vec<String>]) -> String {

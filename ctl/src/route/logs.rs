@@ -7,9 +7,10 @@ use shoal_api::types::{AccessLogEntry, AccessLogRequest, ProxyNode};
 use time::format_description::well_known::Rfc3339;
 
 use crate::error::Error;
+use crate::escape;
 use crate::limits::ACCESS_LOG_INTERVAL;
 use crate::output::console::{note, print_formatted};
-use crate::output::{Listing, Row, Style, escape};
+use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 
 const LINE: &str = "{{.Time}} {{.Node}} {{.Client}} {{.Method}} {{.URL}} {{.Status}} {{.Milliseconds}}ms {{.Task}}\

@@ -6,8 +6,7 @@ use clap::Args;
 use shoal_api::types::{Driver, SecretSpec, UpperIdResponse};
 
 use super::kind::Kind;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::flags::FlagError;
+use crate::error::{EXIT_SUCCESS, Error, FlagError};
 use crate::flags::pair::{Pair, label, to_map};
 use crate::input;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;

@@ -11,9 +11,8 @@ use super::kind::Kind;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::{print, print_formatted};
-use crate::output::escape::decode_for_display;
 use crate::output::order::natural;
-use crate::output::{Inspection, Listing, Row, human};
+use crate::output::{Inspection, Listing, Row, decode_for_display, human};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

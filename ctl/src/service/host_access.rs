@@ -4,8 +4,7 @@
 use shoal_api::types::{ServiceSpec, StringMap, SystemInfo};
 use shoal_syntax::host_access::{self, DEVICES, Device, HostAccess, HostAccessError, PRIVILEGED, SHM_SIZE};
 
-use crate::error::Error;
-use crate::flags::FlagError;
+use crate::error::{Error, FlagError};
 use crate::flags::quantity::Bytes;
 use crate::transport::Client;
 

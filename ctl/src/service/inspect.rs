@@ -7,11 +7,10 @@ use serde_json::Value;
 use shoal_api::types::{NetworkResource, Service};
 
 use super::pretty::pretty;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::flags::FlagError;
-use crate::output::Inspection;
+use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::escape;
 use crate::output::console::{print, print_formatted};
-use crate::output::escape::{self, decode_for_display};
+use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -9,10 +9,10 @@ use shoal_api::types::{Node, Task};
 use time::OffsetDateTime;
 
 use super::tasks::slot_or_node;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::flags::{FlagError, LogFlags};
+use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::escape;
+use crate::flags::LogFlags;
 use crate::output::console::{print_bytes, print_error_bytes};
-use crate::output::escape;
 use crate::output::human::short_id;
 use crate::transport::Client;
 use crate::transport::stream::{Channel, Frames, next_chunk};

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use shoal_api::types::SimulatedNode;
 
-use crate::flags::FlagError;
+use crate::error::FlagError;
 
 /// A label to assign to simulated nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]

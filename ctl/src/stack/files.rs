@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::compose::{self, Dialect, StackError, TagPath, take, texts};
-use crate::error::Error;
+use crate::compose::{self, Dialect, TagPath, take, texts};
+use crate::error::{Error, StackError};
 use crate::input;
 use crate::limits::{SPEC_BYTES_MAX, STACK_DEPTH_MAX, STACK_REFERENCES_MAX};
 use crate::output::console::note;
@@ -101,7 +101,7 @@ impl Reader {
         if let Some(variables) = variables {
             let unset = compose::expand(&mut document, |name| variables.get(name).cloned(), self.dialect.is_project);
             self.report_unset(unset.map_err(StackError::from).map_err(in_file(file))?);
-            compose::check(&document).map_err(|source| source.with_line(&text)).map_err(in_file(file))?;
+            compose::check(&document).map_err(|source| compose::with_line(source, &text)).map_err(in_file(file))?;
         }
         Ok((document, tags))
     }

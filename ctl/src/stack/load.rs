@@ -6,9 +6,8 @@ use clap::Args;
 use serde_json::Value;
 
 use super::files::{Reader, Variables};
-use crate::compose::{self, Dialect, Stack, StackContext, StackError};
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::flags::FlagError;
+use crate::compose::{self, Dialect, Stack, StackContext};
+use crate::error::{EXIT_SUCCESS, Error, FlagError, StackError};
 use crate::output::console::{note, print};
 
 /// Selects the files and services of a stack.

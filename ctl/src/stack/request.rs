@@ -9,8 +9,7 @@ use shoal_api::types::{
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
 use crate::compose::{DataSource, Stack, StackSecretOrConfig, StackService};
-use crate::error::Error;
-use crate::flags::FlagError;
+use crate::error::{Error, FlagError};
 use crate::flags::pair::environment;
 use crate::input;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;

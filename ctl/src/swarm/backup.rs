@@ -22,9 +22,8 @@ use crate::error::Error;
 use crate::input::{read_bounded, read_hidden};
 use crate::limits::KEY_BYTES_MAX;
 use crate::output::console::{note, print, print_bytes, print_line};
-use crate::output::escape::decode_for_display;
-use crate::output::human;
 use crate::output::human::size;
+use crate::output::{decode_for_display, human};
 use crate::transport::Client;
 use crate::transport::stream::next_chunk;
 

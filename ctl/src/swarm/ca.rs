@@ -8,8 +8,7 @@ use shoal_syntax::human::counted;
 
 use super::api::fetch;
 use super::settings::{Rotation, send};
-use crate::error::Error;
-use crate::flags::FlagError;
+use crate::error::{Error, FlagError};
 use crate::flags::duration::Nanoseconds;
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::flags::pem::pem_file;

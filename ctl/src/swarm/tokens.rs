@@ -6,8 +6,8 @@ use shoal_api::types::{Node, Swarm, SystemInfo};
 use super::api::fetch;
 use super::settings::{Rotation, send};
 use crate::error::Error;
+use crate::escape;
 use crate::output::console::{print, print_line};
-use crate::output::escape;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -10,9 +10,8 @@ use time::macros::format_description;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::pair::{Filter, to_filters};
 use crate::flags::timestamp::unix_timestamp;
-use crate::output::Inspection;
 use crate::output::console::{print_formatted, print_line};
-use crate::output::escape::decode_for_display;
+use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 use crate::transport::stream::JsonStream;
 

@@ -9,8 +9,7 @@ use super::format::FormatArgs;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::duration::Nanoseconds;
 use crate::output::console::{note, print, print_formatted};
-use crate::output::escape::decode_for_display;
-use crate::output::{Inspection, human};
+use crate::output::{Inspection, decode_for_display, human};
 use crate::transport::Client;
 
 pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error> {

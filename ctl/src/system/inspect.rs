@@ -3,8 +3,7 @@
 use clap::Args;
 use serde_json::Value;
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::flags::FlagError;
+use crate::error::{EXIT_SUCCESS, Error, FlagError};
 use crate::output::Inspection;
 use crate::output::console::print_formatted;
 use crate::transport::Client;

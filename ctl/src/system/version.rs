@@ -7,9 +7,8 @@ use shoal_api::types::SystemVersion;
 use super::format::FormatArgs;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{API_VERSION_MAX, API_VERSION_MIN};
-use crate::output::Inspection;
 use crate::output::console::{print, print_formatted};
-use crate::output::escape::decode_for_display;
+use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 
 pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Error> {

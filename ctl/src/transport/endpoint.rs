@@ -13,7 +13,7 @@ use super::config::ConfigDir;
 use super::host::Host;
 use super::managers::Managers;
 use super::ssh::SshStream;
-use crate::error::{Error, reason};
+use crate::error::{AddressOrigin, Error, reason};
 use crate::limits::CONNECT_TIMEOUT;
 
 /// A daemon and the settings for talking to it.
@@ -26,16 +26,6 @@ pub(crate) struct Endpoint {
     /// Set only for a context that verifies the daemon with its own CA.
     pub(super) managers: Option<Arc<Managers>>,
     pub(crate) config: ConfigDir,
-}
-
-/// Where the address was found, for messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum AddressOrigin {
-    Flag,
-    ShoalHost,
-    DockerHost,
-    Context { name: String, selected_by: &'static str },
-    Default,
 }
 
 /// A connection over any transport.

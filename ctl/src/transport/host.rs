@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::error::HostError;
+
 /// The address of a daemon's API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Host {
@@ -19,22 +21,6 @@ pub(crate) struct SshHost {
     pub(super) name: String,
     pub(super) port: Option<u16>,
     pub(super) socket: Option<String>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum HostError {
-    #[error("unsupported scheme {0:?}: use unix:///path/to/socket, tcp://address:port or ssh://user@host")]
-    Scheme(String),
-    #[error("the path of the socket must be absolute, as in unix:///var/run/shoal.sock")]
-    RelativePath,
-    #[error("the address before the port is missing")]
-    NoAddress,
-    #[error("{0:?} is not a port number")]
-    Port(String),
-    #[error("plain-text passwords are not supported: use an SSH key")]
-    SshPassword,
-    #[error("invalid {0}: use ssh://[user@]host[:port][/socket]")]
-    SshPart(&'static str),
 }
 
 impl Host {

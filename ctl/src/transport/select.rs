@@ -10,11 +10,11 @@ use std::sync::Arc;
 use clap::Args;
 
 use super::config::{ConfigDir, is_missing};
-use super::endpoint::{AddressOrigin, Endpoint};
-use super::host::{DEFAULT_SOCKET, Host, HostError};
+use super::endpoint::Endpoint;
+use super::host::{DEFAULT_SOCKET, Host};
 use super::managers::Managers;
 use super::tls::{TlsSettings, identity_in};
-use crate::error::Error;
+use crate::error::{AddressOrigin, Error, HostError};
 use crate::output::console::note;
 
 #[derive(Args, Debug)]

@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 
-use crate::error::Error;
+use crate::error::{Error, FrameError};
 use crate::limits::{FRAME_BYTES_MAX, STREAM_LINE_BYTES_MAX};
 
 /// Reads a body one JSON value at a time. Values may be separated by whitespace or record separators.
@@ -84,16 +84,6 @@ pub(crate) enum Channel {
 #[derive(Debug, Default)]
 pub(crate) struct Frames {
     buffer: BytesMut,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum FrameError {
-    #[error("unknown channel {0} in a multiplexed stream")]
-    Channel(u8),
-    #[error("a frame of {0} bytes exceeds the limit of {FRAME_BYTES_MAX}")]
-    TooLong(usize),
-    #[error("the stream ends in the middle of a frame")]
-    Truncated,
 }
 
 impl Frames {

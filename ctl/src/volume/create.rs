@@ -6,10 +6,9 @@ use shoal_api::types::{
     Volume, VolumeCreateRequest, VolumeScope, VolumeSecret, VolumeSharing,
 };
 
-use crate::error::Error;
-use crate::flags::FlagError;
+use crate::error::{Error, FlagError, PairError};
 use crate::flags::enum_value::parse_enum;
-use crate::flags::pair::{Pair, PairError, label, to_map};
+use crate::flags::pair::{Pair, label, to_map};
 use crate::flags::quantity::Bytes;
 use crate::output::console::print_line;
 use crate::transport::Client;

@@ -8,9 +8,10 @@ use shoal_template::tree::Literal;
 use shoal_template::{Host, Template};
 
 use super::typed::{EmptyField, printed};
-use super::{TemplateError, functions, show};
+use super::{functions, show};
+use crate::error::TemplateError;
+use crate::escape;
 use crate::output::console::is_terminal;
-use crate::output::escape;
 
 /// How a missing field is treated.
 #[derive(Clone, Copy)]

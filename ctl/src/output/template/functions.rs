@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
-use super::TemplateError;
 use super::show::{is_true, json, plain};
+use crate::error::TemplateError;
 use crate::output::human::capitalised;
 
 pub(super) fn named(name: &str) -> Option<&'static str> {

@@ -6,10 +6,7 @@
 
 use std::fmt::Write;
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-use crate::error::Error;
 
 /// Escapes every control character. The result cannot start a new line or column.
 pub(crate) fn line(value: &str) -> String {
@@ -34,11 +31,6 @@ pub(crate) fn strings(value: Value) -> Value {
         Value::Object(members) => members.into_iter().map(|(key, value)| (line(&key), strings(value))).collect(),
         other => other,
     }
-}
-
-/// Decodes a response for human-readable output, with its strings escaped. Never send the result back to the daemon.
-pub(crate) fn decode_for_display<T: DeserializeOwned>(response: Value, action: &'static str) -> Result<T, Error> {
-    serde_json::from_value(strings(response)).map_err(|source| Error::InvalidResponse { action, source: source.into() })
 }
 
 /// The bidirectional overrides and isolates would reorder the rest of the line.

@@ -1,8 +1,6 @@
-//! Errors for flags that are individually valid, but conflict with each other or with the target object.
+//! Errors for flags: conflicts with each other or with the target object, and invalid pairs and subnets.
 
 use shoal_syntax::host_access::HostAccessError;
-
-use super::subnets::SubnetError;
 
 /// The reason why a command cannot start. No change has been sent to the daemon.
 #[derive(Debug, thiserror::Error)]
@@ -116,4 +114,38 @@ impl FlagError {
             _ => return None,
         })
     }
+}
+
+/// An invalid `key=value`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PairError {
+    #[error("invalid label '{0}': empty name")]
+    Label(String),
+    #[error("label '{0}' contains whitespaces")]
+    LabelBlank(String),
+    #[error("invalid environment variable: {0}")]
+    Variable(String),
+    #[error("no variable name on line '{0}'")]
+    Line(String),
+    #[error("bad format of filter (expected name=value)")]
+    NoValue,
+    #[error("variable '{0}' contains whitespaces")]
+    Blank(String),
+}
+
+/// Subnets, ranges and gateways that do not fit together.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SubnetError {
+    #[error("every ip-range or gateway must have a corresponding subnet")]
+    TooFew,
+    #[error("invalid subnet: invalid CIDR address: {0}")]
+    Form(String),
+    #[error("multiple overlapping subnet configuration is not supported")]
+    Overlap,
+    #[error("no matching subnet for {0} {1}")]
+    Outside(&'static str, String),
+    #[error("cannot configure multiple ranges ({second}, {first}) on the same subnet ({subnet})")]
+    Ranges { first: String, second: String, subnet: String },
+    #[error("cannot configure multiple gateways ({second}, {first}) for the same subnet ({subnet})")]
+    Gateways { first: String, second: String, subnet: String },
 }
