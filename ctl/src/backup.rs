@@ -8,9 +8,10 @@ use shoal_api::types::Protection;
 use time::OffsetDateTime;
 
 use self::list::{age, utc};
-use self::watch::{WaitFlags, follow};
+use self::watch::follow;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::timestamp::unix_timestamp;
+use crate::follow::WaitFlags;
 use crate::output::ListFormat;
 use crate::output::console::{agrees, print_line};
 use crate::transport::Client;

@@ -162,21 +162,15 @@ pub(crate) enum Error {
     NotDrained { node: String, reason: String },
     #[error("node {node} was not removed")]
     RemovalDeclined { node: String },
-    #[error("stopped watching; the operation continues in the background")]
-    Interrupted { service: String },
-    #[error("stopped watching; the release continues in the background: see `shoal stack history {stack}`")]
-    ReleaseInterrupted { stack: String },
+    #[error("stopped watching; {0}")]
+    Interrupted(Operation),
     #[error("failed to move {subject} to {target}: {reason}")]
     MoveFailed { subject: String, target: String, reason: String },
     #[error("{subject} was copied to {target}, but has not started there: {reason}")]
     MoveStuck { id: String, subject: String, target: String, reason: String },
-    #[error("stopped watching; the move continues in the background")]
-    MoveInterrupted,
     /// A backup, a verification, a restore or a failover did not succeed.
     #[error("{message}")]
     Activity { message: String },
-    #[error("stopped watching; the work continues in the background")]
-    ActivityInterrupted,
     #[error("failed to {action}")]
     Local { action: String, source: io::Error },
     #[error("failed to build the image: {message}")]
@@ -185,6 +179,24 @@ pub(crate) enum Error {
     Run(Box<Error>),
     #[error("{} of the objects failed", .0.len())]
     Several(Vec<Error>),
+}
+
+/// An operation that continues after Ctrl-C has stopped the wait for it.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum Operation {
+    #[error("the operation continues in the background")]
+    Service { service: String },
+    #[error("the release continues in the background: see `shoal stack history {stack}`")]
+    Release { stack: String },
+    #[error("the move continues in the background")]
+    Move,
+    /// A backup, a verification, a restore or a failover.
+    #[error("the work continues in the background")]
+    Activity,
+    #[error("the drain continues in the background")]
+    Drain,
+    #[error("the rotation continues in the background")]
+    CaRotation,
 }
 
 impl Error {
@@ -222,6 +234,15 @@ impl Error {
         }
     }
 
+    /// Returns whether this is a transient problem of the daemon or the connection, and not about the request.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Api { status, .. } => *status >= 500,
+            Self::Transport { .. } | Self::Body { .. } | Self::Connect { .. } | Self::Handshake { .. } => true,
+            _ => false,
+        }
+    }
+
     /// Returns the exit code, which identifies the kind of failure for scripts.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
@@ -235,10 +256,7 @@ impl Error {
                 | FlagError::MoreLabels { .. },
             ) => EXIT_USAGE,
             Self::Format(_) => EXIT_FORMAT,
-            Self::Interrupted { .. }
-            | Self::ReleaseInterrupted { .. }
-            | Self::MoveInterrupted
-            | Self::ActivityInterrupted => EXIT_INTERRUPTED,
+            Self::Interrupted(_) => EXIT_INTERRUPTED,
             // `shoal ps | head` is not a failure.
             Self::OutputClosed => EXIT_SUCCESS,
             Self::Api { action: EXEC, message, .. } | Self::Stream { action: EXEC, message } => {
@@ -261,7 +279,7 @@ impl Error {
             Self::Arguments(problem) => return escape::text(&problem.to_string()),
             Self::Run(error) => return error.report(),
             Self::Several(errors) => return errors.iter().map(Self::report).collect(),
-            Self::Interrupted { service } => {
+            Self::Interrupted(Operation::Service { service }) => {
                 let service = escape::line(service);
                 return format!(
                     "Operation continuing in background.\nUse `shoal service ps {service}` to check progress.\n"
@@ -329,8 +347,8 @@ impl Error {
             Self::MoveStuck { id, .. } => format!(
                 "the move continues: fix the cause, or return to the source's copy with `shoal move cancel --force {id}`"
             ),
-            Self::MoveInterrupted => "`shoal move ls` shows its progress, and `shoal move cancel ID` cancels it".into(),
-            Self::ActivityInterrupted => "`shoal backup status` shows it, and `shoal backup cancel SERVICE` cancels it".into(),
+            Self::Interrupted(Operation::Move) => "`shoal move ls` shows its progress, and `shoal move cancel ID` cancels it".into(),
+            Self::Interrupted(Operation::Activity) => "`shoal backup status` shows it, and `shoal backup cancel SERVICE` cancels it".into(),
             Self::ExternalNetwork { name } => format!("create it with `shoal network create {name}`"),
             Self::Simulator { .. } => "shoald runs the simulation: install it in the same directory as shoal, or on the PATH".into(),
             Self::Doctor { .. } => "install the same release of shoald in the same directory as shoal, or on the PATH".into(),

@@ -7,7 +7,7 @@ pub(crate) const API_VERSION_MAX: (u16, u16) = (1, 50);
 /// The oldest API version that this client supports. Older ones have no job modes and no `status` in service lists.
 pub(crate) const API_VERSION_MIN: (u16, u16) = (1, 41);
 
-/// The polling interval while waiting for a service to converge. It matches Docker's and looks responsive.
+/// The polling interval while waiting for an operation. It matches Docker's and looks responsive.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of a stack's services that are watched concurrently. Each watch makes three requests per poll.
 pub(crate) const CONCURRENT_WATCHES_MAX: usize = 8;

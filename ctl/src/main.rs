@@ -1,7 +1,7 @@
 //! The `shoal` CLI. It is an ordinary API client and talks to the daemon only over HTTP.
 //!
 //! Each management command has a module (`swarm`, `node`, `service`, ...). `flags` parses flag values, `output` formats
-//! results, `transport` connects to the daemon, and `error` defines errors and exit codes.
+//! results, `transport` connects to the daemon, `follow` waits for operations, and `error` defines errors and exit codes.
 
 mod archive;
 mod audit;
@@ -15,6 +15,7 @@ mod error;
 mod escape;
 mod explain;
 mod flags;
+mod follow;
 mod image;
 mod input;
 mod limits;

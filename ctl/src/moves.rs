@@ -6,4 +6,4 @@ mod status;
 mod watch;
 
 pub(crate) use command::{ContainerMoveArgs, MoveCommand, ServiceMoveArgs, move_container, move_task};
-pub(crate) use watch::{MoveWaitFlags, follow};
+pub(crate) use watch::follow;

@@ -1,29 +1,15 @@
 //! Follows a backup, a verification, a restore or a failover until it has ended. Ctrl-C stops only the watch.
 
-use clap::Args;
 use shoal_api::types::{EndedActivity, Protection, RunningActivity};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep};
 
 use super::fetch_status;
-use crate::error::Error;
+use crate::error::{Error, Operation};
 use crate::escape;
-use crate::limits::{POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
+use crate::follow::{Follow, WaitFlags};
 use crate::output::console::{note, print_line};
 use crate::output::human::size;
 use crate::output::screen::{Line, Screen};
-use crate::service::is_transient;
 use crate::transport::{Call, Client};
-
-#[derive(Args, Debug)]
-pub(crate) struct WaitFlags {
-    /// Exit immediately instead of waiting for the result
-    #[arg(short, long)]
-    detach: bool,
-    /// Suppress progress output
-    #[arg(short, long)]
-    quiet: bool,
-}
 
 /// Makes the call that begins `activity` for the subject at `path`, and prints its result for each slot.
 pub(super) async fn follow(
@@ -37,15 +23,8 @@ pub(super) async fn follow(
     if flags.detach {
         return slots.iter().try_for_each(|slot| print_line(&slot.subject));
     }
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
-    let mut screen = Screen::new(flags.quiet);
-    let ended = tokio::select! {
-        ended = watch(client, path, activity, slots, &mut screen) => ended,
-        _ = interrupt.recv() => Err(Error::ActivityInterrupted),
-    };
-    screen.close();
     let mut errors = Vec::new();
-    for (subject, last) in ended? {
+    for (subject, last) in watch(client, path, activity, slots, flags.quiet).await? {
         if last.failed {
             errors.push(Error::Activity { message: format!("{subject}: {activity} failed: {}", last.message) });
             continue;
@@ -68,21 +47,18 @@ async fn watch(
     path: &str,
     activity: &str,
     mut waiting: Vec<Protection>,
-    screen: &mut Screen,
+    quiet: bool,
 ) -> Result<Vec<(String, EndedActivity)>, Error> {
     let mut ended = Vec::new();
-    let mut last_response = Instant::now();
+    let mut follow = Follow::new(Operation::Activity, Screen::new(quiet))?;
+    let is_live = follow.screen.is_live();
     while !waiting.is_empty() {
-        sleep(POLL_INTERVAL).await;
-        let listed = match fetch_status(client, Some(path)).await {
-            Err(error) if is_transient(&error) && last_response.elapsed() < TRANSIENT_ERROR_TIMEOUT => continue,
-            listed => listed?,
-        };
-        last_response = Instant::now();
+        follow.pause().await?;
+        let listed = follow.fetch(|| fetch_status(client, Some(path))).await?;
         for before in std::mem::take(&mut waiting) {
             let now = listed.iter().find(|slot| slot.subject == before.subject);
             if let Some(running) = now.and_then(|slot| slot.running.get(activity)) {
-                screen.show(&line(&before.subject, activity, running, matches!(screen, Screen::Terminal { .. })))?;
+                follow.screen.show(&line(&before.subject, activity, running, is_live))?;
                 waiting.push(before);
                 continue;
             }
@@ -99,7 +75,6 @@ async fn watch(
     Ok(ended)
 }
 
-/// Only a live line shows byte counts, so that a pipe gets one line per stage.
 fn line(subject: &str, activity: &str, running: &RunningActivity, is_live: bool) -> Line {
     let RunningActivity { status, progress } = running;
     if !is_live || progress.total == 0 {

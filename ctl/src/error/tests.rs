@@ -111,7 +111,7 @@ fn convergence_and_swarm_errors() {
             reason: "web.1 failed on h1: task: non-zero exit (4); it will not be replaced".into(),
             remedy: "service update --force web".into(),
         },
-        Error::Interrupted { service: "web".into() },
+        Error::Interrupted(Operation::Service { service: "web".into() }),
         Error::NoUnlockKey,
         Error::NotAutolocked,
         Error::NothingToRecover,

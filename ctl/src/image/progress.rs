@@ -53,7 +53,7 @@ pub(super) fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), 
         && let (Ok(current), Ok(total)) = (u64::try_from(detail.current), u64::try_from(detail.total))
     {
         line.bar = Some((current.min(total), total));
-        if matches!(screen, Screen::Terminal { .. }) {
+        if screen.is_live() {
             line.text += &format!(" {}/{}", size(detail.current, 4), size(detail.total, 4));
         }
     }

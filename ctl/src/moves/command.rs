@@ -4,8 +4,9 @@ use clap::{Args, Subcommand};
 use shoal_api::types::Move;
 
 use super::list::{ListArgs, list};
-use super::watch::{MoveWaitFlags, follow};
+use super::watch::follow;
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::follow::WaitFlags;
 use crate::node::resolve;
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
@@ -32,7 +33,7 @@ pub(crate) struct CancelArgs {
 #[derive(Args, Debug)]
 pub(crate) struct ContainerMoveArgs {
     #[command(flatten)]
-    wait: MoveWaitFlags,
+    wait: WaitFlags,
     /// The name or ID of a standalone container on any node
     #[arg(value_name = "CONTAINER")]
     container: String,
@@ -44,7 +45,7 @@ pub(crate) struct ContainerMoveArgs {
 #[derive(Args, Debug)]
 pub(crate) struct ServiceMoveArgs {
     #[command(flatten)]
-    wait: MoveWaitFlags,
+    wait: WaitFlags,
     /// The service's name or ID, with the slot if it has several replicas
     #[arg(value_name = "SERVICE[.SLOT]")]
     task: String,
@@ -72,7 +73,7 @@ pub(crate) async fn move_task(args: ServiceMoveArgs, client: &Client) -> Result<
     start(client, format!("/shoal/services/{}/move", args.task), &args.node, &args.wait).await
 }
 
-async fn start(client: &Client, path: String, node: &str, wait: &MoveWaitFlags) -> Result<u8, Error> {
+async fn start(client: &Client, path: String, node: &str, wait: &WaitFlags) -> Result<u8, Error> {
     let node = resolve(client, node).await?;
     let created: Move = client.post(path, "start the move").query("node", node).fetch().await?;
     follow(client, vec![created], wait).await.map(|()| EXIT_SUCCESS)

@@ -2,64 +2,35 @@
 
 use std::time::Duration;
 
-use clap::Args;
 use shoal_api::types::{Move, MovePhase};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::list::fetch_moves;
 use super::status::{copied, phase_name};
-use crate::error::Error;
-use crate::limits::{MOVE_CLEANUP_WAIT, MOVE_OBSTACLE_WAIT, POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
+use crate::error::{Error, Operation};
+use crate::follow::{Follow, WaitFlags};
+use crate::limits::{MOVE_CLEANUP_WAIT, MOVE_OBSTACLE_WAIT};
 use crate::output::console::print_line;
 use crate::output::screen::{Line, Screen};
-use crate::service::is_transient;
 use crate::transport::Client;
 
-#[derive(Args, Debug)]
-pub(crate) struct MoveWaitFlags {
-    /// Exit immediately instead of waiting for the move to end
-    #[arg(short, long)]
-    pub(crate) detach: bool,
-    /// Suppress progress output
-    #[arg(short, long)]
-    pub(crate) quiet: bool,
-}
-
 /// Prints the IDs of new moves and, unless detached, waits for them. Fails if one of them does not succeed.
-pub(crate) async fn follow(client: &Client, moves: Vec<Move>, flags: &MoveWaitFlags) -> Result<(), Error> {
+pub(crate) async fn follow(client: &Client, moves: Vec<Move>, flags: &WaitFlags) -> Result<(), Error> {
     moves.iter().try_for_each(|status| print_line(&status.id))?;
     if flags.detach {
         return Ok(());
     }
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
-    let mut screen = Screen::new(flags.quiet);
-    let outcome = tokio::select! {
-        outcome = watch(client, moves, &mut screen) => outcome,
-        _ = interrupt.recv() => Err(Error::MoveInterrupted),
-    };
-    screen.close();
-    outcome
-}
-
-async fn watch(client: &Client, moves: Vec<Move>, screen: &mut Screen) -> Result<(), Error> {
-    let mut last_response = Instant::now();
-    let mut watched: Vec<Watched> = moves.into_iter().map(|status| Watched { status, since: last_response }).collect();
-    let is_live = matches!(screen, Screen::Terminal { .. });
+    let mut follow = Follow::new(Operation::Move, Screen::new(flags.quiet))?;
+    let mut watched: Vec<Watched> = moves.into_iter().map(|status| Watched { status, since: Instant::now() }).collect();
+    let is_live = follow.screen.is_live();
     loop {
-        watched.iter().try_for_each(|it| screen.show(&line(&it.status, is_live)))?;
+        watched.iter().try_for_each(|it| follow.screen.show(&line(&it.status, is_live)))?;
         if watched.iter().all(|it| is_settled(&it.status, it.since.elapsed())) {
             return Error::all(watched.into_iter().filter_map(|it| failure(it.status)).collect());
         }
-        sleep(POLL_INTERVAL).await;
-        match fetch_moves(client).await {
-            Ok(listed) => {
-                last_response = Instant::now();
-                watched.iter_mut().try_for_each(|it| it.update(&listed))?;
-            }
-            Err(error) if is_transient(&error) && last_response.elapsed() < TRANSIENT_ERROR_TIMEOUT => {}
-            Err(error) => return Err(error),
-        }
+        follow.pause().await?;
+        let listed = follow.fetch(|| fetch_moves(client)).await?;
+        watched.iter_mut().try_for_each(|it| it.update(&listed))?;
     }
 }
 
@@ -113,7 +84,6 @@ fn failure(status: Move) -> Option<Error> {
     }
 }
 
-/// Only a live line shows byte counts, so that a pipe gets one line per phase.
 fn line(status: &Move, is_live: bool) -> Line {
     let (source, target) = (&status.from.hostname, &status.to.hostname);
     let text = match status.phase {

@@ -9,7 +9,8 @@ use super::volumes::drain_warning;
 use crate::error::{EXIT_SUCCESS, Error, FlagError};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, to_map};
-use crate::moves::{MoveWaitFlags, follow};
+use crate::follow::WaitFlags;
+use crate::moves::follow;
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
@@ -28,7 +29,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long)]
     move_volumes: bool,
     #[command(flatten)]
-    moves: MoveWaitFlags,
+    moves: WaitFlags,
     /// Role of the node ("worker", "manager")
     #[arg(long, value_name = "string", value_parser = parse_enum::<NodeRole>)]
     role: Option<NodeRole>,
@@ -62,7 +63,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     }
     let outcome = follow_drain(&args, client, &node, moves.clone()).await;
     let unfinished = if args.moves.detach { moves.as_slice() } else { &[] };
-    if !matches!(outcome, Err(Error::MoveInterrupted))
+    if !matches!(outcome, Err(Error::Interrupted(_)))
         && let Some(warning) = drain_warning(client, &node, unfinished).await
     {
         note(&format!("WARNING: {warning}"));

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{Node, NodeState, Task, TaskState};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::error::Error;
-use crate::limits::{FAILURES_MAX, POLL_INTERVAL, STABLE_FOR, TRANSIENT_ERROR_TIMEOUT};
+use crate::error::{Error, Operation};
+use crate::follow::Follow;
+use crate::limits::{FAILURES_MAX, STABLE_FOR};
 use crate::output::console::note;
-use crate::service::is_transient;
+use crate::output::screen::Screen;
 use crate::transport::{Client, Filters};
 
 /// The state of a drain at one poll.
@@ -26,28 +27,24 @@ struct DrainStatus {
 
 /// Polls a node's drain until it completes or is stuck.
 pub(super) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<(), Error> {
-    let (mut last_response, mut last_message, mut stuck_since) = (Instant::now(), String::new(), None);
+    let mut follow = Follow::new(Operation::Drain, Screen::Quiet)?;
+    let mut last_message = String::new();
+    let mut stuck_since = None;
     loop {
-        match poll_drain(client, &node.id).await {
-            Ok(status) => {
-                last_response = Instant::now();
-                if status.message != last_message {
-                    note(&status.message);
-                    last_message.clone_from(&status.message);
-                }
-                if status.remaining.is_empty() {
-                    return Ok(());
-                }
-                stuck_since = if status.is_stuck() { stuck_since.or(Some(last_response)) } else { None };
-                // Wait a while before failing, because a suitable node may be about to return.
-                if stuck_since.is_some_and(|since| since.elapsed() >= STABLE_FOR) {
-                    return Err(Error::NotDrained { node: name.to_owned(), reason: status.message });
-                }
-            }
-            Err(error) if is_transient(&error) && last_response.elapsed() < TRANSIENT_ERROR_TIMEOUT => {}
-            Err(error) => return Err(error),
+        let status = follow.fetch(|| poll_drain(client, &node.id)).await?;
+        if status.message != last_message {
+            note(&status.message);
+            last_message.clone_from(&status.message);
         }
-        sleep(POLL_INTERVAL).await;
+        if status.remaining.is_empty() {
+            return Ok(());
+        }
+        stuck_since = if status.is_stuck() { stuck_since.or(Some(Instant::now())) } else { None };
+        // Wait a while before failing, because a suitable node may be about to return.
+        if stuck_since.is_some_and(|since| since.elapsed() >= STABLE_FOR) {
+            return Err(Error::NotDrained { node: name.to_owned(), reason: status.message });
+        }
+        follow.pause().await?;
     }
 }
 

@@ -11,7 +11,6 @@ use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{STATS_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
 use crate::output::console::{CLEAR_SCREEN, is_terminal, note, print_formatted};
 use crate::output::{Listing, Style};
-use crate::service::is_transient;
 use crate::transport::call::Call;
 
 #[derive(Args, Debug)]
@@ -46,7 +45,7 @@ impl SampleFlags {
             tokio::time::sleep(STATS_INTERVAL).await;
             let current: SwarmStats = match request().fetch().await {
                 // The table stays on screen while the managers elect a leader.
-                Err(error) if is_transient(&error) && sampled_at.elapsed() < TRANSIENT_ERROR_TIMEOUT => continue,
+                Err(error) if error.is_transient() && sampled_at.elapsed() < TRANSIENT_ERROR_TIMEOUT => continue,
                 result => result?,
             };
             print_formatted(&format!("{clear}{}", listing(&paired(&previous, &current)).render(&style)?))?;

@@ -61,6 +61,11 @@ impl Screen {
         }
     }
 
+    /// Returns whether lines are updated in place. Only then should they show counts, so that a pipe gets few lines.
+    pub(crate) fn is_live(&self) -> bool {
+        matches!(self, Self::Terminal { .. })
+    }
+
     /// Replaces the displayed lines with `shown`, removing any others.
     pub(crate) fn replace(&mut self, shown: &[Line]) -> Result<(), Error> {
         if let Self::Terminal { lines, bars, .. } = self {

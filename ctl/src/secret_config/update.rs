@@ -9,8 +9,9 @@ use shoal_api::types::{Secret, SecretSpec, Service};
 
 use super::change::content;
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::follow::WaitFlags;
 use crate::output::console::{note, print_line};
-use crate::service::{UpdateOptions, WaitFlags, fetch, send, watch_without_progress};
+use crate::service::{UpdateOptions, fetch, send, watch_without_progress};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -60,7 +61,7 @@ pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     }
     for name in updated {
         match watch_without_progress(client, &name, args.wait.quiet).await {
-            Err(interrupted @ Error::Interrupted { .. }) => return Err(interrupted),
+            Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
             outcome => failures.extend(outcome.err()),
         }
     }

@@ -9,6 +9,7 @@ use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, log_option};
 use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
 use crate::flags::shell_split::ShellWords;
+use crate::follow::WaitFlags;
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct SharedFlags {
@@ -30,17 +31,6 @@ pub(crate) struct SharedFlags {
     pub(crate) scale: ScaleFlags,
     #[command(flatten)]
     pub(crate) registry: RegistryFlags,
-}
-
-/// Waiting for convergence.
-#[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct WaitFlags {
-    /// Exit immediately instead of waiting for the service to converge
-    #[arg(short, long)]
-    pub(crate) detach: bool,
-    /// Suppress progress output
-    #[arg(short, long)]
-    pub(crate) quiet: bool,
 }
 
 #[derive(Args, Debug, Default)]

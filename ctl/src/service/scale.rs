@@ -37,7 +37,7 @@ pub(crate) async fn scale(args: ScaleArgs, client: &Client) -> Result<u8, Error>
         for service in scaled {
             match watch(client, service, false).await {
                 Ok(_) => {}
-                Err(interrupted @ Error::Interrupted { .. }) => return Err(interrupted),
+                Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
                 Err(error) => failures.push(error),
             }
         }

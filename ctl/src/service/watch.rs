@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{Node, NodeState, Task, TaskExplanation, TaskState};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::api::fetch;
 use super::failure_logs;
 use super::progress::{Goal, Progress, ServicePoll, Verdict, ended_tasks, scheduling_error, start_error};
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::limits::{POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
+use crate::error::{EXIT_SUCCESS, Error, Operation};
+use crate::follow::Follow;
 use crate::output::console::note;
 use crate::output::screen::{Line, Screen};
 use crate::transport::{Client, Filters};
@@ -22,22 +21,20 @@ pub(crate) async fn watch(client: &Client, service: &str, quiet: bool) -> Result
 
 /// Watches a service until it reaches `goal`. Ctrl-C stops the watch but not the operation.
 pub(crate) async fn watch_for(client: &Client, service: &str, quiet: bool, goal: Goal) -> Result<u8, Error> {
-    Watch::new(client, service, quiet, goal).finish().await
+    Watch::new(client, service, quiet, goal)?.finish().await
 }
 
 /// Watches one of several services without progress lines, for which there is no room. Problems are still reported.
 pub(crate) async fn watch_without_progress(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {
-    Watch { hinted: quiet, reports_canary: !quiet, ..Watch::new(client, service, true, Goal::Update) }.finish().await
+    Watch { hinted: quiet, reports_canary: !quiet, ..Watch::new(client, service, true, Goal::Update)? }.finish().await
 }
 
 struct Watch<'a> {
     client: &'a Client,
     service: &'a str,
-    screen: Screen,
+    follow: Follow,
     progress: Progress,
     started: Instant,
-    /// The time of the daemon's last successful response.
-    last_response: Instant,
     /// Whether the hint about a task that cannot start has been shown.
     hinted: bool,
     /// Whether to print each stage of a canary, because no progress line shows it.
@@ -46,63 +43,54 @@ struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
-    fn new(client: &'a Client, service: &'a str, quiet: bool, goal: Goal) -> Self {
-        Self {
+    fn new(client: &'a Client, service: &'a str, quiet: bool, goal: Goal) -> Result<Self, Error> {
+        Ok(Self {
             client,
             service,
-            screen: Screen::new(quiet),
+            follow: Follow::new(Operation::Service { service: service.to_owned() }, Screen::new(quiet))?,
             progress: Progress::new(goal),
             started: Instant::now(),
-            last_response: Instant::now(),
             hinted: quiet,
             reports_canary: false,
             canary_stage: String::new(),
-        }
+        })
     }
 
     async fn finish(mut self) -> Result<u8, Error> {
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
-        let outcome = self.run(&mut interrupt).await;
-        self.screen.close();
-        if let Err(
-            Error::Paused { .. } | Error::RolledBack { .. } | Error::NotConverged { .. } | Error::TasksExited { .. },
-        ) = outcome
-        {
-            failure_logs::print_tail(self.client, self.service).await;
+        let outcome = self.run().await;
+        drop(self.follow);
+        match outcome {
+            Err(Error::Interrupted(_)) if self.progress.is_converged() => return Ok(EXIT_SUCCESS),
+            Err(
+                Error::Paused { .. }
+                | Error::RolledBack { .. }
+                | Error::NotConverged { .. }
+                | Error::TasksExited { .. },
+            ) => {
+                failure_logs::print_tail(self.client, self.service).await;
+            }
+            _ => {}
         }
         outcome.map(|()| EXIT_SUCCESS)
     }
 
-    async fn run(&mut self, interrupt: &mut Signal) -> Result<(), Error> {
+    async fn run(&mut self) -> Result<(), Error> {
         loop {
-            let poll = tokio::select! {
-                poll = poll_service(self.client, self.service) => poll,
-                _ = interrupt.recv() => return self.interrupted(),
-            };
-            match poll {
-                Ok(poll) => {
-                    self.last_response = Instant::now();
-                    let outcome = self.process_poll(&poll);
-                    // A task that failed repeatedly may also have used up its restart attempts.
-                    let may_end = matches!(outcome, Ok(false) | Err(Error::NotConverged { .. }));
-                    if (may_end && self.has_ended(&poll).await?) || outcome? {
-                        return Ok(());
-                    }
-                }
-                Err(error) if is_transient(&error) && self.last_response.elapsed() < TRANSIENT_ERROR_TIMEOUT => {}
-                Err(error) => return Err(error),
+            let poll = self.follow.fetch(|| poll_service(self.client, self.service)).await?;
+            let outcome = self.process_poll(&poll);
+            // A task that failed repeatedly may also have used up its restart attempts.
+            let may_end = matches!(outcome, Ok(false) | Err(Error::NotConverged { .. }));
+            if (may_end && self.has_ended(&poll).await?) || outcome? {
+                return Ok(());
             }
-            tokio::select! {
-                () = sleep(POLL_INTERVAL) => {}
-                _ = interrupt.recv() => return self.interrupted(),
-            }
+            self.follow.pause().await?;
         }
     }
 
     /// Displays one poll. Returns true if there is nothing more to wait for.
     fn process_poll(&mut self, poll: &ServicePoll) -> Result<bool, Error> {
         let (lines, verdict) = self.progress.observe(self.started.elapsed(), poll);
-        self.screen.replace(&lines)?;
+        self.follow.screen.replace(&lines)?;
         let service = || self.service.to_owned();
         match verdict {
             Verdict::Wait => {
@@ -143,14 +131,14 @@ impl<'a> Watch<'a> {
             return Err(Error::TasksExited { service: self.service.to_owned(), reason, remedy: explanation.remedy });
         }
         if ended.all_ended {
-            self.screen.show(&Line::new("verify", reason))?;
+            self.follow.screen.show(&Line::new("verify", reason))?;
         }
         Ok(ended.all_ended)
     }
 
     fn last_line(&mut self, mut lines: Vec<Line>, last: Line) -> Result<bool, Error> {
         lines.push(last);
-        self.screen.replace(&lines).map(|()| true)
+        self.follow.screen.replace(&lines).map(|()| true)
     }
 
     /// Prints a one-time hint on why a task is unschedulable or not ready. The watch continues, because that may change.
@@ -177,19 +165,6 @@ impl<'a> Watch<'a> {
             self.hinted = true;
             note(&format!("hint: service {}: a task is not ready: {reason}", poll.service.spec.name));
         }
-    }
-
-    fn interrupted(&self) -> Result<(), Error> {
-        if self.progress.is_converged() { Ok(()) } else { Err(Error::Interrupted { service: self.service.to_owned() }) }
-    }
-}
-
-/// Returns whether an error is a transient daemon or connection problem, and not about the service.
-pub(crate) fn is_transient(error: &Error) -> bool {
-    match error {
-        Error::Api { status, .. } => *status >= 500,
-        Error::Transport { .. } | Error::Body { .. } | Error::Connect { .. } | Error::Handshake { .. } => true,
-        _ => false,
     }
 }
 

@@ -5,7 +5,6 @@ use std::pin::pin;
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::Revision;
-use tokio::time::sleep;
 
 use super::images::{self, ImageFlags};
 use super::load::FileFlags;
@@ -14,8 +13,9 @@ use super::name::name;
 use super::release::{self, ReleaseFlags, revisions_path};
 use super::{one_by_one, request};
 use crate::compose::{Dialect, Stack};
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::limits::{CONCURRENT_WATCHES_MAX, POLL_INTERVAL};
+use crate::error::{EXIT_SUCCESS, Error, Operation};
+use crate::follow::Follow;
+use crate::limits::CONCURRENT_WATCHES_MAX;
 use crate::output::console::{note, print_line};
 use crate::output::screen::{Line, Screen};
 use crate::service::watch_without_progress;
@@ -124,25 +124,25 @@ fn announce(revision: &Revision, names: &[String], known: &StackObjects) -> Resu
 
 /// Watches each service from the time that the release gives it its spec.
 async fn converge(client: &Client, mut revision: Revision, mut names: Vec<String>, quiet: bool) -> Result<(), Error> {
-    let mut screen = Screen::on_stderr(quiet);
+    let mut follow = Follow::new(Operation::Release { stack: revision.stack.clone() }, Screen::on_stderr(quiet))?;
     while !names.is_empty() {
         if !revision.services.is_empty() {
-            revision = release::refresh(client, &revision).await?;
+            revision = follow.fetch(|| release::refresh(client, &revision)).await?;
         }
         let waiting: Vec<_> = revision.services.iter().filter(|service| !service.applied).collect();
         if !waiting.is_empty() && !revision.state.is_active() {
+            drop(follow);
             return Err(release::failure(client, &revision).await);
         }
-        screen.replace(&waiting.iter().map(|service| Line::new(&service.name, &service.status)).collect::<Vec<_>>())?;
+        let lines: Vec<Line> = waiting.iter().map(|service| Line::new(&service.name, &service.status)).collect();
+        follow.screen.replace(&lines)?;
         let due: Vec<String> =
             names.extract_if(.., |name| !waiting.iter().any(|service| service.name == *name)).collect();
         if due.is_empty() {
-            tokio::select! {
-                () = sleep(POLL_INTERVAL) => continue,
-                _ = tokio::signal::ctrl_c() => return Err(Error::ReleaseInterrupted { stack: revision.stack }),
-            }
+            follow.pause().await?;
+            continue;
         }
-        screen.replace(&[])?;
+        follow.screen.replace(&[])?;
         watch_all(client, &due, quiet).await?;
     }
     Ok(())
@@ -157,7 +157,7 @@ async fn watch_all(client: &Client, services: &[String], quiet: bool) -> Result<
         match outcome {
             Ok(name) if !quiet => print_line(&format!("Service {name} converged"))?,
             Ok(_) => {}
-            Err(interrupted @ Error::Interrupted { .. }) => return Err(interrupted),
+            Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
             Err(error) => failures.push(error),
         }
     }

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, Operation};
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
-use crate::limits::{POLL_INTERVAL, RELEASE_ERROR_TIMEOUT, RELEASE_MONITOR};
+use crate::follow::{Follow, WaitFlags};
+use crate::limits::RELEASE_MONITOR;
 use crate::output::console::{note, print_line};
 use crate::output::screen::{Line, Screen};
-use crate::service::{WaitFlags, is_transient, print_task_tail};
+use crate::service::print_task_tail;
 use crate::transport::Client;
 
 /// The format version from which daemons apply `KeepSecrets`. Earlier ones would ignore it.
@@ -101,21 +102,17 @@ impl ReleaseFlags {
         if self.wait.detach {
             return Ok(EXIT_SUCCESS);
         }
-        let ended = tokio::select! {
-            ended = self.watch(client, revision.clone(), &mut screen) => ended,
-            _ = tokio::signal::ctrl_c() => Err(Error::ReleaseInterrupted { stack: stack.clone() }),
-        };
-        screen.close();
-        match ended? {
+        match self.watch(client, revision, screen).await? {
             ended if ended.state == RevisionState::Succeeded => Ok(EXIT_SUCCESS),
             ended => Err(failure(client, &ended).await),
         }
     }
 
-    async fn watch(&self, client: &Client, mut revision: Revision, screen: &mut Screen) -> Result<Revision, Error> {
+    async fn watch(&self, client: &Client, mut revision: Revision, screen: Screen) -> Result<Revision, Error> {
+        let mut follow = Follow::new(Operation::Release { stack: revision.stack.clone() }, screen)?;
         while revision.state.is_active() {
-            sleep(POLL_INTERVAL).await;
-            revision = refresh(client, &revision).await?;
+            follow.pause().await?;
+            revision = follow.fetch(|| refresh(client, &revision)).await?;
             for service in &revision.services {
                 let status = match revision.state {
                     RevisionState::Succeeded if service.action == "remove" => "removed",
@@ -124,14 +121,14 @@ impl ReleaseFlags {
                     RevisionState::Reverted => "not changed",
                     _ => &service.status,
                 };
-                screen.show(&Line::new(&service.name, status))?;
+                follow.screen.show(&Line::new(&service.name, status))?;
             }
             let state = if revision.state == RevisionState::Monitoring {
                 format!("watching for failures for {}", self.monitor())
             } else {
                 state_name(revision.state)
             };
-            screen.show(&Line::new(format!("revision {}", revision.number), state))?;
+            follow.screen.show(&Line::new(format!("revision {}", revision.number), state))?;
         }
         Ok(revision)
     }
@@ -141,15 +138,10 @@ pub(super) fn state_name(state: RevisionState) -> String {
     format!("{state:?}").to_lowercase()
 }
 
+/// Fetches the current state of a revision, without its changes.
 pub(super) async fn refresh(client: &Client, revision: &Revision) -> Result<Revision, Error> {
     let path = format!("{}/{}", revisions_path(&revision.stack), revision.number);
-    let start = Instant::now();
-    loop {
-        match client.get(&path, "watch the release").query("changes", "0").fetch().await {
-            Err(error) if is_transient(&error) && start.elapsed() < RELEASE_ERROR_TIMEOUT => sleep(POLL_INTERVAL).await,
-            outcome => return outcome,
-        }
-    }
+    client.get(path, "watch the release").query("changes", "0").fetch().await
 }
 
 /// Prints the log of the task that failed, and returns the error of a release that did not succeed.

@@ -8,11 +8,13 @@ use shoal_syntax::human::counted;
 
 use super::api::fetch;
 use super::settings::{Rotation, send};
-use crate::error::{Error, FlagError};
+use crate::error::{Error, FlagError, Operation};
 use crate::flags::duration::Nanoseconds;
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::flags::pem::pem_file;
+use crate::follow::{Follow, WaitFlags};
 use crate::output::console::{note, print};
+use crate::output::screen::Screen;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -29,12 +31,8 @@ pub(crate) struct CaArgs {
     /// Specifications of one or more certificate signing endpoints that hold the key of --ca-cert
     #[arg(long, value_name = "external-ca")]
     external_ca: Vec<ExternalCaFlag>,
-    /// Exit immediately instead of waiting for the root rotation to converge
-    #[arg(short, long)]
-    detach: bool,
-    /// Suppress progress output
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    wait: WaitFlags,
     /// Rotate the swarm CA - if no certificate or key are provided, new ones will be generated
     #[arg(long)]
     rotate: bool,
@@ -63,10 +61,10 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
         spec.ca_config.external_cas = args.external_ca.iter().map(with_root).collect();
     }
     send(client, swarm.cluster.version.index, &spec, Rotation::default()).await?;
-    if args.detach {
+    if args.wait.detach {
         return Ok(());
     }
-    print_root(&wait(client, args.quiet).await?)
+    print_root(&wait(client, args.wait.quiet).await?)
 }
 
 impl CaArgs {
@@ -88,10 +86,12 @@ impl CaArgs {
 /// Waits until every node trusts the new root CA and has a certificate from it. Reports progress, and the daemon's
 /// warnings if the rotation stalls.
 async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
-    let (mut last_progress, mut unchanged_since) = (String::new(), Some(Instant::now()));
+    let mut follow = Follow::new(Operation::CaRotation, Screen::Quiet)?;
+    let mut last_progress = String::new();
+    let mut unchanged_since = Some(Instant::now());
     loop {
-        let swarm = fetch(client).await?;
-        let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
+        let swarm = follow.fetch(|| fetch(client)).await?;
+        let nodes: Vec<Node> = follow.fetch(|| client.get("/nodes", "list the nodes").fetch()).await?;
         let done = nodes.iter().filter(|node| node.description.tls_info == swarm.cluster.tls_info).count();
         if !swarm.cluster.root_rotation_in_progress && done == nodes.len() {
             return Ok(swarm);
@@ -99,13 +99,15 @@ async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
         let progress = format!("certificates rotated on {done} of {}", counted(nodes.len(), "node"));
         if !quiet && progress != last_progress {
             note(&progress);
-            (last_progress, unchanged_since) = (progress, Some(Instant::now()));
+            last_progress = progress;
+            unchanged_since = Some(Instant::now());
         }
         if !quiet && unchanged_since.take_if(|since| since.elapsed() > STALL_TIMEOUT).is_some() {
-            let info: SystemInfo = client.get("/info", "check which nodes have not rotated").fetch().await?;
+            let info: SystemInfo =
+                follow.fetch(|| client.get("/info", "check which nodes have not rotated").fetch()).await?;
             info.swarm.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
         }
-        tokio::time::sleep(ROTATION_POLL_INTERVAL).await;
+        follow.pause().await?;
     }
 }
 
@@ -115,6 +117,3 @@ fn print_root(swarm: &Swarm) -> Result<(), Error> {
 
 /// How long without progress counts as a stall. Reachable nodes rotate faster than this.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The same polling interval as the Docker CLI.
-const ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(200);

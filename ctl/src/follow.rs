@@ -1,0 +1,94 @@
+//! Waits for an operation that continues on the managers: a service's update, a release, a move, a backup, a drain or
+//! a CA rotation.
+//!
+//! This module owns the polling, the retries after transient errors, Ctrl-C and the progress lines. The command decides
+//! what to fetch, what to show and when the operation has ended. Ctrl-C stops the waiting, never the operation.
+
+use std::pin::{Pin, pin};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::sleep;
+
+use crate::error::{Error, Operation};
+use crate::limits::{POLL_INTERVAL, RELEASE_ERROR_TIMEOUT, TRANSIENT_ERROR_TIMEOUT};
+use crate::output::screen::Screen;
+
+/// The flags of every command that waits.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct WaitFlags {
+    /// Exit immediately instead of waiting for the result
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+    /// Suppress progress output
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+}
+
+/// The wait for one operation. Dropping it leaves the progress lines on screen, so that later output appears below them.
+pub(crate) struct Follow {
+    pub(crate) screen: Screen,
+    operation: Operation,
+    interrupt: Signal,
+}
+
+/// A future with its type erased, so that the code that awaits it is compiled once.
+type Step<'a> = Pin<&'a mut dyn Future<Output = Result<(), Error>>>;
+
+impl Follow {
+    /// Starts to listen for Ctrl-C, after which `fetch` and `pause` fail with `Error::Interrupted`.
+    pub(crate) fn new(operation: Operation, screen: Screen) -> Result<Self, Error> {
+        let interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
+        Ok(Self { screen, operation, interrupt })
+    }
+
+    /// Returns the result of `request`, which is repeated for a while if it fails with a transient error.
+    pub(crate) async fn fetch<T, F>(&mut self, request: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let started = Instant::now();
+        loop {
+            let mut response = None;
+            self.attempt(started, pin!(async { request().await.map(|value| response = Some(value)) })).await?;
+            if let Some(response) = response {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Waits until the next poll is due.
+    pub(crate) async fn pause(&mut self) -> Result<(), Error> {
+        tokio::select! {
+            () = sleep(POLL_INTERVAL) => Ok(()),
+            _ = self.interrupt.recv() => Err(Error::Interrupted(self.operation.clone())),
+        }
+    }
+
+    /// Makes one request. After an error that is worth another attempt, it pauses instead of failing.
+    async fn attempt(&mut self, started: Instant, request: Step<'_>) -> Result<(), Error> {
+        let outcome = tokio::select! {
+            outcome = request => outcome,
+            _ = self.interrupt.recv() => Err(Error::Interrupted(self.operation.clone())),
+        };
+        match outcome {
+            Err(error) if error.is_transient() && started.elapsed() < self.error_timeout() => self.pause().await,
+            outcome => outcome,
+        }
+    }
+
+    fn error_timeout(&self) -> Duration {
+        if matches!(self.operation, Operation::Release { .. }) {
+            RELEASE_ERROR_TIMEOUT
+        } else {
+            TRANSIENT_ERROR_TIMEOUT
+        }
+    }
+}
+
+impl Drop for Follow {
+    fn drop(&mut self) {
+        self.screen.close();
+    }
+}
