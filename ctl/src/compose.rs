@@ -126,9 +126,9 @@ pub(crate) fn merged(documents: Vec<Value>) -> Value {
 
 /// Converts a document to a stack.
 pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, StackError> {
-    let mut late_keys = take_late_keys(&mut document, context.dialect);
+    let mut late_keys = take_late_keys(&mut document, context);
     let mut ignored = shape::normalize(&mut document)?;
-    if context.dialect.is_project {
+    if context.dialect == Dialect::Project {
         one_host::adapt(&mut document, &late_keys)?;
     }
     let dependencies = order::read(&late_keys, context.dialect, &mut ignored)?;
@@ -158,7 +158,7 @@ pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Sta
         }
         shorthands::rewrite(&path, &mut value)?;
         let build = build::read(&name, &mut value, take(&mut late_keys[&name], "build"), &scope)?;
-        let is_implied_job = context.dialect.is_atomic && order::set_defaults(&name, &mut value, &dependencies);
+        let is_implied_job = context.dialect.is_atomic() && order::set_defaults(&name, &mut value, &dependencies);
         let has_order = !value["deploy"]["update_config"]["order"].is_null();
         let has_rollback_order = !value["deploy"]["rollback_config"]["order"].is_null();
         let pre_start = order::pre_start(&path, &value)?;
@@ -169,7 +169,7 @@ pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Sta
             StackService { pre_start, build, is_implied_job, ..service.into_spec(&name, container, &scope)? };
         order::set_label(&name, &mut service.spec, &dependencies, context.stack);
         one_host::set_security_options(&path, &late_keys[&name]["security_opt"], &mut service.spec)?;
-        if context.dialect.is_atomic {
+        if context.dialect.is_atomic() {
             order::set_update_order(&mut service.spec, has_order, has_rollback_order);
         }
         stack.services.push(service);
@@ -182,10 +182,12 @@ pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Sta
 }
 
 /// Takes the keys that `docker stack deploy` ignores whatever their values, and that this dialect reads.
-fn take_late_keys(document: &mut Value, dialect: Dialect) -> Map<String, Value> {
+fn take_late_keys(document: &mut Value, context: StackContext<'_>) -> Map<String, Value> {
     let mut keys = vec!["depends_on"];
-    keys.extend(dialect.builds.then_some("build"));
-    if dialect.is_project {
+    if context.builds {
+        keys.push("build");
+    }
+    if context.dialect == Dialect::Project {
         keys.extend(one_host::KEYS);
     }
     let services = document.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten();

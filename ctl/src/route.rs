@@ -103,6 +103,7 @@ async fn list(client: &Client, style: &Style) -> Result<(), Error> {
 fn row(route: &Route) -> Row {
     let certificate = route.certificate.clone().unwrap_or_default();
     let responses = route.traffic.as_ref().map(|traffic| traffic.responses).unwrap_or_default();
+    let [_informational, _successes, _redirects, _client_errors, server_errors] = responses;
     Row::default()
         .with("URL", &route.url)
         .with("Service", &route.service)
@@ -113,35 +114,29 @@ fn row(route: &Route) -> Row {
         .with("Source", certificate.source)
         .with("Problem", certificate.problem)
         .with("Requests", responses.iter().sum::<u64>().to_string())
-        .with("Errors", responses[4].to_string())
+        .with("Errors", server_errors.to_string())
 }
 
 /// Describes what is wrong with the routes, their certificates and the nodes.
 pub(crate) fn problems(list: &RouteList) -> BTreeSet<String> {
     let mut problems = BTreeSet::new();
-    for route in &list.routes {
-        if !route.problem.is_empty() {
-            problems
-                .insert(format!("route {}: {}: see `shoal route logs {}`", route.url, route.problem, route.service));
+    for Route { url, host, service, problem, certificate, .. } in &list.routes {
+        if !problem.is_empty() {
+            problems.insert(format!("route {url}: {problem}: see `shoal route logs {service}`"));
         }
-        if let Some(certificate) = route.certificate.as_ref().filter(|it| !it.problem.is_empty()) {
-            let retry = certificate
-                .next_attempt
-                .map(|at| format!(" (next attempt at {})", timestamp_unix(at.0.unix_timestamp())));
-            problems.insert(format!(
-                "certificate of {}: {}{}",
-                route.host,
-                certificate.problem,
-                retry.unwrap_or_default()
-            ));
+        if let Some(certificate) = certificate
+            && !certificate.problem.is_empty()
+        {
+            let retry = match &certificate.next_attempt {
+                Some(at) => format!(" (next attempt at {})", timestamp_unix(at.0.unix_timestamp())),
+                None => String::new(),
+            };
+            problems.insert(format!("certificate of {host}: {}{retry}", certificate.problem));
         }
     }
-    problems.extend(
-        list.nodes
-            .iter()
-            .filter(|node| !node.error.is_empty())
-            .map(|node| format!("proxy on {}: {}", node.hostname, node.error)),
-    );
+    for node in list.nodes.iter().filter(|node| !node.error.is_empty()) {
+        problems.insert(format!("proxy on {}: {}", node.hostname, node.error));
+    }
     if list.nodes.is_empty() && !list.routes.is_empty() {
         problems
             .insert("no node serves routes: change the constraints with `shoal swarm update --proxy-nodes`".to_owned());

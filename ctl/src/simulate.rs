@@ -11,7 +11,7 @@ use shoal_api::types::{
     NetworkCreateRequest, ServiceSpec, SimulatedNode, SimulatedPhase, Simulation, SimulationRequest,
 };
 
-use crate::compose::StackService;
+use crate::compose::{Dialect, StackService};
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, FlagError};
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};
@@ -90,7 +90,7 @@ impl SimulateArgs {
         if self.kill >= self.nodes {
             return Err(FlagError::NoneLeft { kill: self.kill, nodes: self.nodes }.into());
         }
-        let stack = FileFlags::of_file(&self.file).load(STACK, Default::default())?;
+        let stack = FileFlags::of_file(&self.file).load(STACK, Dialect::Stack, false)?;
         let external =
             stack.external_networks.into_iter().filter(|name| !matches!(name.as_str(), "host" | "bridge" | "none"));
         let overlay =

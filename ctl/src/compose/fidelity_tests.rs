@@ -192,9 +192,11 @@ fn a_later_declaration_replaces_the_earlier_one() {
     assert_eq!(replaced_keys(&documents), ["secrets.key.external", "secrets.key.name"]);
     let document = merged(documents);
     assert_eq!(document["services"]["web"]["ports"], json!(["53:2", "53:2/udp"]));
-    let stack =
-        read(document, StackContext { stack: "shop", directory: Path::new("/stacks"), dialect: Default::default() })
-            .unwrap();
+    let stack = read(
+        document,
+        StackContext { stack: "shop", directory: Path::new("/stacks"), dialect: Default::default(), builds: false },
+    )
+    .unwrap();
     assert_eq!(stack.secrets[0].spec.name, "shop_key");
     assert!(check(&parse("services: {web: {labels: a}}").unwrap()).is_err(), "a merge would drop this value");
     assert!(check(&parse("services: {web: {ulimits: {nofile: {soft: 1}}}}").unwrap()).is_ok());

@@ -64,7 +64,7 @@ pub(super) fn read(
         }
     }
     for problem in problems {
-        if dialect.is_atomic {
+        if dialect.is_atomic() {
             return Err(problem);
         }
         ignored.insert(shoal_fs::chain(&problem));

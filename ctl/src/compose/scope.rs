@@ -16,16 +16,28 @@ pub(crate) struct StackContext<'a> {
     pub(crate) stack: &'a str,
     pub(crate) directory: &'a Path,
     pub(crate) dialect: Dialect,
+    /// Whether the `build` keys are read. Otherwise they are ignored.
+    pub(crate) builds: bool,
 }
 
-/// Where a file's meaning differs from the one that `docker stack deploy` gives it, which is the default.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Dialect {
-    pub(crate) builds: bool,
-    /// `!reset` and `!override` apply, `depends_on` must be valid, and the defaults suit a release without downtime.
-    pub(crate) is_atomic: bool,
-    /// Variables, `env_file`, merging and the keys for a single host follow Compose.
-    pub(crate) is_project: bool,
+/// The rules by which a command reads a stack file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// `shoal stack deploy`: the rules of `docker stack deploy`.
+    #[default]
+    Stack,
+    /// With `--atomic`: `!reset` and `!override` apply, `depends_on` must be valid, and the defaults suit a release
+    /// without downtime.
+    AtomicStack,
+    /// `shoal up`: in addition, variables, `env_file`, merging and the keys for a single host follow Compose.
+    Project,
+}
+
+impl Dialect {
+    /// Returns whether a failed release reverts every service that it changed.
+    pub(crate) fn is_atomic(self) -> bool {
+        self != Self::Stack
+    }
 }
 
 /// A file's top-level declarations other than services.

@@ -11,7 +11,7 @@ use super::file::{
     AttachmentFile, Attachments, Deploy, GenericFile, Mode, NetworkFile, PlacementFile, PortFile, ResourceAmounts,
     ResourcesFile, RestartFile, Scalar, ServiceFile, UpdateFile,
 };
-use super::scope::{IMAGE_LABEL, Scope};
+use super::scope::{Dialect, IMAGE_LABEL, Scope};
 use super::{DEFAULT, EnvFile, StackService};
 use crate::error::StackError;
 use crate::flags::duration::PositiveNanoseconds;
@@ -115,7 +115,11 @@ fn env_files(files: EnvFiles, scope: &Scope<'_>) -> Vec<EnvFile> {
     match files {
         EnvFiles::None => Vec::new(),
         EnvFiles::Short(path) => {
-            vec![EnvFile { path: scope.path(&path), is_required: true, is_raw: !scope.context.dialect.is_project }]
+            vec![EnvFile {
+                path: scope.path(&path),
+                is_required: true,
+                is_raw: scope.context.dialect != Dialect::Project,
+            }]
         }
         EnvFiles::Long { path, required, format } => {
             vec![EnvFile { path: scope.path(&path), is_required: required.unwrap_or(true), is_raw: format.is_some() }]

@@ -7,7 +7,10 @@ use super::*;
 pub(super) fn stack(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Stack, StackError> {
     let mut document = parse(text)?;
     expand(&mut document, variable, false)?;
-    read(document, StackContext { stack: "shop", directory: Path::new("/stacks"), dialect: Default::default() })
+    read(
+        document,
+        StackContext { stack: "shop", directory: Path::new("/stacks"), dialect: Default::default(), builds: false },
+    )
 }
 
 pub(super) fn error_text(text: &str) -> String {

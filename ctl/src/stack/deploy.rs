@@ -50,8 +50,8 @@ pub(super) struct DeployFlags {
 }
 
 pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Error> {
-    let stack =
-        args.files.load(&args.stack, Dialect { builds: args.build, is_atomic: args.atomic, is_project: false })?;
+    let dialect = if args.atomic { Dialect::AtomicStack } else { Dialect::Stack };
+    let stack = args.files.load(&args.stack, dialect, args.build)?;
     args.deploy.run(client, &stack, args.atomic).await
 }
 

@@ -75,7 +75,7 @@ impl Reader {
             }
             documents.push(document);
         }
-        if self.dialect.is_project {
+        if self.dialect == Dialect::Project {
             return Ok(documents.into_iter().reduce(compose::merge_projects).unwrap_or_default());
         }
         let replaced = compose::replaced_keys(&documents);
@@ -93,13 +93,14 @@ impl Reader {
             return Err(error);
         }
         let mut tags = Vec::new();
-        if self.dialect.is_atomic {
+        if self.dialect.is_atomic() {
             tags = compose::apply_tags(&text, &mut document).map_err(StackError::from).map_err(in_file(file))?;
         } else if let Some(warning) = compose::ignored_tag(&text) {
             note(&format!("WARNING: {}: {warning}", file.display()));
         }
         if let Some(variables) = variables {
-            let unset = compose::expand(&mut document, |name| variables.get(name).cloned(), self.dialect.is_project);
+            let unset =
+                compose::expand(&mut document, |name| variables.get(name).cloned(), self.dialect == Dialect::Project);
             self.report_unset(unset.map_err(StackError::from).map_err(in_file(file))?);
             compose::check(&document).map_err(|source| compose::with_line(source, &text)).map_err(in_file(file))?;
         }

@@ -39,7 +39,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
     let mut document = if args.skip_interpolation {
         Reader::default().merged(&args.files.compose_file, &directory, None)?
     } else {
-        args.files.read("stack", Dialect::default())?.0
+        args.files.read("stack", Dialect::Stack, false)?.0
     };
     compose::make_absolute(&mut document, &directory);
     let text = serde_saphyr::to_string(&document).map_err(|source| Error::Yaml { source: Box::new(source) })?;
@@ -52,16 +52,16 @@ impl FileFlags {
         Self { compose_file: vec![file.into()], ..Self::default() }
     }
 
-    /// Loads the files as the stack `name`, and prints any warnings.
-    pub(crate) fn load(&self, name: &str, dialect: Dialect) -> Result<Stack, Error> {
-        Ok(self.read(name, dialect)?.1)
+    /// Loads the files as the stack `name`, and prints any warnings. `builds` selects whether `build` keys are read.
+    pub(crate) fn load(&self, name: &str, dialect: Dialect, builds: bool) -> Result<Stack, Error> {
+        Ok(self.read(name, dialect, builds)?.1)
     }
 
-    fn read(&self, name: &str, dialect: Dialect) -> Result<(Value, Stack), Error> {
+    fn read(&self, name: &str, dialect: Dialect, builds: bool) -> Result<(Value, Stack), Error> {
         let directory = self.directory()?;
         let mut reader = Reader::new(dialect);
         let mut variables = reader.variables(&self.env_file, &environment())?;
-        if dialect.is_project {
+        if dialect == Dialect::Project {
             variables.insert("COMPOSE_PROJECT_NAME".to_owned(), name.to_owned());
         }
         let mut document = reader.merged(&self.compose_file, &directory, Some(&variables))?;
@@ -69,15 +69,15 @@ impl FileFlags {
             Some(list) if self.profile.is_empty() => list.split(',').map(|name| name.trim().to_owned()).collect(),
             _ => self.profile.clone(),
         };
-        if dialect.is_project {
+        if dialect == Dialect::Project {
             compose::take(&mut document, "name");
         }
         let inactive = compose::select_profiles(&mut document, &profiles);
         if !inactive.is_empty() {
             note(&format!("Skipping services that need a --profile: {}", inactive.join(", ")));
         }
-        let stack = compose::read(document.clone(), StackContext { stack: name, directory: &directory, dialect })
-            .map_err(|source| self.error(source))?;
+        let context = StackContext { stack: name, directory: &directory, dialect, builds };
+        let stack = compose::read(document.clone(), context).map_err(|source| self.error(source))?;
         if !stack.ignored.is_empty() {
             let keys: Vec<&str> = stack.ignored.iter().map(String::as_str).collect();
             note(&format!("Ignoring options that swarm services do not support: {}", keys.join(", ")));

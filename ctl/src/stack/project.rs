@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use shoal_api::types::{MountType, Node};
+use shoal_api::types::{MountType, Node, ServiceSpec};
 
 use super::deploy::DeployFlags;
 use super::files::{Reader, Variables};
 use super::load::{FileFlags, environment};
 use super::remove::{RemoveArgs, remove};
-use crate::compose::{self, Dialect, Stack};
-use crate::error::{Error, StackError};
+use crate::compose::{self, Dialect, Stack, StackService};
+use crate::error::Error;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::output::console::note;
@@ -57,22 +57,30 @@ pub(crate) struct DownArgs {
 
 pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
     let (name, files) = args.project.find()?;
-    let dialect = Dialect { builds: !args.no_build, is_atomic: true, is_project: true };
-    let mut stack = FileFlags { profile: args.profile, ..files }.load(&name, dialect)?;
-    // A secret of a build or of an inactive profile must not be stored in the swarm, and need not exist.
-    let containers = || stack.services.iter().flat_map(|service| &service.spec.task_template.container_spec);
-    let in_labels =
-        || stack.services.iter().flat_map(|service| SECRET_LABELS.map(|key| service.spec.labels.get(key))).flatten();
-    stack.secrets.retain(|secret| {
-        let secret = &secret.spec.name;
-        containers().flat_map(|it| &it.secrets).any(|used| used.secret_name == *secret)
-            || in_labels().any(|used| used == secret || format!("{name}_{used}") == *secret)
-    });
-    stack
-        .configs
-        .retain(|config| containers().flat_map(|it| &it.configs).any(|used| used.config_name == config.spec.name));
+    let files = FileFlags { profile: args.profile, ..files };
+    let mut stack = files.load(&name, Dialect::Project, !args.no_build)?;
+    remove_unused_data(&mut stack);
     check_bind_mounts(client, &stack).await?;
     args.deploy.run(client, &stack, true).await
+}
+
+/// Removes the secrets and configs that no service uses. One of a build or of an inactive profile must not be stored in
+/// the swarm, and need not exist.
+fn remove_unused_data(stack: &mut Stack) {
+    let mut secrets = Vec::new();
+    let mut configs = Vec::new();
+    for StackService { spec, .. } in &stack.services {
+        if let Some(container) = &spec.task_template.container_spec {
+            secrets.extend(container.secrets.iter().map(|used| used.secret_name.clone()));
+            configs.extend(container.configs.iter().map(|used| used.config_name.clone()));
+        }
+        // A label may omit the stack's prefix.
+        for name in SECRET_LABELS.iter().filter_map(|key| spec.labels.get(*key)) {
+            secrets.extend([name.clone(), format!("{}_{name}", stack.name)]);
+        }
+    }
+    stack.secrets.retain(|secret| secrets.contains(&secret.spec.name));
+    stack.configs.retain(|config| configs.contains(&config.spec.name));
 }
 
 pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
@@ -84,18 +92,18 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
 }
 
 impl ProjectFlags {
+    /// Returns the files of `--env-file`, or else the `.env` in `directory` if there is one.
+    fn env_files(&self, directory: &Path) -> Vec<PathBuf> {
+        let default = directory.join(".env");
+        if self.env_file.is_empty() && default.is_file() { vec![default] } else { self.env_file.clone() }
+    }
+
+    /// Returns the project's name and its files.
     fn find(self) -> Result<(String, FileFlags), Error> {
-        let env_files = |directory: &Path| {
-            if self.env_file.is_empty() {
-                Vec::from_iter(Some(directory.join(".env")).filter(|file| file.is_file()))
-            } else {
-                self.env_file.clone()
-            }
-        };
         let mut reader = Reader::default();
-        let mut files = FileFlags { compose_file: self.file, ..FileFlags::default() };
+        let mut files = FileFlags { compose_file: self.file.clone(), ..FileFlags::default() };
         if files.compose_file.is_empty() {
-            let here = env_files(Path::new(""));
+            let here = self.env_files(Path::new(""));
             match reader.variables(&here, &environment())?.get("COMPOSE_FILE").filter(|list| !list.is_empty()) {
                 Some(list) => {
                     files.compose_file = list.split(':').map(PathBuf::from).collect();
@@ -105,14 +113,12 @@ impl ProjectFlags {
             }
         }
         let directory = files.directory()?;
-        files.env_file.splice(0..0, env_files(&directory));
+        files.env_file.splice(0..0, self.env_files(&directory));
         let variables = reader.variables(&files.env_file, &environment())?;
-        let given = self
-            .project_name
-            .or_else(|| variables.get("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()).cloned());
-        let name = match given {
-            Some(name) => name,
-            None => default_name(&files.compose_file, &directory, &variables)?,
+        let name = match (self.project_name, variables.get("COMPOSE_PROJECT_NAME")) {
+            (Some(name), _) => name,
+            (None, Some(name)) if !name.is_empty() => name.clone(),
+            (None, _) => default_name(&files.compose_file, &directory, &variables)?,
         };
         if name.is_empty() || normalized(&name) != name.to_lowercase() {
             return Err(Error::usage(
@@ -127,34 +133,32 @@ impl ProjectFlags {
 /// Searches the current directory and then its parents.
 fn default_files() -> Result<Vec<PathBuf>, Error> {
     let here = std::env::current_dir().map_err(Error::file("open", Path::new(".")))?;
-    let found =
-        here.ancestors().flat_map(|directory| NAMES.map(|name| directory.join(name))).find(|file| file.is_file());
-    let missing = || {
-        Error::usage(
+    let mut candidates = here.ancestors().flat_map(|directory| NAMES.map(|name| directory.join(name)));
+    let Some(main) = candidates.find(|file| file.is_file()) else {
+        return Err(Error::usage(
             format!("no compose.yaml in {} or its parents", here.display()),
             "change to the project's directory, or name the file with --file",
-        )
+        ));
     };
-    let main = found.ok_or_else(missing)?;
-    let overlay =
-        NAMES.iter().map(|name| main.with_file_name(name.replace('.', ".override."))).find(|file| file.is_file());
-    Ok([main].into_iter().chain(overlay).collect())
+    let overrides = NAMES.map(|name| main.with_file_name(name.replace('.', ".override.")));
+    Ok(match overrides.into_iter().find(|file| file.is_file()) {
+        Some(overlay) => vec![main, overlay],
+        None => vec![main],
+    })
 }
 
 /// Reads only `name`, so that `down` needs none of the other variables.
 fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> Result<String, Error> {
     for file in files.iter().rev() {
-        if file == Path::new("-") || file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+        let is_pipe = file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
+        if is_pipe || file == Path::new("-") {
             return Err(Error::usage("a project that is read from a pipe needs a name", "add --project-name"));
         }
         let in_file = |source| Error::Stack { path: file.clone(), source };
-        let mut name = compose::take(
-            &mut compose::parse(&input::read_commented_text(file, SPEC_BYTES_MAX)?.0).map_err(in_file)?,
-            "name",
-        );
-        compose::expand(&mut name, |name| variables.get(name).cloned(), true)
-            .map_err(StackError::from)
-            .map_err(in_file)?;
+        let (text, _) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
+        let mut document = compose::parse(&text).map_err(in_file)?;
+        let mut name = compose::take(&mut document, "name");
+        compose::expand(&mut name, |name| variables.get(name).cloned(), true).map_err(|error| in_file(error.into()))?;
         if let Some(name) = compose::texts(&name).pop().filter(|name| !name.is_empty()) {
             return Ok(normalized(&name));
         }
@@ -176,25 +180,16 @@ fn normalized(name: &str) -> String {
 /// The project's files are only on this machine. Mounting them is refused unless the task may well run here.
 async fn check_bind_mounts(client: &Client, stack: &Stack) -> Result<(), Error> {
     const ADVICE: &str = "copy code into the image, and use configs for files and a named volume for data";
+    if stack.directory.parent().is_none() {
+        // Every path is below a project in the root directory.
+        return Ok(());
+    }
     let mut problems = Vec::new();
-    for spec in stack.services.iter().map(|service| &service.spec) {
-        let task = &spec.task_template;
-        let is_pinned = task
-            .placement
-            .as_ref()
-            .is_some_and(|placement| placement.constraints.iter().any(|it| !it.starts_with("node.platform")));
-        for mount in task.container_spec.iter().flat_map(|container| &container.mounts) {
-            if mount.kind == Some(MountType::Bind)
-                && stack.directory.parent().is_some()
-                && Path::new(&mount.source).starts_with(&stack.directory)
-            {
-                problems.push((
-                    is_pinned,
-                    format!(
-                        "service {} has a bind mount of {} from the project directory, which other hosts do not have",
-                        spec.name, mount.source
-                    ),
-                ));
+    for StackService { spec, .. } in &stack.services {
+        let Some(container) = &spec.task_template.container_spec else { continue };
+        for mount in &container.mounts {
+            if mount.kind == Some(MountType::Bind) && Path::new(&mount.source).starts_with(&stack.directory) {
+                problems.push((spec, &mount.source));
             }
         }
     }
@@ -203,13 +198,23 @@ async fn check_bind_mounts(client: &Client, stack: &Stack) -> Result<(), Error> 
     }
     let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
     let mut failures = Vec::new();
-    for (is_pinned, problem) in problems {
-        if is_pinned || nodes.len() == 1 {
+    for (spec, source) in problems {
+        let problem = format!(
+            "service {} has a bind mount of {source} from the project directory, which other hosts do not have",
+            spec.name
+        );
+        if is_pinned(spec) || nodes.len() == 1 {
             note(&format!("WARNING: {problem}: {ADVICE}"));
         } else {
-            failures
-                .push(Error::usage(problem, format!("{ADVICE}; or add a constraint for the nodes that have the path")));
+            let hint = format!("{ADVICE}; or add a constraint for the nodes that have the path");
+            failures.push(Error::usage(problem, hint));
         }
     }
     Error::all(failures)
+}
+
+/// Returns whether a constraint limits the service to certain nodes. One on the platform does not count.
+fn is_pinned(spec: &ServiceSpec) -> bool {
+    let Some(placement) = &spec.task_template.placement else { return false };
+    placement.constraints.iter().any(|constraint| !constraint.starts_with("node.platform"))
 }
