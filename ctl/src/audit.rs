@@ -32,14 +32,14 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "time")]
     until: Option<String>,
     /// Number of entries to show from the end
-    #[arg(short = 'n', long, value_name = "int", default_value_t = 100)]
-    limit: usize,
+    #[arg(short = 'n', long, alias = "limit", value_name = "int", default_value_t = 100)]
+    tail: usize,
     #[command(flatten)]
     format: ListFormat,
 }
 
 pub(crate) async fn audit(args: AuditArgs, client: &Client) -> Result<u8, Error> {
-    let mut call = client.get("/shoal/audit", "read the audit log").query("limit", args.limit.to_string());
+    let mut call = client.get("/shoal/audit", "read the audit log").query("limit", args.tail.to_string());
     for (name, value) in
         [("user", args.user), ("object", args.object), ("action", args.action), ("result", args.result)]
     {
@@ -66,7 +66,7 @@ pub(crate) async fn audit(args: AuditArgs, client: &Client) -> Result<u8, Error>
         rows: log.entries.iter().map(row).collect(),
     })?;
     if log.truncated {
-        note("There are earlier entries: use --limit or --until.");
+        note("There are earlier entries: use --tail or --until.");
     }
     log.errors.iter().for_each(|error| note(&escape::line(&format!("WARNING: entries are missing: {error}"))));
     Ok(EXIT_SUCCESS)

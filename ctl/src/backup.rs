@@ -14,6 +14,7 @@ use crate::flags::timestamp::unix_timestamp;
 use crate::follow::WaitFlags;
 use crate::output::ListFormat;
 use crate::output::console::{agrees, print_line};
+use crate::swarm::{self, RestoreFlags};
 use crate::transport::Client;
 
 #[derive(Subcommand, Debug)]
@@ -35,7 +36,7 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         format: ListFormat,
     },
-    /// Replace a task's volumes with a backup, and keep the old ones
+    /// Replace a task's volumes with a backup, and keep the old ones; or restore the swarm's state
     Restore(RestoreArgs),
     /// Show the age and the problems of backups and standby copies
     Status {
@@ -65,9 +66,9 @@ pub(crate) struct Subject {
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
-    /// A service with one replica, or one of a service's replicas
-    #[arg(value_name = "SERVICE[.SLOT]")]
-    service: String,
+    /// A service with one replica, or one of a service's replicas; with --swarm, the backup file
+    #[arg(value_name = "SERVICE[.SLOT]|FILE")]
+    subject: String,
     /// Use the last backup up to this time, such as 2026-01-02T03:00:00Z or 36h for an age (default: the latest)
     #[arg(long, value_name = "time")]
     at: Option<String>,
@@ -76,6 +77,11 @@ pub(crate) struct RestoreArgs {
     node: Option<String>,
     #[command(flatten)]
     wait: WaitFlags,
+    /// Restore the swarm's own state from a file, as `shoal swarm restore` does; this node must not be in a swarm
+    #[arg(long, conflicts_with_all = ["at", "node", "detach"])]
+    swarm: bool,
+    #[command(flatten, next_help_heading = "With --swarm")]
+    swarm_flags: RestoreFlags,
 }
 
 #[derive(Args, Debug)]
@@ -83,9 +89,12 @@ pub(crate) struct FailoverArgs {
     /// A service with one replica, or one of a service's replicas
     #[arg(value_name = "SERVICE[.SLOT]")]
     service: String,
-    /// Do not ask: accept the loss of the latest writes, and confirm that an unreachable host is off
+    /// Like --yes, and go on even if the old node cannot send its last writes
     #[arg(short, long)]
     force: bool,
+    /// Do not ask: accept the loss of the latest writes, and confirm that an unreachable host is off
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     wait: WaitFlags,
 }
@@ -127,37 +136,39 @@ impl BackupCommand {
             }
             Self::Verify { subject, wait } => {
                 let path = subject.required_path()?;
-                follow(
-                    client,
-                    client.post(format!("{path}/backups/verify"), "verify the backups"),
-                    &path,
-                    "verify",
-                    &wait,
-                )
-                .await
+                let call = client.post(format!("{path}/backups/verify"), "verify the backups");
+                follow(client, call, &path, "verify", &wait).await
             }
-            Self::Restore(args) => {
-                let at = args.at.map(|at| unix_timestamp("at", &at, OffsetDateTime::now_utc())).transpose()?;
-                let path = service_path(&args.service);
-                if let [slot] = &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
-                    && !slot.fence_reason.is_empty()
-                {
-                    print_line(&format!(
-                        "WARNING: {}. Power it off, or its further writes will be set aside.",
-                        slot.fence_reason
-                    ))?;
-                }
-                let call = client
-                    .post(format!("{path}/backups/restore"), "restore a backup")
-                    .query_if("at", at)
-                    .query_if("node", args.node);
-                follow(client, call, &path, "restore", &args.wait).await
-            }
+            Self::Restore(args) => restore(args, client).await,
             Self::Ls { subject, format } => list::backups(client, subject.path(), &format).await,
             Self::Status { subject, format } => list::status(client, subject.path().as_deref(), &format).await,
         };
         outcome.map(|()| EXIT_SUCCESS).map_err(Error::or_unsupported)
     }
+}
+
+async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
+    if args.swarm {
+        return swarm::restore(args.subject.as_ref(), &args.swarm_flags, client).await;
+    }
+    if args.swarm_flags != RestoreFlags::default() {
+        return Err(Error::usage(
+            "--advertise-addr, --data-path-addr, --dry-run, --passphrase-file and --unencrypted require --swarm",
+            "omit them to restore a service's volumes",
+        ));
+    }
+    let at = args.at.map(|at| unix_timestamp("at", &at, OffsetDateTime::now_utc())).transpose()?;
+    let path = service_path(&args.subject);
+    if let [slot] = &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
+        && !slot.fence_reason.is_empty()
+    {
+        print_line(&format!("WARNING: {}. Power it off, or its further writes will be set aside.", slot.fence_reason))?;
+    }
+    let call = client
+        .post(format!("{path}/backups/restore"), "restore a backup")
+        .query_if("at", at)
+        .query_if("node", args.node);
+    follow(client, call, &path, "restore", &args.wait).await
 }
 
 pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, Error> {
@@ -184,9 +195,9 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
                 "" => "Fail over?".to_owned(),
                 reason => format!("WARNING: {reason}.\nIs {node} powered off, and do you want to fail over?"),
             };
-            if !agrees(&question)? {
+            if !args.yes && !agrees(&question)? {
                 return Err(Error::Activity {
-                    message: "the failover was not confirmed: answer y, or use --force".to_owned(),
+                    message: "the failover was not confirmed: answer y, or use --yes".to_owned(),
                 });
             }
             is_forced = slot.node_up || !slot.fence_reason.is_empty();

@@ -18,7 +18,7 @@ use url::UrlExplanation;
 #[derive(Args, Debug)]
 pub(crate) struct ExplainArgs {
     /// Format output: 'json' or a Go template
-    #[arg(long, value_name = "string")]
+    #[arg(short, long, value_name = "string")]
     format: Option<String>,
     /// Names or IDs of services, or of tasks ("web.3" is the task in slot 3), or URLs of routes
     #[arg(required = true, value_name = "SERVICE|TASK|URL")]

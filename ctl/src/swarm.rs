@@ -11,5 +11,6 @@ mod route_flags;
 mod settings;
 mod tokens;
 
+pub(crate) use backup::{RestoreFlags, restore};
 pub(crate) use command::SwarmCommand;
 pub(crate) use settings::WAIT_FOR_VOLUMES_LABEL;

@@ -19,8 +19,11 @@ use crate::output::{Inspection, decode_for_display, human};
 use crate::service::CreateArgs;
 use crate::transport::Client;
 
+const IGNORED: &str = "Ignored; accepted so that the flags of `service create` can be reused";
+
 #[derive(Args, Debug)]
 #[command(mut_arg("image_and_command", |image| image.required(false)))]
+#[command(mut_arg("detach", |flag| flag.help(IGNORED)), mut_arg("quiet", |flag| flag.help(IGNORED)))]
 pub(crate) struct PlanArgs {
     /// Preview what happens to the tasks if this node is activated
     #[arg(long, value_name = "node")]

@@ -21,7 +21,7 @@ pub(crate) struct SurviveArgs {
     #[arg(long, value_name = "label")]
     by: Option<String>,
     /// Format output: 'json' or a Go template
-    #[arg(long, value_name = "string")]
+    #[arg(short, long, value_name = "string")]
     format: Option<String>,
 }
 

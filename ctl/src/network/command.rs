@@ -32,7 +32,7 @@ pub(crate) enum NetworkCommand {
     /// Remove one or more networks
     #[command(visible_alias = "remove")]
     Rm(NetworkRemoveArgs),
-    /// Compare each node's kernel network state with the desired state
+    /// Compare each node's kernel network state with the desired state, and repair the differences
     Verify(NetworkVerifyArgs),
 }
 

@@ -31,7 +31,7 @@ pub(crate) enum StackCommand {
     Rm(RemoveArgs),
     /// Return a stack to an earlier revision
     Rollback(RollbackArgs),
-    /// Let a stack's deployers use something outside it, and list what they may use
+    /// Let a stack's deployers use something outside it; with only a stack, list what they may use
     Allow(AllowArgs),
     /// Undo `stack allow` for later changes
     Disallow(AllowArgs),

@@ -42,6 +42,16 @@ pub(crate) struct BackupArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    pub(super) flags: RestoreFlags,
+    /// Backup file
+    #[arg(value_name = "FILE")]
+    pub(super) file: PathBuf,
+}
+
+/// The flags of `swarm restore` and of `backup restore --swarm`.
+#[derive(Args, Debug, Default, PartialEq)]
+pub(crate) struct RestoreFlags {
     /// Advertised address (format: "<ip|interface>[:port]")
     #[arg(long, value_name = "string", default_value = "", hide_default_value = true)]
     advertise_addr: String,
@@ -57,9 +67,6 @@ pub(crate) struct RestoreArgs {
     /// The backup was written with --unencrypted
     #[arg(long, conflicts_with = "passphrase_file")]
     unencrypted: bool,
-    /// Backup file
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
 }
 
 pub(crate) async fn backup(args: BackupArgs, client: &Client) -> Result<(), Error> {
@@ -81,10 +88,11 @@ pub(crate) async fn backup(args: BackupArgs, client: &Client) -> Result<(), Erro
     Ok(())
 }
 
-pub(crate) async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
+/// Restores the swarm from the backup at `path`.
+pub(crate) async fn restore(path: &Path, args: &RestoreFlags, client: &Client) -> Result<(), Error> {
     let passphrase = passphrase(args.unencrypted, args.passphrase_file.as_deref())?;
-    let failed = |source| Error::ReadFile { path: args.file.clone(), source };
-    let file = tokio::fs::File::open(&args.file).await.map_err(failed)?;
+    let failed = |source| Error::ReadFile { path: path.to_owned(), source };
+    let file = tokio::fs::File::open(path).await.map_err(failed)?;
     let body = BodyExt::boxed(StreamBody::new(ReaderStream::new(file).map_ok(Frame::data)));
     let call = client
         .post("/shoal/swarm/restore", RESTORE)

@@ -14,6 +14,12 @@ pub(super) struct BackupFlags {
     /// Cron expression, such as "0 3 * * *"
     #[arg(long = "backup-schedule", value_name = "string")]
     schedule: Option<String>,
+    /// Cron expression for checking the repository's data
+    #[arg(long = "backup-verify-schedule", value_name = "string")]
+    verify_schedule: Option<String>,
+    /// Time zone of both expressions, such as Europe/Berlin (default: UTC)
+    #[arg(long = "backup-timezone", value_name = "string")]
+    timezone: Option<String>,
     /// Retention, such as 7, 30d or daily=7,weekly=4 (default: keep all)
     #[arg(long = "backup-keep", value_name = "string")]
     keep: Option<String>,
@@ -21,7 +27,14 @@ pub(super) struct BackupFlags {
 
 impl BackupFlags {
     pub(super) fn into_labels(self) -> impl Iterator<Item = (String, String)> {
-        let all = [("to", self.to), ("secret", self.secret), ("schedule", self.schedule), ("keep", self.keep)];
+        let all = [
+            ("to", self.to),
+            ("secret", self.secret),
+            ("schedule", self.schedule),
+            ("verify-schedule", self.verify_schedule),
+            ("timezone", self.timezone),
+            ("keep", self.keep),
+        ];
         all.into_iter().filter_map(|(key, value)| Some((format!("shoal.backup.{key}"), value?)))
     }
 }

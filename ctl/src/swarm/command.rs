@@ -70,7 +70,7 @@ impl SwarmCommand {
             Self::JoinToken(args) => join_token(args, client).await?,
             Self::Leave(args) => leave(args, client).await?,
             Self::Recover(args) => recover(args, client).await?,
-            Self::Restore(args) => restore(args, client).await?,
+            Self::Restore(args) => restore(&args.file, &args.flags, client).await?,
             Self::Unlock => unlock(client).await?,
             Self::UnlockKey(args) => unlock_key(args, client).await?,
             Self::Update(args) => update(args, client).await?,

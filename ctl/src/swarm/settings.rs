@@ -61,8 +61,8 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "port")]
     user_port: Option<String>,
     /// Host names or addresses by which users reach the managers, separated by commas (default: their advertised addresses)
-    #[arg(long, value_name = "list")]
-    user_address: Option<String>,
+    #[arg(long, alias = "user-address", value_name = "list")]
+    user_names: Option<String>,
     #[command(flatten)]
     routes: RouteFlags,
     #[command(flatten)]
@@ -111,7 +111,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     let mut flag_labels = args.routes.into_labels()?;
     flag_labels.extend(args.backups.into_labels());
     flag_labels.extend(args.user_port.map(|port| ("shoal.users.port".to_owned(), port)));
-    flag_labels.extend(args.user_address.map(|names| ("shoal.users.names".to_owned(), names)));
+    flag_labels.extend(args.user_names.map(|names| ("shoal.users.names".to_owned(), names)));
     let has_labels = !args.label_add.is_empty() || !args.label_rm.is_empty() || !flag_labels.is_empty();
     for (key, value) in flag_labels {
         if value.is_empty() {

@@ -48,7 +48,7 @@ impl ContextFlags {
         ));
         if credentials.managers.len() > 1 {
             note(
-                "If that address fails, shoal tries the other managers. docker does not: see --user-address of shoal swarm update.",
+                "If that address fails, shoal tries the other managers. docker does not: see `shoal swarm update --user-names`.",
             );
         }
         print_line(user)

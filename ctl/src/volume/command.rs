@@ -41,7 +41,7 @@ pub(crate) enum VolumeCommand {
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
     },
-    /// List volumes
+    /// List this node's volumes; --swarm lists those of all nodes, and --cluster only CSI volumes
     #[command(visible_alias = "list")]
     Ls(ListArgs),
     /// Remove unused local volumes

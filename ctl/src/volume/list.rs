@@ -13,7 +13,7 @@ use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Display only cluster volumes, with their status
+    /// Display only cluster (CSI) volumes, with their status; unrelated to --swarm
     #[arg(long)]
     cluster: bool,
     #[command(flatten)]

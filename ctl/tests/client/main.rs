@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a panic in a helper is the right way to fail the test")]
 
+mod backups;
 mod containers;
 mod contexts;
 mod convergence;
