@@ -2,6 +2,8 @@
 
 mod generate;
 #[cfg(test)]
+mod mention_tests;
+#[cfg(test)]
 mod reference;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
