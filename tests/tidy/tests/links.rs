@@ -1,20 +1,31 @@
-//! Checks that every relative link in a Markdown file points at an existing file and heading.
+//! Checks that every relative link in a Markdown file, and every page that a source file names, exists with its
+//! heading, and that the indexes link to every page.
 
 #![expect(clippy::unwrap_used, reason = "a rule that cannot be checked has failed")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-fn markdown_files(directory: &Path, found: &mut Vec<PathBuf>) {
+/// The kinds of files whose comments and messages can name a page.
+const SOURCE_EXTENSIONS: &[&str] = &["rs", "js", "sh", "py", "c", "h", "proto", "toml", "yml", "service"];
+
+/// A path in the test data of `.dockerignore` patterns.
+const NOT_A_PAGE: &str = "docs/a.md";
+
+/// The files below `directory` that have one of `extensions`, without build output and hidden directories.
+fn files(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
+    let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy();
+        let extension = path.extension().unwrap_or_default();
         if path.is_dir() && name != "target" && name != "node_modules" && !name.starts_with('.') {
-            markdown_files(&path, found);
-        } else if name.ends_with(".md") {
+            found.extend(files(&path, extensions));
+        } else if path.is_file() && extensions.iter().any(|wanted| extension == *wanted) {
             found.push(path);
         }
     }
+    found
 }
 
 /// The lines outside fenced code blocks.
@@ -27,6 +38,14 @@ fn relative_links(text: &str) -> Vec<&str> {
     let outside_code = prose(text).flat_map(|line| line.split('`').step_by(2));
     let targets = outside_code.flat_map(|part| part.split("](").skip(1)).filter_map(|rest| rest.split(')').next());
     targets.filter(|target| !target.contains(':')).collect()
+}
+
+/// The pages of the manual and the internals that `text` names, as paths from the root, with their anchors.
+fn named_pages(text: &str) -> Vec<&str> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"/.#-_".contains(letter));
+    let paths = words.map(|word| word.trim_matches(['.', '/']));
+    let is_in_manual = |path: &&str| path.starts_with("docs/") || path.starts_with("internals/");
+    paths.filter(is_in_manual).filter(|path| path.contains(".md") && *path != NOT_A_PAGE).collect()
 }
 
 /// The anchor that GitHub generates for each heading.
@@ -53,8 +72,7 @@ fn root() -> &'static Path {
 
 #[test]
 fn relative_links_resolve() {
-    let mut pages = Vec::new();
-    markdown_files(root(), &mut pages);
+    let pages = files(root(), &["md"]);
     assert!(pages.len() > 20, "only {} pages were found", pages.len());
     let mut broken = Vec::new();
     for page in &pages {
@@ -66,10 +84,43 @@ fn relative_links_resolve() {
 }
 
 #[test]
+fn pages_named_in_source_files_exist() {
+    let readme = root().join("README.md");
+    let mut checked = 0;
+    let mut missing = Vec::new();
+    for source in files(root(), SOURCE_EXTENSIONS) {
+        let text = fs::read_to_string(&source).unwrap();
+        for page in named_pages(&text) {
+            checked += 1;
+            if !resolves(&readme, page) {
+                missing.push(format!("{}: {page}", source.strip_prefix(root()).unwrap().display()));
+            }
+        }
+    }
+    assert!(checked > 20, "only {checked} names of pages were found");
+    assert!(missing.is_empty(), "missing pages:\n{}", missing.join("\n"));
+}
+
+#[test]
+fn each_index_links_to_all_of_its_pages() {
+    for section in ["docs", "internals"] {
+        let directory = root().join(section);
+        let index = fs::read_to_string(directory.join("README.md")).unwrap();
+        let links = relative_links(&index);
+        for page in files(&directory, &["md"]) {
+            let page = page.strip_prefix(&directory).unwrap().to_str().unwrap();
+            assert!(page == "README.md" || links.contains(&page), "{section}/README.md does not link to {page}");
+        }
+    }
+}
+
+#[test]
 fn broken_links_are_detected() {
     let text = "# A `b`, c\n[`x`](a.md#b) `[y](code)` [z](https://example.com)\n```\n# comment\n[w](fenced)\n```\n";
     assert_eq!(relative_links(text), ["a.md#b"]);
     assert_eq!(anchors(text), ["a-b-c"]);
+    let source = r#"See docs/README.md#start. include_str!("../../internals/moves.md"), docs/images, mydocs/b.md"#;
+    assert_eq!(named_pages(source), ["docs/README.md#start", "internals/moves.md"]);
     let readme = root().join("README.md");
     assert!(resolves(&readme, "#shoal") && resolves(&readme, "LICENSE"));
     assert!(!resolves(&readme, "#no-such-heading") && !resolves(&readme, "no-such-page.md"));
