@@ -19,7 +19,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AssignmentSet, NetworkId, PeerFault, Revision, RouteTable, SecretOrConfigId, TaskId, TaskReport,
-    TaskStatus, Timestamp,
+    TaskStatus, Timestamp, Verification,
 };
 
 use crate::attachments::Attachments;
@@ -43,7 +43,7 @@ pub struct WorkerCore {
     assignments: Arc<AssignmentSet>,
     /// Kept apart from the assignments, because they are never written to disk.
     secrets: SecretStore,
-    /// They are not written to disk either. `None` until a manager has sent them.
+    /// The HTTP routes, which are not written to disk either. `None` until a manager has sent them.
     routes: Option<RouteTable>,
     /// Whether the assignments came from a manager, as opposed to being the empty default.
     has_assignments: bool,
@@ -162,7 +162,8 @@ impl WorkerCore {
                 self.reset_session(out);
                 self.peer_health.reset_session();
                 self.lease.reset_session();
-                self.outbox.connect(self.tasks.values().filter(|m| m.assigned.is_some() && !m.withdrawn).map(|m| m.id));
+                let assigned = self.tasks.values().filter(|machine| machine.assigned.is_some() && !machine.withdrawn);
+                self.outbox.connect(assigned.map(|machine| machine.id));
                 self.announce_shutdown(out);
             }
             Input::SessionDown => {
@@ -173,12 +174,8 @@ impl WorkerCore {
             Input::Assignments(diff) => self.assign(diff, out),
             Input::LeaseRenewed { number } => {
                 out.actions.extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
-                out.touched.extend(
-                    self.tasks
-                        .values()
-                        .filter(|machine| machine.is_leased() || machine.has_standby())
-                        .map(|machine| machine.id),
-                );
+                let waiting = self.tasks.values().filter(|machine| machine.is_leased() || machine.has_standby());
+                out.touched.extend(waiting.map(|machine| machine.id));
             }
             Input::ReportsAcknowledged { sequence } => self.outbox.acknowledged(sequence),
             Input::NetworksFound(found) => self.datapath.adopt(found),
@@ -200,9 +197,18 @@ impl WorkerCore {
             }
             Input::ServicesFailed { .. } => self.datapath.services_failed(out.now, &self.config.limits),
             Input::Verified { number, outcome, traffic } => {
-                if let Some(revision) = self.revision {
-                    let held = (revision, &*self.assignments);
-                    out.actions.extend(self.verifier.done(number, (outcome, traffic), held));
+                if let Some(revision) = self.revision
+                    && self.verifier.finish(number)
+                {
+                    let outcome = outcome.map_err(|failure| failure.message);
+                    let digest = self.assignments.endpoint_digest();
+                    out.actions.push(Action::ReportVerification(Verification {
+                        number,
+                        revision,
+                        digest,
+                        outcome,
+                        traffic,
+                    }));
                 }
             }
             Input::PathFaults(faults) => out.services_changed |= self.peer_health.set_faults(faults),
@@ -237,7 +243,8 @@ impl WorkerCore {
         let Some(id) = input.task() else { return };
         let Some(machine) = self.tasks.get_mut(&id) else { return };
         out.touched.insert(id);
-        let (served, reported) = (machine.serves(), machine.reported_details());
+        let served = machine.serves();
+        let reported = machine.reported_details();
         match input {
             Input::EndpointReady { endpoint, .. } if machine.finish(Operation::CreateEndpoint) => {
                 machine.set_endpoint(endpoint);
@@ -249,12 +256,8 @@ impl WorkerCore {
             Input::ContainerStarted { pid, awaits_health, .. } if machine.finish(Operation::StartContainer) => {
                 machine.started(pid, awaits_health);
             }
-            Input::ContainerExited { exit, .. } => {
-                machine.exited(Some(exit));
-            }
-            Input::StopDone { .. } if machine.finish(Operation::StopContainer) => {
-                machine.exited(None);
-            }
+            Input::ContainerExited { exit, .. } => machine.exited(Some(exit)),
+            Input::StopDone { .. } if machine.finish(Operation::StopContainer) => machine.exited(None),
             Input::ContainerRemoved { .. } if machine.finish(Operation::RemoveContainer) => {
                 machine.container = ContainerPhase::Absent;
                 machine.container_id = None;
@@ -285,7 +288,8 @@ impl WorkerCore {
     }
 
     fn assign(&mut self, mut diff: AssignmentDiff, out: &mut Outputs) {
-        if diff.base != Revision(0) && self.revision != Some(diff.base) {
+        let is_full = diff.base == Revision(0);
+        if !is_full && self.revision != Some(diff.base) {
             self.revision = None;
             out.actions.push(Action::Resync);
             return;
@@ -295,10 +299,10 @@ impl WorkerCore {
         if let Some(number) = diff.verify {
             self.verifier.request(number);
         }
-        self.secrets.apply(diff.base == Revision(0), std::mem::take(&mut diff.secrets_and_configs));
-        self.moves.assign(self.config.node, diff.base == Revision(0), std::mem::take(&mut diff.moves));
-        self.data_jobs.assign(diff.base == Revision(0), std::mem::take(&mut diff.data_jobs));
-        if diff.base == Revision(0) {
+        self.secrets.apply(is_full, std::mem::take(&mut diff.secrets_and_configs));
+        self.moves.assign(self.config.node, is_full, std::mem::take(&mut diff.moves));
+        self.data_jobs.assign(is_full, std::mem::take(&mut diff.data_jobs));
+        if is_full {
             self.routes = None;
         }
         self.routes.get_or_insert_default().apply(std::mem::take(&mut diff.routes));
@@ -341,7 +345,7 @@ impl WorkerCore {
         }
         for (id, machine) in &mut self.tasks {
             machine.drained = self.assignments.drained.contains_key(id);
-            machine.had_open_requests |= self.assignments.tasks.get(id).is_some_and(|it| it.has_open_requests);
+            machine.had_open_requests |= self.assignments.tasks.get(id).is_some_and(|task| task.has_open_requests);
         }
         self.datapath.assign(&self.assignments);
         out.services_changed = true;
@@ -349,9 +353,10 @@ impl WorkerCore {
     }
 
     fn adopt(&mut self, found: Vec<AdoptedContainer>, out: &mut Outputs) {
-        if std::mem::replace(&mut self.adopted, true) {
+        if self.adopted {
             return;
         }
+        self.adopted = true;
         Arc::make_mut(&mut self.ended).retain(|task, _| self.assignments.tasks.contains_key(task));
         self.apply_assignments(out);
         for container in found {
@@ -371,9 +376,9 @@ impl WorkerCore {
             self.datapath.assign_services(self.desired_services());
         }
         out.actions.extend(self.peer_health.probe(self.config.node, self.datapath.mesh()));
-        let (tasks, attachments) = (&self.tasks, &self.attachments);
         let in_use = |network| {
-            attachments.uses_network(network) || tasks.values().any(|machine| machine.has_endpoint_on(network))
+            self.attachments.uses_network(network)
+                || self.tasks.values().any(|machine| machine.has_endpoint_on(network))
         };
         if self.has_assignments {
             out.actions.extend(self.datapath.step(out.now, in_use));
@@ -398,7 +403,9 @@ impl WorkerCore {
         if self.outbox.is_connected() {
             out.actions.extend(self.peer_health.report());
             // The leader's attachments are unknown until the full assignments arrive.
-            out.actions.extend(self.revision.and_then(|_| self.attachments.report(&self.assignments.attachments)));
+            if self.revision.is_some() {
+                out.actions.extend(self.attachments.report(&self.assignments.attachments));
+            }
         }
         if let Some((sequence, tasks)) = self.outbox.take(out.now) {
             let statuses = tasks.iter().filter_map(|task| self.tasks.get(task));

@@ -22,6 +22,7 @@ pub enum DataJobInput {
     Done(Result<DataJobSuccess, String>),
 }
 
+/// The data jobs that this node has been assigned, or is still cancelling.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DataJobs {
     jobs: BTreeMap<DataJobId, Job>,
@@ -48,6 +49,7 @@ enum State {
 }
 
 impl DataJobs {
+    /// Applies the jobs of an assignment diff, in which `None` withdraws a job.
     pub(crate) fn assign(&mut self, is_full: bool, jobs: BTreeMap<DataJobId, Option<Arc<DataJobAssignment>>>) {
         if is_full {
             self.reported.clear();
@@ -58,14 +60,18 @@ impl DataJobs {
         }
     }
 
+    /// Records a job's progress or result.
     pub(crate) fn handle(&mut self, id: DataJobId, input: DataJobInput, now: Timestamp, limits: &CoreLimits) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         match input {
             DataJobInput::Progress(progress) => job.report.progress = progress,
             DataJobInput::Done(_) if job.state == State::Cancelled => job.state = State::Waiting,
             DataJobInput::Done(result) => {
+                // The leader handles the failure of an activity. The other jobs follow a decision, so they must succeed.
+                let must_succeed =
+                    job.assignment.as_ref().is_some_and(|assigned| assigned.job.work.activity().is_none());
                 job.state = State::Finished;
-                if result.is_err() && job.assignment.as_ref().is_some_and(|it| it.job.work.activity().is_none()) {
+                if result.is_err() && must_succeed {
                     job.state = State::Waiting;
                     job.retry.failed(now, limits);
                 }

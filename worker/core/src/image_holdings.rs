@@ -51,12 +51,17 @@ impl Holdings {
             return None;
         }
         let tasks = assignments.tasks.values();
-        let of_tasks = tasks.flat_map(|it| it.rollback_image.iter().chain([&it.task.spec.container.image]));
+        let of_tasks =
+            tasks.flat_map(|assigned| assigned.rollback_image.iter().chain([&assigned.task.spec.container.image]));
         let used: BTreeSet<ImageDigest> =
             of_tasks.chain(&assignments.kept_images).filter_map(|image| ImageDigest::of_reference(image)).collect();
         let mut ranked: Vec<_> = self.images.iter().collect();
         ranked.sort_by_key(|(digest, _)| !used.contains(digest));
         let selection: BTreeMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();
-        (self.reported.replace(selection.clone()).as_ref() != Some(&selection)).then_some(selection)
+        if self.reported.as_ref() == Some(&selection) {
+            return None;
+        }
+        self.reported = Some(selection.clone());
+        Some(selection)
     }
 }

@@ -45,7 +45,8 @@ impl Search {
     pub(crate) fn progressed(&mut self, progress: &str, now: Timestamp) -> String {
         if self.progress != progress {
             progress.clone_into(&mut self.progress);
-            (self.since, self.request.is_stalled) = (now, false);
+            self.since = now;
+            self.request.is_stalled = false;
         }
         match &self.request.source {
             Some(ImageSource::Peer(peer)) => format!("fetching the image from node {}: {progress}", peer.name),
@@ -55,7 +56,10 @@ impl Search {
 
     /// Marks a download from the registry as stalled once that is due. Returns when to check again.
     pub(crate) fn check_stall(&mut self, now: Timestamp, limits: &CoreLimits) -> Option<Timestamp> {
-        let due = self.uses_registry().then(|| self.since + limits.pull_stall)?;
+        if !self.uses_registry() {
+            return None;
+        }
+        let due = self.since + limits.pull_stall;
         self.request.is_stalled = now >= due;
         (now < due).then_some(due)
     }
@@ -69,8 +73,10 @@ impl Search {
             self.request.skips_registry = true;
             self.registry_failure = Some(failure);
         }
-        (self.request.attempt, self.request.is_stalled) = (attempt, false);
-        (self.since, self.is_wait_shown) = (now, false);
+        self.request.attempt = attempt;
+        self.request.is_stalled = false;
+        self.since = now;
+        self.is_wait_shown = false;
     }
 
     /// Returns the failure for the tasks when no source is left. It starts with the registry's error, as in Docker.

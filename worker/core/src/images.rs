@@ -71,25 +71,29 @@ impl Pull {
 
     /// Returns the action that cancels the download, if one is running.
     fn cancel(&self, pull: PullId) -> Option<Action> {
-        (!self.search.as_ref().is_some_and(Search::is_waiting)).then_some(Action::CancelPull { pull })
+        let awaits_source = self.search.as_ref().is_some_and(Search::is_waiting);
+        if awaits_source { None } else { Some(Action::CancelPull { pull }) }
     }
 }
 
 impl Images {
     /// Makes a task wait for its image, by joining the pull in progress or starting one.
     pub(crate) fn want(&mut self, task: TaskId, spec: &ContainerSpec, own: &Platform, out: &mut Outputs) -> PullId {
-        let (image, credentials) = (&spec.image, &spec.pull_credentials);
+        let image = &spec.image;
+        let credentials = &spec.pull_credentials;
         let is_same = |pull: &Pull| pull.image == *image && pull.credentials == *credentials && !pull.is_spare();
         if let Some((id, pull)) = self.pulls.iter_mut().find(|(_, pull)| is_same(pull)) {
             pull.waiting.insert(task);
             return *id;
         }
-        let lacks = |digest: &ImageDigest| self.holdings.as_ref().is_some_and(|held| !held.has(*digest, own));
-        let lacking = ImageDigest::of_reference(image).filter(lacks);
-        let search = lacking.map(|digest| self.new_search(digest, false, out.now));
-        let pull = Pull { image: image.clone(), credentials: credentials.clone(), waiting: [task].into(), search };
         let id = self.new_pull_id();
-        out.actions.extend(lacking.is_none().then(|| pull.action(id)));
+        let mut pull =
+            Pull { image: image.clone(), credentials: credentials.clone(), waiting: [task].into(), search: None };
+        let is_missing = |digest| self.holdings.as_ref().is_some_and(|held| !held.has(digest, own));
+        match ImageDigest::of_reference(image) {
+            Some(digest) if is_missing(digest) => pull.search = Some(self.new_search(digest, false, out.now)),
+            Some(_) | None => out.actions.push(pull.action(id)),
+        }
         self.pulls.insert(id, pull);
         id
     }
@@ -152,16 +156,19 @@ impl Images {
         None
     }
 
+    /// Records the images that the shell has found in the image store.
     pub(crate) fn set_held(&mut self, held: Vec<(ImageDigest, HeldImage)>) {
         self.holdings.get_or_insert_default().set(held);
         self.are_spares_stale = true;
     }
 
+    /// Records the images that local tasks can use, but that cannot be served to peers.
     pub(crate) fn set_unservable(&mut self, digests: BTreeSet<ImageDigest>) {
         self.holdings.get_or_insert_default().unservable = digests;
         self.are_spares_stale = true;
     }
 
+    /// Makes the next step look again at the images to keep and to report.
     pub(crate) fn assignments_changed(&mut self) {
         self.holdings.iter_mut().for_each(Holdings::assignments_changed);
         self.are_spares_stale = true;
@@ -174,6 +181,7 @@ impl Images {
         self.set_grants(BTreeSet::new(), out);
     }
 
+    /// Tells the shell which peers may fetch which images, if that has changed.
     pub(crate) fn set_grants(&mut self, grants: BTreeSet<ImageGrant>, out: &mut Outputs) {
         if self.grants != grants {
             self.grants.clone_from(&grants);
@@ -217,27 +225,32 @@ impl Images {
         if std::mem::take(&mut self.are_spares_stale) || context.is_shutting_down {
             self.update_spares(context, out);
         }
-        let (limits, own, now) = (&context.config.limits, &context.config.description.platform, out.now);
+        let limits = &context.config.limits;
+        let platform = &context.config.description.platform;
+        let now = out.now;
+        let has_leader = context.leader_version.is_some();
         let is_leader_old = context.leader_version.is_some_and(|version| version < FormatVersion::V5);
-        let (mut news, mut wakes) = (Vec::new(), Vec::new());
+        let mut news = Vec::new();
+        let mut wakes = Vec::new();
         for (id, pull) in &mut self.pulls {
             let is_spare = pull.is_spare();
             let Some(search) = &mut pull.search else { continue };
-            let (notice_at, fallback_at) =
-                (search.since + limits.source_notice, search.since.max(self.session_ended_at) + limits.leader_wait);
+            let notice_at = search.since + limits.source_notice;
+            let fallback_at = search.since.max(self.session_ended_at) + limits.leader_wait;
             if !search.is_waiting() {
                 wakes.extend(search.check_stall(now, limits));
             } else if is_spare {
                 wakes.push(search.since);
-            } else if is_leader_old || self.holdings.as_ref().is_some_and(|held| held.has(search.digest, own)) {
+            } else if is_leader_old || self.holdings.as_ref().is_some_and(|held| held.has(search.digest, platform)) {
                 pull.search = None;
                 out.actions.push(pull.action(*id));
-            } else if context.leader_version.is_none() && now >= fallback_at {
+            } else if !has_leader && now >= fallback_at {
                 search.begin_download(ImageSource::Registry, now);
                 wakes.extend(search.check_stall(now, limits));
                 out.actions.push(pull.action(*id));
             } else {
-                if now >= notice_at && !std::mem::replace(&mut search.is_wait_shown, true) {
+                if now >= notice_at && !search.is_wait_shown {
+                    search.is_wait_shown = true;
                     let status = match context.leader_version {
                         Some(_) => "waiting for another node to download the image",
                         None => "waiting for a manager to find the image",
@@ -245,7 +258,9 @@ impl Images {
                     news.push((*id, PullNews::Status(status.to_owned())));
                 }
                 wakes.push(notice_at);
-                wakes.extend(context.leader_version.is_none().then_some(fallback_at));
+                if !has_leader {
+                    wakes.push(fallback_at);
+                }
             }
         }
         self.wake = wakes.into_iter().filter(|at| *at > now).min();
@@ -263,18 +278,27 @@ impl Images {
     /// Makes the pulls of spare copies match the images that this host must keep and lacks.
     fn update_spares(&mut self, context: &ImageContext<'_>, out: &mut Outputs) {
         let Some(holdings) = &self.holdings else { return };
-        let kept = context.assignments.kept_images.iter().filter(|_| !context.is_shutting_down);
-        let mut lacking: BTreeMap<&String, ImageDigest> = kept
-            .filter_map(|image| Some((image, ImageDigest::of_reference(image)?)))
-            .filter(|(_, digest)| !holdings.has(*digest, &context.config.description.platform))
-            .collect();
+        let mut lacking: BTreeMap<&String, ImageDigest> = BTreeMap::new();
+        if !context.is_shutting_down {
+            for image in &context.assignments.kept_images {
+                if let Some(digest) = ImageDigest::of_reference(image)
+                    && !holdings.has(digest, &context.config.description.platform)
+                {
+                    lacking.insert(image, digest);
+                }
+            }
+        }
         self.pulls.retain(|id, pull| {
-            let stays = !pull.is_spare() || lacking.remove(&pull.image).is_some();
-            out.actions.extend(pull.cancel(*id).filter(|_| !stays));
-            stays
+            // An image that has a pull already needs no new one.
+            let is_wanted = !pull.is_spare() || lacking.remove(&pull.image).is_some();
+            if !is_wanted {
+                out.actions.extend(pull.cancel(*id));
+            }
+            is_wanted
         });
         for (image, digest) in lacking {
-            let (id, search) = (self.new_pull_id(), Some(self.new_search(digest, true, out.now)));
+            let id = self.new_pull_id();
+            let search = Some(self.new_search(digest, true, out.now));
             self.pulls.insert(id, Pull { image: image.clone(), credentials: None, waiting: BTreeSet::new(), search });
         }
     }

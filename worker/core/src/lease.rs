@@ -49,10 +49,11 @@ impl Lease {
     pub(crate) fn renewed(&mut self, number: u64) -> Option<Timestamp> {
         let (_, at) = self.requests.iter().find(|(requested, _)| *requested == number)?;
         let until = *at + LEASE;
-        (until > self.until).then(|| {
-            self.until = until;
-            until
-        })
+        if until <= self.until {
+            return None;
+        }
+        self.until = until;
+        Some(until)
     }
 
     /// Makes the next renewal due immediately. Called when a session starts.

@@ -49,7 +49,9 @@ impl PeerHealth {
     /// Records the probe results. Returns whether they changed.
     pub(crate) fn set_faults(&mut self, found: PathFaults) -> bool {
         let found = self.probed.as_ref().map(|(_, probed)| retain_probed(found, probed)).unwrap_or_default();
-        std::mem::replace(&mut self.faults, found) != self.faults
+        let has_changed = found != self.faults;
+        self.faults = found;
+        has_changed
     }
 
     /// Forgets what was reported, when a session starts or ends.

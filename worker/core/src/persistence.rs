@@ -42,7 +42,8 @@ impl WriteQueue {
     /// Takes the actions from one call of the core. Returns the update to record and the actions that may start once it
     /// is recorded. Recording must survive a daemon crash, but need not be synced.
     pub fn submit(&mut self, actions: Vec<Action>) -> (StateUpdate, Vec<Action>) {
-        let (mut update, mut ready) = (StateUpdate::default(), Vec::new());
+        let mut update = StateUpdate::default();
+        let mut ready = Vec::new();
         for action in actions {
             match action {
                 Action::PersistAssignments(set) => update.assignments = Some(set),

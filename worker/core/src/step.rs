@@ -71,8 +71,9 @@ pub(crate) struct StepContext<'a> {
 impl StepContext<'_> {
     /// Returns whether all of the task's networks exist.
     fn has_networks(&self, machine: &TaskMachine) -> bool {
-        let mut attachments = machine.task().into_iter().flat_map(|task| &task.attachments);
-        attachments.all(|attachment| self.datapath.is_ready(attachment.network))
+        machine
+            .task()
+            .is_none_or(|task| task.attachments.iter().all(|attached| self.datapath.is_ready(attached.network)))
     }
 
     /// Returns the availability of the task's secrets and configs.
@@ -223,16 +224,21 @@ fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if machine.had_open_requests && machine.fail_reason.is_none() && context.may_start(machine) {
         latest = latest.max(since + machine.stop_grace(context.limits));
     }
-    let due = match drained_at {
-        _ if !served || context.now >= latest => context.now,
-        _ if context.may_serve(machine) => latest,
-        _ if machine.drained => context.now,
-        _ if !machine.withdrawn => latest,
-        None => return Step::MarkLocallyDrained,
-        Some(at) => (at + context.limits.drain).min(latest),
+    let due = if !served || context.now >= latest {
+        context.now
+    } else if context.may_serve(machine) {
+        latest
+    } else if machine.drained {
+        context.now
+    } else if !machine.withdrawn {
+        latest
+    } else {
+        let Some(drained_at) = drained_at else { return Step::MarkLocallyDrained };
+        (drained_at + context.limits.drain).min(latest)
     };
-    match machine.retry.wait(context.now).max((due > context.now).then_some(due)) {
-        Some(at) => Step::WaitUntil(at),
+    match machine.retry.wait(context.now) {
+        Some(retry_at) => Step::WaitUntil(retry_at.max(due)),
+        None if due > context.now => Step::WaitUntil(due),
         None => Step::Perform(Operation::StopContainer),
     }
 }

@@ -103,9 +103,11 @@ impl TaskMachine {
     pub(crate) fn assigned(assigned: &Arc<TaskAssignment>, saved: Option<TaskStatus>, now: Timestamp) -> Self {
         let task = &assigned.task;
         let interrupted = saved.as_ref().is_some_and(|status| !status.state.is_terminal());
-        let ended = saved.filter(|_| !interrupted);
-        let known_ended = ended.or_else(|| task.status.state.is_terminal().then(|| task.status.clone()));
-        let status = known_ended.unwrap_or_else(|| initial_status(now));
+        let status = match saved {
+            Some(ended) if !interrupted => ended,
+            _ if task.status.state.is_terminal() => task.status.clone(),
+            _ => initial_status(now),
+        };
         Self {
             assigned: Some(Arc::clone(assigned)),
             withdrawn: false,
@@ -238,20 +240,18 @@ impl TaskMachine {
     /// Returns whether the task's endpoint exists or is being created, and is attached to this network.
     pub(crate) fn has_endpoint_on(&self, network: NetworkId) -> bool {
         let exists = self.endpoint.is_some() || self.operation == Some(Operation::CreateEndpoint);
-        let mut attachments = self.task().into_iter().flat_map(|task| &task.attachments);
+        let is_attached = |task: &Task| task.attachments.iter().any(|attachment| attachment.network == network);
         // An adopted container without a task may be on any network.
-        exists && (self.task().is_none() || attachments.any(|attachment| attachment.network == network))
+        exists && self.task().is_none_or(is_attached)
     }
 
-    /// Advances the observed state, unless it is already at or past `state`. Returns whether it changed.
-    pub(crate) fn advance(&mut self, state: TaskState, message: &str, at: Timestamp) -> bool {
-        if state <= self.status.state {
-            return false;
+    /// Advances the observed state, unless it is already at or past `state`.
+    pub(crate) fn advance(&mut self, state: TaskState, message: &str, at: Timestamp) {
+        if state > self.status.state {
+            self.status.state = state;
+            self.status.timestamp = at;
+            message.clone_into(&mut self.status.message);
         }
-        self.status.state = state;
-        self.status.timestamp = at;
-        message.clone_into(&mut self.status.message);
-        true
     }
 
     /// Puts the task in its terminal state.
@@ -311,27 +311,20 @@ impl TaskMachine {
         }
     }
 
-    /// Records that the container exited. Returns whether this changed anything.
-    pub(crate) fn exited(&mut self, exit: Option<ContainerExit>) -> bool {
-        let starting = self.operation == Some(Operation::StartContainer) && self.container == ContainerPhase::Created;
-        let runs = self.is_running() || starting;
-        if runs {
+    /// Records that the container exited, if it was running or being started.
+    pub(crate) fn exited(&mut self, exit: Option<ContainerExit>) {
+        let is_starting =
+            self.operation == Some(Operation::StartContainer) && self.container == ContainerPhase::Created;
+        if self.is_running() || is_starting {
             self.container = ContainerPhase::Exited(exit);
             self.status.pid = None;
         }
-        runs
     }
 
-    /// Records the failure of the operation in progress. Returns false if `operation` is not that operation.
-    pub(crate) fn failed(
-        &mut self,
-        operation: Operation,
-        failure: &Failure,
-        now: Timestamp,
-        limits: &CoreLimits,
-    ) -> bool {
+    /// Records the failure of the operation in progress. That of any other operation is ignored.
+    pub(crate) fn failed(&mut self, operation: Operation, failure: &Failure, now: Timestamp, limits: &CoreLimits) {
         if self.operation != Some(operation) {
-            return false;
+            return;
         }
         self.operation = None;
         if operation == Operation::CreateContainer {
@@ -343,7 +336,6 @@ impl TaskMachine {
             self.container = ContainerPhase::Unusable;
         }
         self.record_failure(failure, now, limits);
-        true
     }
 
     /// Counts a failure. During startup, a fatal failure or one beyond the retry limit fails the task.
@@ -397,7 +389,8 @@ impl TaskMachine {
     }
 
     fn plain_action(&self, operation: Operation, limits: &CoreLimits) -> Option<Action> {
-        let (task, container) = (self.id, self.container_id.clone());
+        let task = self.id;
+        let container = self.container_id.clone();
         let spec = self.task().map(|task| &task.spec.container);
         Some(match operation {
             Operation::CreateEndpoint => Action::CreateEndpoint(self.endpoint_plan()),

@@ -1,10 +1,6 @@
 //! Runs the verifications that the leader requests, one at a time and only when the data path is fully applied.
 
-use std::collections::BTreeMap;
-
-use shoal_proto::model::{AssignmentSet, Revision, TaskId, TaskTraffic, Verification};
-
-use crate::{Action, Failure};
+use crate::Action;
 
 /// The requested verification and the one in progress.
 #[derive(Debug, Clone, Default)]
@@ -34,16 +30,8 @@ impl Verifier {
         self.in_progress.map(|number| Action::Verify { number })
     }
 
-    /// Returns the report for a finished verification, if the leader is still waiting for it.
-    pub(crate) fn done(
-        &mut self,
-        number: u64,
-        (outcome, traffic): (Result<Vec<String>, Failure>, BTreeMap<TaskId, TaskTraffic>),
-        (revision, set): (Revision, &AssignmentSet),
-    ) -> Option<Action> {
-        self.in_progress.take_if(|waited| *waited == number)?;
-        let outcome = outcome.map_err(|failure| failure.message);
-        let digest = set.endpoint_digest();
-        Some(Action::ReportVerification(Verification { number, revision, digest, outcome, traffic }))
+    /// Ends a verification. Returns whether the leader is still waiting for it.
+    pub(crate) fn finish(&mut self, number: u64) -> bool {
+        self.in_progress.take_if(|waited| *waited == number).is_some()
     }
 }

@@ -29,7 +29,8 @@ impl WorkerCore {
 
     /// Returns when the lease next needs attention, or `None` if no task needs it.
     pub(super) fn lease_wake(&self, now: Timestamp) -> Option<Timestamp> {
-        let is_needed = || self.tasks.values().any(|machine| machine.is_leased() && !machine.is_finished());
-        self.lease.wake(now, &self.config.limits).filter(|_| is_needed())
+        let wake = self.lease.wake(now, &self.config.limits)?;
+        let is_needed = self.tasks.values().any(|machine| machine.is_leased() && !machine.is_finished());
+        is_needed.then_some(wake)
     }
 }

@@ -38,7 +38,9 @@ impl WorkerCore {
             Arc::make_mut(&mut self.assignments).kept_images = keep;
             self.images.assignments_changed();
             // An empty set on disk would mean that no container is wanted. The first assignments are saved anyway.
-            out.actions.extend(self.has_assignments.then(|| Action::PersistAssignments(Arc::clone(&self.assignments))));
+            if self.has_assignments {
+                out.actions.push(Action::PersistAssignments(Arc::clone(&self.assignments)));
+            }
         }
         for answer in plan.answers.into_values() {
             if let Some((pull, news)) = self.images.follow(answer, &self.config.limits, out) {

@@ -53,13 +53,13 @@ impl WorkerCore {
         is_encrypted: bool,
         node: impl Fn(&V) -> NodeId,
     ) -> Option<BTreeMap<TaskId, V>> {
-        let serves = |(task, it): &(&TaskId, &V)| {
-            node(it) != self.config.node || self.tasks.get(task).is_some_and(TaskMachine::serves)
+        let serves = |(task, backend): &(&TaskId, &V)| {
+            node(backend) != self.config.node || self.tasks.get(task).is_some_and(TaskMachine::serves)
         };
         if !self.peer_health.any_unreachable() && tasks.iter().all(|entry| serves(&entry)) {
             return None;
         }
-        let serving = tasks.iter().filter(serves).map(|(task, it)| (*task, it.clone()));
+        let serving = tasks.iter().filter(serves).map(|(task, backend)| (*task, backend.clone()));
         let mut remaining: BTreeMap<TaskId, V> = serving.collect();
         self.peer_health.remove_unreachable(&mut remaining, is_encrypted, &node);
         (remaining.len() < tasks.len()).then_some(remaining)

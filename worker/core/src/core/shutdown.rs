@@ -29,12 +29,16 @@ impl WorkerCore {
     #[must_use]
     pub fn longest_stop_grace(&self) -> Duration {
         let limits = &self.config.limits;
-        let period = |it: &TaskMachine| it.stop_grace(limits).saturating_mul(1 + u32::from(it.route_check().is_some()));
-        self.tasks.values().filter(|it| !it.is_finished()).map(period).fold(limits.stop_grace, Duration::max)
+        let period = |machine: &TaskMachine| {
+            let periods = if machine.route_check().is_some() { 2 } else { 1 };
+            machine.stop_grace(limits).saturating_mul(periods)
+        };
+        self.tasks.values().filter(|machine| !machine.is_finished()).map(period).fold(limits.stop_grace, Duration::max)
     }
 
     pub(super) fn begin_shutdown(&mut self, out: &mut Outputs) {
-        if !std::mem::replace(&mut self.is_shutting_down, true) {
+        if !self.is_shutting_down {
+            self.is_shutting_down = true;
             self.announce_shutdown(out);
             out.touched.extend(self.tasks.keys());
         }

@@ -123,9 +123,11 @@ impl MoveMachine {
     pub(super) fn begin_step(&mut self, is_stopped: bool, now: Timestamp) -> Option<MoveStep> {
         if let Some(step) = &self.running {
             let is_transfer = matches!(step, MoveStep::Receive(_) | MoveStep::ReceiveFinal | MoveStep::SendFinal);
-            let cancels = is_transfer && self.phase.is_outcome() && !self.is_cancelled;
-            self.is_cancelled |= cancels;
-            return cancels.then_some(MoveStep::Cancel);
+            if is_transfer && self.phase.is_outcome() && !self.is_cancelled {
+                self.is_cancelled = true;
+                return Some(MoveStep::Cancel);
+            }
+            return None;
         }
         let has_failed = self.failure.is_some() && self.phase < MovePhase::Committed;
         if has_failed || self.is_finished() || self.retry.wait(now).is_some() {
@@ -179,7 +181,8 @@ impl MoveMachine {
         };
         match result {
             Ok(()) => {
-                (self.state, self.obstacle) = (state, None);
+                self.state = state;
+                self.obstacle = None;
                 self.retry.succeeded();
             }
             Err(reason) if is_retried => {
