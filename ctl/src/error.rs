@@ -370,6 +370,22 @@ impl Error {
     }
 }
 
+/// Runs `action` for each name in turn, and returns the results and the errors. A failure does not stop the rest.
+pub(crate) async fn try_each<T>(
+    names: &[String],
+    action: impl AsyncFn(&str) -> Result<T, Error>,
+) -> (Vec<T>, Vec<Error>) {
+    let mut results = Vec::new();
+    let mut failures = Vec::new();
+    for name in names {
+        match action(name).await {
+            Ok(result) => results.push(result),
+            Err(error) => failures.push(error),
+        }
+    }
+    (results, failures)
+}
+
 /// Formats a cause. OS errors are formatted as Docker does, in lower case and without the error number.
 pub(crate) fn reason(cause: &(dyn std::error::Error + 'static)) -> String {
     let text = cause.to_string();

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{ServiceExplanation, TaskExplanation};
 
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::output::console::{print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
@@ -34,13 +34,7 @@ enum Explanation {
 
 pub(crate) async fn explain(args: ExplainArgs, client: &Client) -> Result<u8, Error> {
     let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
-    let (mut explanations, mut failures) = (Vec::new(), Vec::new());
-    for name in &args.objects {
-        match fetch_explanation(client, name).await {
-            Ok(explanation) => explanations.push(explanation),
-            Err(error) => failures.push(error),
-        }
-    }
+    let (explanations, failures) = try_each(&args.objects, async |name| fetch_explanation(client, name).await).await;
     match inspection {
         Some(inspection) => {
             print_formatted(

@@ -1,7 +1,6 @@
 //! The subcommands of `shoal container`.
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
 
 use super::copy::{CopyArgs, copy};
 use super::create::{ContainerCreateArgs, create};
@@ -11,7 +10,7 @@ use super::list::{ListArgs, list};
 use super::logs::{LogsArgs, logs};
 use super::run::{RunArgs, StartArgs, run, start};
 use super::stats::{StatsArgs, stats};
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::moves::{ContainerMoveArgs, move_container};
 use crate::output::Inspection;
 use crate::output::console::print_formatted;
@@ -112,14 +111,9 @@ impl ContainerShortcut {
 
 async fn inspect(args: ContainerInspectArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
-    let mut found = Vec::new();
-    let mut failures = Vec::new();
-    for name in &args.containers {
-        match client.get(format!("/containers/{name}/json"), "inspect the container").fetch::<Value>().await {
-            Ok(container) => found.push(container),
-            Err(error) => failures.push(error),
-        }
-    }
+    let fetch =
+        async |name: &str| client.get(format!("/containers/{name}/json"), "inspect the container").fetch().await;
+    let (found, failures) = try_each(&args.containers, fetch).await;
     print_formatted(&inspection.render(&found)?)?;
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }

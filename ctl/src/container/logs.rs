@@ -6,10 +6,9 @@ use time::OffsetDateTime;
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::LogFlags;
-
-use crate::output::console::{print_bytes, print_error_bytes};
+use crate::output::console::print_bytes;
 use crate::transport::Client;
-use crate::transport::stream::{Channel, Frames, next_chunk};
+use crate::transport::stream::{Frames, next_chunk};
 
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
@@ -38,14 +37,7 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
         while let Some((channel, bytes)) =
             frames.next_joined().map_err(|source| Error::Frames { action: ACTION, source })?
         {
-            match channel {
-                Channel::Stdout => print_bytes(&bytes)?,
-                Channel::Stderr => print_error_bytes(&bytes)?,
-                Channel::System => {
-                    let message = String::from_utf8_lossy(&bytes).into_owned();
-                    return Err(Error::Stream { action: ACTION, message });
-                }
-            }
+            channel.print(&bytes, ACTION)?;
         }
     }
     Ok(EXIT_SUCCESS)

@@ -1,11 +1,10 @@
 //! Parses a container's `--publish [[ADDRESS:]HOST_PORT:]PORT[/PROTOCOL]` and `--expose`. Ports can be ranges.
 
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 
 use shoal_api::types::PortBinding;
 
-use crate::flags::publish::PublishError;
+use crate::flags::publish::{PublishError, range};
 
 /// The container ports of one flag, such as `80/tcp`, each with its host address and port.
 #[derive(Clone, Debug)]
@@ -50,12 +49,4 @@ pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
 
 pub(super) fn exposed(text: &str) -> Result<Ports, PortsError> {
     if text.contains(':') { Err(PortsError::Expose(text.to_owned())) } else { published(text) }
-}
-
-fn range(side: &'static str, text: &str) -> Result<RangeInclusive<u16>, PublishError> {
-    let (start, end) = text.split_once('-').unwrap_or((text, text));
-    match (start.parse(), end.parse()) {
-        (Ok(start), Ok(end)) if 0 < start && start <= end => Ok(start..=end),
-        _ => Err(PublishError::Port { side, text: text.to_owned() }),
-    }
 }

@@ -9,12 +9,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::Error;
-use crate::output::console::{print_bytes, print_error_bytes};
+use crate::output::console::print_bytes;
 use crate::terminal::{TerminalMode, size};
 use crate::transport::Client;
 use crate::transport::endpoint::read_hijacked;
 use crate::transport::stdin::stdin;
-use crate::transport::stream::{Channel, Frames};
+use crate::transport::stream::Frames;
 
 /// How the standard streams are connected to one process.
 #[derive(Debug)]
@@ -58,13 +58,7 @@ impl Streams {
                 count => frames.push(&buffer[..count]),
             }
             while let Some((channel, bytes)) = frames.next().map_err(|source| Error::Frames { action, source })? {
-                match channel {
-                    Channel::Stdout => print_bytes(&bytes)?,
-                    Channel::Stderr => print_error_bytes(&bytes)?,
-                    Channel::System => {
-                        return Err(Error::Stream { action, message: String::from_utf8_lossy(&bytes).into_owned() });
-                    }
-                }
+                channel.print(&bytes, action)?;
             }
         }
     }

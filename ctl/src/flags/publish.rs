@@ -129,7 +129,8 @@ fn protocol(text: &str) -> Result<PortProtocol, PublishError> {
     parse_enum(&text.to_ascii_lowercase()).map_err(|_| PublishError::Protocol(text.to_owned()))
 }
 
-fn range(side: &'static str, text: &str) -> Result<std::ops::RangeInclusive<u16>, PublishError> {
+/// Parses `PORT` or `FIRST-LAST`. `side` names it in the error.
+pub(crate) fn range(side: &'static str, text: &str) -> Result<std::ops::RangeInclusive<u16>, PublishError> {
     let (start, end) = text.split_once('-').unwrap_or((text, text));
     match (start.parse(), end.parse()) {
         (Ok(start), Ok(end)) if 0 < start && start <= end => Ok(start..=end),

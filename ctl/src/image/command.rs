@@ -1,14 +1,13 @@
 //! The subcommands of `shoal image` and `shoal builder`.
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
 use shoal_api::types::ImageDeleteItem;
 
 use super::build::{BuildArgs, build};
 use super::fetch::{LoadArgs, PullArgs, load, pull};
 use super::list::{ImageListArgs, list};
 use super::publish::{PushArgs, SaveArgs, TagArgs, push, save, tag};
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::output::Inspection;
 use crate::output::console::{print_formatted, print_line};
 use crate::prune::{self, BuilderPruneArgs, ImagePruneArgs};
@@ -114,14 +113,8 @@ impl BuilderCommand {
 
 async fn inspect(args: ImageInspectArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
-    let mut found = Vec::new();
-    let mut failures = Vec::new();
-    for image in &args.images {
-        match client.get(format!("/images/{image}/json"), "inspect the image").fetch::<Value>().await {
-            Ok(image) => found.push(image),
-            Err(error) => failures.push(error),
-        }
-    }
+    let fetch = async |name: &str| client.get(format!("/images/{name}/json"), "inspect the image").fetch().await;
+    let (found, failures) = try_each(&args.images, fetch).await;
     print_formatted(&inspection.render(&found)?)?;
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }

@@ -1,13 +1,12 @@
 //! The subcommands of `shoal network`.
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
 use shoal_api::types::NetworkResource;
 
 use super::change::{NetworkCreateArgs, NetworkPruneArgs, NetworkRemoveArgs, create, prune, remove};
 use super::connection::{NetworkConnectArgs, NetworkDisconnectArgs, connect, disconnect};
 use super::verify::{NetworkVerifyArgs, verify};
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::flags::ListFlags;
 use crate::output::console::print_formatted;
 use crate::output::order::natural;
@@ -75,18 +74,11 @@ impl NetworkCommand {
 
 async fn inspect(args: NetworkInspectArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
-    let mut found = Vec::new();
-    let mut failures = Vec::new();
-    for name in &args.networks {
-        let mut call = client.get(format!("/networks/{name}"), "inspect the network");
-        if args.verbose {
-            call = call.query("verbose", "true");
-        }
-        match call.fetch::<Value>().await {
-            Ok(network) => found.push(network),
-            Err(error) => failures.push(error),
-        }
-    }
+    let fetch = async |name: &str| {
+        let call = client.get(format!("/networks/{name}"), "inspect the network");
+        call.query_if("verbose", args.verbose.then_some("true")).fetch().await
+    };
+    let (found, failures) = try_each(&args.networks, fetch).await;
     print_formatted(&inspection.render_as::<NetworkResource>(&found)?)?;
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }

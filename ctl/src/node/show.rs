@@ -11,7 +11,7 @@ use shoal_api::types::{EngineDescription, Node, NodeRole, TlsInfo};
 
 use super::list::{availability, manager, state};
 use super::name::resolve;
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::output::console::{print, print_formatted};
 use crate::output::{Inspection, decode_for_display, human};
 use crate::service::{TaskListFlags, render_tasks};
@@ -41,7 +41,7 @@ pub(crate) struct TasksArgs {
 
 pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
-    let (found, failures) = fetch_all(client, &args.nodes).await;
+    let (found, failures) = try_each(&args.nodes, async |name| fetch(client, name).await).await;
     if args.pretty {
         for node in found {
             let node = decode_for_display(node, "inspect the node")?;
@@ -54,7 +54,7 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
 }
 
 pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error> {
-    let (found, failures) = fetch_all(client, &args.nodes).await;
+    let (found, failures) = try_each(&args.nodes, async |name| fetch(client, name).await).await;
     let ids: Vec<&str> = found.iter().filter_map(|node| node["ID"].as_str()).collect();
     if !ids.is_empty() {
         let wanted = ids.into_iter().map(|id| (id.to_owned(), true)).collect();
@@ -62,18 +62,6 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
         print_formatted(&render_tasks(client, &args.list, &filters).await?)?;
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
-}
-
-async fn fetch_all(client: &Client, names: &[String]) -> (Vec<Value>, Vec<Error>) {
-    let mut found = Vec::new();
-    let mut failures = Vec::new();
-    for name in names {
-        match fetch(client, name).await {
-            Ok(node) => found.push(node),
-            Err(error) => failures.push(error),
-        }
-    }
-    (found, failures)
 }
 
 async fn fetch(client: &Client, name: &str) -> Result<Value, Error> {

@@ -1,12 +1,11 @@
 //! The subcommands of `shoal plugin`, and the implementations of the simple ones.
 
 use clap::Subcommand;
-use serde_json::Value;
 use shoal_api::types::Plugin;
 
 use super::list::{ListArgs, list};
 use super::transfer::{CreateArgs, InstallArgs, UpgradeArgs, create, install, push, upgrade};
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::output::Inspection;
 use crate::output::console::{print_formatted, print_line};
 use crate::transport::Client;
@@ -101,11 +100,8 @@ impl PluginCommand {
 
 async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Result<(), Error> {
     let inspection = Inspection::new(format)?;
-    let (mut found, mut failures) = (Vec::<Value>::new(), Vec::new());
-    for name in names {
-        let result = client.get(format!("/plugins/{name}/json"), "inspect the plugin").fetch().await;
-        found.extend(result.map_err(|error| failures.push(error)));
-    }
+    let fetch = async |name: &str| client.get(format!("/plugins/{name}/json"), "inspect the plugin").fetch().await;
+    let (found, failures) = try_each(names, fetch).await;
     print_formatted(&inspection.render_as::<Plugin>(&found)?)?;
     Error::all(failures)
 }

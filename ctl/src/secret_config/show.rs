@@ -8,7 +8,7 @@ use shoal_api::types::{Config, Secret};
 use time::OffsetDateTime;
 
 use super::kind::Kind;
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::flags::ListFlags;
 use crate::output::console::{print, print_formatted};
 use crate::output::order::natural;
@@ -59,14 +59,8 @@ fn listing(kind: Kind, mut all: Vec<Secret>, now: OffsetDateTime) -> Listing {
 pub(super) async fn inspect(kind: Kind, args: InspectArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
     let action = kind.choose("inspect the secret", "inspect the config");
-    let mut found: Vec<Value> = Vec::new();
-    let mut failures = Vec::new();
-    for name in &args.names {
-        match client.get(format!("{}/{name}", kind.path()), action).fetch().await {
-            Ok(object) => found.push(object),
-            Err(error) => failures.push(error),
-        }
-    }
+    let fetch = async |name: &str| client.get(format!("{}/{name}", kind.path()), action).fetch::<Value>().await;
+    let (found, failures) = try_each(&args.names, fetch).await;
     if args.pretty {
         for object in found {
             let object: Config = decode_for_display(object, action)?;

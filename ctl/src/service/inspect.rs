@@ -7,7 +7,7 @@ use serde_json::Value;
 use shoal_api::types::{NetworkResource, Service};
 
 use super::pretty::pretty;
-use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_SUCCESS, Error, FlagError, try_each};
 use crate::escape;
 use crate::output::console::{print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
@@ -31,15 +31,11 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
         return Err(FlagError::PrettyFormat.into());
     }
     let inspection = Inspection::new(args.format.as_deref())?;
-    let mut found = Vec::new();
-    let mut failures = Vec::new();
-    for name in &args.services {
+    let fetch = async |name: &str| {
         let call = client.get(format!("/services/{name}"), "inspect the service").query("insertDefaults", "true");
-        match call.fetch::<Value>().await {
-            Ok(service) => found.push(service),
-            Err(error) => failures.push(error.or_no_such("service", name)),
-        }
-    }
+        call.fetch::<Value>().await.map_err(|error| error.or_no_such("service", name))
+    };
+    let (found, failures) = try_each(&args.services, fetch).await;
     if args.pretty {
         for service in found {
             let service: Service = decode_for_display(service, "inspect the service")?;

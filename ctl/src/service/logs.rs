@@ -12,7 +12,7 @@ use super::tasks::slot_or_node;
 use crate::error::{EXIT_SUCCESS, Error, FlagError};
 use crate::escape;
 use crate::flags::LogFlags;
-use crate::output::console::{print_bytes, print_error_bytes};
+use crate::output::console::print_bytes;
 use crate::output::human::short_id;
 use crate::transport::Client;
 use crate::transport::stream::{Channel, Frames, next_chunk};
@@ -66,14 +66,7 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
         while let Some((channel, line)) = frames.next().map_err(|source| Error::Frames { action: ACTION, source })? {
             let is_plain = args.raw || channel == Channel::System;
             let prefixed = if is_plain { line.to_vec() } else { prefixer.with_prefix(&line).await? };
-            match channel {
-                Channel::Stdout => print_bytes(&prefixed)?,
-                Channel::Stderr => print_error_bytes(&prefixed)?,
-                Channel::System => {
-                    let message = String::from_utf8_lossy(&line).into_owned();
-                    return Err(Error::Stream { action: ACTION, message });
-                }
-            }
+            channel.print(&prefixed, ACTION)?;
         }
     }
     Ok(EXIT_SUCCESS)

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::Value;
 
-use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_SUCCESS, Error, FlagError, try_each};
 use crate::output::Inspection;
 use crate::output::console::print_formatted;
 use crate::transport::Client;
@@ -38,14 +38,7 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
     {
         return Err(FlagError::Kind(kind.to_owned()).into());
     }
-    let mut found = Vec::new();
-    let mut failures = Vec::new();
-    for name in &args.names {
-        match find(client, name, wanted).await {
-            Ok(object) => found.push(object),
-            Err(error) => failures.push(error),
-        }
-    }
+    let (found, failures) = try_each(&args.names, async |name| find(client, name, wanted).await).await;
     print_formatted(&inspection.render(&found)?)?;
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Error, FrameError};
 use crate::limits::{FRAME_BYTES_MAX, STREAM_LINE_BYTES_MAX};
+use crate::output::console::{print_bytes, print_error_bytes};
 
 /// Reads a body one JSON value at a time. Values may be separated by whitespace or record separators.
 #[derive(Debug)]
@@ -77,6 +78,17 @@ pub(crate) enum Channel {
     Stderr,
     /// An error message from the server, which ends the stream.
     System,
+}
+
+impl Channel {
+    /// Writes a frame to the same stream of this process. A server's message is returned as the failure of `action`.
+    pub(crate) fn print(self, bytes: &[u8], action: &'static str) -> Result<(), Error> {
+        match self {
+            Self::Stdout => print_bytes(bytes),
+            Self::Stderr => print_error_bytes(bytes),
+            Self::System => Err(Error::Stream { action, message: String::from_utf8_lossy(bytes).into_owned() }),
+        }
+    }
 }
 
 /// Splits a multiplexed stream into frames. A frame is one channel byte, three zero bytes, a big-endian 32-bit length,

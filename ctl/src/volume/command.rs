@@ -2,14 +2,13 @@
 
 use clap::Subcommand;
 use hyper::Method;
-use serde_json::Value;
 use shoal_api::types::{
     ClusterVolumeSpec, NodeAvailability, Volume, VolumeForgetResponse, VolumeUpdateRequest, VolumesPruneResponse,
 };
 
 use super::create::{CreateArgs, create};
 use super::list::{ListArgs, list};
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Filter, to_filters};
 use crate::node::resolve;
@@ -102,11 +101,8 @@ async fn forget(client: &Client, name: &str, node: &str) -> Result<(), Error> {
 
 async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Result<(), Error> {
     let inspection = Inspection::new(format)?;
-    let (mut found, mut failures) = (Vec::<Value>::new(), Vec::new());
-    for name in names {
-        let result = client.get(format!("/volumes/{name}"), "inspect the volume").fetch().await;
-        found.extend(result.map_err(|error| failures.push(error)));
-    }
+    let fetch = async |name: &str| client.get(format!("/volumes/{name}"), "inspect the volume").fetch().await;
+    let (found, failures) = try_each(names, fetch).await;
     print_formatted(&inspection.render_as::<Volume>(&found)?)?;
     Error::all(failures)
 }
