@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
 use shoal_manager_core::Change;
-use shoal_manager_core::certificates::{
+use shoal_manager_core::routes::certificates::{
     Step, decide, record_failure, record_later_test, record_success, starting_point,
 };
 use shoal_proto::model::{Certificate, CertificateSubject, ControlRequest, Timestamp};
@@ -113,7 +113,7 @@ pub async fn retry(
     hosts: &BTreeSet<&str>,
 ) -> Result<Vec<(String, Option<Timestamp>)>, String> {
     let mut attempts = Vec::new();
-    for certificate in shoal_manager_core::certificates::retry(tables, hosts, now()) {
+    for certificate in shoal_manager_core::routes::certificates::retry(tables, hosts, now()) {
         let name = if let CertificateSubject::Host(host) = &certificate.subject { host } else { &certificate.issuer };
         attempts.push((name.clone(), (certificate.retry_at > now()).then_some(certificate.retry_at)));
         let stored = manager.call(ControlRequest::PutCertificate { certificate: Box::new(certificate) }).await;

@@ -2,13 +2,12 @@
 //!
 //! The leader authorizes a request against the state that it is then applied to, so nothing can change in between.
 
-mod entry;
 mod replies;
 mod requests;
 #[cfg(test)]
 mod tests;
+pub(crate) mod users;
 
-pub(crate) use entry::check_labels_reach;
 pub(crate) use replies::filter;
 pub use replies::may_see_named;
 pub(crate) use requests::authorize;

@@ -3,20 +3,16 @@
 //! A check collects every problem before it returns. Messages name the field, the value and the fix. Where users and
 //! tools depend on a swarm mode message, ours starts with the same text.
 
-mod allow_list;
-mod allowances;
+mod backups;
 mod certificates;
 mod cluster;
 mod control_characters;
 mod dependencies;
 mod image_watch;
-mod moves;
 mod name;
 mod network;
 mod node;
-mod ownership;
 mod ports;
-mod protection;
 mod routes;
 mod secret_config;
 mod secret_refs;
@@ -28,25 +24,20 @@ mod templates;
 mod traffic;
 mod volume;
 
-pub(crate) use allow_list::AllowList;
-pub(crate) use allowances::{check_allowances, confine, confine_for_author, confinement, is_allowed};
 pub(crate) use certificates::{check_all_certificates, check_certificates};
 pub(crate) use cluster::{check_cluster, check_cluster_update};
 pub use control_characters::check_node_description;
 pub(crate) use dependencies::check_dependencies;
 pub use image_watch::{WATCH_IMAGE, watch_interval};
-pub(crate) use moves::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move};
-pub(crate) use network::{admit_network, check_network_removal, is_encrypted, is_encrypted_by_yaml_boolean};
+pub(crate) use network::{admit_network, check_network_removal};
 pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
-pub(crate) use ownership::stack_of_user;
 pub(crate) use secret_config::{
-    SecretOrConfigChange, VERSION_OF, check_secret_or_config, check_secret_or_config_change,
-    check_secret_or_config_removal, check_secret_or_config_size, is_unused_old_version,
+    SecretOrConfigChange, check_secret_or_config, check_secret_or_config_change, check_secret_or_config_removal,
+    check_secret_or_config_size, is_unused_old_version,
 };
 pub(crate) use service::{check_service, check_service_change};
 pub(crate) use stored_labels::is_earlier_spec;
-pub(crate) use subnets::requested_mtu;
-pub(crate) use traffic::{autoscale_problem, canary_problem, check_beside_stable};
+pub(crate) use traffic::{canary_problem, check_beside_stable};
 pub(crate) use volume::{check_volume, check_volume_removal};
 
 use serde::Serialize;
@@ -54,18 +45,19 @@ use shoal_proto::codec;
 use shoal_proto::model::{ControlError, ControlErrorKind};
 use shoal_syntax::human::byte_size;
 
-use crate::limits::{PROBLEM_BYTES, PROBLEMS_REPORTED, SPEC_BYTES};
+use crate::limits::{PROBLEMS_REPORTED, SPEC_BYTES};
+use crate::names::truncate_middle;
 
 /// The validation errors collected for one request.
 #[derive(Debug, Default)]
-struct Problems(Vec<String>);
+pub(crate) struct Problems(Vec<String>);
 
 impl Problems {
     fn add(&mut self, problem: impl Into<String>) {
         self.0.push(problem.into());
     }
 
-    fn add_if(&mut self, condition: bool, problem: impl FnOnce() -> String) {
+    pub(crate) fn add_if(&mut self, condition: bool, problem: impl FnOnce() -> String) {
         if condition {
             self.0.push(problem());
         }
@@ -79,7 +71,7 @@ impl Problems {
         });
     }
 
-    fn into_result(self) -> Result<(), ControlError> {
+    pub(crate) fn into_result(self) -> Result<(), ControlError> {
         if self.0.is_empty() {
             return Ok(());
         }
@@ -90,15 +82,4 @@ impl Problems {
         }
         Err(ControlError::new(ControlErrorKind::Invalid, reported.join("; ")))
     }
-}
-
-/// Shortens an overlong message by cutting out its middle. The middle is an echoed value; the field name comes before
-/// it and the fix after it.
-pub(crate) fn truncate_middle(text: String) -> String {
-    if text.len() <= PROBLEM_BYTES {
-        return text;
-    }
-    let (head, tail) =
-        (text.floor_char_boundary(PROBLEM_BYTES / 2), text.ceil_char_boundary(text.len() - PROBLEM_BYTES / 2));
-    format!("{}[...]{}", &text[..head], &text[tail..])
 }

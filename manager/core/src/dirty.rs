@@ -8,9 +8,9 @@ use std::sync::Arc;
 use shoal_proto::model::{Node, NodeId, Protection, Service, ServiceId, Task, TaskState, VolumeId, VolumeRecord};
 
 use crate::limits::SWEEP_WORK;
-use crate::local_volumes::mounts::has_local_volumes;
-use crate::reconcile::predicates::exited_on_its_own;
+use crate::predicates::exited_on_its_own;
 use crate::reconcile::scheduler::is_rebalance_enabled;
+use crate::store::mounts::has_local_volumes;
 use crate::store::{Change, Difference, Slot, SlotKey, Tables};
 
 /// The objects and reconcilers that may have work to do.

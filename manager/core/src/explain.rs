@@ -8,5 +8,5 @@ mod service;
 mod task;
 
 pub use service::service;
+pub(crate) use service::status;
 pub use task::task;
-pub(crate) use task::task_name;

@@ -23,23 +23,24 @@ mod verification;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::reconcile::clock_skew::ClockOffsets;
-use crate::reconcile::network_faults::FaultReports;
 use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, SecretOrConfigId, ServiceId, Timestamp};
 
 use crate::dirty::{Dirty, Sweep};
 use crate::dispatch::{Dispatcher, DriverResponse};
 use crate::distribution::Distribution;
 use crate::limits::{ASSIGNMENT_BATCH_DELAY, FULL_PASS_PERIOD};
+use crate::names::node_name;
 use crate::raft::{Committed, RaftNode};
 use crate::random::Random;
 use crate::reconcile::allocator::AllocatorCursor;
+use crate::reconcile::clock_skew::ClockOffsets;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::reconcile::membership::MembersView;
-use crate::reconcile::predicates::node_name;
+use crate::reconcile::network_faults::FaultReports;
 use crate::store::{PendingState, PreparedCommand, Tables};
 use crate::{Answer, Change, CloseReason, Output, RequestId, RestoreError};
+
 use barrier::{AwaitedChange, Barrier};
 use clock::SwarmClock;
 use dry_runs::DryRuns;
@@ -48,10 +49,9 @@ use leases::Leases;
 use membership::PendingConfChange;
 use read_index::ReadIndex;
 use throttle::Throttle;
-
-pub(crate) use requests::new_node;
-pub(crate) use sessions::Hello;
 use verification::PendingVerification;
+
+pub(crate) use sessions::Hello;
 
 /// The leader's state for one term.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ pub(crate) struct LeaderState {
     timers: BTreeMap<ServiceId, Timestamp>,
     full_pass_at: Timestamp,
     releases_due: Timestamp,
-    protection: crate::protection::controller::Controller,
+    protection: crate::backups::controller::Controller,
     traffic: crate::traffic::controller::Controller,
     dispatcher: Dispatcher,
     distribution: Distribution,

@@ -4,24 +4,18 @@
 //! and randomness comes from [`PlaneConfig::seed`]. The shell (shoal-manager) and the simulator execute the [`Output`]s
 //! and feed the results back as [`Input`]s. The same inputs produce byte-identical outputs.
 //!
-//! - `control_plane` owns the components and routes inputs to them.
-//! - `raft` wraps the Raft node and its in-memory log.
-//! - [`store`] holds the replicated state and the leader's pending state, which runs ahead of it.
-//! - `leader` holds all leader-only state in one value.
-//! - `control`, [`access`] and `admission` handle, authorize and validate control API requests.
-//! - [`reconcile`] contains the reconcilers, and [`cron`] parses job schedules.
-//! - `local_volumes` knows which node has the data of each slot, and [`protection`] keeps backups and standby copies of it.
-//! - [`traffic`] judges canaries and scales services by their load.
-//! - [`explain`] diagnoses services that do not converge, and [`dry_run`] predicts the effect of a change.
-//! - `dispatch` sends assignments to workers, and `distribution` tells them where to fetch images.
+//! The modules form layers, and each imports only from those below it. ARCHITECTURE.md has the map, and
+//! `tests/tidy/tests/layers.rs` enforces it.
 
 #![forbid(unsafe_code)]
 
 pub mod access;
 mod address_book;
 mod admission;
-pub mod certificates;
+mod allowances;
+pub mod backups;
 mod config;
+pub mod constraint;
 mod control;
 mod control_plane;
 pub mod cron;
@@ -31,21 +25,28 @@ mod distribution;
 pub mod dry_run;
 pub mod explain;
 mod input;
+mod labels;
 mod leader;
 pub mod limits;
-mod local_volumes;
+mod lookup;
+mod moves;
+mod names;
+mod objects;
 mod output;
-pub mod protection;
+pub mod plan;
+mod predicates;
 mod raft;
 mod random;
 pub mod reconcile;
 mod reconcile_round;
 mod recovery;
+mod releases;
 pub mod rotation;
 pub mod routes;
 pub mod store;
 pub mod traffic;
 mod versions;
+mod volumes;
 
 pub use address_book::AddressBook;
 pub use admission::{WATCH_IMAGE, check_node_description, watch_interval};
@@ -54,10 +55,7 @@ pub use control::{removal_reply, removal_target_exists};
 pub use control_plane::ControlPlane;
 pub use dispatch::{SessionView, route_backends};
 pub use input::{Input, NewSwarm, RequestId, SessionId, SnapshotOutcome};
-pub use output::{
-    Answer, ChangeSet, CloseReason, DriverRequest, Leadership, LogEntry, Member, Output, Persist, Snapshot,
-    SnapshotRecord,
-};
+pub use output::{Answer, CloseReason, DriverRequest, Leadership, LogEntry, Output, Persist, Snapshot, SnapshotRecord};
 pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup};
-pub use store::{Change, Difference, ObjectKey};
+pub use store::{Change, ChangeSet, Difference, Member, ObjectKey};
 pub use versions::{check_request_version, needs_version_check, version_skew};

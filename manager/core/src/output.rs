@@ -14,7 +14,7 @@ use shoal_proto::model::{
     Service, Task,
 };
 
-use crate::store::{Change, StoreSnapshot};
+use crate::store::{ChangeSet, Member, StoreSnapshot};
 use crate::{RequestId, SessionId};
 
 /// One action for the shell.
@@ -153,15 +153,6 @@ pub enum Answer {
     Left,
 }
 
-/// A Raft member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    pub raft_id: u64,
-    pub node: NodeId,
-    /// host:port.
-    pub address: String,
-}
-
 /// This manager's view of the leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
@@ -201,17 +192,4 @@ pub enum CloseReason {
     UnknownSession,
     /// The node missed its heartbeats.
     HeartbeatTimeout,
-}
-
-/// The changes made by one log entry.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ChangeSet {
-    /// The entry's index.
-    pub index: u64,
-    /// A snapshot replaced the log. The changes then create every existing object, and any object not among them has
-    /// been removed.
-    pub resynced: bool,
-    pub changes: Vec<Change>,
-    /// Who asked for the changes, sorted by object.
-    pub authors: Vec<(crate::ObjectKey, String)>,
 }

@@ -1,14 +1,12 @@
 //! The reconcilers, which decide the next steps that move the swarm toward its desired state.
 //!
-//! Each reconciler is a function of the store and the time that returns a [`Plan`]. It runs again whenever something
+//! Each reconciler is a function of the store and the time that returns a [`crate::plan::Plan`]. It runs again whenever something
 //! relevant may have changed. An extra run is harmless, and a missed run is made up by the next full pass. [`execute`]
 //! applies plans and makes no decisions.
 
 pub mod allocator;
-mod backoff;
 pub mod ca_rotation;
 pub mod clock_skew;
-pub mod constraint;
 pub mod constraint_enforcer;
 pub mod cron;
 mod execute;
@@ -20,21 +18,19 @@ pub mod leader_cache;
 pub mod liveness;
 pub mod membership;
 pub(crate) mod migration;
-pub(crate) mod moves;
+pub(crate) mod move_reports;
 pub mod network_faults;
 pub mod node_status;
-mod plan;
-pub(crate) mod predicates;
 pub(crate) mod readiness;
 pub mod reaper;
 pub mod replicated;
 pub mod restart;
 pub mod restart_policy;
+pub(crate) mod scale;
 pub mod scheduler;
 pub mod subnet;
 pub mod unreachable;
 pub mod update;
 pub mod volumes;
 
-pub(crate) use execute::{execute, new_task};
-pub use plan::{Plan, Step};
+pub(crate) use execute::execute;

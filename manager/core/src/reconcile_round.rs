@@ -10,14 +10,15 @@ use shoal_proto::model::{Move, NodeId, Service, ServiceId, ServiceMode, Timestam
 
 use crate::dirty::Dirty;
 use crate::limits::PLAN_STEPS;
-use crate::local_volumes::{changes, reports, upgrade};
-use crate::reconcile::allocator::AllocatorCursor;
+use crate::moves;
+use crate::plan::Plan;
+use crate::reconcile::allocator::{self, AllocatorCursor};
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::{
-    Plan, allocator, constraint_enforcer, cron, global, holds, job, moves, reaper, replicated, restart, scheduler,
-    update, volumes,
+    constraint_enforcer, cron, global, holds, job, reaper, replicated, restart, scheduler, update, volumes,
 };
 use crate::store::{SlotKey, Tables};
+use crate::volumes::{changes, reports, upgrade};
 
 /// The state that a reconcile round reads and modifies.
 pub(crate) trait ReconcileTarget {
@@ -146,12 +147,13 @@ fn reconcile_volume_records<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirt
 
 /// Reconciles the moves one by one, so that each sees the capacity that the others have taken.
 fn reconcile_moves<F: ReconcileTarget>(target: &mut F) -> Result<(), F::Stop> {
-    let open: Vec<Arc<Move>> = target.tables().moves().filter(|object| moves::is_open(object)).cloned().collect();
+    let open: Vec<Arc<Move>> =
+        target.tables().moves().filter(|object| moves::controller::is_open(object)).cloned().collect();
     for object in &open {
-        let plan = moves::decide(target.tables(), &target.cache().moves, object, target.now());
+        let plan = moves::controller::decide(target.tables(), &target.cache().moves, object, target.now());
         target.perform(plan)?;
     }
-    let plan = if open.is_empty() { Plan::default() } else { moves::decide_history(target.tables()) };
+    let plan = if open.is_empty() { Plan::default() } else { moves::controller::decide_history(target.tables()) };
     target.perform(plan)
 }
 

@@ -15,11 +15,11 @@ use shoal_proto::model::{
     Timestamp,
 };
 
-use crate::leader::new_node;
+use crate::plan::Step;
 use crate::raft::Replay;
 use crate::random::Random;
-use crate::reconcile::{Step, execute};
-use crate::store::{PendingState, StoreSnapshot};
+use crate::reconcile::execute;
+use crate::store::{PendingState, StoreSnapshot, new_node};
 use crate::{Persist, RestoreError, Restored, SnapshotRecord};
 
 /// The manager that becomes the only Raft member of a recovered swarm.
@@ -176,7 +176,7 @@ fn become_sole_manager(
     own.manager = Some(ManagerStatus { raft_id: recovery_node.raft_id, address: recovery_node.address.clone() });
     pending_state.put(own);
     abandon_moves(&mut pending_state);
-    crate::protection::requests::abandon(&mut pending_state);
+    crate::backups::requests::abandon(&mut pending_state);
     pending_state.prepare();
     let mut tables = pending_state.tables().clone();
     tables.advance(index);

@@ -9,8 +9,8 @@ use shoal_proto::model::{
     ControlError, ControlErrorKind, Rollback, SecretOrConfigKind, SecretOrConfigRef, Service, ServiceSpec, Share,
 };
 
+use crate::predicates::baseline;
 use crate::store::Tables;
-use crate::traffic::canary::baseline;
 
 fn secrets(spec: &ServiceSpec) -> impl Iterator<Item = &SecretOrConfigRef> {
     spec.task.container.secrets_and_configs.iter().filter(|reference| reference.kind == SecretOrConfigKind::Secret)

@@ -1,5 +1,7 @@
-//! Reads from the store what concerns HTTP routes: the settings, the nodes that serve, and the source of each certificate.
+//! HTTP routes: their settings, the nodes that serve them, and the source of each certificate. [`certificates`] decides
+//! when to obtain and renew those.
 
+pub mod certificates;
 mod leaf;
 
 use std::sync::Arc;
@@ -10,9 +12,10 @@ use shoal_proto::model::{
     SecretOrConfigKind, ServiceSpec,
 };
 
-use crate::admission::VERSION_OF;
-use crate::reconcile::constraint::satisfies_all;
+use crate::constraint::satisfies_all;
+use crate::labels::VERSION_OF;
 use crate::store::Tables;
+
 pub use leaf::Leaf;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
@@ -26,8 +29,6 @@ pub struct AcmeSettings<'a> {
 }
 
 impl<'a> AcmeSettings<'a> {
-    pub(crate) const PREFIX: &'static str = "shoal.acme.";
-
     /// Returns `None` unless the user has turned ACME on, and so agreed to the CA's terms.
     #[must_use]
     pub fn of(tables: &'a Tables) -> Option<Self> {

@@ -8,15 +8,11 @@
 //!   join the managers or be promoted.
 //! - The scheduler does not place a task on an older node, and the dispatcher does not send it newer assignments.
 
-mod fields;
-pub(crate) mod required;
-
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlError, ControlErrorKind, ControlRequest, Node, NodeView};
 
-use crate::limits::OUTDATED_NODES_NAMED;
-use crate::reconcile::constraint::display_name;
-use crate::store::Tables;
+use crate::names::{display_name, name_list};
+use crate::store::{Tables, required};
 
 /// Returns the version that every manager is already known to support.
 pub(crate) fn in_use(tables: &Tables) -> FormatVersion {
@@ -102,12 +98,4 @@ pub fn version_skew(nodes: &[NodeView]) -> Option<String> {
     let names: Vec<String> = outdated.map(|view| display_name(&view.node)).collect();
     (!names.is_empty())
         .then(|| format!("version skew: not all nodes support format version {newest}: upgrade {}", name_list(names)))
-}
-
-/// Sorts and joins node names, and shortens a long list.
-pub(crate) fn name_list(mut names: Vec<String>) -> String {
-    names.sort_unstable();
-    let omitted = names.len().saturating_sub(OUTDATED_NODES_NAMED);
-    names.truncate(OUTDATED_NODES_NAMED);
-    if omitted == 0 { names.join(", ") } else { format!("{} and {omitted} more", names.join(", ")) }
 }

@@ -12,7 +12,7 @@ use instant_acme::{
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use shoal_manager_core::certificates::{Failure, record_order, record_test};
+use shoal_manager_core::routes::certificates::{Failure, record_order, record_test};
 use shoal_manager_core::routes::{AcmeSettings, Leaf};
 use shoal_proto::model::{AcmeOrder, Certificate, ControlRequest, Issued, Sensitive, Timestamp};
 

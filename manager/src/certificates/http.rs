@@ -12,7 +12,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 
-use shoal_manager_core::certificates::Failure;
+use shoal_manager_core::routes::certificates::Failure;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 

@@ -1,6 +1,6 @@
 //! The work on one certificate, and its errors.
 
-use shoal_manager_core::certificates::Failure;
+use shoal_manager_core::routes::certificates::Failure;
 use shoal_manager_core::store::Tables;
 use shoal_proto::model::{Certificate, ControlRequest};
 

@@ -8,7 +8,8 @@ use shoal_proto::model::{
 };
 use shoal_syntax::access::{Allowance, HIDDEN, Right, Rights, hide_values};
 
-use crate::admission::{is_allowed, stack_of_user};
+use crate::allowances::is_allowed;
+use crate::allowances::ownership::stack_of_user;
 use crate::store::Tables;
 
 pub(super) fn stack_of(labels: &Labels) -> Option<&str> {

@@ -9,14 +9,15 @@ use shoal_proto::model::{
 };
 use shoal_syntax::access::{DENIED, Right, Rights, UserRole, WHOLE_SWARM};
 
-use super::entry::check_entry;
 use super::replies::{may_see_network, may_see_secret_or_config, stack_of};
-use crate::admission::{AllowList, confine, confinement, truncate_middle};
-use crate::control::{
-    find_move, find_network, find_secret_or_config, find_service, find_slot, find_task, find_task_in_slot, job_spec,
-    only_scales_or_restarts, preview_release,
+use crate::allowances::allow_list::AllowList;
+use crate::allowances::entry::check_entry;
+use crate::allowances::{confine, confinement};
+use crate::lookup::{
+    find_move, find_network, find_secret_or_config, find_service, find_slot, find_task, find_task_in_slot, split_slot,
 };
-use crate::protection::requests::split_slot;
+use crate::names::truncate_middle;
+use crate::releases::{job_spec, only_scales_or_restarts, preview_release};
 use crate::rotation::rollback_spec;
 use crate::store::Tables;
 

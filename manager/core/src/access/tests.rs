@@ -3,13 +3,14 @@
 use shoal_proto::model::*;
 use shoal_syntax::access::{DENIED, OidcTrust, Right, Rights, UserRole};
 
-use super::{authorize, authorize_task, check_labels_reach, may_see_named};
+use super::{authorize, authorize_task, may_see_named};
+use crate::allowances::entry::check_labels_reach;
 use crate::control::write;
-use crate::local_volumes::mounts::local_mounts;
-use crate::local_volumes::upgrade::new_record;
+use crate::plan::tasks::next_task;
 use crate::random::Random;
-use crate::reconcile::moves::next_task;
 use crate::store::PendingState;
+use crate::store::mounts::local_mounts;
+use crate::volumes::upgrade::new_record;
 
 type Edit = fn(&mut ServiceSpec);
 

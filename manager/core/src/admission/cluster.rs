@@ -6,13 +6,13 @@ use shoal_proto::model::{
 };
 
 use super::Problems;
+use super::backups::check_swarm_backups;
 use super::control_characters::check_default_log_tag;
-use super::protection::check_swarm_backups;
 use super::routes::check_proxy_settings;
 use super::stored_labels::are_same;
+use crate::labels::ACME_PREFIX;
 use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
 use crate::reconcile::liveness::parse_grace_period;
-use crate::routes::AcmeSettings;
 use crate::store::Tables;
 
 /// Checks only the groups of labels that change, because an earlier release stored any value.
@@ -27,7 +27,7 @@ pub(crate) fn check_cluster_update(
         checked.labels.remove(label);
     }
     check_cluster(&checked)?;
-    if [ProxySettings::PREFIX, AcmeSettings::PREFIX].iter().any(is_changed) {
+    if [ProxySettings::PREFIX, ACME_PREFIX].iter().any(is_changed) {
         check_proxy_settings(tables, &spec.labels)?;
     }
     if ["shoal.backup.", "shoal.snapshot.", "shoal.standby"].iter().any(is_changed) {

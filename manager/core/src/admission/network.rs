@@ -6,15 +6,15 @@ use shoal_proto::model::{
 };
 
 use super::Problems;
-use super::subnets::{OPTION_MTU, check_subnets, choose_subnets, has_family};
+use super::subnets::{check_subnets, choose_subnets, has_family};
+use crate::labels::network_options::{OPTION_ENCRYPTED, OPTION_MTU, parse_encrypted_option};
 use crate::limits::{IPV6_MTU, NETWORK_NAME_LENGTH, VNIS};
-use crate::reconcile::constraint::display_name;
-use crate::reconcile::predicates::needs_ingress;
+use crate::names::display_name;
+use crate::predicates::needs_ingress;
 use crate::reconcile::subnet::{free_vni, is_vni_taken};
 use crate::store::Tables;
 
 const OPTION_VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
-const OPTION_ENCRYPTED: &str = "encrypted";
 
 /// Bridge options that restrict access, which an overlay network cannot enforce. Each is listed with its
 /// non-restricting values.
@@ -145,33 +145,6 @@ fn attached_containers(tables: &Tables, network: &Network) -> impl Iterator<Item
             format!("{} on {}", attachment.spec.names.first().unwrap_or(&attachment.spec.container), display_name(node))
         })
     })
-}
-
-/// Returns whether the network's traffic between hosts is encrypted.
-pub(crate) fn is_encrypted(spec: &NetworkSpec) -> bool {
-    spec.driver_options.get(OPTION_ENCRYPTED).and_then(|text| parse_encrypted_option(text)).unwrap_or(false)
-}
-
-/// Returns whether the `encrypted` option is true in a spelling that only YAML has, such as `yes`.
-pub(crate) fn is_encrypted_by_yaml_boolean(spec: &NetworkSpec) -> bool {
-    spec.driver_options.get(OPTION_ENCRYPTED).is_some_and(|text| parse_yaml_boolean(text) == Some(true))
-}
-
-fn parse_yaml_boolean(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "y" | "yes" | "on" => Some(true),
-        "n" | "no" | "off" => Some(false),
-        _ => None,
-    }
-}
-
-/// Parses the `encrypted` option with the boolean spellings of Docker and of stack files. An empty value means true.
-fn parse_encrypted_option(text: &str) -> Option<bool> {
-    match text {
-        "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => parse_yaml_boolean(text),
-    }
 }
 
 fn check_name(name: &str, problems: &mut Problems) {

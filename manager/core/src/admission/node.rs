@@ -6,8 +6,8 @@ use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeSpec, NodeSta
 
 use super::Problems;
 use crate::limits::NODE_NAME_LENGTH;
+use crate::predicates::confirm_stopped;
 use crate::reconcile::membership::MembersView;
-use crate::reconcile::predicates::confirm_stopped;
 use crate::store::Tables;
 
 /// Validates a new spec for the node, including that a demotion keeps the Raft quorum.

@@ -7,9 +7,10 @@ use shoal_proto::model::{
 use shoal_syntax::text;
 
 use super::Problems;
+use crate::constraint::Constraint;
+use crate::labels::ACME_PREFIX;
 use crate::limits::ROUTE_SECRET_BYTES;
-use crate::reconcile::constraint::Constraint;
-use crate::routes::{AcmeSettings, secret, settings};
+use crate::routes::{secret, settings};
 use crate::store::Tables;
 
 pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &ServiceSpec, problems: &mut Problems) {
@@ -200,7 +201,7 @@ pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(
     }
     for (key, value) in labels {
         let is_word = value.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
-        let (is_valid, fix) = match key.strip_prefix(AcmeSettings::PREFIX) {
+        let (is_valid, fix) = match key.strip_prefix(ACME_PREFIX) {
             None => continue,
             Some("email") => {
                 (is_word && value.trim_matches('@').contains('@'), "give one address, such as ops@example.com")

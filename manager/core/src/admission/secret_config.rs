@@ -8,18 +8,15 @@ use shoal_proto::template::{Scope, Template, TemplateError};
 use shoal_syntax::human::byte_size;
 
 use super::Problems;
+use super::backups::backup_users;
 use super::certificates::is_served;
-use super::protection::backup_users;
 use super::routes::{check_new_content, secret_users};
+use crate::backups::credentials;
+use crate::labels::VERSION_OF;
 use crate::limits::{
     CONFIG_BYTES, DRIVER_NAME_LENGTH, SECRET_AND_CONFIG_TOTAL_BYTES, SECRET_BYTES, SECRET_OR_CONFIG_NAME_LENGTH,
 };
-use crate::protection::credentials;
 use crate::store::{Tables, label_bytes};
-
-/// The label that marks a superseded version of a secret or config. Its value is the name that the newer version took
-/// over.
-pub(crate) const VERSION_OF: &str = "shoal.version-of";
 
 /// Validates a new secret or config.
 pub(crate) fn check_secret_or_config(

@@ -7,7 +7,7 @@ use shoal_proto::model::{
 };
 
 use super::Problems;
-use super::secret_config::VERSION_OF;
+use crate::labels::VERSION_OF;
 use crate::limits::{SECRET_OR_CONFIG_MODE_MAX, SECRETS_AND_CONFIGS_PER_TASK};
 use crate::store::Tables;
 

@@ -6,10 +6,10 @@ use shoal_proto::model::{Labels, RouteSpec, Service, ServiceSpec, WaitForVolumes
 use shoal_syntax::host_access::{DEVICES, PRIVILEGED, SHM_SIZE};
 
 use super::Problems;
-use super::protection::check_protection;
+use super::backups::check_protection;
 use super::routes::check_routes;
 use super::traffic::check_traffic;
-use crate::protection::labels::Settings;
+use crate::labels::backups::Settings;
 use crate::store::Tables;
 
 /// Checks the service labels that are newer than the first release.

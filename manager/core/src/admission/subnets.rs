@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use shoal_proto::model::{AddressFamilies, Cidr, ControlError, ControlErrorKind, IpamConfig, NetworkSpec};
 
 use super::Problems;
+use crate::labels::network_options::requested_mtu;
 use crate::limits::{DUAL_STACK_IPV6_PREFIX_MAX, IPV6_MTU, SUBNETS_PER_NETWORK};
-use crate::reconcile::constraint::display_name;
+use crate::names::display_name;
 use crate::reconcile::subnet::{free_ipv6_subnet, free_subnet, ingress_subnet, overlapping_network, shadowed_route};
 use crate::store::Tables;
 
@@ -116,11 +117,3 @@ fn check_gateway_and_range(config: &IpamConfig, has_ipv4: bool, problems: &mut P
         format!("range {range} can't be enforced: IPv6 addresses embed the paired IPv4 address; specify an IPv4 range instead")
     });
 }
-
-/// Returns the MTU that the user set for the network, if any.
-pub(crate) fn requested_mtu(spec: &NetworkSpec) -> Option<u32> {
-    spec.driver_options.get(OPTION_MTU)?.parse().ok()
-}
-
-/// Docker's driver option that sets a network's MTU.
-pub(super) const OPTION_MTU: &str = "com.docker.network.driver.mtu";

@@ -8,8 +8,8 @@ use shoal_syntax::host_access::HostAccess;
 use shoal_syntax::reference::is_reference;
 
 use super::Problems;
+use crate::constraint::Constraint;
 use crate::limits::{HEALTH_DURATION_MIN, HOSTNAME_LENGTH, MEMORY_MIN, NANO_CPUS_MIN};
-use crate::reconcile::constraint::Constraint;
 
 pub(super) fn check_task(spec: &TaskSpec, problems: &mut Problems) {
     check_container(&spec.container, problems);

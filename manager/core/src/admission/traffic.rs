@@ -2,15 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{
-    AT_MOST_ONE, AUTOSCALE, AutoscaleSettings, CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec,
-    ServiceSpec, Share,
-};
+use shoal_proto::model::{CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceSpec, Share};
 
 use super::Problems;
-use crate::limits::{HIGH_LOAD, REPLICAS_MAX};
-use crate::local_volumes::mounts::local_mounts;
-use crate::protection::labels::{BACKUP_COMMAND, is_requested};
+use crate::labels::backups::is_requested;
+use crate::reconcile::scale::autoscale_problem;
+use crate::store::mounts::local_mounts;
 
 pub(super) fn check_traffic(spec: &ServiceSpec, problems: &mut Problems) {
     for check in [canary_problem, deadline_problem, autoscale_problem] {
@@ -87,37 +84,4 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
         refuse(format!("would lose its name on the network {}", network.target));
     }
     problems.into_result()
-}
-
-/// Returns why the service's autoscaling labels cannot have effect.
-pub(crate) fn autoscale_problem(spec: &ServiceSpec) -> Option<String> {
-    let settings = match AutoscaleSettings::from_labels(&spec.labels) {
-        Ok(settings) => settings?,
-        Err(problem) => return Some(problem),
-    };
-    let cpu_limit = spec.task.resources.limits.nano_cpus as f64 / 1e9;
-    let problem = if spec.mode.replicas().is_none() {
-        "it applies only to replicated services: remove it".to_owned()
-    } else if settings.max > REPLICAS_MAX {
-        format!("the maximum is too large: use at most {REPLICAS_MAX}")
-    } else if settings.max > 1 && spec.is_at_most_one() {
-        format!("{AT_MOST_ONE} allows only one task: use 0-1")
-    } else if settings.max > 1 && is_requested(&spec.labels) {
-        "each added task would have backups or a standby copy of other data: use 0-1".to_owned()
-    } else if settings.needs_proxy() && !spec.labels.contains_key(ROUTE) {
-        format!(
-            "requests are seen only on a route: add the label {ROUTE}, or use only {AUTOSCALE}.cpu and a minimum above 0"
-        )
-    } else if settings.min == 0 && !spec.endpoint.ports.is_empty() {
-        "connections to a published port cannot wake the service: remove its ports, or use a minimum above 0".to_owned()
-    } else if settings.min == 0 && spec.labels.contains_key(BACKUP_COMMAND) {
-        format!("{BACKUP_COMMAND} cannot run while the service sleeps: remove one of the two labels")
-    } else if cpu_limit > 0.0 && settings.cpu.is_some_and(|target| target * HIGH_LOAD >= cpu_limit) {
-        format!(
-            "a task cannot exceed its limit of {cpu_limit} cores, so the service would never grow: set {AUTOSCALE}.cpu to at most 90% of that"
-        )
-    } else {
-        return None;
-    };
-    Some(format!("label {AUTOSCALE}={}-{}: {problem}", settings.min, settings.max))
 }

@@ -2,8 +2,7 @@
 
 use shoal_proto::model::{ControlReply, ControlRequest};
 
-use super::lookup::{find_node_strictly, find_volume};
-use super::{find_network, find_secret_or_config, find_service};
+use crate::lookup::{find_network, find_node_strictly, find_secret_or_config, find_service, find_volume};
 use crate::store::Tables;
 
 /// Returns the success reply for a removal request, or `None` for any other request.

@@ -5,26 +5,25 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     ControlError, ControlErrorKind, ControlReply, ControlRequest, DataJobReports, Node, NodeId, NodeState, NodeView,
-    Reachability, Service, ServiceId, ServiceMode, ServiceStatus, ServiceView, Share, Task, TaskFilter, TaskState,
-    TaskStatus, Timestamp,
+    Reachability, Service, ServiceId, ServiceView, Share, Task, TaskFilter, TaskState, TaskStatus, Timestamp,
 };
 
-use super::lookup::find_move;
-use super::releases::{admit, view};
-use super::{
-    find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot, moves, secrets,
-    volume_records,
-};
+use super::volume_records;
 use crate::admission::check_service;
 use crate::cron::schedule_status;
-use crate::explain;
-use crate::protection::requests;
+use crate::explain::{self, status};
+use crate::lookup::{
+    find_move, find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot,
+};
+use crate::objects::secrets;
+use crate::predicates::is_current;
 use crate::reconcile::membership::MembersView;
-use crate::reconcile::moves::ReportedMoves;
-use crate::reconcile::predicates::{is_current, is_lost};
+use crate::reconcile::move_reports::ReportedMoves;
 use crate::reconcile::volumes;
-use crate::store::{Slot, Tables};
+use crate::releases::{admit, view};
+use crate::store::Tables;
 use crate::traffic::controller::Controller;
+use crate::{backups, moves};
 
 /// Returns whether `Reader` serves the request.
 pub(crate) fn is_read(request: &ControlRequest) -> bool {
@@ -155,13 +154,15 @@ impl Reader<'_> {
             }
             ControlRequest::ListVolumeRecords => ControlReply::VolumeRecords(volume_records::list(tables)),
             ControlRequest::CheckRelease { release } => admit::check(tables, self.now, release)?,
-            ControlRequest::ListRevisions { stack, number } => view::list(tables, self.traffic, stack, *number)?,
-            ControlRequest::ListProtections { reference } => {
-                requests::list(tables, self.data_jobs, reference.as_deref(), self.now)?
+            ControlRequest::ListRevisions { stack, number } => {
+                view::list(tables, &|service| self.traffic.with_evidence(service), stack, *number)?
             }
-            ControlRequest::ListMoves => ControlReply::Moves(moves::list(tables, self.moves)),
+            ControlRequest::ListProtections { reference } => {
+                backups::requests::list(tables, self.data_jobs, reference.as_deref(), self.now)?
+            }
+            ControlRequest::ListMoves => ControlReply::Moves(moves::requests::list(tables, self.moves)),
             ControlRequest::GetMove { reference } => {
-                ControlReply::Move(Box::new(moves::view(tables, self.moves, find_move(tables, reference)?)))
+                ControlReply::Move(Box::new(moves::requests::view(tables, self.moves, find_move(tables, reference)?)))
             }
             write => {
                 assert!(is_read(write), "Reader received a write request");
@@ -231,34 +232,6 @@ fn as_shown(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
         ..task.status.clone()
     };
     Arc::new(Task { desired: TaskState::Shutdown, status, ..Task::clone(task) })
-}
-
-/// Counts a service's tasks.
-pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
-    let tasks = || tables.service_tasks(service.id);
-    let count = |wanted: &dyn Fn(&Task) -> bool| tasks().filter(|task| wanted(task)).count() as u64;
-    let current = |task: &Task| task.job_iteration == service.job_iteration;
-    // The last reported state of a lost task is stale, so the task is not counted.
-    let is_lost = |task: &Task| is_lost(tables, task);
-    let desired = match service.mode() {
-        ServiceMode::Replicated { replicas } => replicas,
-        ServiceMode::Global => count(&|task| task.desired == TaskState::Running && !is_lost(task)),
-        ServiceMode::ReplicatedJob { max_concurrent, .. } => {
-            max_concurrent.saturating_mul(service.active_iterations().count() as u64)
-        }
-        ServiceMode::GlobalJob => count(&|task| {
-            current(task) && task.desired == TaskState::Complete && task.status.state != TaskState::Complete
-        }),
-    };
-    // If both a task on an unreachable node and its replacement completed, the slot counts once.
-    let is_done = |task: &&Arc<Task>| current(task) && task.status.state == TaskState::Complete;
-    let done: BTreeSet<Slot> =
-        tasks().filter(|_| service.spec.mode.is_job()).filter(is_done).map(|task| Slot::of(task)).collect();
-    ServiceStatus {
-        running: count(&|task| task.status.effective_state() == TaskState::Running && !is_lost(task)),
-        desired,
-        completed: done.len() as u64,
-    }
 }
 
 fn matches_any_prefix(prefixes: &[String], text: impl FnOnce() -> String) -> bool {

@@ -8,17 +8,18 @@ use shoal_proto::model::{
     VolumeRecord, VolumeRecordView, WaitForVolumes,
 };
 
-use super::lookup::find_node_strictly;
-use crate::admission::truncate_middle;
-use crate::local_volumes::mounts::wait_policy;
-use crate::local_volumes::reports::is_being_moved;
-use crate::local_volumes::{advice, changes, records};
-use crate::protection::labels::STANDBY;
-use crate::protection::{risk, view};
+use crate::backups::risk;
+use crate::labels::backups::STANDBY;
+use crate::lookup::find_node_strictly;
+use crate::names::truncate_middle;
+use crate::plan::Step;
+use crate::predicates::is_live;
 use crate::random::Random;
-use crate::reconcile::predicates::is_live;
-use crate::reconcile::{Step, execute};
+use crate::reconcile::execute;
 use crate::store::{PendingState, Slot, Tables};
+use crate::volumes::reports::is_being_moved;
+use crate::volumes::waiting::wait_policy;
+use crate::volumes::{advice, changes, records};
 
 /// Returns all records, sorted by volume, node and user.
 pub(super) fn list(tables: &Tables) -> Vec<VolumeRecordView> {
@@ -43,7 +44,7 @@ fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
         is_in_use: records::is_in_use(tables, record),
         is_node_removed: tables.node(record.node).is_none(),
         problem: advice::problem(tables, record).unwrap_or_default(),
-        recovery: view::record_remedy(tables, record).unwrap_or_default(),
+        recovery: advice::record_remedy(tables, record).unwrap_or_default(),
         always_waits: always_waits(tables, record),
     }
 }
@@ -142,9 +143,9 @@ fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
     if !hosts.is_empty() {
         return Some(format!("{user} gets the copy of volume {name} on {hosts}"));
     }
-    let waits = view::standby_remedy(tables, &task).is_some() && task.service_labels.contains_key(STANDBY);
+    let waits = advice::standby_remedy(tables, &task).is_some() && task.service_labels.contains_key(STANDBY);
     let outcome = if waits { "waits, because its standby copy has" } else { "starts with an empty" };
-    let remedy = view::remedy(tables, &task).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+    let remedy = advice::remedy(tables, &task).map(|remedy| format!("; {remedy}")).unwrap_or_default();
     Some(format!("{user} {outcome} volume {name}{remedy}"))
 }
 

@@ -4,10 +4,11 @@ use shoal_proto::model::{
     Availability, ControlError, ControlReply, PublicationState, Version, Volume, VolumeId, VolumeOutcome, VolumeSpec,
 };
 
-use super::lookup::find_volume;
-use super::objects::check_version;
 use crate::ObjectKey;
-use crate::admission::{check_volume, check_volume_removal, truncate_middle};
+use crate::admission::{check_volume, check_volume_removal};
+use crate::lookup::find_volume;
+use crate::names::truncate_middle;
+use crate::objects::check_version;
 use crate::random::Random;
 use crate::store::PendingState;
 

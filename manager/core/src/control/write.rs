@@ -5,20 +5,20 @@ use shoal_proto::model::{
     NodeSpec, Role, Rotation, Version,
 };
 
-use super::lookup::find_node_strictly;
-use super::networks::create_network;
-use super::objects::{check_version, not_found, unused_id, with_fields};
-use super::releases::{admit, direct, history, one_off};
-use super::{conflict_diff, find_network, find_service, moves, secrets, services, users, volume_records, volumes};
-use crate::ObjectKey;
+use super::{volume_records, volumes};
+use crate::access::users;
 use crate::admission::{
     check_at_most_one_tasks, check_cluster_update, check_network_removal, check_node_removal, check_node_update,
 };
-use crate::protection::requests;
+use crate::lookup::{find_network, find_node_strictly, find_service};
+use crate::objects::networks::create_network;
+use crate::objects::{check_version, conflict_diff, not_found, secrets, unused_id, with_fields};
 use crate::random::Random;
 use crate::reconcile::membership::MembersView;
-use crate::store::PendingState;
-use crate::versions::{check_managers, check_new_manager, in_use, required};
+use crate::releases::{admit, direct, history, one_off, services};
+use crate::store::{PendingState, required};
+use crate::versions::{check_managers, check_new_manager, in_use};
+use crate::{ObjectKey, backups, moves};
 
 /// Validates and applies a write request.
 pub(crate) fn write(
@@ -79,11 +79,17 @@ fn apply(
             volumes::report(pending_state, volume, *outcome);
             Ok(ControlReply::Done)
         }
-        ControlRequest::CreateMove { subject, target } => moves::create(pending_state, random, subject, &target),
-        ControlRequest::DrainWithVolumes { reference } => moves::drain(pending_state, random, &reference),
-        ControlRequest::CancelMove { reference, force } => moves::cancel(pending_state, random, &reference, force),
+        ControlRequest::CreateMove { subject, target } => {
+            moves::requests::create(pending_state, random, subject, &target)
+        }
+        ControlRequest::DrainWithVolumes { reference } => moves::requests::drain(pending_state, random, &reference),
+        ControlRequest::CancelMove { reference, force } => {
+            moves::requests::cancel(pending_state, random, &reference, force)
+        }
         ControlRequest::ForgetVolume { name, node } => volume_records::forget(pending_state, random, &name, &node),
-        ControlRequest::Protect { reference, request } => requests::apply(pending_state, random, &reference, &request),
+        ControlRequest::Protect { reference, request } => {
+            backups::requests::apply(pending_state, random, &reference, &request)
+        }
         ControlRequest::Access { request } => users::apply(pending_state, random, *request),
         ControlRequest::Release { release } => admit::release(pending_state, random, &release),
         ControlRequest::RunTask { reference, suffix, one_off } => {

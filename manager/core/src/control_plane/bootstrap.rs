@@ -10,11 +10,10 @@ use shoal_proto::model::{
 };
 
 use super::{ControlPlane, resynced};
-use crate::leader::new_node;
 use crate::limits::{INGRESS_SUBNET, INGRESS_VNI};
 use crate::raft::RaftNode;
 use crate::reconcile::subnet::{free_ipv6_subnet, ingress_subnet};
-use crate::store::{PendingState, StoreSnapshot, Tables};
+use crate::store::{PendingState, StoreSnapshot, Tables, new_node};
 use crate::{Answer, NewSwarm, Output, RequestId, SnapshotRecord};
 
 /// The index of the snapshot that holds a swarm's initial state. The log starts after it.

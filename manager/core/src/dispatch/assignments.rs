@@ -11,10 +11,10 @@ use shoal_proto::model::{
 };
 use shoal_proto::template::{Budget, Scope, TaskContext, Template};
 
-use crate::admission::{is_encrypted, requested_mtu};
-use crate::protection::slot::{has_standby, is_withheld};
+use crate::backups::slot::{has_standby, is_withheld};
+use crate::labels::network_options::{is_encrypted, requested_mtu};
+use crate::predicates::is_lost;
 use crate::reconcile::allocator::overlays;
-use crate::reconcile::predicates::is_lost;
 use crate::reconcile::readiness::route_check;
 use crate::reconcile::volumes::plugin_view;
 use crate::store::Tables;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use shoal_proto::model::{EndpointState, ServiceId, Task, TaskEndpoint, TaskId, TaskState, TaskTraffic};
 
 use super::Dispatcher;
-use crate::explain;
-use crate::reconcile::predicates::{is_lost, node_name};
+use crate::names::{node_name, task_name};
+use crate::predicates::is_lost;
 use crate::store::Tables;
 
 /// Returns whether the task is assigned to a node and not terminal.
@@ -27,7 +27,7 @@ impl Dispatcher {
             let node = task.node?;
             Some(TaskEndpoint {
                 task: task.id,
-                name: explain::task_name(task),
+                name: task_name(task),
                 node,
                 hostname: node_name(tables, node),
                 state: self.endpoint_state(task, tables),

@@ -10,7 +10,7 @@ use shoal_proto::model::{
 use shoal_syntax::text;
 
 use super::assignments::{backends, exclude_suspects, task_addresses};
-use crate::explain::task_name;
+use crate::names::task_name;
 use crate::routes::{CertificateSource, certificate_source, fitting_version, is_selected, secret, settings};
 use crate::store::{Change, Tables};
 

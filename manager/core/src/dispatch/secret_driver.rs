@@ -11,8 +11,9 @@ use shoal_proto::model::{
     NodeId, SecretOrConfig, SecretOrConfigAssignment, SecretOrConfigId, SensitiveBytes, TaskId, Timestamp,
 };
 
-use crate::admission::{check_secret_or_config_size, truncate_middle};
+use crate::admission::check_secret_or_config_size;
 use crate::limits::{DRIVER_CONCURRENCY, DRIVER_RETRY, DRIVER_RETRY_MAX};
+use crate::names::truncate_middle;
 use crate::output::DriverRequest;
 use crate::store::Tables;
 

@@ -18,13 +18,13 @@ use super::moves::node_moves;
 use super::routes::{Routes, hosts_key};
 use super::secret_driver::DriverRequests;
 use super::secrets::SessionSecrets;
-use crate::local_volumes::identity::recorded_on;
-use crate::protection::assignments::node_jobs;
-use crate::protection::slot::has_standby;
+use crate::backups::assignments::node_jobs;
+use crate::backups::slot::has_standby;
 use crate::reconcile::readiness::route_check;
 use crate::routes::PROXY_VERSION;
 use crate::store::Tables;
-use crate::versions::required::withhold_unreadable;
+use crate::store::required::withhold_unreadable;
+use crate::volumes::identity::recorded_on;
 use crate::{CloseReason, Output, SessionId};
 
 /// The dispatcher's state for one worker stream.

@@ -9,17 +9,17 @@ use shoal_proto::model::{
 
 use super::quorum::Quorum;
 use super::sandbox::{Budget, Sandbox};
+use crate::backups::risk;
 use crate::explain;
 use crate::limits::LOSSES_MAX;
-use crate::local_volumes::{advice, records};
-use crate::protection::risk;
+use crate::names::{display_name, node_name};
+use crate::predicates::{is_down_or_removed, is_live};
 use crate::reconcile::allocator::AllocatorCursor;
-use crate::reconcile::constraint::display_name;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::membership::MembersView;
-use crate::reconcile::predicates::{is_down_or_removed, is_live, node_name};
 use crate::reconcile::scheduler::label_value;
 use crate::store::{Tables, occupies};
+use crate::volumes::{advice, records};
 
 /// A failure analysis in progress.
 #[derive(Debug)]

@@ -13,18 +13,20 @@ use shoal_syntax::human::counted;
 use super::failure_analysis::host;
 use super::quorum::Quorum;
 use super::sandbox::{Budget, RunningCounts, Sandbox};
-use crate::control::{find_node, status, write};
+use crate::control::write;
 use crate::cron::SCHEDULE;
-use crate::explain;
+use crate::explain::{self, status};
 use crate::limits::FORECAST_TASKS_MAX;
-use crate::local_volumes::advice::volume_list;
-use crate::local_volumes::records::{self, Records};
+use crate::lookup::find_node;
+use crate::names::task_name;
+use crate::predicates::is_live;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::membership::MembersView;
 use crate::reconcile::migration::is_paused;
-use crate::reconcile::predicates::is_live;
+use crate::releases::canary;
 use crate::store::{Slot, Tables};
-use crate::traffic::canary;
+use crate::volumes::advice::volume_list;
+use crate::volumes::records::{self, Records};
 
 /// A change that is being simulated in a sandbox.
 #[derive(Debug)]
@@ -130,7 +132,7 @@ impl ServiceSnapshot {
         let service = tables.service(id).cloned();
         let slot_task = |(slot, tasks): (Slot, Vec<&Arc<Task>>)| {
             let task = live_task(&tasks)?;
-            Some((slot, SlotTask { task: task.id, name: explain::task_name(task), host: host(tables, task) }))
+            Some((slot, SlotTask { task: task.id, name: task_name(task), host: host(tables, task) }))
         };
         let explained = service.as_deref().zip(at).map(|(service, at)| explain::service(tables, service, at));
         Self {

@@ -8,11 +8,12 @@ use shoal_proto::model::{NodeId, NodeState, ServiceId, Task, TaskId, TaskState, 
 
 use crate::dirty::Dirty;
 use crate::limits::{DRY_RUN_STEP, PASS_ROUNDS};
+use crate::plan::{Plan, Step};
+use crate::predicates::{ASSUMED_LOST, is_assumed_lost, is_down_or_removed};
 use crate::random::Random;
 use crate::reconcile::allocator::AllocatorCursor;
+use crate::reconcile::execute;
 use crate::reconcile::leader_cache::LeaderCache;
-use crate::reconcile::predicates::{ASSUMED_LOST, is_assumed_lost, is_down_or_removed};
-use crate::reconcile::{Plan, Step, execute};
 use crate::reconcile_round::{ReconcileTarget, replace_lost, run_round, slots_to_examine};
 use crate::store::{Change, PendingState, Tables};
 
@@ -226,7 +227,7 @@ impl Sandbox {
 
     /// Reschedules the tasks that lost their node, as far as capacity allows.
     pub(super) fn replace_lost(&mut self, cache: &LeaderCache, budget: &mut Budget) {
-        crate::protection::switch::assume_failovers(&mut self.pending_state, &mut self.random);
+        crate::backups::switch::assume_failovers(&mut self.pending_state, &mut self.random);
         self.absorb_changes();
         let services = std::mem::take(&mut self.dirty).services;
         let tables = self.tables();

@@ -1,27 +1,27 @@
 //! Explains the tasks of a service that are not running.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Id, NodeFilterResult, NodeId, Service, ServiceExplanation, ServiceMode, Task, TaskId, TaskState, Timestamp,
-    UpdateState, Version,
+    Id, NodeFilterResult, NodeId, Service, ServiceExplanation, ServiceMode, ServiceStatus, Task, TaskId, TaskState,
+    Timestamp, UpdateState, Version,
 };
 use shoal_syntax::human::counted;
 
-use super::task::{crash_loop, failure, task, task_name};
-use crate::control::status;
+use super::task::{crash_loop, failure, task};
 use crate::cron::{format_duration, schedule_status};
 use crate::limits::{BLOCKED_TASKS_MAX, EXPLANATIONS_MAX, FAILURE_NOTED_FOR};
-use crate::local_volumes::advice;
-use crate::reconcile::new_task;
-use crate::reconcile::predicates::{
-    accepts_tasks, exited_on_its_own, is_current, is_down_or_removed, is_eligible, is_live, is_stuck, node_name,
+use crate::names::{node_name, task_name};
+use crate::plan::tasks::new_task;
+use crate::predicates::{
+    accepts_tasks, exited_on_its_own, is_current, is_down_or_removed, is_eligible, is_live, is_lost, is_stuck,
 };
 use crate::reconcile::readiness::{Readiness, dependencies, has_closed_route};
 use crate::reconcile::scheduler::evaluate_filters;
 use crate::reconcile::update::ROLLED_BACK;
 use crate::store::{Slot, Tables};
+use crate::volumes::advice;
 
 /// Explains the state of the service's tasks at `now`.
 #[must_use]
@@ -159,7 +159,7 @@ fn recent_failure_note(tables: &Tables, service: &Service, now: Timestamp) -> Op
 
 fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> Vec<String> {
     let mut notes = advice::problems_of(tables, service);
-    notes.extend(crate::protection::view::notes(tables, service, now));
+    notes.extend(crate::backups::view::notes(tables, service, now));
     if service.is_held {
         notes.push(match dependencies(tables, &service.spec) {
             Readiness::Ready => "the deploy is waiting for the service's pre_start steps".to_owned(),
@@ -202,4 +202,32 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
         _ => {}
     }
     notes
+}
+
+/// Counts a service's tasks.
+pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
+    let tasks = || tables.service_tasks(service.id);
+    let count = |wanted: &dyn Fn(&Task) -> bool| tasks().filter(|task| wanted(task)).count() as u64;
+    let current = |task: &Task| task.job_iteration == service.job_iteration;
+    // The last reported state of a lost task is stale, so the task is not counted.
+    let is_lost = |task: &Task| is_lost(tables, task);
+    let desired = match service.mode() {
+        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::Global => count(&|task| task.desired == TaskState::Running && !is_lost(task)),
+        ServiceMode::ReplicatedJob { max_concurrent, .. } => {
+            max_concurrent.saturating_mul(service.active_iterations().count() as u64)
+        }
+        ServiceMode::GlobalJob => count(&|task| {
+            current(task) && task.desired == TaskState::Complete && task.status.state != TaskState::Complete
+        }),
+    };
+    // If both a task on an unreachable node and its replacement completed, the slot counts once.
+    let is_done = |task: &&Arc<Task>| current(task) && task.status.state == TaskState::Complete;
+    let done: BTreeSet<Slot> =
+        tasks().filter(|_| service.spec.mode.is_job()).filter(is_done).map(|task| Slot::of(task)).collect();
+    ServiceStatus {
+        running: count(&|task| task.status.effective_state() == TaskState::Running && !is_lost(task)),
+        desired,
+        completed: done.len() as u64,
+    }
 }

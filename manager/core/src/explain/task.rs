@@ -9,18 +9,18 @@ use shoal_proto::model::{
 use shoal_syntax::human::counted;
 
 use crate::limits::BACKOFF_RESET_AFTER;
-use crate::local_volumes::{advice, records};
-use crate::reconcile::liveness::grace_period;
-use crate::reconcile::predicates::{
-    ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost, node_name,
+use crate::names::{node_name, task_name};
+use crate::predicates::{
+    ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost,
 };
+use crate::reconcile::liveness::grace_period;
 use crate::reconcile::readiness::has_closed_route;
 use crate::reconcile::restart::start_hold;
 use crate::reconcile::restart_policy::is_finished;
 use crate::reconcile::scheduler::{capacity_conflict, evaluate_filters};
 use crate::reconcile::volumes;
-use crate::store::{Slot, Tables};
-use crate::versions::required;
+use crate::store::{Slot, Tables, required};
+use crate::volumes::{advice, records};
 
 /// Explains the state of `task` at `now`.
 #[must_use]
@@ -41,14 +41,6 @@ pub fn task(tables: &Tables, task: &Task, now: Timestamp) -> TaskExplanation {
         until: diagnosis.until,
         filter_results: diagnosis.filter_results,
         similar_count: 0,
-    }
-}
-
-/// Returns the name used in task lists: `service.slot`, or `service.node` for a global service.
-pub(crate) fn task_name(task: &Task) -> String {
-    match (task.slot, task.node) {
-        (0, Some(node)) => format!("{}.{node}", task.service_name),
-        _ => format!("{}.{}", task.service_name, task.display_slot()),
     }
 }
 

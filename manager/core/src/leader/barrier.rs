@@ -6,10 +6,10 @@
 use shoal_proto::model::{ControlReply, ControlRequest, NodeId, Rollback, RouteSpec, ServiceId, Timestamp};
 
 use super::LeaderState;
-use crate::control::find_service;
 use crate::dispatch::hosts_key;
 use crate::limits::BARRIER_MAX;
-use crate::reconcile::predicates::node_names;
+use crate::lookup::find_service;
+use crate::names::node_names;
 use crate::store::Tables;
 use crate::{Answer, Output, RequestId};
 

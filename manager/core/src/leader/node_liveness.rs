@@ -7,8 +7,9 @@ use shoal_proto::model::{Departure, NodeId, NodeState};
 
 use super::LeaderState;
 use crate::limits::{HOST_SILENCE, NODE_GRACE_DEFAULT};
+use crate::plan::Plan;
+use crate::reconcile::failure_detector;
 use crate::reconcile::liveness::{self, Contact, heartbeat_timeout};
-use crate::reconcile::{Plan, failure_detector};
 use crate::{Output, SessionId};
 
 impl LeaderState {

@@ -3,18 +3,19 @@
 use shoal_proto::model::{NodeId, ServiceId, Task, TaskState, Timestamp};
 
 use super::{LeaderState, LeadershipLost};
-use crate::control::advance_release;
 use crate::dirty::Sweep;
 use crate::dispatch::Dispatcher;
 use crate::limits::{
     BATCH_WEIGHT, FULL_PASS_PERIOD, ITERATION_WORK, PASS_ROUNDS, PLAN_STEPS, PROPOSALS_IN_FLIGHT, STEP_WORK,
 };
 use crate::output::CloseReason;
+use crate::plan::{Plan, Step};
 use crate::raft::RaftNode;
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::leader_cache::LeaderCache;
-use crate::reconcile::{Plan, Step, ca_rotation, execute, node_status};
+use crate::reconcile::{ca_rotation, execute, node_status};
 use crate::reconcile_round::{ReconcileFn, ReconcileTarget, run_round, slots_to_examine};
+use crate::releases::advance::advance_release;
 use crate::store::{Change, Tables};
 
 /// The leader state as the target of a reconcile round, with the Raft node that takes its proposals.

@@ -1,20 +1,17 @@
 //! Handles requests to the leader from the control API, the CA and other managers.
 
-use shoal_proto::model::{
-    Actor, Availability, ControlError, ControlErrorKind, ControlRequest, Meta, Node, NodeDescription, NodeId, NodeSpec,
-    NodeState, NodeStatus, Role,
-};
+use shoal_proto::model::{Actor, Availability, ControlError, ControlErrorKind, ControlRequest, NodeId, Role};
 
 use super::barrier::AwaitedChange;
 use super::read_index::PendingRead;
 use super::{LeaderState, PendingReply};
-use crate::access;
 use crate::control::{self, is_read};
 use crate::limits::REQUESTS_PENDING;
+use crate::lookup::find_service;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::reconcile::membership::MembersView;
-use crate::store::{Author, Tables};
-use crate::{Answer, Output, RequestId};
+use crate::store::{Author, Tables, new_node};
+use crate::{Answer, Output, RequestId, access};
 
 impl LeaderState {
     /// Handles a control API request. `tables` is the committed state.
@@ -48,7 +45,7 @@ impl LeaderState {
                 self.verify(id, None);
                 return None;
             }
-            ControlRequest::ListEndpoints { reference } => match control::find_service(tables, reference) {
+            ControlRequest::ListEndpoints { reference } => match find_service(tables, reference) {
                 Ok(service) => {
                     self.verify(id, Some(service.id));
                     return None;
@@ -115,30 +112,5 @@ impl LeaderState {
             let text = "the leader has too many requests in progress: try again in a moment";
             Output::Reply { id, outcome: Err(ControlError::new(ControlErrorKind::Unavailable, text)), index }
         })
-    }
-}
-
-/// Creates the record of a node that has been admitted but has not connected yet.
-pub(crate) fn new_node(id: NodeId, role: Role, availability: Availability, now: shoal_proto::model::Timestamp) -> Node {
-    Node {
-        id,
-        meta: Meta { created_at: now, ..Meta::default() },
-        spec: NodeSpec { role, availability, ..NodeSpec::default() },
-        role,
-        description: NodeDescription::default(),
-        status: NodeStatus {
-            state: NodeState::Unknown,
-            message: String::new(),
-            address: String::new(),
-            since: now,
-            leased_until: shoal_proto::model::Timestamp::default(),
-            departure: None,
-            pressure: Default::default(),
-        },
-        manager: None,
-        data_path_address: String::new(),
-        ingress_address: None,
-        attachments: Default::default(),
-        has_recorded_volumes: false,
     }
 }

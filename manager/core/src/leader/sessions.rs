@@ -12,7 +12,7 @@ use shoal_proto::model::{
 use super::{LeaderState, sanitize};
 use crate::reconcile::constraint_enforcer::EVICTED;
 use crate::reconcile::liveness::heartbeat_timeout;
-use crate::traffic::scale;
+use crate::reconcile::scale;
 use crate::{CloseReason, Output, SessionId};
 
 /// The data that a worker sends when it opens a session.

@@ -16,13 +16,15 @@ use shoal_proto::model::{
     PortProtocol, PublishMode, Service, ServiceId, Task, TaskSpec, VirtualIp,
 };
 
-use super::plan::{Plan, Step};
-use super::predicates::needs_ingress;
 use crate::limits::DYNAMIC_PORTS;
+use crate::plan::{Plan, Step};
+use crate::predicates::needs_ingress;
 use crate::store::Tables;
+
+use pool::Pools;
+
 pub use attachments::decide_attachments;
 pub use pool::AllocatorCursor;
-use pool::Pools;
 
 /// Returns the overlay networks of a task spec in spec order, excluding the ingress network.
 pub fn overlays<'a>(
@@ -166,7 +168,7 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
     let mut pools = Pools::new(tables);
     // If allocation fails for one task, it fails for every task with the same spec.
     let mut errors = BTreeMap::new();
-    for task in tables.new_tasks().filter(|task| super::predicates::is_live(task)) {
+    for task in tables.new_tasks().filter(|task| crate::predicates::is_live(task)) {
         if plan.is_full() {
             break;
         }

@@ -5,7 +5,7 @@
 
 use shoal_proto::model::{Node, NodeState};
 
-use super::plan::{Plan, Step};
+use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
 /// Plans the switch to the new root CA if every node is ready for it.
@@ -30,10 +30,10 @@ fn blocks_rotation(node: &Node, fingerprint: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::new_node;
     use crate::random::Random;
     use crate::reconcile::execute;
     use crate::store::PendingState;
+    use crate::store::new_node;
     use shoal_proto::model::{
         Availability, Cluster, ClusterId, ClusterSpec, Id, JoinTokens, Meta, NextRootCa, NodeId, Role, RootCa,
         Sensitive, Timestamp,

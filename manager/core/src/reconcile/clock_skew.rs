@@ -73,8 +73,8 @@ fn skew_message(ahead_ms: i64) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::new_node;
     use crate::store::PendingState;
+    use crate::store::new_node;
     use shoal_proto::model::{Availability, Id, Role, Timestamp};
 
     /// Returns the skew messages by node for `ready` ready nodes, after applying `readings` in order.

@@ -6,10 +6,10 @@
 
 use shoal_proto::model::{Availability, GenericResources, Node, ResourceReservations, Service, Task, TaskState};
 
-use super::constraint::satisfies_all;
-use super::plan::{Plan, Step};
-use super::predicates::is_live;
 use super::restart_policy::may_restart;
+use crate::constraint::satisfies_all;
+use crate::plan::{Plan, Step};
+use crate::predicates::is_live;
 use crate::store::{Slot, Tables};
 
 /// The error of an evicted task.

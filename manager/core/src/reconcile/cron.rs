@@ -7,9 +7,9 @@
 use shoal_proto::model::{CronState, JobRun, RunEnd, RunOutcome, Service, SkippedRun, Timestamp, Version};
 
 use super::job;
-use super::plan::{Plan, Step};
 use crate::cron::{Concurrency, Schedule};
 use crate::limits::{MISSED_RUNS_PER_PASS, RUNS_AT_ONCE};
+use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
 /// Plans the runs of one service. The plan's wake time is also a wall-clock time.

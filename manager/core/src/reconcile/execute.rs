@@ -1,20 +1,18 @@
 //! Applies plan steps to the leader's pending state.
 
-use std::time::Duration;
-
 use shoal_proto::model::{
-    Cluster, CronState, GenericResources, Meta, Move, NextRootCa, NodeId, ONE_OFF_OF, PublishMode, RootCa, Service,
-    ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version, VolumeRecord,
+    Cluster, CronState, GenericResources, Meta, Move, NextRootCa, NodeId, RootCa, Service, ServiceId, TaskId,
+    TaskState, TaskStatus, Timestamp, UpdateStatus, Version, VolumeRecord,
 };
 
-use super::plan::Step;
-use super::{backoff, scheduler};
+use super::{scale, scheduler};
 use crate::ObjectKey;
-use crate::local_volumes::changes;
+use crate::plan::Step;
+use crate::plan::tasks::new_task;
 use crate::random::Random;
 use crate::rotation::note_returning_secrets;
-use crate::store::{PendingState, Slot, Tables};
-use crate::traffic::scale;
+use crate::store::{PendingState, Tables};
+use crate::volumes::changes;
 
 /// Applies one step. New tasks get their IDs here.
 pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Step) {
@@ -159,43 +157,6 @@ fn complete_ca_rotation(cluster: &mut Cluster, fingerprint: &str) {
         cluster.root_ca = RootCa { certificate_pem, key_pem, cross_signed_pem, next_root: None };
         cluster.join_tokens = join_tokens;
     }
-}
-
-/// Builds a task from the spec that its slot should run.
-pub(crate) fn new_task(
-    (tables, now): (&Tables, Timestamp),
-    id: TaskId,
-    (service, slot, run): (ServiceId, Slot, Option<Version>),
-    desired: TaskState,
-) -> Option<Task> {
-    let service = tables.service(service)?;
-    // Creation times order the tasks of a slot, so they must differ even if one iteration creates two.
-    let last = tables.slot_tasks((service.id, slot)).last().map(|last| last.meta.created_at + Duration::from_nanos(1));
-    let created_at = last.map_or(now, |next| next.max(now));
-    let (spec, spec_version) = service.slot_spec(slot.number());
-    let host_ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
-    Some(Task {
-        id,
-        meta: Meta { created_at, ..Meta::default() },
-        spec: tables.shared_spec(service.id, spec_version)?,
-        spec_version,
-        service: service.id,
-        // Volumes and logs go by this name, so a one-off task shares those of its service.
-        service_name: spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name).clone(),
-        service_labels: spec.labels.clone(),
-        slot: slot.number(),
-        node: match slot {
-            Slot::Node(node) => Some(node),
-            Slot::Number(_) => None,
-        },
-        status: status(TaskState::New, "created", now),
-        desired,
-        host_ports: host_ports.cloned().collect(),
-        attachments: Vec::new(),
-        job_iteration: run,
-        failures: backoff::failures(tables, service, slot, run),
-        generic: GenericResources::default(),
-    })
 }
 
 fn fresh_id(pending: &PendingState, random: &mut Random) -> TaskId {

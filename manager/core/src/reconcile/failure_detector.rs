@@ -34,7 +34,7 @@ pub fn decide(tables: &Tables, reports: &BTreeMap<NodeId, BTreeSet<NodeId>>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::new_node;
+    use crate::store::new_node;
     use shoal_proto::model::{Availability, Id, Role, Timestamp};
 
     fn node(n: u128) -> NodeId {

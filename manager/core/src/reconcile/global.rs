@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{Availability, NodeState, Service, TaskState, UpdateState};
 
-use super::plan::{Plan, Step};
-use super::predicates::{accepts_tasks, is_live, is_lost, would_be_eligible};
 use super::replicated::remove_all;
 use super::restart_policy::is_finished;
 use super::unreachable::is_presumed_running;
+use crate::plan::{Plan, Step};
+use crate::predicates::{accepts_tasks, is_live, is_lost, would_be_eligible};
 use crate::store::{Slot, Tables};
 
 /// Plans the changes for one global service.

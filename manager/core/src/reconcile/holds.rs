@@ -2,9 +2,9 @@
 
 use shoal_proto::model::{Condition, EntryStage, ONE_OFF_OF, Service, Timestamp};
 
-use super::plan::{Plan, Step};
 use super::readiness::{Readiness, dependencies, readiness, release_stage};
 use crate::limits::{ONE_OFF_LINGER, ONE_OFF_START_WAIT, RELEASE_POLL};
+use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
 pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {

@@ -12,9 +12,9 @@ use shoal_proto::model::{
     Availability, Node, NodeId, NodeState, RunOutcome, Service, ServiceMode, Task, TaskState, Version,
 };
 
-use super::plan::{Plan, Step};
-use super::predicates::{initial_desired_state, is_eligible, is_live, is_stopped, is_stuck};
 use crate::limits::PLAN_STEPS;
+use crate::plan::{Plan, Step};
+use crate::predicates::{initial_desired_state, is_eligible, is_live, is_stopped, is_stuck};
 use crate::store::{Slot, Tables};
 
 /// Plans the changes for a replicated job. Slots are numbered from 1.

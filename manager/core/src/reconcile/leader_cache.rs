@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use shoal_proto::model::{NodeId, ServiceId, Task, TaskState, Timestamp, Version};
 
-use super::moves::ReportedMoves;
+use super::move_reports::ReportedMoves;
 use crate::limits::{FAILURE_WINDOW, FAILURES_REMEMBERED};
-use crate::local_volumes::reports::ReportedVolumes;
+use crate::volumes::reports::ReportedVolumes;
 
 /// The recent task failures that this leader has observed, and the reports on moves and volumes that it has received.
 #[derive(Debug, Default)]

@@ -12,8 +12,8 @@ use shoal_proto::model::{
 };
 use shoal_syntax::duration::parse_with_days;
 
-use super::plan::{Plan, Step};
 use crate::limits::{HEARTBEAT_MIN, HEARTBEATS_MISSED, NODE_GRACE_DEFAULT, ORPHAN_AFTER};
+use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
 /// What the leader knows about a node from its heartbeats and its peers' probes.

@@ -12,13 +12,12 @@ use std::sync::Arc;
 
 use shoal_proto::model::{Availability, Node, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState};
 
-use super::backoff;
-use super::plan::{Plan, Step};
-use super::predicates::{exited_on_its_own, initial_desired_state, is_current, is_live, is_lost, may_start_first};
 use super::restart_policy::is_finished;
 use super::scheduler::is_pinned_by_data;
 use super::unreachable::{is_presumed_running, replacement_due, unreachable_since};
 use crate::limits::DRAIN_BLOCKED_NAMES;
+use crate::plan::{Plan, Step, backoff};
+use crate::predicates::{exited_on_its_own, initial_desired_state, is_current, is_live, is_lost, may_start_first};
 use crate::store::{Slot, Tables, occupies};
 
 /// Plans the migrations of one service, slot by slot.

@@ -191,8 +191,8 @@ fn names<'a>(hosts: impl Iterator<Item = &'a Node>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::new_node;
     use crate::store::PendingState;
+    use crate::store::new_node;
     use shoal_proto::model::{Availability, Id, Role};
 
     fn node(n: u128) -> NodeId {

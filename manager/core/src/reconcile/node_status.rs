@@ -8,7 +8,7 @@ use shoal_proto::model::{Cidr, HostRoute, Network, NodeState, Timestamp};
 use super::clock_skew::ClockOffsets;
 use super::migration;
 use super::network_faults::FaultReports;
-use super::plan::{Plan, Step};
+use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
 /// Updates the status messages of all ready nodes.
@@ -43,8 +43,8 @@ fn shadowed_route(subnets: &[(&Arc<Network>, Cidr)], routes: &[HostRoute]) -> Op
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::new_node;
     use crate::store::PendingState;
+    use crate::store::new_node;
     use shoal_proto::model::{Availability, Id, NodeId, PathFaults, Role};
 
     #[test]

@@ -10,9 +10,9 @@ use shoal_proto::model::{
 };
 
 use super::job;
-use super::predicates::{accepts_tasks, exited_on_its_own, is_current, is_eligible, is_live, is_lost};
 use super::restart_policy::is_finished;
 use crate::limits::LISTEN_LIMIT;
+use crate::predicates::{accepts_tasks, exited_on_its_own, is_current, is_eligible, is_live, is_lost};
 use crate::store::{Slot, Tables};
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,13 +3,13 @@
 
 use shoal_proto::model::{ServiceId, Task, TaskState, WaitForVolumes};
 
-use super::plan::{Plan, Step};
-use super::predicates::is_live;
 use super::update;
 use crate::limits::WATCHED_HISTORY;
-use crate::local_volumes::mounts::wait_policy;
-use crate::local_volumes::upgrade::may_have_written;
+use crate::plan::{Plan, Step};
+use crate::predicates::is_live;
 use crate::store::{SlotKey, Tables};
+use crate::volumes::upgrade::may_have_written;
+use crate::volumes::waiting::wait_policy;
 
 /// Plans the cleanup of one slot.
 #[must_use]

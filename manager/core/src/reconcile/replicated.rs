@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use shoal_proto::model::{MountKind, NodeId, Service, Task, TaskState};
 
-use super::plan::{Plan, Step};
-use super::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stopping, is_stuck};
 use super::restart_policy::is_finished;
 use crate::limits::SLOTS_REMOVED_AT_ONCE;
+use crate::plan::{Plan, Step};
+use crate::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stopping, is_stuck};
 use crate::store::{Slot, Tables};
 
 /// Plans the scaling of one service, creating at most `max_created` tasks.

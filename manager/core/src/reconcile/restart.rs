@@ -11,17 +11,17 @@ use std::time::Duration;
 
 use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskState, Timestamp, Version};
 
-use super::backoff;
 use super::migration::{Migrations, is_paused, should_migrate};
-use super::plan::{Plan, Step};
-use super::predicates::{
-    awaits_client, confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_disconnected, is_live,
-    is_lost, is_on_evacuated_node, is_stopped, is_stopping, must_evacuate, node_name, same_spec,
-};
 use super::restart_policy::may_restart;
 use super::unreachable::is_presumed_running;
 use super::update::stops_first;
 use crate::limits::{AT_MOST_ONE_POLL, STOP_GRACE, STOP_WAIT_MARGIN};
+use crate::names::node_name;
+use crate::plan::{Plan, Step, backoff};
+use crate::predicates::{
+    awaits_client, confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_disconnected, is_live,
+    is_lost, is_on_evacuated_node, is_stopped, is_stopping, must_evacuate, same_spec,
+};
 use crate::store::{Slot, Tables};
 
 /// Plans the restarts and migrations of one service.

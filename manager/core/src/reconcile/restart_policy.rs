@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{RestartCondition, Service, Task, TaskState};
 
-use super::moves::MOVED;
-use super::predicates::{exited_on_its_own, same_spec};
+use crate::predicates::{exited_on_its_own, same_spec};
 
 /// Returns whether the slot's newest task exited on its own and the restart policy forbids a replacement.
 pub(crate) fn is_finished(service: &Service, tasks: &[&Arc<Task>]) -> bool {
@@ -40,3 +39,6 @@ pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task)
     };
     (same.filter(in_window).count() as u64) < policy.max_attempts
 }
+
+/// The status message of a task that was stopped for a move. Such a task uses up no restart attempt.
+pub(crate) const MOVED: &str = "stopped to move its volumes";

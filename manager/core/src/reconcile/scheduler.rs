@@ -24,10 +24,11 @@ use std::sync::Arc;
 use shoal_proto::model::{NodeId, Task, Timestamp};
 
 use super::leader_cache::LeaderCache;
-use super::plan::{Plan, Step};
-use crate::explain::task_name;
 use crate::limits::PLAN_STEPS;
+use crate::names::task_name;
+use crate::plan::{Plan, Step};
 use crate::store::Tables;
+
 use node_set::NodeSet;
 use volume_affinity::VolumeAffinity;
 

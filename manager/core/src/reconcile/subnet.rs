@@ -129,8 +129,8 @@ mod tests {
     use shoal_proto::model::{Sensitive, Timestamp};
 
     use super::*;
-    use crate::leader::new_node;
     use crate::store::PendingState;
+    use crate::store::new_node;
 
     fn cidr(text: &str) -> Cidr {
         text.parse().unwrap()

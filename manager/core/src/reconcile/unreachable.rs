@@ -9,8 +9,8 @@ use std::time::Duration;
 use shoal_proto::model::{Availability, Labels, Service, Task, TaskState, Timestamp};
 
 use super::liveness::grace_period;
-use super::predicates::{is_disconnected, is_lost, may_overlap, may_start_first};
 use crate::cron::parse_duration;
+use crate::predicates::{is_disconnected, is_lost, may_overlap, may_start_first};
 use crate::store::Tables;
 
 /// The service label that sets how long an unreachable node keeps its tasks before they are replaced, such as `60s`.

@@ -14,18 +14,20 @@ use shoal_proto::model::{
     UpdateState,
 };
 
-use super::execute::new_task;
-use super::plan::{Plan, Step};
-use super::predicates::{
-    accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_lost, is_stopping,
-    same_spec,
-};
 use super::readiness::{has_closed_route, has_unchecked_route};
 use super::restart_policy::is_finished;
 use super::scheduler::{exclusive_conflict, fits_after};
 use super::unreachable::is_presumed_running;
+use crate::plan::tasks::new_task;
+use crate::plan::{Plan, Step};
+use crate::predicates::{
+    accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_lost, is_stopping,
+    same_spec,
+};
 use crate::store::{Slot, Tables};
+
 use status::StatusWriter;
+
 pub(crate) use status::{IN_PROGRESS, PROMOTED, ROLLED_BACK};
 
 /// Returns the nodes whose data path may not yet route the service's connections as the store specifies.

@@ -10,8 +10,8 @@ use shoal_proto::model::{
     Volume, VolumeOperation, VolumeScope, VolumeSharing,
 };
 
-use super::plan::{Plan, Step};
-use super::predicates::node_name;
+use crate::names::node_name;
+use crate::plan::{Plan, Step};
 use crate::store::{Tables, occupies};
 
 /// Releases a volume from tasks that have exited, and rejects the tasks of a drained volume.

@@ -138,3 +138,16 @@ impl Tables {
         Some(T::change(Difference { before: Some(before), after: None }))
     }
 }
+
+/// The changes made by one log entry.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ChangeSet {
+    /// The entry's index.
+    pub index: u64,
+    /// A snapshot replaced the log. The changes then create every existing object, and any object not among them has
+    /// been removed.
+    pub resynced: bool,
+    pub changes: Vec<Change>,
+    /// Who asked for the changes, sorted by object.
+    pub authors: Vec<(ObjectKey, String)>,
+}

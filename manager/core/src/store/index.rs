@@ -9,10 +9,10 @@ use std::sync::Arc;
 use shoal_proto::model::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState, Version};
 
 use super::cow_map::CowMap;
+use super::mounts::has_local_volumes;
 use super::node_usage::is_active;
 use super::slot_status::SlotStatusIndex;
 use super::{NodeLoad, Slot, SlotKey, occupies};
-use crate::local_volumes::mounts::has_local_volumes;
 
 /// All indexes over tasks.
 #[derive(Debug, Clone, Default)]

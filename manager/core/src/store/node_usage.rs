@@ -143,7 +143,7 @@ mod tests {
 
     use super::super::task_snapshot::sample_task;
     use super::*;
-    use crate::leader::new_node;
+    use crate::store::new_node;
 
     #[test]
     fn resource_handed_over_within_one_entry_stays_allocated() {

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_proto::model::{Node, NodeId};
+use shoal_proto::model::{
+    Availability, Meta, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Role, Timestamp,
+};
 
 use super::cow_map::CowMap;
 
@@ -46,5 +48,30 @@ fn mark(nodes: &mut BTreeSet<NodeId>, id: NodeId, is_member: bool) {
         nodes.insert(id);
     } else {
         nodes.remove(&id);
+    }
+}
+
+/// Creates the record of a node that has been admitted but has not connected yet.
+pub(crate) fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) -> Node {
+    Node {
+        id,
+        meta: Meta { created_at: now, ..Meta::default() },
+        spec: NodeSpec { role, availability, ..NodeSpec::default() },
+        role,
+        description: NodeDescription::default(),
+        status: NodeStatus {
+            state: NodeState::Unknown,
+            message: String::new(),
+            address: String::new(),
+            since: now,
+            leased_until: Timestamp::default(),
+            departure: None,
+            pressure: Default::default(),
+        },
+        manager: None,
+        data_path_address: String::new(),
+        ingress_address: None,
+        attachments: Default::default(),
+        has_recorded_volumes: false,
     }
 }

@@ -12,9 +12,8 @@ use shoal_proto::model::{Cluster, Timestamp, Version};
 
 use super::command::{Command, Stamp, Write};
 use super::services::most_ports;
-use super::{Change, Object, ObjectId, ObjectKey, Tables};
+use super::{Change, Object, ObjectId, ObjectKey, Tables, required};
 use crate::limits::PORTS_PER_WEIGHT;
-use crate::versions::required;
 
 /// A copy of the store that runs ahead of the log.
 #[derive(Debug)]

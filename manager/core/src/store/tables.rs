@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
     Cluster, Id, Meta, Network, NetworkId, Node, NodeId, PortProtocol, Role, SecretOrConfig, SecretOrConfigId, Service,
     ServiceId, Task, TaskId, TaskSpec, Timestamp, Version,
@@ -21,7 +22,6 @@ use super::users::Users;
 use super::volume_records::VolumeRecords;
 use super::volumes::Volumes;
 use super::{NodeLoad, ObjectKey, Slot, SlotKey};
-use crate::Member;
 
 /// All objects as of one log index. Cloning is cheap at any size.
 #[derive(Debug, Clone, Default)]
@@ -488,4 +488,13 @@ impl Tables {
 fn by_age(mut tasks: Vec<&Arc<Task>>) -> Vec<&Arc<Task>> {
     tasks.sort_by_key(|task| (task.meta.created_at, task.id));
     tasks
+}
+
+/// A Raft member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub raft_id: u64,
+    pub node: NodeId,
+    /// host:port.
+    pub address: String,
 }

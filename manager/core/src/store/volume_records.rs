@@ -33,7 +33,7 @@ fn scan<A: Ord + Clone, B: Ord + Clone>(
 }
 
 impl Tables {
-    /// Returns whether the stored volume records are complete. See `local_volumes::upgrade`.
+    /// Returns whether the stored volume records are complete. See `volumes::upgrade`.
     #[must_use]
     pub fn has_volume_records(&self) -> bool {
         self.cluster().is_some_and(|cluster| cluster.has_volume_records)

@@ -11,13 +11,14 @@ use shoal_proto::model::{
 use super::judge::{Judge, Verdict};
 use super::samples::Samples;
 use super::scaler::Scaler;
-use super::{canary, scale};
 use crate::limits::{BATCH_WEIGHT, SCALE_PERIOD};
+use crate::plan::Step;
+use crate::predicates::{exited_on_its_own, is_live};
 use crate::random::Random;
-use crate::reconcile::predicates::{exited_on_its_own, is_live};
 use crate::reconcile::readiness::failure;
 use crate::reconcile::update::ROLLED_BACK;
-use crate::reconcile::{Step, execute};
+use crate::reconcile::{execute, scale};
+use crate::releases::canary;
 use crate::store::{Change, PendingState, Slot, Tables};
 
 #[derive(Debug, Default)]

@@ -8,13 +8,12 @@ use shoal_proto::model::{
 };
 
 use super::scaler::Load;
-use crate::admission::truncate_middle;
-use crate::explain::task_name;
 use crate::limits::{CPU_WARM_UP, SAMPLE_AGE_MAX};
-use crate::local_volumes::mounts::has_local_volumes;
-use crate::reconcile::predicates::{is_live, node_name};
+use crate::names::{node_name, task_name, truncate_middle};
+use crate::predicates::is_live;
 use crate::routes::{is_selected, settings};
 use crate::store::Tables;
+use crate::store::mounts::has_local_volumes;
 
 #[derive(Debug, Default)]
 pub(super) struct Samples {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_manager_core::limits::PLAN_STEPS;
+use shoal_manager_core::plan::{Plan, Step};
 use shoal_manager_core::reconcile::allocator::{self, AllocatorCursor};
 use shoal_manager_core::reconcile::clock_skew::ClockOffsets;
 use shoal_manager_core::reconcile::leader_cache::LeaderCache;
 use shoal_manager_core::reconcile::liveness::Contact;
 use shoal_manager_core::reconcile::network_faults::FaultReports;
 use shoal_manager_core::reconcile::{
-    Plan, Step, constraint_enforcer, cron, global, job, liveness, node_status, reaper, replicated, restart, scheduler,
-    update,
+    constraint_enforcer, cron, global, job, liveness, node_status, reaper, replicated, restart, scheduler, update,
 };
 use shoal_manager_core::store::{PendingState, Slot, Tables};
 use shoal_manager_core::{dry_run, explain};

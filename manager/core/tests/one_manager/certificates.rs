@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_manager_core::certificates::{
+use shoal_manager_core::routes::certificates::{
     Failure, Step, decide, record_failure, record_later_test, record_order, record_success, record_test, retry,
 };
 use shoal_proto::model::{Certificate, CertificateSubject, ControlErrorKind, ControlRequest, Issued, SelfTest};

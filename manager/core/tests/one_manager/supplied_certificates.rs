@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
-use shoal_manager_core::certificates::starting_point;
+use shoal_manager_core::routes::certificates::starting_point;
 use shoal_proto::model::{
     CertificateSubject, ControlRequest, Id, Issued, Release, ReleasePolicy, ReleaseTarget, RevisionId, RouteKey,
     RouteRecord, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, StackSpecs,

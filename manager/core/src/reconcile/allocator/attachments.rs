@@ -4,7 +4,7 @@ use shoal_proto::model::{AttachmentAllocation, AttachmentSpec, NetworkDriver};
 
 use super::AllocatorCursor;
 use super::pool::Pools;
-use crate::reconcile::{Plan, Step};
+use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
 /// Allocates an address to each attachment that lacks one, or records why that failed.

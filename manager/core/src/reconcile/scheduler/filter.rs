@@ -5,9 +5,8 @@ use shoal_proto::model::{Availability, GenericAmount, MountKind, NodeState, Task
 use super::candidate::Candidate;
 use super::filter_reasons::FilterReason;
 use super::volumes::choose;
-use crate::reconcile::constraint::first_unmet;
-use crate::store::is_bridged;
-use crate::versions::required;
+use crate::constraint::first_unmet;
+use crate::store::{is_bridged, required};
 
 /// A filter. It returns a reason if it rejects the node.
 type Check = for<'a> fn(&'a Task, &'a Candidate<'_>) -> Option<FilterReason<'a>>;

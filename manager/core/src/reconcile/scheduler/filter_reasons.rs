@@ -15,9 +15,9 @@ use shoal_syntax::human::counted;
 
 use super::units::{Cpus, Mebibytes};
 use super::volumes::{ObstacleCause, VolumeObstacle};
-use crate::reconcile::constraint::{self, Constraint, ConstraintFix, display_name};
-use crate::reconcile::predicates::is_assumed_lost;
-use crate::versions::name_list;
+use crate::constraint::{self, Constraint, ConstraintFix};
+use crate::names::{display_name, name_list};
+use crate::predicates::is_assumed_lost;
 
 /// The reason why one filter rejected one node. It borrows its data because it is created for every node in every pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::candidate::Candidate;
 use super::filter::rejections;
 use super::filter_reasons::RejectionSummary;
 use super::volume_affinity::VolumeAffinity;
-use crate::reconcile::constraint::display_name;
+use crate::names::display_name;
 use crate::store::Tables;
 
 /// The filter results for all nodes that the task could be assigned to.

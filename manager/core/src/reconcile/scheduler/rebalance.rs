@@ -17,15 +17,12 @@ use super::candidate::Candidate;
 use super::filter::first_rejection;
 use super::spread::{has_spread_label, label_value};
 use crate::limits::{REBALANCE_COOLDOWN, REBALANCED_AT_ONCE};
-use crate::local_volumes::records;
-use crate::reconcile::backoff;
+use crate::plan::{Plan, Step, backoff};
+use crate::predicates::{accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_live, may_start_first};
 use crate::reconcile::leader_cache::LeaderCache;
-use crate::reconcile::plan::{Plan, Step};
-use crate::reconcile::predicates::{
-    accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_live, may_start_first,
-};
 use crate::reconcile::unreachable::is_presumed_running;
 use crate::store::{Slot, Tables};
+use crate::volumes::records;
 
 /// The label that enables rebalancing when set to `true`, on a service or on the swarm for all services.
 pub const REBALANCE: &str = "shoal.rebalance";

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{MountKind, Placement, Platform, PortConfig, ResourceReservations, Task, TaskId};
 
-use crate::store::is_bridged;
-use crate::versions::required;
+use crate::store::{is_bridged, required};
 
 /// A task's scheduling equivalence class.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,20 +15,18 @@ use shoal_proto::model::{
 use super::candidate::Candidate;
 use super::filter::{first_rejection, rejections};
 use super::filter_reasons::FilterReason;
-use crate::explain::task_name;
+use crate::constraint::satisfies_all;
+use crate::labels::backups::STANDBY;
 use crate::limits::VOLUME_RECORDS_MAX;
-use crate::local_volumes::advice;
-use crate::local_volumes::mounts::{has_local_volumes, is_mounted, local_mounts, wait_policy};
-use crate::local_volumes::records::{self, Records};
-use crate::local_volumes::reports::is_being_moved;
-use crate::protection;
-use crate::protection::labels::STANDBY;
-use crate::protection::slot::{home_of_binds, lacks_volume};
-use crate::reconcile::constraint::{display_name, satisfies_all};
-use crate::reconcile::predicates::{
-    ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_live, is_stopped, may_start_first, node_name,
-};
+use crate::names::{display_name, node_name, task_name};
+use crate::predicates::{ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_live, is_stopped, may_start_first};
+use crate::store::mounts::{has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
+use crate::volumes::advice;
+use crate::volumes::protected::{home_of_binds, lacks_volume};
+use crate::volumes::records::{self, Records};
+use crate::volumes::reports::is_being_moved;
+use crate::volumes::waiting::wait_policy;
 
 /// What its local volumes mean for an unassigned task.
 #[derive(Debug)]
@@ -104,7 +102,7 @@ impl<'a> Search<'a, '_> {
     /// For a volume that was removed or forgotten: the standby copy may be all that is left of its data.
     fn check_no_standby(&self) -> Result<(), Box<VolumeAffinity<'a>>> {
         if self.service.spec.labels.contains_key(STANDBY)
-            && let Some(remedy) = protection::view::standby_remedy(self.tables, self.task)
+            && let Some(remedy) = advice::standby_remedy(self.tables, self.task)
         {
             let remedy =
                 format!("{remedy}; to start with an empty volume and set the copy aside, remove the label {STANDBY}");
@@ -314,7 +312,7 @@ impl<'a> Search<'a, '_> {
     }
 
     fn give_up(&self, copies: &Records) -> String {
-        let copy = protection::view::remedy(self.tables, self.task);
+        let copy = advice::remedy(self.tables, self.task);
         copy.into_iter().chain([advice::give_up(self.tables, copies)]).collect::<Vec<_>>().join("; ")
     }
 
@@ -370,7 +368,7 @@ impl DataNode<'_> {
             return safe;
         }
         // For a node that is down, the safe remedy has named the copies already.
-        let copies = protection::view::remedy(tables, task).filter(|remedy| !safe.contains(remedy));
+        let copies = advice::remedy(tables, task).filter(|remedy| !safe.contains(remedy));
         let remedies = [Some(safe), copies, Some(advice::give_up(tables, &self.copies))];
         remedies.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
@@ -386,7 +384,7 @@ impl DataNode<'_> {
         let move_it = format!("move the task with its data: shoal service move {} NODE", task_name(task));
         let rejection = first_rejection(task, &candidate);
         if matches!(rejection, Some(FilterReason::Down))
-            && let Some(remedy) = protection::view::remedy(tables, task)
+            && let Some(remedy) = advice::remedy(tables, task)
         {
             return format!("wait for {host}; or, {remedy}");
         }

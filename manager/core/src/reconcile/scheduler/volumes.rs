@@ -8,8 +8,8 @@ use shoal_proto::model::{
 };
 
 use crate::limits::VOLUME_USERS_MAX;
-use crate::local_volumes::mounts::volume_name;
 use crate::store::Tables;
+use crate::store::mounts::volume_name;
 
 /// The reason why a cluster volume mount cannot be satisfied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use shoal_proto::model::{Node, NodeId, NodeState, Service, Timestamp, UpdateState, UpdateStatus};
 
 use crate::limits::{CONVERGENCE_MAX, CONVERGENCE_POLL, ORPHAN_AFTER};
-use crate::reconcile::plan::{Plan, Step};
-use crate::reconcile::predicates::node_names;
+use crate::names::node_names;
+use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
 /// The message of an update that has just started.

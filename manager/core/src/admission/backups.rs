@@ -1,0 +1,148 @@
+//! Validation of the labels for backups and standby copies, and of the secret that they name.
+
+use std::path::Path;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    ControlError, FAILOVER_AFTER, Labels, MountKind, SecretOrConfig, Service, ServiceMode, ServiceSpec,
+    SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes,
+};
+
+use super::Problems;
+use crate::backups::credentials;
+use crate::labels::backups::{BACKUP_TO, BINDS, STANDBY, Settings, are_same, bind_source, is_requested};
+use crate::limits::{PROTECTED_SLOTS_MAX, SNAPSHOT_TREES_MAX};
+use crate::names::display_name;
+use crate::predicates::is_live;
+use crate::store::Tables;
+use crate::store::mounts::local_mounts;
+
+pub(super) fn check_protection(
+    tables: &Tables,
+    existing: Option<&Service>,
+    spec: &ServiceSpec,
+    problems: &mut Problems,
+) {
+    let Some(settings) = check_labels(tables, existing.map(|it| &it.spec.labels), &spec.labels, problems) else {
+        return;
+    };
+    let label = if settings.standby.is_some() { STANDBY } else { BACKUP_TO };
+    let ServiceMode::Replicated { replicas } = spec.mode else {
+        return problems.add(format!("label {label} applies only to replicated services: remove it"));
+    };
+    let others = tables.protections().filter(|object| object.service != spec.name).count() as u64;
+    problems.add_if(others.saturating_add(replicas) > PROTECTED_SLOTS_MAX, || {
+        format!("label {label}: at most {PROTECTED_SLOTS_MAX} replicas in a swarm can have backups or a standby copy")
+    });
+    check_mounts(spec, &settings, label, problems);
+    // The label replaces the task, and the new one could not start there.
+    let tasks = existing.iter().flat_map(|service| tables.service_tasks(service.id)).filter(|task| is_live(task));
+    let mut nodes = tasks.filter_map(|task| tables.node(task.node?));
+    if spec.labels.contains_key(FAILOVER_AFTER)
+        && let Some(old) = nodes.find(|node| node.description.format_version < FormatVersion::V9)
+    {
+        problems.add(format!(
+            "label {FAILOVER_AFTER}: node {} runs an older version of shoald: upgrade it",
+            display_name(old)
+        ));
+    }
+    if settings.standby.is_some() {
+        problems.add_if(WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::No)), || {
+            format!(
+                "label {STANDBY}: a task with a standby copy always waits for its data: remove {WAIT_FOR_VOLUMES}=false"
+            )
+        });
+    }
+}
+
+fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: &mut Problems) {
+    let mounts = &spec.task.container.mounts;
+    let mut sources = Vec::new();
+    for listed in &settings.binds {
+        match mounts.iter().find_map(|mount| bind_source(mount, listed)) {
+            Some(source) => sources.push(source),
+            None => problems.add(format!(
+                "label {BINDS}: the service has no bind mount {listed:?}: give its path in the container"
+            )),
+        }
+    }
+    for inner in
+        sources.iter().filter(|inner| sources.iter().filter(|outer| Path::new(inner).starts_with(outer)).count() > 1)
+    {
+        problems.add(format!("label {BINDS}: {inner:?} is part of another listed mount: list only that one"));
+    }
+    for mount in mounts {
+        if let MountKind::Volume { source, .. } = &mount.kind {
+            sources.push(source);
+        }
+    }
+    for source in sources.iter().filter(|source| source.contains("{{") && source.contains(".Node")) {
+        problems.add(format!(
+            "label {label}: mount {source:?} would have another name on another node: remove .Node from its template"
+        ));
+    }
+    let is_written = |path: &&String| {
+        local_mounts(&spec.task).any(|mount| mount.is_writable && Path::new(mount.target) == Path::new(path))
+    };
+    for path in settings.skipped.iter().filter(is_written) {
+        let label = SnapshotOptions::SKIP;
+        problems.add(format!("label {label}: a snapshot always holds the named volume at {path:?}: remove that path"));
+    }
+    let written: Vec<_> = local_mounts(&spec.task).filter(|mount| mount.is_writable).collect();
+    for device in written.iter().filter_map(|mount| mount.device).filter(|device| device.starts_with("/dev/")) {
+        problems.add(format!("label {label}: a snapshot cannot hold the block device {device}: mount it on the host, and bind a directory in it"));
+    }
+    problems.add_if(written.is_empty() && settings.binds.is_empty(), || {
+        format!("label {label}: the service writes to no named local volume: mount one, or list bind mounts in {BINDS}")
+    });
+    problems.add_if(sources.len() > SNAPSHOT_TREES_MAX, || {
+        format!("label {label}: a snapshot can hold at most {SNAPSHOT_TREES_MAX} mounts")
+    });
+}
+
+/// Returns the settings, if the labels ask for anything.
+fn check_labels(
+    tables: &Tables,
+    stored: Option<&Labels>,
+    labels: &Labels,
+    problems: &mut Problems,
+) -> Option<Settings> {
+    let settings = match Settings::from_labels(labels) {
+        Ok(settings) => settings,
+        Err(problem) => {
+            // An earlier release stored any label.
+            problems.add_if(!stored.is_some_and(|stored| are_same(stored, labels)), || problem);
+            return None;
+        }
+    };
+    if let Some(backup) = &settings.backup {
+        let secret = credentials::secret(tables, labels)
+            .ok_or_else(|| format!("the backup's secret {:?} was not found: create it first", backup.secret));
+        if let Err(problem) = secret.and_then(|secret| credentials::environment(&secret.spec, &backup.to)) {
+            problems.add(problem);
+        }
+    }
+    is_requested(labels).then_some(settings)
+}
+
+pub(super) fn check_swarm_backups(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
+    let mut problems = Problems::default();
+    if let Some(settings) = check_labels(tables, tables.cluster().map(|it| &it.spec.labels), labels, &mut problems) {
+        problems.add_if(settings.standby.is_some(), || {
+            format!("label {STANDBY} applies only to services: add managers instead")
+        });
+    }
+    problems.into_result()
+}
+
+/// Returns what is backed up with the secret, and the location of its repository.
+pub(super) fn backup_users<'a>(
+    tables: &'a Tables,
+    secret: &'a SecretOrConfig,
+) -> impl Iterator<Item = (&'a str, &'a String)> {
+    let services = tables.services().map(|service| (service.spec.name.as_str(), &service.spec.labels));
+    let all = services.chain(tables.cluster().map(|cluster| ("the swarm", &cluster.spec.labels)));
+    let users =
+        all.filter(|(_, labels)| credentials::secret(tables, labels).is_some_and(|found| found.id == secret.id));
+    users.filter_map(|(name, labels)| Some((name, labels.get(BACKUP_TO)?)))
+}

@@ -1,0 +1,119 @@
+//! What a deployer's stack may use: its own objects, and what an administrator has allowed it beyond those.
+
+pub(crate) mod allow_list;
+pub(crate) mod entry;
+pub(crate) mod ownership;
+
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use shoal_proto::model::{CONFINED, Confinement, MountKind, ServiceSpec, TaskSpec};
+use shoal_syntax::access::{Allowance, Allowances};
+
+use crate::store::{PendingState, Tables};
+
+pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &str) -> bool {
+    let Some(allowed) = tables.policy_of(stack).and_then(|policy| policy.allowed.get(&kind)) else { return false };
+    allowed.contains(value)
+        || match kind {
+            Allowance::Port => value
+                .parse()
+                .is_ok_and(|port| allowed.iter().filter_map(|text| ports(text)).any(|range| range.contains(&port))),
+            Allowance::Host => {
+                allowed.iter().filter_map(|host| host.strip_prefix('*')).any(|domain| value.ends_with(domain))
+            }
+            _ => false,
+        }
+}
+
+fn ports(text: &str) -> Option<RangeInclusive<u16>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
+}
+
+pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Result<(), String> {
+    for (kind, value) in allowances.iter().flat_map(|(kind, values)| values.iter().map(move |value| (*kind, value))) {
+        let is_name = |name: &str| {
+            !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
+        };
+        let (is_valid, example) = match kind {
+            Allowance::Port => (ports(value).is_some(), "a port or a range, such as 8000-8099"),
+            Allowance::Host => (
+                is_name(value.trim_start_matches("*."))
+                    && !value.contains(|it: char| it.is_uppercase() || ":/".contains(it)),
+                "a name in lower case, such as shop.example.com or *.example.com",
+            ),
+            Allowance::Api => (value == "read-only", "read-only"),
+            Allowance::Bind => (
+                value.starts_with('/') && !value.contains("{{") && !value.contains("/.."),
+                "an absolute path, optionally with :ro",
+            ),
+            Allowance::Capability => (is_name(value) && *value == capability(value), "a name such as NET_ADMIN"),
+            Allowance::Alias | Allowance::Backup => (!value.is_empty(), "the value that the stack file has"),
+            Allowance::Config
+            | Allowance::LogDriver
+            | Allowance::Network
+            | Allowance::Resource
+            | Allowance::Secret
+            | Allowance::Sysctl
+            | Allowance::Ulimit
+            | Allowance::Volume => (is_name(value), "one name"),
+        };
+        if !is_valid || value.contains(char::is_control) {
+            return Err(format!("invalid allowance {kind}={value:?}: use {example}"));
+        }
+    }
+    // A task could replace the inner path with a symlink to anywhere.
+    let contains = |outer: &str, inner: &str| {
+        Path::new(inner.trim_end_matches(":ro")).ancestors().skip(1).any(|above| above == Path::new(outer))
+    };
+    for own in allowances.get(&Allowance::Bind).into_iter().flatten() {
+        let mounts = tables.services().flat_map(|service| &service.spec.task.container.mounts);
+        let mut paths = mounts.filter_map(|mount| match &mount.kind {
+            MountKind::Bind { source, .. } => Some(source),
+            MountKind::Volume { options, .. } => options.driver_options.get("device"),
+            _ => None,
+        });
+        if let Some(inner) = paths.find(|path| contains(own, path)) {
+            return Err(format!("a service mounts {inner}, which is inside {own}: allow that path, or {own}:ro"));
+        }
+        let all = tables.stack_policies().map(|policy| &policy.allowed).chain([allowances]);
+        if let Some(other) = all
+            .filter_map(|it| it.get(&Allowance::Bind))
+            .flatten()
+            .find(|other| contains(own, other) || contains(other, own))
+        {
+            return Err(format!(
+                "the allowed paths {own} and {other} are nested, and the outer one is writable: allow only one of them"
+            ));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn capability(name: &str) -> String {
+    name.to_ascii_uppercase().trim_start_matches("CAP_").to_owned()
+}
+
+pub(crate) fn confinement(tables: &Tables, stack: &str, spec: &TaskSpec) -> Confinement {
+    let allowed = spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
+        MountKind::Volume { source, .. } if is_allowed(tables, stack, Allowance::Volume, source) => {
+            Some(source.clone())
+        }
+        _ => None,
+    });
+    Confinement { stack: stack.to_owned(), allowed_volumes: allowed.collect() }
+}
+
+/// Confines a stored spec that the current request puts to use, unless an administrator makes that request.
+pub(crate) fn confine_for_author(pending: &PendingState, spec: &mut ServiceSpec) {
+    if pending.author.as_ref().is_some_and(|author| !author.is_admin) {
+        confine(pending.tables(), spec);
+    }
+}
+
+/// Marks a deployer's spec, so that nodes check its volumes.
+pub(crate) fn confine(tables: &Tables, spec: &mut ServiceSpec) {
+    let label = confinement(tables, spec.stack().unwrap_or_default(), &spec.task).to_label();
+    spec.labels.insert(CONFINED.to_owned(), label);
+}

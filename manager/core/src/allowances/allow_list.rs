@@ -1,0 +1,332 @@
+//! The allow-list for the specs of deployers.
+//!
+//! The patterns are exhaustive on purpose: a new field does not compile until it is listed, and a new `shoal.*` label is
+//! refused. Bind a field to `_` only if no value of it can affect the host or another stack.
+
+use shoal_proto::model::{
+    BindOptions, CONFINED, ContainerSpec, DEPENDS_ON, DnsConfig, EndpointSpec, HealthCheck, Labels, LogDriver, Mount,
+    MountKind, MountPropagation, NetworkAttachmentSpec, NetworkDriver, NetworkSpec, Placement, PortConfig, Privileges,
+    ROUTE, Resources, RouteSpec, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef,
+    SecretOrConfigSpec, ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
+};
+use shoal_syntax::access::Allowance;
+use shoal_syntax::host_access::{API, PRIVILEGED, SHM_SIZE};
+
+use super::ownership::{may_name_service, may_take_name, may_use_volume};
+use super::{capability, is_allowed};
+use crate::labels::VERSION_OF;
+use crate::labels::backups::{BACKUP_SECRET, BACKUP_TO, BINDS, Settings, bind_source};
+use crate::limits::CONFINED_SERVICE_NAME_LENGTH;
+use crate::store::Tables;
+
+/// The service labels that affect only the service, without their prefix.
+const HARMLESS_LABELS: &str = "at-most-one autoscale autoscale.cpu autoscale.idle autoscale.requests \
+    canary backup.command backup.keep backup.schedule backup.timezone backup.verify-schedule one-off-of pre-start \
+    canary.promote-after canary.rollback-after \
+    rebalance reschedule-after route.allow route.h2c route.max-body route.redirect route.sticky route.strip-prefix schedule \
+    schedule.concurrency schedule.history schedule.missed schedule.timezone snapshot.command \
+    snapshot.max-freeze snapshot.skip standby standby.failover-after standby.max-age wait-for-volumes watch-image";
+
+/// The most problems that one refusal lists.
+const PROBLEMS_MAX: usize = 20;
+
+/// Collects the settings that the deployers of one stack may not use.
+pub(crate) struct AllowList<'a> {
+    tables: &'a Tables,
+    stack: &'a str,
+    problems: Vec<String>,
+    missing: Vec<String>,
+}
+
+impl<'a> AllowList<'a> {
+    /// Returns the problems that `visit` finds, as one message.
+    pub(crate) fn check(tables: &'a Tables, stack: &'a str, visit: impl FnOnce(&mut Self)) -> Result<(), String> {
+        let mut list = Self { tables, stack, problems: Vec::new(), missing: Vec::new() };
+        visit(&mut list);
+        if !list.missing.is_empty() {
+            list.problems.push(format!(
+                "what an administrator has yet to allow: shoal stack allow {stack} {}",
+                list.missing.join(" ")
+            ));
+        }
+        if list.problems.is_empty() { Ok(()) } else { Err(list.problems.join("; ")) }
+    }
+
+    fn refuse_if(&mut self, is_used: bool, what: impl std::fmt::Display) {
+        if is_used {
+            add(&mut self.problems, what.to_string());
+        }
+    }
+
+    fn require(&mut self, kind: Allowance, value: &str) {
+        if !is_allowed(self.tables, self.stack, kind, value) {
+            // An administrator may paste it into a shell.
+            let is_plain = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
+            let quoted = || format!("'{}'", value.replace(|it: char| it == '\'' || it.is_control(), "?"));
+            add(&mut self.missing, format!("{kind}={}", if is_plain { value.to_owned() } else { quoted() }));
+        }
+    }
+
+    fn owns(&self, labels: &Labels) -> bool {
+        labels.get(STACK_LABEL).is_some_and(|owner| owner == self.stack)
+    }
+
+    /// `stored` has the labels of the object that already has the name.
+    fn identity(&mut self, name: &str, labels: &Labels, stored: Option<&Labels>) {
+        let is_own = stored.map_or_else(|| may_take_name(self.tables, self.stack, name), |labels| self.owns(labels));
+        self.name(name, labels, is_own);
+    }
+
+    fn service_identity(&mut self, name: &str, labels: &Labels) {
+        let is_own = match self.tables.service_named(name) {
+            Some(stored) => self.owns(&stored.spec.labels),
+            None => may_name_service(self.tables, self.stack, name),
+        };
+        self.name(name, labels, is_own);
+    }
+
+    fn name(&mut self, name: &str, labels: &Labels, is_own: bool) {
+        let stack = self.stack;
+        self.refuse_if(
+            !is_own,
+            format_args!("the name {name:?}, which must begin with {stack}_ and belong to no other stack"),
+        );
+        self.refuse_if(!self.owns(labels), format_args!("{name:?} without the label {STACK_LABEL}={stack}"));
+    }
+
+    pub(crate) fn service(&mut self, spec: &ServiceSpec) {
+        let ServiceSpec { name, labels, task, endpoint, mode: _, update: _, rollback: _, given_parts: _ } = spec;
+        self.service_identity(name, labels);
+        self.refuse_if(
+            name.len() > CONFINED_SERVICE_NAME_LENGTH,
+            format_args!("a name of more than {CONFINED_SERVICE_NAME_LENGTH} characters"),
+        );
+        for (key, value) in labels {
+            self.service_label(spec, key, value.trim());
+        }
+        let EndpointSpec { ports, mode: _ } = endpoint;
+        for PortConfig { published_port, name: _, protocol: _, target_port: _, mode: _, host_address: _ } in ports {
+            self.require(Allowance::Port, &published_port.to_string());
+        }
+        self.task(name, task);
+    }
+
+    /// Admission refuses the values that cannot be parsed.
+    fn service_label(&mut self, spec: &ServiceSpec, key: &str, value: &str) {
+        let Some(short) = key.strip_prefix("shoal.") else { return };
+        match key {
+            // The leader replaces it.
+            CONFINED => {}
+            ROUTE => {
+                for route in RouteSpec::from_labels(&spec.labels).ok().flatten().into_iter().flat_map(|it| it.routes) {
+                    self.require(Allowance::Host, &route.host);
+                }
+            }
+            BINDS => self.replaced_data(spec),
+            BACKUP_TO => self.require(Allowance::Backup, value),
+            BACKUP_SECRET | "shoal.route.basic-auth" | "shoal.route.certificate" => {
+                // Both, because the second takes over if the first is removed.
+                for name in [&format!("{}_{value}", self.stack), value] {
+                    if let Some(secret) = self.tables.secret_or_config_named(SecretOrConfigKind::Secret, name) {
+                        self.reference(secret);
+                    }
+                }
+            }
+            DEPENDS_ON => {
+                for (name, _) in spec.dependencies().unwrap_or_default() {
+                    self.service_identity(&name, &spec.labels);
+                }
+            }
+            _ => self
+                .refuse_if(!HARMLESS_LABELS.split(' ').any(|known| known == short), format_args!("the label {key:?}")),
+        }
+    }
+
+    pub(crate) fn task(&mut self, service: &str, spec: &TaskSpec) {
+        let TaskSpec { container, resources, placement, networks, log_driver, restart: _, force_update: _ } = spec;
+        let Placement { constraints: _, preferences: _, max_replicas: _, platforms: _ } = placement;
+        let Resources { generic, named_generic, limits: _, reservations: _, swap_bytes: _, memory_swappiness: _ } =
+            resources;
+        generic.keys().chain(named_generic.keys()).for_each(|kind| self.require(Allowance::Resource, kind));
+        // The other drivers connect from the host.
+        if let Some(LogDriver { name, options }) = log_driver
+            && !matches!(name.as_str(), "" | "json-file" | "local" | "none")
+            && self.tables.cluster().is_none_or(|cluster| cluster.spec.log_driver != *log_driver)
+        {
+            self.require(Allowance::LogDriver, name);
+            options
+                .iter()
+                .filter(|(key, _)| key.ends_with("-address"))
+                .for_each(|(_, address)| self.require(Allowance::LogDriver, address));
+        }
+        for NetworkAttachmentSpec { target, aliases, driver_options } in networks {
+            self.refuse_if(!driver_options.is_empty(), "driver options of a network attachment");
+            let network = self.tables.resolve_network(target).map(|network| &network.spec);
+            if network.map_or(target == "none", |network| self.owns(&network.labels) && network.per_host.is_none()) {
+                continue;
+            }
+            self.require(Allowance::Network, network.map_or(target, |network| &network.name));
+            // Other stacks resolve these names.
+            for alias in aliases.iter().chain(&container.hostname) {
+                if alias.contains(['.', '{']) || !may_take_name(self.tables, self.stack, alias) {
+                    self.require(Allowance::Alias, alias);
+                }
+            }
+        }
+        self.container(service, container);
+    }
+
+    fn container(&mut self, service: &str, spec: &ContainerSpec) {
+        #[rustfmt::skip]
+let ContainerSpec {
+            labels, privileges, mounts, sysctls, capability_add, ulimits, oom_score_adj, secrets_and_configs, health_check, dns,
+            image: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _, init: _, stop_signal: _, tty: _,
+            open_stdin: _, read_only: _, stop_grace_period: _, hosts: _, capability_drop: _, pull_credentials: _,
+        } = spec;
+        let DnsConfig { nameservers: _, search: _, options: _ } = dns;
+        let (None
+        | Some(HealthCheck { test: _, interval: _, timeout: _, start_period: _, start_interval: _, retries: _ })) =
+            health_check;
+        for (key, value) in labels {
+            match (key.as_str(), value.trim()) {
+                (SHM_SIZE, _) | (PRIVILEGED, "false") => {}
+                (API, value) => self.require(Allowance::Api, value),
+                (STACK_LABEL, _) => self.refuse_if(value != self.stack, "another stack's label on its containers"),
+                _ => self.refuse_if(key.starts_with("shoal."), format_args!("the container label {key:?}")),
+            }
+        }
+        let Privileges { seccomp_unconfined, seccomp_profile, apparmor_unconfined, no_new_privileges: _ } = privileges;
+        self.refuse_if(*seccomp_unconfined || seccomp_profile.is_some(), "another seccomp profile");
+        self.refuse_if(*apparmor_unconfined, "turning AppArmor off");
+        self.refuse_if(*oom_score_adj < 0, "a negative OOM score adjustment");
+        sysctls.keys().for_each(|name| self.require(Allowance::Sysctl, name));
+        ulimits.iter().for_each(|ulimit| self.require(Allowance::Ulimit, &ulimit.name));
+        capability_add.iter().for_each(|name| self.require(Allowance::Capability, &capability(name)));
+        mounts.iter().for_each(|mount| self.mount(service, mount));
+        for SecretOrConfigRef { kind, id, name, target: _ } in secrets_and_configs {
+            match self.tables.secret_or_config(*id) {
+                Some(object) => self.reference(object),
+                None => self.refuse_if(true, format_args!("the {kind} {name:?}, which does not exist")),
+            }
+        }
+    }
+
+    fn reference(&mut self, object: &SecretOrConfig) {
+        let kind = match object.kind {
+            SecretOrConfigKind::Secret => Allowance::Secret,
+            SecretOrConfigKind::Config => Allowance::Config,
+        };
+        if !self.owns(&object.spec.labels) {
+            self.require(kind, object.spec.labels.get(VERSION_OF).unwrap_or(&object.spec.name));
+        }
+    }
+
+    fn mount(&mut self, service: &str, mount: &Mount) {
+        let Mount { kind, read_only, target: _, consistency: _ } = mount;
+        match kind {
+            MountKind::Tmpfs { options: TmpfsOptions { size_bytes: _, mode: _, exec: _, uid: _, gid: _ } } => {}
+            MountKind::Cluster { source } => self.require(Allowance::Volume, source),
+            // Only the exact path, because a task can put symlinks below it.
+            MountKind::Bind {
+                source,
+                options: BindOptions { propagation, read_only_non_recursive, non_recursive: _, create_source: _ },
+            } => {
+                self.refuse_if(
+                    matches!(propagation, MountPropagation::Shared | MountPropagation::RShared),
+                    "shared mount propagation",
+                );
+                self.refuse_if(source.ends_with(":ro"), format_args!("the bind source {source:?}"));
+                if !is_allowed(self.tables, self.stack, Allowance::Bind, source) {
+                    let suffix = if *read_only && !read_only_non_recursive { ":ro" } else { "" };
+                    self.require(Allowance::Bind, &format!("{source}{suffix}"));
+                }
+            }
+            MountKind::Volume {
+                source,
+                options: VolumeOptions { driver, driver_options, no_copy: _, labels: _, subpath: _ },
+            } => {
+                let is_plain = matches!(driver.as_str(), "" | "local") && driver_options.is_empty();
+                let mut stored = self.tables.stack_services(self.stack).flat_map(|it| &it.spec.task.container.mounts);
+                if !is_plain && !stored.any(|known| known.kind == *kind) {
+                    self.refuse_if(true, format_args!("a new driver or driver options of volume {source:?}"));
+                } else if !is_plain || !(source.is_empty() || self.owns_volume(service, source)) {
+                    self.require(Allowance::Volume, source);
+                }
+            }
+        }
+    }
+
+    /// Other templates could expand to any name.
+    fn owns_volume(&self, service: &str, source: &str) -> bool {
+        let mut name = source
+            .replace("{{ .", "{{.")
+            .replace(" }}", "}}")
+            .replace("{{.Service.Name}}", service)
+            .replace("{{.Task.Name}}", &format!("{service}.*"));
+        for field in ["{{.Task.Slot}}", "{{.Task.ID}}", "{{.Node.ID}}", "{{.Node.Hostname}}"] {
+            name = name.replace(field, "*");
+        }
+        !name.contains('{') && may_use_volume(self.tables, self.stack, &name)
+    }
+
+    pub(crate) fn network(&mut self, spec: &NetworkSpec) {
+        let NetworkSpec {
+            name,
+            labels,
+            driver,
+            driver_options,
+            ingress,
+            ipam,
+            ipam_options,
+            reserved,
+            per_host,
+            attachable: _,
+            internal: _,
+            families: _,
+        } = spec;
+        let stored = self.tables.resolve_network(name);
+        self.identity(name, labels, stored.map(|stored| &stored.spec.labels));
+        // Nothing changes an existing network.
+        if stored.is_some() {
+            return;
+        }
+        self.refuse_if(*driver != NetworkDriver::Overlay || per_host.is_some(), "a network driver other than overlay");
+        self.refuse_if(*ingress, "an ingress network");
+        self.refuse_if(
+            !ipam.is_empty() || !ipam_options.is_empty() || !reserved.is_empty(),
+            "choosing a network's addresses",
+        );
+        for key in driver_options.keys() {
+            self.refuse_if(
+                !matches!(key.as_str(), "encrypted" | "com.docker.network.driver.mtu"),
+                format_args!("the network option {key:?}"),
+            );
+        }
+    }
+
+    pub(crate) fn secret_or_config(&mut self, kind: SecretOrConfigKind, spec: &SecretOrConfigSpec) {
+        let SecretOrConfigSpec { name, labels, driver, data: _, template: _ } = spec;
+        let stored = self.tables.secret_or_config_named(kind, name).map(|stored| &stored.spec);
+        self.identity(name, labels, stored.map(|stored| &stored.labels));
+        // A driver chooses the value by the labels.
+        self.refuse_if(driver.is_some() || stored.is_some_and(|stored| stored.driver.is_some()), "a secret driver");
+    }
+
+    /// A restore or a failover replaces the bind mounts that snapshots hold, even if the task only reads them.
+    fn replaced_data(&mut self, spec: &ServiceSpec) {
+        for listed in Settings::from_labels(&spec.labels).unwrap_or_default().binds {
+            spec.task
+                .container
+                .mounts
+                .iter()
+                .filter_map(|mount| bind_source(mount, &listed))
+                .for_each(|source| self.require(Allowance::Bind, source));
+        }
+    }
+}
+
+fn add(list: &mut Vec<String>, text: String) {
+    if list.len() < PROBLEMS_MAX && !list.contains(&text) {
+        list.push(text);
+    }
+}

@@ -1,0 +1,128 @@
+//! Parses the secret that holds restic's environment variables.
+//!
+//! Errors never quote a value, or a line that may be a password.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use shoal_proto::model::{Labels, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Sensitive};
+
+use crate::labels::backups::BACKUP_SECRET;
+use crate::limits::BACKUP_SECRET_BYTES;
+use crate::store::Tables;
+
+/// None of these makes restic run a command or read a file of the host.
+const ALLOWED: &str = "RESTIC_PASSWORD RESTIC_REST_USERNAME RESTIC_REST_PASSWORD \
+    AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN AWS_DEFAULT_REGION B2_ACCOUNT_ID B2_ACCOUNT_KEY \
+    AZURE_ACCOUNT_NAME AZURE_ACCOUNT_KEY AZURE_ACCOUNT_SAS AZURE_ENDPOINT_SUFFIX GOOGLE_PROJECT_ID GOOGLE_ACCESS_TOKEN \
+    ST_AUTH ST_USER ST_KEY OS_AUTH_URL OS_REGION_NAME OS_USERNAME OS_USER_ID OS_PASSWORD OS_TENANT_ID OS_TENANT_NAME \
+    OS_USER_DOMAIN_NAME OS_USER_DOMAIN_ID OS_PROJECT_NAME OS_PROJECT_DOMAIN_NAME OS_PROJECT_DOMAIN_ID OS_TRUST_ID \
+    OS_APPLICATION_CREDENTIAL_ID OS_APPLICATION_CREDENTIAL_NAME OS_APPLICATION_CREDENTIAL_SECRET OS_STORAGE_URL OS_AUTH_TOKEN";
+
+/// Repository prefixes, each with variables of which it needs one. Without them, restic would use the host's own identity.
+const REQUIRED: [(&str, &[&str]); 5] = [
+    ("", &["RESTIC_PASSWORD"]),
+    ("s3:", &["AWS_ACCESS_KEY_ID"]),
+    ("s3:", &["AWS_SECRET_ACCESS_KEY"]),
+    ("azure:", &["AZURE_ACCOUNT_KEY", "AZURE_ACCOUNT_SAS"]),
+    ("gs:", &["GOOGLE_ACCESS_TOKEN"]),
+];
+
+/// Finds the secret that the labels name. In a stack, the stack's own comes first.
+pub(crate) fn secret<'a>(tables: &'a Tables, labels: &Labels) -> Option<&'a Arc<SecretOrConfig>> {
+    let name = labels.get(BACKUP_SECRET)?.trim();
+    let named = |name: &str| tables.secret_or_config_named(SecretOrConfigKind::Secret, name);
+    labels.get(STACK_LABEL).and_then(|stack| named(&format!("{stack}_{name}"))).or_else(|| named(name))
+}
+
+pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
+    let parsed = if secret.driver.is_some() {
+        Err("it comes from a driver".to_owned())
+    } else {
+        parse(secret.data.reveal(), location)
+    };
+    parsed.map_err(|reason| format!("backups cannot use secret {}: {reason}", secret.name))
+}
+
+fn parse(data: &[u8], location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
+    if data.len() > BACKUP_SECRET_BYTES {
+        return Err("it can have at most 16 KiB".to_owned());
+    }
+    let text = shoal_syntax::text::decode(data).map_err(|error| error.to_string())?;
+    let mut variables = BTreeMap::new();
+    for (line, number) in text.lines().map(str::trim).zip(1..) {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=').unwrap_or_default();
+        let name = name.trim();
+        if name.is_empty()
+            || !name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+            || line.contains('\r')
+        {
+            return Err(format!("line {number} is not NAME=VALUE, such as RESTIC_PASSWORD=..."));
+        }
+        if !ALLOWED.split(' ').any(|allowed| allowed == name) {
+            return Err(format!(
+                "{name} on line {number} is not allowed: keep only RESTIC_PASSWORD and the storage's credentials"
+            ));
+        }
+        let value = value.trim();
+        let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+        // The user must know exactly which password protects the backups.
+        if unquoted.is_none() && (value.contains(" #") || value.starts_with(['"', '\''])) {
+            return Err(format!(
+                "the value on line {number} is ambiguous: quote all of it, and put comments on their own lines"
+            ));
+        }
+        if variables.insert(name.to_owned(), Sensitive(unquoted.unwrap_or(value).to_owned())).is_some() {
+            return Err(format!("it sets {name} twice: remove one line"));
+        }
+    }
+    for (_, names) in REQUIRED.iter().filter(|(prefix, _)| location.starts_with(prefix)) {
+        if !names.iter().any(|name| variables.get(*name).is_some_and(|value| !value.0.is_empty())) {
+            return Err(format!("it must set {}", names.join(" or ")));
+        }
+    }
+    Ok(variables)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_files_as_people_save_them() {
+        for text in [
+            "RESTIC_PASSWORD=a b=#",
+            "\u{feff}# keys\r\n\r\nRESTIC_PASSWORD=a b=#\r\n",
+            "export RESTIC_PASSWORD='a b=#'\n",
+            "  RESTIC_PASSWORD = \"a b=#\" \n",
+        ] {
+            assert_eq!(parse(text.as_bytes(), "/backups").unwrap()["RESTIC_PASSWORD"].0, "a b=#", "{text:?}");
+            let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!(parse(&utf16, "/backups").unwrap()["RESTIC_PASSWORD"].0, "a b=#", "{text:?}");
+        }
+    }
+
+    #[test]
+    fn refuses_what_is_unsafe_or_unclear_without_quoting_a_value() {
+        for (text, expected) in [
+            ("hunter2", "line 1 is not NAME=VALUE"),
+            ("hunter2==", "line 1 is not NAME=VALUE"),
+            ("RESTIC_PASSWORD_COMMAND=hunter2", "RESTIC_PASSWORD_COMMAND on line 1 is not allowed"),
+            ("RESTIC_PASSWORD_FILE=hunter2", "not allowed"),
+            ("RESTIC_REPOSITORY=hunter2", "not allowed"),
+            ("LD_PRELOAD=hunter2", "not allowed"),
+            ("RESTIC_PASSWORD=hunter2 # old", "ambiguous"),
+            ("RESTIC_PASSWORD='hunter2", "ambiguous"),
+            ("RESTIC_PASSWORD=hunter2\nRESTIC_PASSWORD=hunter2", "twice"),
+            ("RESTIC_PASSWORD=", "must set RESTIC_PASSWORD"),
+            ("RESTIC_PASSWORD=hunter2", "must set AWS_ACCESS_KEY_ID"),
+            ("RE\0", "UTF-8"),
+        ] {
+            let error = parse(text.as_bytes(), "s3:host/bucket").unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{text:?}: {error}");
+        }
+    }
+}

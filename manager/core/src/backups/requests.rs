@@ -1,0 +1,190 @@
+//! Handles users' requests for backups, restores and failovers. A request is applied to all of its slots or to none.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Activity, ControlError, ControlErrorKind, ControlReply, DataJobReports, DataWork, Id, NodeId, Protection,
+    ProtectionRequest, RecoveryPoint, Switch, SwitchCause, SwitchStage, Timestamp,
+};
+
+use super::assignments::repository;
+use super::draft::Draft;
+use super::{schedule, standby, switch, view};
+use crate::labels::backups::{BACKUP_TO, STANDBY};
+use crate::limits::DATA_JOBS_MAX;
+use crate::lookup::{find_node, find_service, split_slot};
+use crate::names::truncate_middle;
+use crate::predicates::is_live;
+use crate::random::Random;
+use crate::store::{PendingState, Tables};
+use crate::volumes::protected::Subject;
+
+pub(crate) fn list(
+    tables: &Tables,
+    reports: &DataJobReports,
+    reference: Option<&str>,
+    now: Timestamp,
+) -> Result<ControlReply, ControlError> {
+    let objects = match reference {
+        Some(reference) => find(tables, reference)?,
+        None => tables.protections().collect(),
+    };
+    Ok(ControlReply::Protections(objects.into_iter().map(|object| view::view(tables, reports, object, now)).collect()))
+}
+
+/// A service stands for its slots that have a task, or for all of them if none has.
+fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protection>>, ControlError> {
+    let missing = |text: String| ControlError::new(ControlErrorKind::NotFound, truncate_middle(text));
+    if reference.is_empty() {
+        let text = "the swarm's state has no backups: set them up with shoal swarm update --backup-to";
+        return Ok(vec![tables.protection_of("", 0).ok_or_else(|| missing(text.to_owned()))?]);
+    }
+    let (name, slot) = split_slot(reference);
+    let name = &find_service(tables, name)?.spec.name;
+    let all: Vec<_> = tables.service_protections(name).collect();
+    if all.is_empty() {
+        return Err(missing(format!(
+            "service {name} has no backups and no standby copy: set the label {BACKUP_TO} or {STANDBY}"
+        )));
+    }
+    if let Some(slot) = slot {
+        return Ok(vec![
+            tables.protection_of(name, slot).ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?,
+        ]);
+    }
+    let mut active = all.clone();
+    active.retain(|object| Subject::new(tables, object).tasks.iter().any(|task| is_live(task)));
+    Ok(if active.is_empty() { all } else { active })
+}
+
+pub(crate) fn apply(
+    pending: &mut PendingState,
+    random: &mut Random,
+    reference: &str,
+    request: &ProtectionRequest,
+) -> Result<ControlReply, ControlError> {
+    let mut objects = find(pending.tables(), reference)?;
+    let verb = match request {
+        ProtectionRequest::Backup => "back up",
+        ProtectionRequest::Verify => "verify the backups of",
+        ProtectionRequest::Restore { .. } => "restore",
+        ProtectionRequest::Failover { .. } => "fail over",
+        ProtectionRequest::Cancel => "cancel the work on",
+    };
+    if *request == ProtectionRequest::Verify {
+        // The slots share one repository.
+        objects.truncate(1);
+    } else if let ([first, _, ..], ProtectionRequest::Restore { .. } | ProtectionRequest::Failover { .. }) =
+        (&objects[..], request)
+    {
+        let text = format!("service {} has several replicas: name one, such as {}", first.service, first.subject());
+        return Err(ControlError::new(ControlErrorKind::Invalid, text));
+    }
+    let ids: Vec<_> = objects.iter().map(|object| object.id).collect();
+    let mut plans = Vec::new();
+    for id in &ids {
+        let Some(mut draft) = Draft::new(pending, random, *id) else { continue };
+        schedule::follow_labels(&mut draft);
+        if let Err(reason) = begin(&mut draft, request) {
+            let text = truncate_middle(format!("cannot {verb} {}: {reason}", draft.object.subject()));
+            return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+        }
+        plans.push(draft.finish());
+    }
+    plans.into_iter().for_each(|plan| plan.apply(pending, random));
+    let objects = ids.iter().filter_map(|id| pending.tables().protection(*id));
+    Ok(ControlReply::Protections(
+        objects.map(|object| view::view(pending.tables(), &DataJobReports::new(), object, pending.now())).collect(),
+    ))
+}
+
+fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), String> {
+    if *request != ProtectionRequest::Cancel
+        && let Some(switch) = &draft.object.switch
+    {
+        return Err(format!("a {} is in progress: wait for it, or use shoal backup cancel", switch.activity()));
+    }
+    match request {
+        ProtectionRequest::Backup => {
+            repository(draft.tables, &draft.object)?;
+            let node = draft.snapshot_node()?;
+            // A backup that is running lacks the latest writes, so this one follows it.
+            draft.object.jobs.retain(|job| job.issued_at.is_some() || job.work.activity() != Some(Activity::Backup));
+            draft.add_job(
+                node,
+                DataWork::Backup { may_begin_series: true, is_scheduled: false },
+                draft.subject.trees_on(node),
+            );
+        }
+        ProtectionRequest::Verify if draft.object.job(Activity::Verify).is_some() => {}
+        ProtectionRequest::Verify => {
+            repository(draft.tables, &draft.object)?;
+            schedule::begin_verification(draft)?;
+        }
+        ProtectionRequest::Restore { at, node } => begin_restore(draft, *at, node.as_deref())?,
+        &ProtectionRequest::Failover { is_forced } => {
+            let planned = switch::plan_failover(&draft.subject, &draft.object, SwitchCause::Failover { is_forced })?;
+            switch::begin(draft, planned);
+        }
+        ProtectionRequest::Cancel => {
+            if let Some(switch) = draft.object.switch.as_ref().filter(|switch| switch.stage == SwitchStage::Committed) {
+                return Err(format!("its {} is committed", switch.activity()));
+            }
+            cancel(draft, "cancelled");
+            draft.object.scheduled_until = Timestamp::default();
+        }
+    }
+    Ok(())
+}
+
+fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str>) -> Result<(), String> {
+    if draft.object.service.is_empty() {
+        return Err("use restic dump and shoal swarm restore".to_owned());
+    }
+    repository(draft.tables, &draft.object)?;
+    if draft.object.jobs.len() >= DATA_JOBS_MAX {
+        return Err("too many old copies wait for nodes that are down: remove those nodes".to_owned());
+    }
+    let node = match (node, draft.usable_home()) {
+        (Some(reference), _) => find_node(draft.tables, reference).map_err(|error| error.message)?.id,
+        (None, Some(home)) => home,
+        (None, None) => standby::best_node(&draft.subject, draft.object.home.unwrap_or(NodeId::from_random(0)))?.id,
+    };
+    let planned = Switch {
+        cause: SwitchCause::Restore,
+        stage: SwitchStage::Preparing,
+        from: draft.object.home,
+        to: draft.new_copy(node),
+        point: RecoveryPoint { trees: draft.subject.trees(), ..RecoveryPoint::default() },
+        is_lossless: false,
+    };
+    switch::check(&draft.subject, &draft.object, &planned)?;
+    draft.add_job(node, DataWork::Restore { copy: planned.to.id, at }, planned.point.trees.clone());
+    switch::begin(draft, planned);
+    Ok(())
+}
+
+fn cancel(draft: &mut Draft<'_>, reason: &str) {
+    if let Some(switch) = draft.object.switch.as_ref().filter(|switch| switch.stage < SwitchStage::Committed) {
+        draft.fail(switch.activity(), reason.to_owned());
+    }
+    while let Some(activity) = draft.object.jobs.iter().find_map(|job| job.work.activity()) {
+        draft.withdraw(activity);
+        draft.fail(activity, reason.to_owned());
+    }
+}
+
+/// Ends the work in progress in a recovered swarm, whose state may be older than the data.
+pub(crate) fn abandon(pending: &mut PendingState) {
+    for id in pending.tables().protections().map(|object| object.id).collect::<Vec<_>>() {
+        let mut random =
+            Random::new([id.bits() as u64, (id.bits() >> 64) as u64, pending.index(), pending.now().0 as u64]);
+        let Some(mut draft) = Draft::new(pending, &mut random, id) else { continue };
+        if draft.object.service.is_empty() {
+            // The state was saved by this job.
+            draft.withdraw(Activity::Backup);
+        }
+        cancel(&mut draft, "the swarm was recovered meanwhile");
+        draft.finish().apply(pending, &mut random);
+    }
+}

@@ -1,0 +1,53 @@
+//! Says what the loss of nodes would cost a volume.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{Activity, NodeId, Protection, RecoveryPoint, Timestamp, VolumeRecord};
+
+use super::slot::users_of;
+use crate::names::{node_name, utc};
+use crate::store::Tables;
+use crate::volumes::protected::is_up;
+
+/// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
+pub(crate) fn recovery(tables: &Tables, record: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
+    let covers = |point: &RecoveryPoint| point.trees.iter().any(|tree| tree.name() == record.name);
+    let sharing = tables.copy_records(record.node, &record.name).filter(|other| other.is_current);
+    let objects = sharing
+        .filter_map(|other| other.user.as_ref())
+        .filter_map(|user| tables.protection_of(&user.service_name, user.slot));
+    let mut copies = Vec::new();
+    for object in objects {
+        if let Some(standby) = &object.standby
+            && covers(&standby.point)
+            && !lost.contains(&standby.copy.node)
+            && is_up(tables, standby.copy.node)
+        {
+            copies.push((standby.point.at, format!("standby on {}", node_name(tables, standby.copy.node))));
+        }
+        if let (Some(point), Some((location, _))) = (&object.backup, &object.repository)
+            && covers(point)
+            && !has_failed_verification(tables, object)
+        {
+            let place = if location.starts_with('/') {
+                format!("backup, if {location} outlives the host")
+            } else {
+                "backup".to_owned()
+            };
+            copies.push((point.at, place));
+        }
+    }
+    copies.into_iter().max().map(|(at, place)| (at, format!("writes since {} ({place})", utc(at))))
+}
+
+/// Returns whether the slot's repository may be damaged. Any slot that shares it may have verified it.
+pub(super) fn has_failed_verification(tables: &Tables, object: &Protection) -> bool {
+    let Some((location, _)) = &object.repository else { return false };
+    let outcomes = users_of(tables, location).filter_map(|user| user.outcomes.get(&Activity::Verify));
+    outcomes.max_by_key(|outcome| outcome.at).is_some_and(|outcome| outcome.failures > 0)
+}
+
+/// Formats the time between two instants, rounded up to a second.
+pub(super) fn age(now: Timestamp, earlier: Timestamp) -> String {
+    format!("{:#}", jiff::SignedDuration::from_secs(now.since(earlier).as_secs_f64().ceil() as i64))
+}

@@ -1,0 +1,133 @@
+//! Which tasks use the data of a slot, and whether its nodes can be given jobs.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    CONFINED, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, Protection, Task, TaskId, TaskState,
+    Timestamp, Tree,
+};
+
+use crate::allowances::entry::check_labels_reach;
+use crate::names::display_name;
+use crate::predicates::is_live;
+use crate::store::Tables;
+use crate::store::mounts::{local_mounts, volume_name};
+use crate::volumes::protected::{Subject, check_node, is_up};
+use crate::volumes::{advice, records};
+
+impl<'a> Subject<'a> {
+    /// Like [`Self::check_complete`], but also fails if the home does not find a volume. Snapshots are still tried then,
+    /// because they make the node look again.
+    pub(super) fn check_intact(&self, object: &Protection) -> Result<(), String> {
+        for record in self.next.iter().flat_map(|next| records::needed_by(self.tables, next)) {
+            if let Some(fault) = record.fault {
+                return Err(advice::describe_fault(self.tables, &record, fault));
+            }
+        }
+        self.check_complete(object)
+    }
+
+    /// Returns the tasks that may be writing to the trees on a node, including those of other slots.
+    pub(super) fn writers_on(&self, node: NodeId) -> Vec<&'a Arc<Task>> {
+        let trees = self.trees();
+        let may_run = |task: &Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
+        self.tables.node_tasks(node).filter(|task| may_run(task) && mounts(self.tables, task, &trees, true)).collect()
+    }
+
+    /// Like [`check_node`], and checks that a deployer's labels may act on the slot's tasks there. An older node would not
+    /// check who owns a deployer's volumes.
+    pub(super) fn check_node(&self, id: NodeId) -> Result<&'a Arc<Node>, String> {
+        let node = check_node(self.tables, id)?;
+        if node.description.format_version < FormatVersion::V10
+            && self.labels.is_some_and(|labels| labels.contains_key(CONFINED))
+        {
+            return Err(format!("node {} is too old for a deployer's service: upgrade it", display_name(node)));
+        }
+        if let Some(service) = self.service {
+            // During a canary, the next task may have the earlier spec too.
+            for task in self.active_tasks_on(id).chain(&self.next) {
+                check_labels_reach(self.tables, service, task)?;
+            }
+        }
+        Ok(node)
+    }
+
+    fn active_tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Task> {
+        let tasks = self.tasks.iter().copied().map(Arc::as_ref);
+        tasks.filter(move |task| task.node == Some(node) && !task.status.state.is_terminal())
+    }
+
+    /// Returns the tasks on a node in which a deployer's commands may run, or `None` if they are an administrator's.
+    pub(super) fn tasks_for_commands(&self, node: NodeId) -> Option<Vec<TaskId>> {
+        let service = self.service.filter(|service| service.spec.labels.contains_key(CONFINED))?;
+        let allowed = self.active_tasks_on(node).filter(|task| check_labels_reach(self.tables, service, task).is_ok());
+        Some(allowed.map(|task| task.id).collect())
+    }
+
+    /// Checks that the trees can be put on a node other than the home, without replacing the data of another slot.
+    pub(super) fn check_names_free(&self, node: &Node, trees: &[Tree]) -> Result<(), String> {
+        let mut records = trees.iter().flat_map(|tree| self.tables.copy_records(node.id, tree.name()));
+        if let Some(taken) = records.find(|record| self.is_used_by_other(record)) {
+            let user = records::user_name(self.tables, taken);
+            return Err(format!("{user} has its own volume {} on {}", taken.name, display_name(node)));
+        }
+        let is_other =
+            |task: &Task| self.next.as_ref().is_some_and(|next| (next.service, next.slot) != (task.service, task.slot));
+        match self
+            .tables
+            .node_tasks(node.id)
+            .find(|task| is_live(task) && is_other(task) && uses(self.tables, task, trees))
+        {
+            Some(task) => Err(format!("task {} uses the same directory on {}", task.name(), display_name(node))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the phase of the move that has yet to decide where the data is.
+    pub(super) fn move_phase(&self) -> Option<MovePhase> {
+        Some(self.tables.move_holding(self.next.as_ref()?)?.phase).filter(|phase| !phase.is_outcome())
+    }
+}
+
+/// Returns whether an assigned task mounts one of the trees on its node.
+pub(super) fn uses(tables: &Tables, task: &Task, trees: &[Tree]) -> bool {
+    mounts(tables, task, trees, false)
+}
+
+fn mounts(tables: &Tables, task: &Task, trees: &[Tree], must_write: bool) -> bool {
+    let Some(node) = task.node else { return false };
+    let is_tree = |name: String| trees.iter().any(|tree| tree.name() == name);
+    let is_bound = |mount: &Mount| {
+        let MountKind::Bind { source, .. } = &mount.kind else { return false };
+        let source = volume_name(task, &NodeDescription::default(), source);
+        trees.iter().any(|tree| matches!(tree, Tree::Directory { path, .. } if Path::new(&source).starts_with(path)))
+    };
+    local_mounts(&task.spec)
+        .any(|mount| (mount.is_writable || !must_write) && is_tree(mount.name_on(tables, task, node)))
+        || task.spec.container.mounts.iter().any(|mount| !(mount.read_only && must_write) && is_bound(mount))
+}
+
+/// Returns whether a task must not be sent to its node yet, because the node has to rename its data first.
+pub(crate) fn is_withheld(tables: &Tables, task: &Task) -> bool {
+    let mut jobs = task.node.into_iter().flat_map(|node| tables.node_data_jobs(node));
+    is_live(task)
+        && task.status.state == TaskState::Assigned
+        && jobs.any(|(_, job)| job.work.renames_trees() && uses(tables, task, &job.trees))
+}
+
+pub(crate) fn has_standby(tables: &Tables, task: &Task) -> bool {
+    tables.protection_of(&task.service_name, task.slot).is_some_and(|object| object.copies().next().is_some())
+}
+
+/// Returns the records of the slots that use a repository.
+pub(super) fn users_of<'a>(tables: &'a Tables, location: &'a str) -> impl Iterator<Item = &'a Arc<Protection>> {
+    tables.protections().filter(move |object| object.repository.as_ref().is_some_and(|(to, _)| to == location))
+}
+
+/// Returns when the home became unreachable, if it is.
+pub(super) fn lost_at(tables: &Tables, object: &Protection, now: Timestamp) -> Option<Timestamp> {
+    let home = object.home.filter(|home| !is_up(tables, *home))?;
+    Some(object.lost_at.unwrap_or_else(|| tables.node(home).map_or(now, |node| node.status.since)))
+}

@@ -1,0 +1,184 @@
+//! Warns about a spec whose copies do less than the user may expect, and about a change that ends or weakens them.
+
+use shoal_proto::model::{Mount, MountKind, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes};
+
+use crate::labels::backups::{
+    BACKUP_KEEP, BACKUP_SCHEDULE, BackupSettings, MANUAL, Settings, StandbySettings, bind_source,
+};
+use crate::store::mounts::local_mounts;
+
+/// Returns the warnings about the backups and the standby copy that a spec asks for.
+#[must_use]
+pub fn of_spec(spec: &ServiceSpec) -> Vec<String> {
+    let settings = Settings::from_labels(&spec.labels).unwrap_or_default();
+    let mut warnings = Vec::new();
+    if let Some(backup) = &settings.backup {
+        warnings.extend(no_schedule(backup));
+        if backup.schedule.is_none() && !backup.keep.is_empty() {
+            warnings.push(format!("label {BACKUP_KEEP} has no effect, because it removes only scheduled backups"));
+        }
+    }
+    if settings.backup.is_some() || settings.standby.is_some() {
+        warnings.extend(left_out(spec, &settings));
+    }
+    warnings.iter().map(|warning| format!("service {}: {warning}", spec.name)).collect()
+}
+
+/// Only the node knows the volumes that the image declares, so each snapshot warns again.
+fn left_out(spec: &ServiceSpec, settings: &Settings) -> Option<String> {
+    let is_held = |mount: &Mount| {
+        local_mounts(&spec.task).any(|local| local.target == mount.target)
+            || settings.binds.iter().any(|listed| bind_source(mount, listed).is_some())
+    };
+    let has_data = |mount: &Mount| !mount.read_only && !matches!(mount.kind, MountKind::Tmpfs { .. });
+    let mounts = spec.task.container.mounts.iter().filter(|mount| has_data(mount) && !is_held(mount));
+    SnapshotOptions::left_out_warning(&settings.skipped, mounts.map(|mount| mount.target.as_str()).collect())
+}
+
+pub(super) fn no_schedule(settings: &BackupSettings) -> Option<String> {
+    (settings.schedule.is_none() && !settings.is_manual).then(|| {
+        format!("no backup is scheduled: set the label {BACKUP_SCHEDULE} to a cron expression such as @daily, or to {MANUAL}")
+    })
+}
+
+/// Returns one warning with everything that an update ends or weakens. A deploy or a rollback replaces all labels, so the
+/// user may not have meant to.
+#[must_use]
+pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+    let [old, new] = [before, after].map(|spec| Settings::from_labels(&spec.labels).unwrap_or_default());
+    let mut losses = Vec::new();
+    if let Some(backup) = &old.backup {
+        losses.extend(weaker_backups(backup, new.backup.as_ref()));
+    }
+    if let Some(standby) = old.standby {
+        losses.extend(weaker_standby(standby, new.standby));
+    }
+    if new.backup.is_some() || new.standby.is_some() {
+        let dropped = old.binds.iter().filter(|path| !new.binds.contains(path));
+        losses.extend(dropped.map(|path| format!("leaves {path} out of its snapshots")));
+    }
+    if has_written_volumes(after) && own_wait_setting(after, &new) < own_wait_setting(before, &old) {
+        losses.push(format!("may let its tasks start without their data (see the label {WAIT_FOR_VOLUMES})"));
+    }
+    (!losses.is_empty()).then(|| {
+        format!(
+            "WARNING: this change of service {} {}. If you did not mean to, add the labels again; a stack file needs them \
+             under deploy.labels",
+            after.name,
+            losses.join(", and ")
+        )
+    })
+}
+
+fn weaker_backups(old: &BackupSettings, new: Option<&BackupSettings>) -> Vec<String> {
+    let Some(new) = new else { return vec!["ends its backups".to_owned()] };
+    let mut losses = Vec::new();
+    if new.to != old.to {
+        losses.push(format!("leaves its earlier backups behind in {}", old.to));
+    }
+    if old.schedule.is_some() && new.schedule.is_none() {
+        losses.push("ends its scheduled backups".to_owned());
+    }
+    if old.verify_schedule.is_some() && new.verify_schedule.is_none() {
+        losses.push("ends the scheduled verification of its backups".to_owned());
+    }
+    if old.schedule.is_some() && keeps_fewer(&old.keep, &new.keep) {
+        losses.push(format!("keeps fewer backups (see the label {BACKUP_KEEP})"));
+    }
+    losses
+}
+
+/// Returns whether the new rules of retention may remove a backup that the old ones keep.
+fn keeps_fewer(old: &[String], new: &[String]) -> bool {
+    let parse = |rule: &String| {
+        let (period, value) = rule.split_once('=')?;
+        let count: u32 = value.trim_end_matches(['h', 'd']).parse().ok()?;
+        Some((period.to_owned(), if value.ends_with('d') { count * 24 } else { count }))
+    };
+    let is_covered = |(period, count): (String, u32)| {
+        new.iter().filter_map(parse).any(|(new_period, new_count)| new_period == period && new_count >= count)
+    };
+    !new.is_empty() && (old.is_empty() || !old.iter().filter_map(parse).all(is_covered))
+}
+
+fn weaker_standby(old: StandbySettings, new: Option<StandbySettings>) -> Vec<String> {
+    let Some(new) = new else { return vec!["ends its standby copy".to_owned()] };
+    let mut losses = Vec::new();
+    if new.interval > old.interval {
+        losses.push("lets its standby copy grow older".to_owned());
+    }
+    if old.failover_after.is_some() && new.failover_after.is_none() {
+        losses.push("ends its automatic failover".to_owned());
+    }
+    losses
+}
+
+fn has_written_volumes(spec: &ServiceSpec) -> bool {
+    local_mounts(&spec.task).any(|mount| mount.is_writable)
+}
+
+/// Like `wait_policy`, without the swarm's default.
+fn own_wait_setting(spec: &ServiceSpec, settings: &Settings) -> WaitForVolumes {
+    let has_copies = settings.backup.is_some() || settings.standby.is_some();
+    match WaitForVolumes::from_labels(&spec.labels).unwrap_or_default() {
+        Some(WaitForVolumes::No) => WaitForVolumes::No,
+        Some(_) | None if has_copies => WaitForVolumes::Always,
+        own => own.unwrap_or(WaitForVolumes::No),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BACKUPS: &str = "backup.to=/a backup.secret=keys backup.schedule=@daily";
+
+    /// The labels are separated by spaces, and lack their prefix.
+    fn spec(labels: &str) -> ServiceSpec {
+        let mut spec = ServiceSpec { name: "db".to_owned(), ..ServiceSpec::default() };
+        let pairs = labels.split(' ').filter_map(|pair| pair.split_once('='));
+        spec.labels = pairs.map(|(key, value)| (format!("shoal.{key}"), value.to_owned())).collect();
+        let volume = |source: &str| MountKind::Volume { source: source.to_owned(), options: Default::default() };
+        let bind = MountKind::Bind { source: "/srv".to_owned(), options: Default::default() };
+        spec.task.container.mounts =
+            vec![Mount::new(volume("data"), "/data"), Mount::new(volume(""), "/cache"), Mount::new(bind, "/files")];
+        spec
+    }
+
+    #[test]
+    fn a_spec_is_warned_about_what_it_leaves_out() {
+        let warnings = |labels: &str| of_spec(&spec(labels)).join("\n");
+        assert_eq!(warnings(""), "");
+        assert!(warnings("standby=1m").contains("snapshots leave out /cache, /files:"));
+        assert_eq!(warnings("standby=1m snapshot.binds=/files snapshot.skip=/cache/"), "");
+        let unscheduled = "backup.to=/a backup.secret=keys snapshot.skip=/cache,/files";
+        assert!(warnings(unscheduled).contains("no backup is scheduled"));
+        assert_eq!(warnings(&format!("{unscheduled} backup.schedule=manual")), "");
+        assert!(warnings(&format!("{unscheduled} backup.schedule=manual backup.keep=7")).contains("has no effect"));
+    }
+
+    #[test]
+    fn each_weakening_is_named_and_its_opposite_is_not() {
+        let cases = [
+            (BACKUPS.to_owned(), String::new(), "ends its backups, and may let its tasks start without their data"),
+            (BACKUPS.to_owned(), format!("{BACKUPS} backup.schedule=manual"), "ends its scheduled backups"),
+            (BACKUPS.to_owned(), format!("{BACKUPS} backup.keep=7"), "keeps fewer"),
+            (format!("{BACKUPS} backup.keep=2d"), format!("{BACKUPS} backup.keep=30h"), "keeps fewer"),
+            (
+                format!("{BACKUPS} backup.verify-schedule=@weekly"),
+                BACKUPS.to_owned(),
+                "ends the scheduled verification",
+            ),
+            (format!("{BACKUPS} standby=1m"), BACKUPS.to_owned(), "ends its standby copy"),
+            ("standby=1m".to_owned(), "standby=1h".to_owned(), "grow older"),
+            ("standby=1m standby.failover-after=1m".to_owned(), "standby=1m".to_owned(), "automatic failover"),
+            ("standby=1m snapshot.binds=/files".to_owned(), "standby=1m".to_owned(), "leaves /files out"),
+            ("wait-for-volumes=always".to_owned(), "wait-for-volumes=true".to_owned(), "without their data"),
+        ];
+        for (strong, weak, expected) in cases {
+            let warning = of_change(&spec(&strong), &spec(&weak)).unwrap_or_default();
+            assert!(warning.contains(expected), "{strong} to {weak}: {warning}");
+            assert_eq!(of_change(&spec(&weak), &spec(&strong)), None);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Parses the driver options of an overlay network.
+
+use shoal_proto::model::NetworkSpec;
+
+pub(crate) const OPTION_ENCRYPTED: &str = "encrypted";
+
+/// Docker's driver option that sets a network's MTU.
+pub(crate) const OPTION_MTU: &str = "com.docker.network.driver.mtu";
+
+/// Returns the MTU that the user set for the network, if any.
+pub(crate) fn requested_mtu(spec: &NetworkSpec) -> Option<u32> {
+    spec.driver_options.get(OPTION_MTU)?.parse().ok()
+}
+
+/// Returns whether the network's traffic between hosts is encrypted.
+pub(crate) fn is_encrypted(spec: &NetworkSpec) -> bool {
+    spec.driver_options.get(OPTION_ENCRYPTED).and_then(|text| parse_encrypted_option(text)).unwrap_or(false)
+}
+
+/// Returns whether the `encrypted` option is true in a spelling that only YAML has, such as `yes`.
+pub(crate) fn is_encrypted_by_yaml_boolean(spec: &NetworkSpec) -> bool {
+    spec.driver_options.get(OPTION_ENCRYPTED).is_some_and(|text| parse_yaml_boolean(text) == Some(true))
+}
+
+fn parse_yaml_boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "y" | "yes" | "on" => Some(true),
+        "n" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// Parses the `encrypted` option with the boolean spellings of Docker and of stack files. An empty value means true.
+pub(crate) fn parse_encrypted_option(text: &str) -> Option<bool> {
+    match text {
+        "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
+        _ => parse_yaml_boolean(text),
+    }
+}

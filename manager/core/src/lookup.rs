@@ -1,0 +1,174 @@
+//! Resolves a user's reference to an object: an ID, a name, or an unambiguous ID prefix.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    ControlError, ControlErrorKind, Move, MoveSubject, Network, Node, NodeState, SecretOrConfig, SecretOrConfigKind,
+    Service, ServiceMode, Task, Volume,
+};
+
+use crate::names::{node_name, truncate_middle};
+use crate::predicates::is_live;
+use crate::store::Tables;
+
+pub(crate) fn find_service<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Service>, ControlError> {
+    let exact = reference.parse().ok().and_then(|id| tables.service(id));
+    let named = || tables.service_named(reference);
+    match exact.or_else(named) {
+        Some(service) => Ok(service),
+        None => by_prefix("service", reference, tables.services().map(|it| (it.id.to_string(), it))),
+    }
+}
+
+pub(crate) fn find_network<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Network>, ControlError> {
+    let exact = reference.parse().ok().and_then(|id| tables.network(id));
+    let named = || tables.network_named(reference);
+    match exact.or_else(named) {
+        Some(network) => Ok(network),
+        None => by_prefix("network", reference, tables.networks().map(|it| (it.id.to_string(), it))),
+    }
+}
+
+pub(crate) fn find_secret_or_config<'a>(
+    tables: &'a Tables,
+    kind: SecretOrConfigKind,
+    reference: &str,
+) -> Result<&'a Arc<SecretOrConfig>, ControlError> {
+    let exact = reference.parse().ok().and_then(|id| tables.secret_or_config(id)).filter(|object| object.kind == kind);
+    let named = || tables.secret_or_config_named(kind, reference);
+    match exact.or_else(named) {
+        Some(object) => Ok(object),
+        None => {
+            let all = tables.secrets_and_configs().filter(|object| object.kind == kind);
+            by_prefix(&kind.to_string(), reference, all.map(|it| (it.id.to_string(), it)))
+        }
+    }
+}
+
+/// Does not match ID prefixes: the name of a local volume must never resolve to an unrelated cluster volume.
+pub(crate) fn find_volume<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Volume>, ControlError> {
+    let exact = reference.parse().ok().and_then(|id| tables.volume(id));
+    let named = || tables.volumes_by_source(reference).find(|volume| volume.spec.name == reference);
+    let unknown =
+        || ControlError::new(ControlErrorKind::NotFound, truncate_middle(format!("get {reference}: no such volume")));
+    exact.or_else(named).ok_or_else(unknown)
+}
+
+/// Like `find_node_strictly`, but a name also means the only node that has it and is not down, as after a rejoin.
+pub(crate) fn find_node<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Node>, ControlError> {
+    find_node_strictly(tables, reference).or_else(|error| {
+        let mut live = tables.nodes().filter(|node| has_name(node, reference) && node.status.state != NodeState::Down);
+        match (live.next(), live.next()) {
+            (Some(node), None) => Ok(node),
+            _ => Err(error),
+        }
+    })
+}
+
+fn has_name(node: &Node, name: &str) -> bool {
+    node.description.hostname == name || node.spec.name == name
+}
+
+/// Matches the hostname or the name in the spec. Node names need not be unique.
+pub(crate) fn find_node_strictly<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Node>, ControlError> {
+    if let Some(node) = reference.parse().ok().and_then(|id| tables.node(id)) {
+        return Ok(node);
+    }
+    let named: Vec<_> = tables.nodes().filter(|node| has_name(node, reference)).collect();
+    match named.as_slice() {
+        [node] => Ok(node),
+        [] => by_prefix("node", reference, tables.nodes().map(|it| (it.id.to_string(), it))),
+        several => Err(ambiguous("node", reference, several.len())),
+    }
+}
+
+pub(crate) fn find_task<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Task>, ControlError> {
+    if let Some(task) = reference.parse().ok().and_then(|id| tables.task(id)) {
+        return Ok(task);
+    }
+    match tables.tasks().find(|task| task.name() == reference) {
+        Some(task) => Ok(task),
+        None => by_prefix("task", reference, tables.tasks().map(|it| (it.id.to_string(), it))),
+    }
+}
+
+/// Like `find_task`, but also accepts `service.slot`. That selects the slot's live task, or else its newest one.
+pub(crate) fn find_task_in_slot<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Task>, ControlError> {
+    let found = find_task(tables, reference);
+    let Some((service, slot)) = reference.rsplit_once('.').filter(|_| found.is_err()) else { return found };
+    let Some(service) = tables.service_named(service) else { return found };
+    let is_in_slot = |task: &&Arc<Task>| match task.slot {
+        0 => task.node.is_some_and(|node| node.to_string() == slot || node_name(tables, node) == slot),
+        _ => task.display_slot().to_string() == slot,
+    };
+    let tasks = tables.service_tasks(service.id).filter(is_in_slot);
+    tasks.max_by_key(|task| (is_live(task), task.meta.created_at, task.id)).map_or(found, Ok)
+}
+
+/// Also matches the name of a container, a service or a slot, and then selects its newest move.
+pub(crate) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Move>, ControlError> {
+    let is_named = |object: &&Arc<Move>| match &object.subject {
+        MoveSubject::Container { name, .. } => name == reference,
+        MoveSubject::Task { service_name, slot, .. } => {
+            service_name == reference || format!("{service_name}.{slot}") == reference
+        }
+    };
+    match tables.moves().filter(is_named).max_by_key(|object| object.meta.created_at) {
+        Some(object) => Ok(object),
+        None => by_prefix("move", reference, tables.moves().map(|it| (it.id.to_string(), it))),
+    }
+}
+
+fn by_prefix<'a, T>(
+    kind: &str,
+    reference: &str,
+    all: impl Iterator<Item = (String, &'a Arc<T>)>,
+) -> Result<&'a Arc<T>, ControlError> {
+    let candidates: Vec<&Arc<T>> =
+        all.filter(|(id, _)| !reference.is_empty() && id.starts_with(reference)).map(|(_, object)| object).collect();
+    match candidates.as_slice() {
+        [object] => Ok(object),
+        [] => {
+            Err(ControlError::new(ControlErrorKind::NotFound, truncate_middle(format!("{kind} {reference} not found"))))
+        }
+        several => Err(ambiguous(kind, reference, several.len())),
+    }
+}
+
+fn ambiguous(kind: &str, reference: &str, count: usize) -> ControlError {
+    let text = format!("{kind} {reference} is ambiguous ({count} matches found): use a longer ID prefix");
+    ControlError::new(ControlErrorKind::Ambiguous, truncate_middle(text))
+}
+
+/// Resolves a service with one slot, or a task, to its slot.
+pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service>, u64), ControlError> {
+    let service = match find_service(tables, reference) {
+        Ok(service) => service,
+        Err(unknown) => {
+            // A slot that was scaled away has no task to find.
+            let (name, slot) = reference.rsplit_once('.').unwrap_or_default();
+            if let (Some(service), Ok(slot)) = (tables.service_named(name), slot.parse())
+                && tables.slot_volume_records(name, slot).next().is_some()
+            {
+                return Ok((service, slot));
+            }
+            let task = find_task_in_slot(tables, reference);
+            let task = task.map_err(|error| if reference.contains('.') { error } else { unknown })?;
+            return Ok((find_service(tables, &task.service.to_string())?, task.slot));
+        }
+    };
+    let mut slots = tables.service_tasks(service.id).filter(|task| is_live(task)).map(|task| task.slot);
+    let first = slots.next().unwrap_or(1);
+    if matches!(service.spec.mode, ServiceMode::Replicated { .. }) && slots.any(|slot| slot != first) {
+        let name = &service.spec.name;
+        let text = format!("service {name} has several replicas: name one, such as {name}.{first}");
+        return Err(ControlError::new(ControlErrorKind::Invalid, text));
+    }
+    Ok((service, first))
+}
+
+/// Splits `SERVICE[.SLOT]`.
+pub(crate) fn split_slot(reference: &str) -> (&str, Option<u64>) {
+    let numbered = reference.rsplit_once('.').and_then(|(name, slot)| Some((name, Some(slot.parse().ok()?))));
+    numbered.unwrap_or((reference, None))
+}

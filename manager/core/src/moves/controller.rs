@@ -1,0 +1,205 @@
+//! Advances moves from phase to phase as their nodes report, and keeps the slot of a moving task on its data.
+//!
+//! While a move holds a slot, the slot's tasks run only on the move's `home`, and in phase `Stopping` nowhere. This
+//! module stops the others, and the scheduler places none (see `scheduler::volume_affinity`). The remaining reconcilers
+//! replace tasks as usual, so a restart, an update or a change of scale needs no special case.
+//!
+//! Reports are leader memory. The nodes repeat them to each new leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::model::{Availability, Move, MovePhase, NodeId, NodeState, Task, TaskState, Timestamp};
+
+use super::slot;
+use crate::limits::{FINISHED_MOVES_KEPT, MOVE_STALL};
+use crate::names::node_name;
+use crate::plan::{Plan, Step};
+use crate::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stopping};
+use crate::reconcile::move_reports::ReportedMoves;
+use crate::reconcile::restart_policy::MOVED;
+use crate::store::{Slot, Tables};
+use crate::volumes::waiting::may_leave_data;
+
+/// Returns whether the reconciler has to look at the move.
+pub(crate) fn is_open(object: &Move) -> bool {
+    !object.is_finished() || object.holds_slot
+}
+
+/// Plans the next change of one move.
+pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, object: &Move, now: Timestamp) -> Plan {
+    let slot = object.subject.slot().filter(|_| object.holds_slot);
+    let tasks = slot.map(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot)))).unwrap_or_default();
+    let mut change = MoveChange { tables, reports, now, tasks, next: object.clone(), steps: Vec::new() };
+    change.label_stopped_tasks();
+    match object.phase {
+        MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => {
+            if let Err(reason) = change.advance() {
+                (change.next.phase, change.next.error) = (MovePhase::Aborted, reason);
+            }
+        }
+        MovePhase::Committed => change.await_start(),
+        MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned => change.finish(),
+    }
+    change.stop_misplaced_tasks();
+    let MoveChange { next, steps, .. } = change;
+    let steps = if next == *object { steps } else { vec![Step::SetMove { object: Box::new(next), with: steps }] };
+    Plan { steps, wake: None }
+}
+
+/// Plans the deletion of the oldest finished moves.
+pub(crate) fn decide_history(tables: &Tables) -> Plan {
+    let mut closed: Vec<&Arc<Move>> = tables.moves().filter(|object| !is_open(object)).collect();
+    closed.sort_by_key(|object| object.meta.updated_at);
+    closed.truncate(closed.len().saturating_sub(FINISHED_MOVES_KEPT));
+    Plan { steps: closed.iter().map(|object| Step::DeleteMove { id: object.id }).collect(), wake: None }
+}
+
+/// The change of one move that is being planned.
+struct MoveChange<'a> {
+    tables: &'a Tables,
+    reports: &'a ReportedMoves,
+    now: Timestamp,
+    /// The tasks of the held slot, oldest first.
+    tasks: Vec<&'a Arc<Task>>,
+    next: Move,
+    /// The changes to tasks that go with it.
+    steps: Vec<Step>,
+}
+
+impl MoveChange<'_> {
+    fn has_completed(&self, node: NodeId, phase: MovePhase) -> bool {
+        self.reports.get(self.next.id, node).is_some_and(|report| report.completed == Some(phase))
+    }
+
+    fn has_live_task(&self) -> bool {
+        self.tasks.iter().any(|task| is_live(task))
+    }
+
+    /// Returns whether the slot has no task, and the volume records will lead a later one to its data.
+    fn needs_no_task(&self) -> bool {
+        !self.has_live_task() && self.tables.has_volume_records()
+    }
+
+    /// Enters the next phase, up to the commit, if the current one is complete. An error is a reason to abort.
+    fn advance(&mut self) -> Result<(), String> {
+        let Move { source, target, phase, .. } = self.next;
+        self.check_node("target", target)?;
+        if self.next.holds_slot && !self.has_live_task() && !self.tables.has_volume_records() {
+            return Err(format!("{} was removed or has ended", self.next.subject));
+        }
+        // A verified copy no longer depends on the source.
+        if phase == MovePhase::Stopping && self.has_completed(target, phase) {
+            return self.commit();
+        }
+        self.check_node("source", source)?;
+        if phase == MovePhase::Checking && self.has_completed(source, phase) {
+            self.next.phase = MovePhase::Copying;
+        } else if phase == MovePhase::Copying && self.has_completed(target, phase) {
+            slot::recheck(self.tables, &self.next)?;
+            self.next.phase = MovePhase::Stopping;
+        } else if self.is_stalled() {
+            return Err(format!("the move made no progress for {} minutes", MOVE_STALL.as_secs() / 60));
+        }
+        Ok(())
+    }
+
+    fn check_node(&self, role: &str, node: NodeId) -> Result<(), String> {
+        let name = || node_name(self.tables, node);
+        if let Some(error) = self.reports.get(self.next.id, node).and_then(|report| report.error.as_ref()) {
+            return Err(format!("{role} node {}: {error}", name()));
+        }
+        match self.tables.node(node).map(|node| node.status.state) {
+            Some(NodeState::Ready | NodeState::Unknown) => Ok(()),
+            Some(NodeState::Down | NodeState::Disconnected) => Err(format!("{role} node {} is unreachable", name())),
+            None => Err(format!("{role} node {node} was removed from the swarm")),
+        }
+    }
+
+    /// A node that has not reported to this leader yet either will at once, or is marked down.
+    fn is_stalled(&self) -> bool {
+        let grace = self.tasks.iter().filter_map(|task| task.spec.container.stop_grace_period).max();
+        let limit = MOVE_STALL.saturating_add(grace.unwrap_or(Duration::ZERO));
+        let last = self.reports.last_change(&self.next);
+        last.is_some_and(|at| self.now.since(at.max(self.next.meta.updated_at)) >= limit)
+    }
+
+    /// Makes the target the home. The volume records follow in the same entry.
+    fn commit(&mut self) -> Result<(), String> {
+        slot::recheck(self.tables, &self.next)?;
+        (self.next.phase, self.next.home) = (MovePhase::Committed, self.next.target);
+        Ok(())
+    }
+
+    /// Waits, without a time limit, until the subject has started on the target.
+    fn await_start(&mut self) {
+        let Move { source, target, .. } = self.next;
+        let has_run = |task: &&Arc<Task>| {
+            task.node == Some(target) && task.status.running_since() >= Some(self.next.meta.created_at)
+        };
+        let service = self.next.subject.slot().map(|(service, _)| service);
+        let is_started = service.is_none() || self.tasks.iter().any(has_run) || self.needs_no_task();
+        if self.tables.node(target).is_none() {
+            (self.next.phase, self.next.home) = (MovePhase::Abandoned, source);
+            self.next.error = format!("target node {target} was removed from the swarm; the source keeps its copy");
+        } else if self.has_completed(target, MovePhase::Committed) && is_started {
+            (self.next.phase, self.next.holds_slot) = (MovePhase::Started, false);
+        } else if !is_started && service.is_some_and(|service| self.tables.service(service).is_none()) {
+            self.next.phase = MovePhase::Abandoned;
+            self.next.error = "the service was removed before it started on the target; both nodes keep a copy".into();
+        }
+    }
+
+    /// Records which nodes have acted on the outcome, and lets go of the slot when that is safe.
+    fn finish(&mut self) {
+        let is_done = |node| {
+            let completed = self.reports.get(self.next.id, node).and_then(|report| report.completed);
+            completed.is_some_and(MovePhase::is_outcome) || self.tables.node(node).is_none()
+        };
+        let [source_done, target_done] = [self.next.source, self.next.target].map(is_done);
+        self.next.source_done |= source_done;
+        self.next.target_done |= target_done;
+        self.next.holds_slot = self.next.holds_slot && self.must_hold_slot();
+    }
+
+    /// A failed move pins its slot to the node with the volumes until a task runs there again. On a drained source the
+    /// slot stays pinned, because the drain would start the task elsewhere without the data.
+    fn must_hold_slot(&self) -> bool {
+        let (tables, home) = (self.tables, self.next.home);
+        let service = self.next.subject.slot().and_then(|(service, _)| tables.service(service));
+        let (Some(service), Some(node)) = (service, tables.node(home)) else { return false };
+        let is_settled = !self.next.awaits(home) && !self.tasks.iter().any(|task| is_stopping(tables, task));
+        if may_leave_data(service) || self.needs_no_task() {
+            return !is_settled && !is_down_or_removed(tables, home);
+        }
+        let runs =
+            |task: &&Arc<Task>| is_live(task) && task.node == Some(home) && task.status.state == TaskState::Running;
+        let is_drained_source = home == self.next.source && node.spec.availability == Availability::Drain;
+        !is_settled || is_drained_source || node.status.state != NodeState::Ready || !self.tasks.iter().any(runs)
+    }
+
+    /// Stops the tasks that are assigned to a node on which the slot must not run, and creates their replacement. The
+    /// replacement waits in the scheduler.
+    fn stop_misplaced_tasks(&mut self) {
+        let Some((id, slot)) = self.next.subject.slot().filter(|_| self.next.holds_slot) else { return };
+        let allowed = (self.next.phase != MovePhase::Stopping).then_some(self.next.home);
+        let live = self.tasks.iter().copied().filter(|task| is_live(task));
+        let (misplaced, others): (Vec<&Arc<Task>>, Vec<&Arc<Task>>) =
+            live.partition(|task| task.node.is_some() && task.node != allowed);
+        for task in &misplaced {
+            self.steps.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            self.next.stopped.push(task.id);
+        }
+        if let Some(service) = self.tables.service(id).filter(|_| !misplaced.is_empty() && others.is_empty()) {
+            let desired = initial_desired_state(service, TaskState::Running);
+            self.steps.push(Step::Create { service: id, slot: Slot::Number(slot), run: None, desired });
+        }
+    }
+
+    fn label_stopped_tasks(&mut self) {
+        let stopped = self.next.stopped.iter().filter_map(|id| self.tables.task(*id));
+        for task in stopped.filter(|task| task.status.state == TaskState::Shutdown && task.status.message != MOVED) {
+            self.steps.push(Step::SetObserved { task: task.id, state: TaskState::Shutdown, message: MOVED });
+        }
+    }
+}

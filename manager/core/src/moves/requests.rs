@@ -1,0 +1,189 @@
+//! Creates, cancels and shows moves.
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Availability, Confinement, ControlError, ControlErrorKind, ControlReply, Meta, Move, MoveId, MovePhase,
+    MoveRequest, MoveView, Service, TaskState,
+};
+use shoal_syntax::access::Allowance;
+
+use super::admit::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move};
+use crate::allowances::is_allowed;
+use crate::lookup::{find_move, find_node, find_slot};
+use crate::names::node_name;
+use crate::objects::unused_id;
+use crate::plan::Step;
+use crate::predicates::{exited_on_its_own, is_live};
+use crate::random::Random;
+use crate::reconcile::execute;
+use crate::reconcile::move_reports::ReportedMoves;
+use crate::store::{PendingState, Slot, Tables};
+
+pub(crate) fn create(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    request: MoveRequest,
+    target: &str,
+) -> Result<ControlReply, ControlError> {
+    let tables = pending_state.tables();
+    let target = find_node(tables, target)?;
+    let mut confinement = None;
+    let admitted = match request {
+        MoveRequest::Container { node, id, name } => {
+            admit_container_move(tables, (id, name), find_node(tables, &node.to_string())?, target)?
+        }
+        MoveRequest::Task { reference } => {
+            let (service, slot) = find_slot(tables, &reference)?;
+            let admitted = admit_task_move(tables, service, slot, target)?;
+            if pending_state.author.as_ref().is_some_and(|author| !author.is_admin) {
+                confinement = Some(confine(tables, service, &admitted)?);
+            }
+            admitted
+        }
+    };
+    let object = insert(pending_state, random, admitted, confinement);
+    Ok(ControlReply::Move(Box::new(view(pending_state.tables(), &ReportedMoves::default(), &object))))
+}
+
+/// Returns the limits that the source node enforces on a deployer's move. They are needed because the slot may have
+/// volumes that its service may not use or no longer mounts.
+fn confine(tables: &Tables, service: &Service, admitted: &AdmittedMove) -> Result<Confinement, ControlError> {
+    let mut involved = tables.node(admitted.source).into_iter().chain(tables.managers());
+    if let Some(old) = involved.find(|node| node.description.format_version < FormatVersion::V12) {
+        let text = format!(
+            "node {} is too old to check who owns the volumes: upgrade it, or ask an administrator for the move",
+            node_name(tables, old.id)
+        );
+        return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+    }
+    let stack = service.spec.stack().unwrap_or_default();
+    let mut allowed_volumes = admitted.subject.volumes().to_vec();
+    allowed_volumes.retain(|name| is_allowed(tables, stack, Allowance::Volume, name));
+    Ok(Confinement { stack: stack.to_owned(), allowed_volumes })
+}
+
+/// Drains a node and starts its moves. The reply also lists the moves that were already leaving it.
+pub(crate) fn drain(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    reference: &str,
+) -> Result<ControlReply, ControlError> {
+    let node = find_node(pending_state.tables(), reference)?;
+    let (source, admitted) = (node.id, admit_drain_moves(pending_state.tables(), node)?);
+    pending_state.change(source, |node| node.spec.availability = Availability::Drain);
+    for admitted in admitted {
+        insert(pending_state, random, admitted, None);
+    }
+    let mut views = list(pending_state.tables(), &ReportedMoves::default());
+    views.retain(|view| view.object.source == source && !view.object.phase.is_outcome());
+    Ok(ControlReply::Moves(views))
+}
+
+pub(crate) fn cancel(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    reference: &str,
+    force: bool,
+) -> Result<ControlReply, ControlError> {
+    let tables = pending_state.tables();
+    let mut object = Move::clone(find_move(tables, reference)?);
+    let (id, source, target) = (object.id, node_name(tables, object.source), node_name(tables, object.target));
+    let refuse = |reason: String| {
+        Err(ControlError::new(ControlErrorKind::FailedPrecondition, format!("cannot cancel move {id}: {reason}")))
+    };
+    match object.phase {
+        MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => {
+            (object.phase, object.error) = (MovePhase::Aborted, "cancelled".to_owned());
+        }
+        MovePhase::Committed if tables.node(object.source).is_none() => {
+            return refuse(format!("its source has left the swarm, so {target} has the only copy"));
+        }
+        MovePhase::Committed if force => {
+            (object.phase, object.home) = (MovePhase::Abandoned, object.source);
+            object.error = format!("cancelled after the commit; {source} is the home again, and {target} keeps a copy");
+        }
+        MovePhase::Committed => {
+            return refuse(format!(
+                "it is committed; --force returns to the copy on {source}, without anything written on {target}"
+            ));
+        }
+        MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned => return refuse("it has ended".to_owned()),
+    }
+    let view = view(tables, &ReportedMoves::default(), &object);
+    execute(pending_state, random, Step::SetMove { object: Box::new(object), with: Vec::new() });
+    Ok(ControlReply::Move(Box::new(view)))
+}
+
+/// Returns all moves, oldest first.
+pub(crate) fn list(tables: &Tables, reports: &ReportedMoves) -> Vec<MoveView> {
+    let mut views: Vec<MoveView> = tables.moves().map(|object| view(tables, reports, object)).collect();
+    views.sort_by_key(|view| view.object.meta.created_at);
+    views
+}
+
+pub(crate) fn view(tables: &Tables, reports: &ReportedMoves, object: &Move) -> MoveView {
+    let reported = |node| reports.get(object.id, node).filter(|_| object.awaits(node))?.error.clone();
+    let obstacle = match object.phase {
+        MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => None,
+        MovePhase::Committed => reported(object.target).or_else(|| start_obstacle(tables, object)),
+        _ => reported(object.source).or_else(|| reported(object.target)),
+    };
+    MoveView {
+        object: object.clone(),
+        source_name: node_name(tables, object.source),
+        target_name: node_name(tables, object.target),
+        progress: reports.get(object.id, object.target).map(|report| report.progress).unwrap_or_default(),
+        obstacle: obstacle.unwrap_or_default(),
+    }
+}
+
+/// Explains why no task of a committed move is running on the target, if that is more than a matter of time.
+fn start_obstacle(tables: &Tables, object: &Move) -> Option<String> {
+    let (service, slot) = object.subject.slot()?;
+    let tasks = tables.slot_tasks((service, Slot::Number(slot)));
+    let mut attempts = tasks.iter().rev().take_while(|task| task.node != Some(object.source));
+    let failed = attempts.find(|task| exited_on_its_own(task) && task.meta.updated_at >= object.meta.updated_at);
+    if let Some(task) = failed {
+        let reason = if task.status.error.is_empty() { "it exited" } else { &task.status.error };
+        return Some(format!("task {} failed: {reason}", task.id));
+    }
+    match tasks.iter().rfind(|task| is_live(task)) {
+        None if tables.has_volume_records() => None,
+        None => Some("the slot has no task: scale the service up again".to_owned()),
+        Some(task) if task.status.state == TaskState::Pending => Some(task.status.error.clone()),
+        Some(_) => None,
+    }
+}
+
+/// Stores a new move, which takes the slot over from any earlier one.
+fn insert(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    admitted: AdmittedMove,
+    confinement: Option<Confinement>,
+) -> Move {
+    let AdmittedMove { subject, source, target } = admitted;
+    let id = unused_id(random, |id: &MoveId| pending_state.tables().move_by_id(*id).is_none());
+    let earlier = pending_state.tables().moves().find(|it| it.holds_slot && it.subject.slot() == subject.slot());
+    if let Some(earlier) = earlier.map(|it| Move::clone(it)) {
+        pending_state.put(Move { holds_slot: false, ..earlier });
+    }
+    let now = pending_state.now();
+    let object = Move {
+        id,
+        meta: Meta { version: pending_state.version(), created_at: now, updated_at: now },
+        holds_slot: subject.slot().is_some(),
+        subject,
+        source,
+        target,
+        home: source,
+        phase: MovePhase::Checking,
+        error: String::new(),
+        source_done: false,
+        target_done: false,
+        stopped: Vec::new(),
+        confinement,
+    };
+    pending_state.put(object.clone());
+    object
+}

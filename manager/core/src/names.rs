@@ -1,0 +1,56 @@
+//! How messages name nodes, tasks and times, and how they shorten long text.
+
+use shoal_proto::model::{Node, NodeId, Task, Timestamp};
+
+use crate::limits::{OUTDATED_NODES_NAMED, PROBLEM_BYTES};
+use crate::store::Tables;
+
+/// Returns the node's hostname, or its ID if it has not reported one.
+pub(crate) fn display_name(node: &Node) -> String {
+    match node.description.hostname.as_str() {
+        "" => node.id.to_string(),
+        name => name.to_owned(),
+    }
+}
+
+/// Returns the display name of a node, or its ID if the node is unknown.
+pub(crate) fn node_name(tables: &Tables, node: NodeId) -> String {
+    tables.node(node).map_or_else(|| node.to_string(), |node| display_name(node))
+}
+
+/// Returns the display names of the nodes, separated by commas.
+pub(crate) fn node_names(tables: &Tables, nodes: &[NodeId]) -> String {
+    nodes.iter().map(|node| node_name(tables, *node)).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the name used in task lists: `service.slot`, or `service.node` for a global service.
+pub(crate) fn task_name(task: &Task) -> String {
+    match (task.slot, task.node) {
+        (0, Some(node)) => format!("{}.{node}", task.service_name),
+        _ => format!("{}.{}", task.service_name, task.display_slot()),
+    }
+}
+
+/// Sorts and joins node names, and shortens a long list.
+pub(crate) fn name_list(mut names: Vec<String>) -> String {
+    names.sort_unstable();
+    let omitted = names.len().saturating_sub(OUTDATED_NODES_NAMED);
+    names.truncate(OUTDATED_NODES_NAMED);
+    if omitted == 0 { names.join(", ") } else { format!("{} and {omitted} more", names.join(", ")) }
+}
+
+/// Shortens an overlong message by cutting out its middle. The middle is an echoed value; the field name comes before
+/// it and the fix after it.
+pub(crate) fn truncate_middle(text: String) -> String {
+    if text.len() <= PROBLEM_BYTES {
+        return text;
+    }
+    let (head, tail) =
+        (text.floor_char_boundary(PROBLEM_BYTES / 2), text.ceil_char_boundary(text.len() - PROBLEM_BYTES / 2));
+    format!("{}[...]{}", &text[..head], &text[tail..])
+}
+
+/// Formats a time as in RFC 3339, rounded down to a second.
+pub(crate) fn utc(time: Timestamp) -> String {
+    jiff::Timestamp::from_second(time.0.div_euclid(1_000_000_000)).unwrap_or_default().to_string()
+}

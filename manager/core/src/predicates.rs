@@ -1,0 +1,261 @@
+//! Predicates on tasks, services and nodes that the layers above the store share.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, Service, ServiceMode, ServiceSpec,
+    Task, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState, Version, VolumeStorage,
+};
+
+use crate::constraint::satisfies_all;
+use crate::labels::network_options::is_encrypted;
+use crate::limits::{BLOCKED_TASKS_MAX, RESTART_DELAY, STOP_GRACE};
+use crate::store::Tables;
+
+/// Returns whether the task is desired to run, now or later.
+pub(crate) fn is_live(task: &Task) -> bool {
+    task.desired <= TaskState::Complete
+}
+
+/// Returns whether the task completed, failed or was rejected, rather than being shut down.
+pub(crate) fn exited_on_its_own(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+/// Returns whether the node is down or has been removed.
+pub(crate) fn is_down_or_removed(tables: &Tables, node: NodeId) -> bool {
+    tables.node(node).is_none_or(|node| node.status.state == NodeState::Down)
+}
+
+/// The status message of a working node that a dry run has marked as down in its copy of the store.
+pub(crate) const ASSUMED_LOST: &str = "assumed to be lost";
+
+/// Returns whether the node is down only in a dry run. Messages must not ask the user to repair such a node.
+pub(crate) fn is_assumed_lost(node: &Node) -> bool {
+    node.status.state == NodeState::Down && node.status.message == ASSUMED_LOST
+}
+
+/// Returns whether the node's daemon is away and its grace period is running.
+pub(crate) fn is_disconnected(tables: &Tables, node: NodeId) -> bool {
+    tables.node(node).is_some_and(|node| node.status.state == NodeState::Disconnected)
+}
+
+/// Returns whether the task's node is down or removed, or is disconnected and the task gets no grace period.
+pub(crate) fn is_lost(tables: &Tables, task: &Task) -> bool {
+    task.node.is_some_and(|node| match tables.node(node).map(|node| node.status.state) {
+        None | Some(NodeState::Down) => true,
+        Some(NodeState::Disconnected) => !gets_grace(tables, task),
+        Some(NodeState::Ready | NodeState::Unknown) => false,
+    })
+}
+
+/// Returns whether a task is worth keeping while its daemon is away. The daemon renews leases, finishes starting tasks,
+/// and runs the tunnel of encrypted networks.
+fn gets_grace(tables: &Tables, task: &Task) -> bool {
+    let mut networks = task.attachments.iter().filter_map(|attachment| tables.network(attachment.network));
+    let works =
+        task.status.effective_state() == TaskState::Running && !networks.any(|network| is_encrypted(&network.spec));
+    // These may be running too, and a replacement would repeat their work or write to the same data.
+    let must_not_overlap = task.job_iteration.is_some() || may_share_data(&task.spec);
+    !task.is_leased() && (works || must_not_overlap)
+}
+
+/// Returns whether tasks must leave the node because it is down, removed or drained.
+pub(crate) fn must_evacuate(tables: &Tables, node: NodeId) -> bool {
+    is_down_or_removed(tables, node)
+        || tables.node(node).is_some_and(|node| node.spec.availability == Availability::Drain)
+}
+
+/// Returns whether the task is on a node that tasks must leave. A drain does not displace a task that a move holds.
+pub(crate) fn is_on_evacuated_node(tables: &Tables, task: &Task) -> bool {
+    is_lost(tables, task)
+        || task.node.is_some_and(|node| must_evacuate(tables, node) && tables.move_holding(task).is_none())
+}
+
+/// Returns whether nothing needs to wait for the task to stop: it is terminal, was never assigned, or its node has gone
+/// away. If the host is known to be up, a task with shared data is still awaited.
+pub(crate) fn is_stopped(tables: &Tables, task: &Task) -> bool {
+    let has_gone = |node: NodeId| {
+        tables.node(node).map(|node| &node.status).is_none_or(|status| {
+            if status.state == NodeState::Disconnected || status.is_shutting_down() {
+                !may_share_data(&task.spec)
+            } else {
+                status.state == NodeState::Down
+            }
+        })
+    };
+    task.status.state.is_terminal() || task.status.state < TaskState::Assigned || task.node.is_some_and(has_gone)
+}
+
+/// Returns whether the task has been asked to stop and has not exited yet.
+pub(crate) fn is_stopping(tables: &Tables, task: &Task) -> bool {
+    !is_live(task) && !is_stopped(tables, task)
+}
+
+/// Returns `Ok` if the task is known to have stopped, either from its worker's report or because its lease has expired.
+///
+/// `Err(Some(time))` means that it may run until `time`. `Err(None)` means that it may run until its worker reports
+/// otherwise.
+pub(crate) fn confirm_stopped(tables: &Tables, task: &Task, now: Timestamp) -> Result<(), Option<Timestamp>> {
+    if task.status.state.is_terminal() || task.status.state < TaskState::Assigned {
+        return Ok(());
+    }
+    // Admission rejects the removal of a node that may still be running an at-most-one task.
+    let Some(node) = task.node.and_then(|node| tables.node(node)) else { return Ok(()) };
+    match node.status.state {
+        // The node still renews its lease.
+        NodeState::Down if node.status.is_shutting_down() => Err(None),
+        NodeState::Down if !task.is_leased() => Ok(()),
+        NodeState::Down | NodeState::Disconnected if task.is_leased() => {
+            if now >= node.status.leased_until {
+                Ok(())
+            } else {
+                Err(Some(node.status.leased_until))
+            }
+        }
+        _ => Err(None),
+    }
+}
+
+/// Returns the initial desired state of a new task. An at-most-one task goes no further than `Ready`; `restart` starts
+/// it once no other task can be running.
+pub(crate) fn initial_desired_state(service: &Service, desired: TaskState) -> TaskState {
+    if service.spec.is_at_most_one() || awaits_client(service) { desired.min(TaskState::Ready) } else { desired }
+}
+
+/// Returns whether a global service should have a task on the node.
+pub(crate) fn is_eligible(service: &Service, node: &Node) -> bool {
+    node.status.state != NodeState::Down && would_be_eligible(service, node)
+}
+
+/// Like `is_eligible`, but ignores whether the node is down.
+pub(crate) fn would_be_eligible(service: &Service, node: &Node) -> bool {
+    node.spec.availability != Availability::Drain && satisfies_all(&service.spec.task.placement.constraints, node)
+}
+
+/// Returns whether the node is active, and neither down nor disconnected.
+pub(crate) fn accepts_tasks(node: &Node) -> bool {
+    node.spec.availability == Availability::Active
+        && !matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+}
+
+/// Compares two specs, by pointer first.
+pub(crate) fn same_spec(one: &Arc<TaskSpec>, other: &Arc<TaskSpec>) -> bool {
+    Arc::ptr_eq(one, other) || one == other
+}
+
+/// Returns whether the task matches the spec that its slot should run, so that an update need not replace it.
+pub(crate) fn is_current(tables: &Tables, service: &Service, task: &Task) -> bool {
+    is_current_by(|spec| **spec == service.slot_spec(task.slot).0.task, (tables, service), task)
+}
+
+/// Like `is_current`, but `matches_spec` compares a task spec with the service's. Callers use it to avoid a full
+/// comparison for each task.
+pub(crate) fn is_current_by(
+    matches_spec: impl Fn(&Arc<TaskSpec>) -> bool,
+    (tables, service): (&Tables, &Service),
+    task: &Task,
+) -> bool {
+    if task.is_at_most_one() != service.spec.is_at_most_one() || task.is_leased() != service.spec.is_leased() {
+        // Whether a task runs under a lease is fixed for its lifetime.
+        return false;
+    }
+    let (spec, version) = service.slot_spec(task.slot);
+    if task.spec_version == version {
+        return true;
+    }
+    let desired_spec = &spec.task;
+    let host_ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+    if !host_ports.eq(task.host_ports.iter()) {
+        return false;
+    }
+    // The routing mesh reaches tasks by their ingress address, so a newly published service needs new tasks.
+    let ingress = tables.ingress().map(|network| network.id);
+    let is_on_ingress = task.attachments.iter().any(|attachment| Some(attachment.network) == ingress);
+    if needs_ingress(service) && !is_on_ingress && task.status.state != TaskState::New {
+        return false;
+    }
+    if matches_spec(&task.spec) {
+        return true;
+    }
+    let mut adjusted = (*task.spec).clone();
+    let up = (TaskState::Ready..=TaskState::Running).contains(&task.status.state);
+    if up && task.desired <= TaskState::Running {
+        adjusted.container.pull_credentials.clone_from(&desired_spec.container.pull_credentials);
+    }
+    // A placement change matters only if the task's node no longer satisfies it.
+    let node = task.node.and_then(|node| tables.node(node));
+    if node.is_some_and(|node| satisfies_all(&desired_spec.placement.constraints, node)) {
+        adjusted.placement.clone_from(&desired_spec.placement);
+    }
+    // A client that resubmits the output of an inspect sets the defaults explicitly.
+    if adjusted.restart.delay.is_none() && desired_spec.restart.delay == Some(RESTART_DELAY) {
+        adjusted.restart.delay = desired_spec.restart.delay;
+    }
+    if adjusted.container.stop_grace_period.is_none() && desired_spec.container.stop_grace_period == Some(STOP_GRACE) {
+        adjusted.container.stop_grace_period = desired_spec.container.stop_grace_period;
+    }
+    adjusted == *desired_spec
+}
+
+/// Returns whether so many of the service's tasks lack a node or an address that no more should be created.
+pub(crate) fn is_stuck(tables: &Tables, service: &Service) -> bool {
+    let is_blocked =
+        |task: &Task| task.service == service.id && !task.status.error.is_empty() && is_current(tables, service, task);
+    let mut blocked = tables.new_tasks().chain(tables.unassigned_tasks()).filter(|task| is_blocked(task));
+    let is_large = tables.service_tasks(service.id).nth(BLOCKED_TASKS_MAX - 1).is_some();
+    is_large && blocked.nth(BLOCKED_TASKS_MAX - 1).is_some()
+}
+
+/// Returns whether the service publishes a port through the routing mesh, or has a route.
+#[must_use]
+pub(crate) fn needs_ingress(service: &Service) -> bool {
+    service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+        || service.spec.labels.contains_key(ROUTE)
+}
+
+/// Returns whether two tasks may briefly run in the same slot.
+pub(crate) fn may_overlap(service: &Service, spec: &TaskSpec) -> bool {
+    let is_replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
+    is_replicated && !service.spec.is_leased() && !has_shared_data(spec)
+}
+
+/// Returns whether a running task may be moved by starting its replacement first. A directory of the host may be a network
+/// share, so a task that writes to one moves like that only if its updates do.
+pub(crate) fn may_start_first(service: &Service, spec: &TaskSpec) -> bool {
+    may_overlap(service, spec) && (service.spec.update.order == UpdateOrder::StartFirst || !writes_bind_mount(spec))
+}
+
+fn may_share_data(spec: &TaskSpec) -> bool {
+    has_shared_data(spec) || writes_bind_mount(spec)
+}
+
+fn writes_bind_mount(spec: &TaskSpec) -> bool {
+    spec.container.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind { .. }) && !mount.read_only)
+}
+
+fn has_shared_data(spec: &TaskSpec) -> bool {
+    spec.container.mounts.iter().any(is_shared)
+}
+
+/// Returns whether tasks on two hosts may write to the same data through this volume.
+fn is_shared(mount: &Mount) -> bool {
+    let MountKind::Volume { options, .. } = &mount.kind else { return mount.is_cluster() };
+    let is_in_data_root = matches!(options.driver.as_str(), "" | "local")
+        && VolumeStorage::from_options(&options.driver_options) == VolumeStorage::DataRoot;
+    !mount.read_only && !is_in_data_root
+}
+
+/// Returns whether this is a one-off job whose client has yet to attach to the container.
+pub(crate) fn awaits_client(service: &Service) -> bool {
+    service.is_held && service.spec.is_one_off()
+}
+
+/// Returns the spec that a new canary would be compared with. That of a paused update has failed.
+pub(crate) fn baseline(service: &Service) -> (&ServiceSpec, Version) {
+    let is_paused = service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Paused);
+    match (&service.previous_spec, service.previous_spec_version) {
+        (Some(spec), Some(version)) if is_paused => (spec, version),
+        _ => service.stable_spec(),
+    }
+}

@@ -1,0 +1,73 @@
+//! Keeps a service's stored number of replicas in line with its autoscaling labels.
+
+use shoal_proto::model::{AT_MOST_ONE, AUTOSCALE, AutoscaleSettings, ROUTE, Scale, Service, ServiceMode, ServiceSpec};
+
+use crate::labels::backups::{BACKUP_COMMAND, is_requested};
+use crate::limits::{HIGH_LOAD, REPLICAS_MAX};
+
+/// Gives an update of an autoscaled service the stored `replicas`. Clients send back the current count, or their default.
+pub(crate) fn keep_replicas(current: &Service, spec: &mut ServiceSpec) {
+    if current.scale.is_some()
+        && let Ok(Some(settings)) = AutoscaleSettings::from_labels(&spec.labels)
+        && let (Some(stored), ServiceMode::Replicated { replicas }) = (current.spec.mode.replicas(), &mut spec.mode)
+    {
+        *replicas = stored.min(settings.max);
+    }
+}
+
+/// Starts or ends autoscaling after a change of the spec, and applies a new range. The count starts at `running` or above.
+pub(crate) fn follow_spec(service: &mut Service, running: u64) {
+    let (Ok(Some(settings)), None) =
+        (AutoscaleSettings::from_labels(&service.spec.labels), autoscale_problem(&service.spec))
+    else {
+        service.scale = None;
+        return;
+    };
+    let replicas = service.spec.mode.replicas().unwrap_or_default().max(running);
+    let first = || Scale { replicas, reason: "autoscaling was turned on".to_owned(), ..Scale::default() };
+    let current = service.scale.get_or_insert_with(|| Box::new(first())).replicas;
+    let AutoscaleSettings { min, max, .. } = settings;
+    if !(min..=max).contains(&current) {
+        set(service, current.clamp(min, max), &format!("the range is {min}-{max}"));
+    }
+}
+
+pub(crate) fn set(service: &mut Service, replicas: u64, reason: &str) {
+    if let Some(scale) = &mut service.scale {
+        scale.replicas = replicas;
+        reason.clone_into(&mut scale.reason);
+    }
+}
+
+/// Returns why the service's autoscaling labels cannot have effect.
+pub(crate) fn autoscale_problem(spec: &ServiceSpec) -> Option<String> {
+    let settings = match AutoscaleSettings::from_labels(&spec.labels) {
+        Ok(settings) => settings?,
+        Err(problem) => return Some(problem),
+    };
+    let cpu_limit = spec.task.resources.limits.nano_cpus as f64 / 1e9;
+    let problem = if spec.mode.replicas().is_none() {
+        "it applies only to replicated services: remove it".to_owned()
+    } else if settings.max > REPLICAS_MAX {
+        format!("the maximum is too large: use at most {REPLICAS_MAX}")
+    } else if settings.max > 1 && spec.is_at_most_one() {
+        format!("{AT_MOST_ONE} allows only one task: use 0-1")
+    } else if settings.max > 1 && is_requested(&spec.labels) {
+        "each added task would have backups or a standby copy of other data: use 0-1".to_owned()
+    } else if settings.needs_proxy() && !spec.labels.contains_key(ROUTE) {
+        format!(
+            "requests are seen only on a route: add the label {ROUTE}, or use only {AUTOSCALE}.cpu and a minimum above 0"
+        )
+    } else if settings.min == 0 && !spec.endpoint.ports.is_empty() {
+        "connections to a published port cannot wake the service: remove its ports, or use a minimum above 0".to_owned()
+    } else if settings.min == 0 && spec.labels.contains_key(BACKUP_COMMAND) {
+        format!("{BACKUP_COMMAND} cannot run while the service sleeps: remove one of the two labels")
+    } else if cpu_limit > 0.0 && settings.cpu.is_some_and(|target| target * HIGH_LOAD >= cpu_limit) {
+        format!(
+            "a task cannot exceed its limit of {cpu_limit} cores, so the service would never grow: set {AUTOSCALE}.cpu to at most 90% of that"
+        )
+    } else {
+        return None;
+    };
+    Some(format!("label {AUTOSCALE}={}-{}: {problem}", settings.min, settings.max))
+}

@@ -1,0 +1,22 @@
+//! Stack releases. [`admit`] validates a revision as a whole and stores it, and [`advance`] applies it in the order of
+//! its dependencies, watches it and reverts it. [`direct`] records the requests for single services.
+//! Every change of a service's spec goes through [`services`], which starts and ends its [`canary`].
+//!
+//! All progress is in the store, so a new leader continues where the last one stopped. A release changes services
+//! through the same validated writes as a client, which is why it is above `admission` and not among the reconcilers.
+
+pub(crate) mod admit;
+pub(crate) mod advance;
+mod apply;
+pub(crate) mod canary;
+pub(crate) mod direct;
+pub(crate) mod history;
+pub(crate) mod one_off;
+mod progress;
+pub(crate) mod services;
+mod target;
+pub(crate) mod view;
+
+pub(crate) use admit::preview_release;
+pub(crate) use one_off::job_spec;
+pub(crate) use services::only_scales_or_restarts;

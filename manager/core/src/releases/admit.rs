@@ -1,0 +1,246 @@
+//! Validates a release as a whole, on a copy of the store, and then stores it as a revision.
+
+use std::sync::Arc;
+
+use shoal_proto::codec;
+use shoal_proto::model::{
+    CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, PRE_START, Release, RevisionEntry,
+    RevisionOrigin, RevisionState, RevisionView, Rollback, ServiceSpec, StackRevision, Timestamp, UpdateState,
+};
+
+use super::apply::{self, Direction};
+use super::canary::UpdateKind;
+use super::services::{create_service, update_service};
+use super::target::{self, Target};
+use super::{advance, direct, history, one_off, view};
+use crate::admission::check_all_certificates;
+use crate::limits::REVISION_BYTES;
+use crate::predicates::baseline;
+use crate::random::Random;
+use crate::rotation::{canary_warning, returning_secrets};
+use crate::store::{PendingState, Tables};
+
+pub(crate) fn release(
+    pending: &mut PendingState,
+    random: &mut Random,
+    release: &Release,
+) -> Result<ControlReply, ControlError> {
+    if let Some(known) = pending.tables().revision(release.id) {
+        return Ok(ControlReply::Revisions(vec![view::of(pending.tables(), known)]));
+    }
+    try_out(pending.fork(), random.clone(), release)?;
+    let mut admitted = store(pending, random, release)?;
+    for (entry, _) in &admitted.entries {
+        admitted.warnings.extend(create_held(pending, random, entry));
+    }
+    advance::advance_release(pending, random, admitted.revision.id);
+    Ok(ControlReply::Revisions(vec![admitted]))
+}
+
+pub(crate) fn check(tables: &Tables, now: Timestamp, release: &Release) -> Result<ControlReply, ControlError> {
+    let copy = PendingState::new(tables.clone(), tables.index() + 1, now);
+    Ok(ControlReply::Revisions(vec![try_out(copy, Random::new(Default::default()), release)?]))
+}
+
+/// Returns the store with the release's networks, secrets and configs, and the resolved spec of each service and step.
+pub(crate) fn preview_release(tables: &Tables, release: &Release) -> Result<(Tables, Vec<ServiceSpec>), ControlError> {
+    let mut copy = PendingState::new(tables.clone(), tables.index() + 1, Timestamp::default());
+    let target = target::resolve(&mut copy, &mut Random::new(Default::default()), release)?;
+    let mut specs = Vec::new();
+    for spec in target.services.into_values().flatten() {
+        let hooks = target.hooks.get(&spec.name).into_iter().flatten();
+        specs.extend(hooks.map(|hook| one_off::job_spec(&spec, spec.name.clone(), hook)));
+        specs.push(spec);
+    }
+    Ok((copy.tables().clone(), specs))
+}
+
+/// Applies the whole release to a copy.
+fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Result<RevisionView, ControlError> {
+    let before = copy.tables().clone();
+    let admitted = store(&mut copy, &mut random, release)?;
+    let in_service = |name: &str, error: ControlError| ControlError {
+        message: format!("service {name}: {}", error.message),
+        ..error
+    };
+    for (entry, _) in admitted.entries.iter().filter(|(entry, _)| entry.after.is_none()) {
+        apply::remove(&mut copy, &entry.name);
+    }
+    let changed = || admitted.entries.iter().filter_map(|(entry, _)| Some((entry, entry.after.as_deref()?)));
+    for (entry, spec) in changed() {
+        apply::write(&mut copy, &mut random, entry.revision, spec, Direction::of(&admitted.revision))
+            .map_err(|error| in_service(&entry.name, error))?;
+    }
+    for (entry, spec) in changed() {
+        direct::check_labels(copy.tables(), entry.before.as_deref(), spec)
+            .map_err(|error| in_service(&entry.name, error))?;
+        let mut needed = spec.dependencies().unwrap_or_default().into_iter();
+        if release.policy.is_atomic
+            && let Some((missing, _)) = needed.find(|(name, _)| copy.tables().service_named(name).is_none())
+        {
+            return Err(ControlError::new(
+                ControlErrorKind::Invalid,
+                format!("service {} depends on {missing}, which does not exist: correct the name", entry.name),
+            ));
+        }
+        for hook in &entry.hooks {
+            one_off::run_hook(&mut copy, &mut random, spec, hook)
+                .map_err(|error| in_service(&format!("{}: pre_start", entry.name), error))?;
+        }
+    }
+    if admitted.revision.origin == RevisionOrigin::Deploy {
+        check_all_certificates(&before, copy.tables(), copy.now())?;
+    }
+    let bytes = codec::encode(&admitted.entries).map_or(usize::MAX, |encoded| encoded.len());
+    if bytes > REVISION_BYTES {
+        let text = format!(
+            "the release is too large: its changes take {bytes} bytes, and the limit is {REVISION_BYTES}; split the stack"
+        );
+        return Err(ControlError::new(ControlErrorKind::Invalid, text));
+    }
+    Ok(admitted)
+}
+
+/// Stores the revision, unless it changes nothing or is the one in progress.
+fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> Result<RevisionView, ControlError> {
+    let target = target::resolve(pending, random, release)?;
+    let active = pending.tables().active_revision(&release.stack).cloned();
+    let unfinished = active.as_deref().filter(|active| active.state != RevisionState::Reverting);
+    let entries = entries(pending, random, release, &target, unfinished)?;
+    let mut revision = StackRevision {
+        origin: target.origin,
+        policy: release.policy,
+        state: RevisionState::Applying,
+        ..history::next_revision(pending, release.id, &release.stack)
+    };
+    if let Some(same) =
+        unfinished.filter(|active| active.policy == release.policy && is_same(pending.tables(), active, &entries))
+    {
+        return Ok(reply(pending.tables(), same, target.actions));
+    }
+    if let Some(active) = &active {
+        history::supersede(pending, active, &entries);
+    }
+    if entries.is_empty() {
+        revision.state = RevisionState::Succeeded;
+        revision.number -= 1;
+    } else {
+        entries.into_iter().for_each(|entry| pending.put(entry));
+        pending.put(revision.clone());
+        history::trim(pending, &release.stack);
+    }
+    Ok(reply(pending.tables(), &revision, target.actions))
+}
+
+/// Also warns of the rotated secrets that the revision brings back, or that its canaries or its revert would.
+fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> RevisionView {
+    let view = view::of(tables, revision);
+    let entries = || view.entries.iter().map(|(entry, _)| entry);
+    let changes = || entries().filter_map(|entry| Some((entry.before.as_deref(), entry.after.as_deref()?)));
+    let mut warnings = Vec::new();
+    if revision.origin == RevisionOrigin::Deploy {
+        warnings.extend(changes().filter_map(|(before, after)| canary_warning(tables, before?, after)));
+        if revision.policy.is_atomic
+            && !revision.policy.keeps_secrets
+            && let Some(secrets) = advance::reverted_secrets(tables, entries())
+        {
+            warnings
+                .push(format!("If this release fails, its revert restores {secrets}; --keep-secrets prevents that."));
+        }
+    } else if !revision.policy.keeps_secrets
+        && let Some(secrets) = returning_secrets(tables, changes())
+    {
+        warnings.push(format!(
+            "WARNING: this rollback restores {secrets}; `shoal stack rollback --keep-secrets` keeps the current secrets"
+        ));
+    }
+    RevisionView { actions, warnings, ..view }
+}
+
+/// Returns whether a newer revision has to take the entry over. What a release has applied may yet be reverted if it is
+/// atomic or has a canary.
+fn is_open(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> bool {
+    let has_canary =
+        |entry: &Arc<RevisionEntry>| tables.service_named(&entry.name).is_some_and(|service| service.canary.is_some());
+    revision.policy.is_atomic || !entry.is_applied() || tables.entries_of(revision.id).iter().any(has_canary)
+}
+
+fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -> bool {
+    let is_known = |entry: &RevisionEntry| {
+        tables
+            .entry_named(active.id, &entry.name)
+            .is_some_and(|known| known.after == entry.after && known.stage == entry.stage)
+    };
+    entries.iter().all(is_known)
+        && tables.entries_of(active.id).iter().filter(|known| is_open(tables, active, known)).count() == entries.len()
+}
+
+fn entries(
+    pending: &mut PendingState,
+    random: &mut Random,
+    release: &Release,
+    target: &Target,
+    unfinished: Option<&StackRevision>,
+) -> Result<Vec<RevisionEntry>, ControlError> {
+    let mut entries = Vec::new();
+    for (name, after) in &target.services {
+        let service = pending.tables().service_named(name).cloned();
+        let inherited = unfinished
+            .and_then(|active| {
+                pending.tables().entry_named(active.id, name).filter(|entry| is_open(pending.tables(), active, entry))
+            })
+            .cloned();
+        let current = service.as_ref().map(|service| &service.spec);
+        // A revert must return to the same spec as the rollback of a canary.
+        let stable = match (&service, after) {
+            _ if current == after.as_ref() => current,
+            (Some(service), Some(after)) if after.labels.contains_key(CANARY) => Some(baseline(service).0),
+            (service, _) => service.as_ref().map(|service| service.stable_spec().0),
+        };
+        let before = inherited.as_ref().map_or(stable, |entry| entry.before.as_deref());
+        let is_paused =
+            service.iter().flat_map(|service| &service.update_status).any(|status| status.state == UpdateState::Paused);
+        if before == after.as_ref() && current == before && !is_paused {
+            // This acknowledges a rollback, as a request for the service alone does.
+            if let (Some(service), Some(spec)) = (&service, after) {
+                update_service(
+                    pending,
+                    (service.id, service.meta.version),
+                    spec.clone(),
+                    Rollback::No,
+                    UpdateKind::Forward,
+                )?;
+            }
+            continue;
+        }
+        let mut entry = history::new_entry(pending, random, release.id, before, after.as_ref());
+        // Both specs are absent if it removes what a superseded release has created.
+        entry.name.clone_from(name);
+        match inherited {
+            Some(inherited) if inherited.after == entry.after && inherited.stage != EntryStage::Blocked => {
+                entry.stage = inherited.stage;
+                entry.hooks.clone_from(&inherited.hooks);
+            }
+            _ if before.zip(after.as_ref()).is_some_and(|(before, after)| !needs_hooks(before, after)) => {}
+            _ => entry.hooks = target.hooks.get(name).cloned().unwrap_or_default(),
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+/// Scaling and changes of labels or ports run no `pre_start` step.
+fn needs_hooks(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    before.task != after.task || before.labels.get(PRE_START) != after.labels.get(PRE_START)
+}
+
+/// Creates a new service without tasks, so that its name resolves from the start. Returns the warnings. If it needs
+/// another service's port, it is created at its turn instead.
+fn create_held(pending: &mut PendingState, random: &mut Random, entry: &RevisionEntry) -> Vec<String> {
+    let Some(spec) = entry.after.as_deref() else { return Vec::new() };
+    let Ok(ControlReply::ServiceCreated { service, warnings }) = create_service(pending, random, spec.clone()) else {
+        return Vec::new();
+    };
+    pending.change(service, |service| service.is_held = true);
+    warnings
+}

@@ -1,0 +1,218 @@
+//! Moves a release on: applies the entries whose turn has come, watches the services, and reverts them if one fails.
+//!
+//! A revert writes every earlier spec in one log entry, so no leader ever finds half of one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::model::{
+    ControlError, EntryStage, ReleaseFailure, RevisionEntry, RevisionId, RevisionState, StackRevision,
+};
+
+use super::apply::{self, Direction};
+use super::history::{abandon, set_state};
+use super::{one_off, progress};
+use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
+use crate::objects::secrets::reinstate;
+use crate::random::Random;
+use crate::reconcile::readiness::{Readiness, failure};
+use crate::rotation::{keep_secrets, returning_secrets};
+use crate::store::{PendingState, Tables};
+
+/// Takes the steps that are possible now. Returns how long to wait before the next call.
+pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, id: RevisionId) -> Duration {
+    let tables = pending.tables();
+    let Some(revision) = tables.revision(id).cloned() else { return RELEASE_POLL };
+    let entries = tables.entries_of(id);
+    let services = entries.iter().filter_map(|entry| tables.service_named(&entry.name));
+    let tasks: usize = services.map(|service| tables.service_task_count(service.id)).sum();
+    let elapsed = pending.now().since(revision.since);
+    let mut step = ReleaseStep { pending, random, revision: &revision, entries: &entries, elapsed };
+    match revision.state {
+        RevisionState::Reverting => step.watch_revert(),
+        _ if revision.policy.is_atomic && revision.failure.is_some() => step.revert(),
+        _ => step.apply_and_watch(),
+    }
+    let periods = tasks / RELEASE_POLL_TASKS + if elapsed > RELEASE_STALLED_AFTER { 10 } else { 1 };
+    RELEASE_POLL.saturating_mul(u32::try_from(periods).unwrap_or(u32::MAX))
+}
+
+/// Describes the replaced secrets in the specs that a revert returns to.
+pub(super) fn reverted_secrets<'a>(
+    tables: &Tables,
+    entries: impl Iterator<Item = &'a RevisionEntry>,
+) -> Option<String> {
+    returning_secrets(tables, entries.filter_map(|entry| Some((entry.after.as_deref(), entry.before.as_deref()?))))
+}
+
+struct ReleaseStep<'a> {
+    pending: &'a mut PendingState,
+    random: &'a mut Random,
+    revision: &'a StackRevision,
+    entries: &'a [Arc<RevisionEntry>],
+    /// The time that the revision has been in its state.
+    elapsed: Duration,
+}
+
+impl ReleaseStep<'_> {
+    fn apply_and_watch(&mut self) {
+        let StackRevision { id, policy, state, .. } = *self.revision;
+        if !policy.is_atomic {
+            self.prune();
+        }
+        let mut due = Vec::new();
+        let mut unready = Vec::new();
+        let mut has_failed = self.revision.failure.is_some();
+        for entry in self.entries.iter().filter(|entry| entry.after.is_some()) {
+            match progress::of_entry(self.pending.tables(), self.revision, entry) {
+                Readiness::Ready if entry.is_applied() => {}
+                Readiness::Ready => due.push(entry),
+                Readiness::Pending(detail) => unready.push((entry, detail)),
+                Readiness::Failed(failure) => {
+                    self.fail(Some(entry), failure);
+                    has_failed = true;
+                }
+            }
+        }
+        if has_failed && policy.is_atomic {
+            return;
+        }
+        for entry in &due {
+            if let Err(error) = self.next_stage(entry) {
+                self.fail(Some(entry), failure(&entry.name, &error.message));
+            }
+        }
+        // Those that only wait for others are not the cause.
+        let slowest = unready.iter().min_by_key(|(entry, _)| entry.stage == EntryStage::Waiting);
+        match (state, slowest) {
+            (RevisionState::Applying, Some((entry, detail))) => {
+                if let Some(timeout) = policy.timeout.filter(|timeout| self.elapsed >= *timeout) {
+                    self.fail(None, failure(&entry.name, &format!("timed out after {timeout:?}: {detail}")));
+                    if !policy.is_atomic {
+                        self.give_up();
+                    }
+                }
+            }
+            _ if !due.is_empty() => {}
+            _ if has_failed => self.give_up(),
+            (RevisionState::Applying, None) => set_state(self.pending, id, RevisionState::Monitoring),
+            _ => self.monitor(),
+        }
+    }
+
+    /// Starts the entry's next `pre_start` step, or gives the service its spec.
+    fn next_stage(&mut self, entry: &RevisionEntry) -> Result<(), ControlError> {
+        let Some(spec) = &entry.after else { return Ok(()) };
+        let index = if let EntryStage::Hook { index, .. } = entry.stage { index + 1 } else { 0 };
+        let stage = if let Some(hook) = entry.hooks.get(index) {
+            EntryStage::Hook { index, job: one_off::run_hook(self.pending, self.random, spec, hook)? }
+        } else {
+            apply::write(self.pending, self.random, entry.revision, spec, Direction::of(self.revision))?;
+            one_off::remove_hook(self.pending, &entry.name);
+            EntryStage::Applied(self.pending.now())
+        };
+        self.pending.change(entry.id, |entry| entry.stage = stage);
+        Ok(())
+    }
+
+    fn monitor(&mut self) {
+        let tables = self.pending.tables();
+        let policy = self.revision.policy;
+        if policy.is_atomic
+            && let Some(failure) = progress::broken_bystander(tables, self.revision)
+        {
+            return self.fail(None, failure);
+        }
+        // An update may still roll itself back in its own monitor period.
+        let is_updating = |entry: &Arc<RevisionEntry>| {
+            entry.after.is_some() && tables.service_named(&entry.name).is_some_and(|service| service.is_updating())
+        };
+        if self.elapsed >= policy.monitor && !self.entries.iter().any(is_updating) {
+            self.prune();
+            set_state(self.pending, self.revision.id, RevisionState::Succeeded);
+        }
+    }
+
+    fn prune(&mut self) {
+        let stage = EntryStage::Applied(self.pending.now());
+        for entry in self.entries.iter().filter(|entry| entry.after.is_none() && !entry.is_applied()) {
+            apply::remove(self.pending, &entry.name);
+            self.pending.change(entry.id, |entry| entry.stage = stage);
+        }
+    }
+
+    /// Records the first failure. Unless the release is atomic, it continues with the services that do not depend on `entry`.
+    fn fail(&mut self, entry: Option<&RevisionEntry>, failure: ReleaseFailure) {
+        self.pending.change(self.revision.id, |revision| {
+            revision.failure.get_or_insert(failure);
+        });
+        if let Some(entry) = entry
+            && !entry.is_applied()
+            && !self.revision.policy.is_atomic
+        {
+            self.pending.change(entry.id, |entry| entry.stage = EntryStage::Blocked);
+        }
+    }
+
+    fn give_up(&mut self) {
+        for entry in self.pending.tables().entries_of(self.revision.id) {
+            abandon(self.pending, &entry);
+        }
+        set_state(self.pending, self.revision.id, RevisionState::Failed);
+    }
+
+    fn revert(&mut self) {
+        let id = self.revision.id;
+        set_state(self.pending, id, RevisionState::Reverting);
+        let keeps_secrets = self.revision.policy.keeps_secrets;
+        if let Some(secrets) = reverted_secrets(self.pending.tables(), self.entries.iter().map(AsRef::as_ref)) {
+            let verb = if keeps_secrets { "did not restore" } else { "restored" };
+            self.add_to_reason(&format!("the revert {verb} {secrets}"));
+        }
+        for entry in self.entries {
+            one_off::remove_hook(self.pending, &entry.name);
+            let Some(mut before) = entry.before.as_deref().cloned() else {
+                apply::remove(self.pending, &entry.name);
+                continue;
+            };
+            if keeps_secrets {
+                keep_secrets(self.pending.tables(), entry.after.as_deref(), &mut before);
+            }
+            if self.pending.tables().service_named(&entry.name).is_some_and(|service| service.spec == before) {
+                reinstate(self.pending, &before);
+            } else if let Err(error) = apply::write(self.pending, self.random, id, &before, Direction::Revert) {
+                self.add_to_reason(&format!("{} could not go back: {}", entry.name, error.message));
+                set_state(self.pending, id, RevisionState::Failed);
+            }
+        }
+    }
+
+    fn watch_revert(&mut self) {
+        let mut problems = Vec::new();
+        for entry in self.entries {
+            match progress::of_entry(self.pending.tables(), self.revision, entry) {
+                Readiness::Ready => {}
+                Readiness::Pending(_)
+                    if self.elapsed < self.revision.policy.timeout.unwrap_or(REVERT_WAIT).min(REVERT_WAIT) =>
+                {
+                    return;
+                }
+                Readiness::Pending(reason) | Readiness::Failed(ReleaseFailure { reason, .. }) => {
+                    problems.push(format!("{} has its earlier spec but is not ready: {reason}", entry.name))
+                }
+            }
+        }
+        if let Some(problem) = problems.first() {
+            self.add_to_reason(problem);
+        }
+        set_state(self.pending, self.revision.id, RevisionState::Reverted);
+    }
+
+    fn add_to_reason(&mut self, text: &str) {
+        self.pending.change(self.revision.id, |revision| {
+            if let Some(failure) = &mut revision.failure {
+                failure.reason = format!("{}; {text}", failure.reason);
+            }
+        });
+    }
+}

@@ -1,0 +1,212 @@
+//! Starts, promotes and discards canaries in the store.
+//!
+//! A task gets no ordinary traffic only while its slot is one of the canary's. The log entry that ends a canary therefore also
+//! removes the tasks that must not get any.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Canary, CanaryDeadlines, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Service, ServiceId,
+    ServiceSpec, Share, Task, TaskState, UpdateState, UpdateStatus,
+};
+
+use crate::admission::{canary_problem, check_beside_stable};
+use crate::limits::CANARY_TASKS_MAX;
+use crate::predicates::{baseline, is_current, is_live, is_lost};
+use crate::reconcile::readiness::failure;
+use crate::reconcile::update::PROMOTED;
+use crate::store::{PendingState, Slot, Tables};
+
+/// Whether an update may start a canary. A return to an earlier spec does not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UpdateKind {
+    Forward,
+    Back,
+}
+
+/// Stores an updated service, and starts, continues or ends its canary. If it fails, it has written nothing.
+pub(crate) fn put_updated(
+    pending: &mut PendingState,
+    before: &Service,
+    mut service: Service,
+    kind: UpdateKind,
+) -> Result<(), ControlError> {
+    let share = match canary_problem(&service.spec) {
+        None => Share::from_labels(&service.spec.labels).unwrap_or_default(),
+        Some(_) => None,
+    };
+    let running = service.canary.take();
+    if share.is_none() && running.is_none() {
+        pending.put(service);
+        return Ok(());
+    }
+    let tables = pending.tables();
+    let (canaries, others): (Vec<_>, Vec<_>) = tables
+        .service_tasks(service.id)
+        .filter(|task| is_live(task))
+        .partition(|task| before.is_canary_slot(task.slot));
+    let (stable, stable_version) = baseline(before);
+    let is_new = replaces(tables, &service, stable, &others);
+    let continues = is_new && running.is_some() && !replaces(tables, &service, &before.spec, &canaries);
+    let has_replicas = service.mode().replicas() != Some(0);
+    let starts = is_new
+        && has_replicas
+        && kind == UpdateKind::Forward
+        && (running.is_some() || has_served(tables, before, stable));
+    // Scaling keeps the version, and has already adjusted the previous spec.
+    if (continues || starts) && service.spec_version != before.spec_version {
+        service.previous_spec = Some(Box::new(stable.clone()));
+        service.previous_spec_version = Some(stable_version);
+    }
+    if continues {
+        service.canary.clone_from(&running);
+        service.update_status.clone_from(&before.update_status);
+    }
+    if let Some(share) = share
+        && (continues || starts)
+    {
+        check_beside_stable(stable, &service.spec)?;
+        begin(pending, &mut service, share);
+    }
+    let id = service.id;
+    pending.put(service);
+    match running {
+        Some(_) if !continues => discard(pending, before, "its canary was not promoted"),
+        Some(_) if share.is_none() => promote(pending, id, " by removing its label"),
+        Some(_) | None => {}
+    }
+    Ok(())
+}
+
+/// Returns whether the service's spec needs other tasks than these, which come from `earlier`.
+fn replaces(tables: &Tables, service: &Service, earlier: &ServiceSpec, tasks: &[&Arc<Task>]) -> bool {
+    if tasks.is_empty() {
+        return earlier.task != service.spec.task;
+    }
+    let differs = earlier.task != service.spec.task || earlier.endpoint != service.spec.endpoint;
+    differs && tasks.iter().any(|task| !is_current(tables, service, task))
+}
+
+/// Returns whether there is a version to protect. The repair of a first deploy must not wait for traffic.
+fn has_served(tables: &Tables, service: &Service, stable: &ServiceSpec) -> bool {
+    let has_run = |task: &Arc<Task>| task.desired != TaskState::Remove && task.status.running_since().is_some();
+
+    stable.labels.contains_key(ROUTE) && (service.has_slept() || tables.service_tasks(service.id).any(has_run))
+}
+
+/// Begins a comparison, unless one with this share is in progress.
+fn begin(pending: &PendingState, service: &mut Service, share: Share) {
+    if service.canary.as_ref().is_none_or(|canary| canary.share != share) {
+        let slots = service.canary.take().map(|canary| canary.slots).unwrap_or_default();
+        service.canary = Some(Box::new(Canary { id: pending.version(), share, stage: CanaryStage::Starting, slots }));
+        service.update_status = Some(UpdateStatus::new(UpdateState::Updating, message(service, None), pending.now()));
+    }
+    add_slots(pending.tables(), service);
+}
+
+/// Gives the canary its share of the current replicas, in empty slots.
+pub(crate) fn add_slots(tables: &Tables, service: &mut Service) {
+    let replicas = service.mode().replicas().unwrap_or_default();
+    let Some(canary) = &mut service.canary else { return };
+    let share = if canary.share == Share::NONE { Share::ALL } else { canary.share };
+    let wanted = (replicas * u64::from(share.0)).div_ceil(Share::ALL.0.into()).clamp(1, CANARY_TASKS_MAX);
+    let mut empty = (1..).filter(|slot| tables.slot_tasks((service.id, Slot::Number(*slot))).is_empty());
+    while (canary.slots.len() as u64) < wanted {
+        canary.slots.extend(empty.next());
+    }
+}
+
+/// Describes the canary's stage. Only the leader has the evidence.
+pub(crate) fn message(service: &Service, evidence: Option<&str>) -> String {
+    let Some(canary) = &service.canary else { return String::new() };
+    let name = &service.spec.name;
+    let share = canary.share;
+    let evidence = evidence.map(|text| format!(": {text}")).unwrap_or_default();
+    let decide = format!("`shoal service promote {name}` or `shoal service rollback {name}`");
+    match canary.stage {
+        CanaryStage::Starting => "canary starting".to_owned(),
+        CanaryStage::Ready if share == Share::NONE => {
+            format!("canary ready: try it with the header Shoal-Canary: true, then run {decide}")
+        }
+        CanaryStage::Ready => format!("canary at {share}{evidence}"),
+        CanaryStage::Inconclusive => {
+            let label = CanaryDeadlines::PROMOTE_AFTER;
+            let wait = if service.spec.labels.contains_key(label) {
+                "wait".to_owned()
+            } else {
+                format!("wait, add the label {label}")
+            };
+            format!("canary at {share}{evidence}: too little traffic to tell; {wait}, or run {decide}")
+        }
+    }
+}
+
+pub(crate) fn is_running(tables: &Tables, service: ServiceId, slot: u64) -> bool {
+    let runs = |task: &&Arc<Task>| {
+        is_live(task) && task.status.effective_state() == TaskState::Running && !is_lost(tables, task)
+    };
+    tables.slot_tasks((service, Slot::Number(slot))).iter().any(runs)
+}
+
+/// Lets the running canary tasks take the place of old ones. The rolling update replaces the rest.
+pub(crate) fn promote(pending: &mut PendingState, id: ServiceId, detail: &str) {
+    let tables = pending.tables();
+    let Some(service) = tables.service(id) else { return };
+    let kept: BTreeSet<u64> =
+        tables.service_tasks(id).filter(|task| task.desired != TaskState::Remove).map(|task| task.slot).collect();
+    let (new, mut old): (Vec<u64>, Vec<u64>) = kept.into_iter().partition(|slot| service.is_canary_slot(*slot));
+    let (ready, mut removed): (Vec<u64>, Vec<u64>) = new.into_iter().partition(|slot| is_running(tables, id, *slot));
+    old.sort_by_cached_key(|slot| Reverse(is_running(tables, id, *slot)));
+    let excess = (old.len() + ready.len()).saturating_sub(service.mode().replicas().unwrap_or_default() as usize);
+    removed.extend(old.into_iter().rev().take(excess.min(ready.len())));
+    remove_slots(pending, id, removed);
+    pending.change(id, |service| {
+        service.canary = None;
+        if let Some(status) = &mut service.update_status {
+            *status = UpdateStatus::new(UpdateState::Updating, format!("{PROMOTED}{detail}"), status.started_at);
+        }
+    });
+}
+
+/// Removes the canary's tasks, and marks its revisions as failed, so that `stack rollback` does not choose them.
+pub(crate) fn discard(pending: &mut PendingState, service: &Service, reason: &str) {
+    remove_slots(pending, service.id, service.canary.iter().flat_map(|canary| canary.slots.clone()));
+    let spec = &service.spec;
+    let revisions = spec.stack().map(|stack| pending.tables().stack_revisions(stack)).unwrap_or_default();
+    for revision in revisions.iter().rev() {
+        let Some(entry) = pending.tables().entry_named(revision.id, &spec.name).filter(|entry| entry.is_applied())
+        else {
+            continue;
+        };
+        if entry.after.as_ref().is_none_or(|after| after.task != spec.task) {
+            return;
+        }
+        pending.change(revision.id, |revision| {
+            revision.failure.get_or_insert(failure(&spec.name, reason));
+        });
+    }
+}
+
+fn remove_slots(pending: &mut PendingState, service: ServiceId, slots: impl IntoIterator<Item = u64>) {
+    let tasks = slots.into_iter().flat_map(|slot| pending.tables().slot_tasks((service, Slot::Number(slot))));
+    for task in tasks.map(|task| task.id).collect::<Vec<_>>() {
+        pending.change(task, |task| task.desired = task.desired.max(TaskState::Remove));
+    }
+}
+
+/// Makes the release that gave the service its canary revert, even if it is not atomic. Returns whether there is one.
+pub(crate) fn fail_release(pending: &mut PendingState, service: &Service, failure: ReleaseFailure) -> bool {
+    let tables = pending.tables();
+    let Some(revision) = service.spec.stack().and_then(|stack| tables.active_revision(stack)) else { return false };
+    let is_applied = tables.entry_named(revision.id, &service.spec.name).is_some_and(|entry| entry.is_applied());
+    if !is_applied || revision.state == RevisionState::Reverting {
+        return false;
+    }
+    pending.change(revision.id, |revision| {
+        revision.policy.is_atomic = true;
+        revision.failure = Some(failure);
+    });
+    true
+}

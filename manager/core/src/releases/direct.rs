@@ -1,0 +1,188 @@
+//! Requests for single services. They take effect at once, wait for `shoal.depends-on`, and enter their stack's history.
+
+use std::sync::Arc;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    AUTOSCALE, ControlError, ControlErrorKind, ControlReply, DEPENDS_ON, EntryStage, ONE_OFF_OF, RevisionEntry,
+    RevisionOrigin, Rollback, Service, ServiceId, ServiceSpec, StackRevision, Version,
+};
+
+use super::canary::{UpdateKind, fail_release};
+use super::history;
+use super::services::{create_service, update_service};
+use crate::ObjectKey;
+use crate::admission::{check_certificates, check_dependencies, is_earlier_spec};
+use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
+use crate::objects::{not_found, unused_id};
+use crate::random::Random;
+use crate::reconcile::readiness::{Readiness, dependencies, failure};
+use crate::store::{PendingState, Tables};
+use crate::versions::{check_managers, in_use};
+
+pub(crate) fn create(
+    pending: &mut PendingState,
+    random: &mut Random,
+    spec: ServiceSpec,
+) -> Result<ControlReply, ControlError> {
+    check_labels(pending.tables(), None, &spec)?;
+    check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
+    let name = spec.name.clone();
+    let reply = create_service(pending, random, spec)?;
+    if let Some(service) = pending.tables().service_named(&name).cloned() {
+        record(pending, random, None, Some(&service.spec));
+        hold(pending, &service);
+    }
+    Ok(reply)
+}
+
+pub(crate) fn update(
+    pending: &mut PendingState,
+    random: &mut Random,
+    (id, version): (ServiceId, Version),
+    spec: ServiceSpec,
+    rollback: Rollback,
+) -> Result<ControlReply, ControlError> {
+    let stored = |pending: &PendingState| pending.tables().service(id).cloned().ok_or_else(|| not_found("service", id));
+    let before = stored(pending)?;
+    check_labels(pending.tables(), Some(&before.spec), &spec)?;
+    check_manual_scaling(&before, version, &spec)?;
+    if rollback == Rollback::No {
+        check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
+    }
+    let kind = if rollback == Rollback::No { UpdateKind::Forward } else { UpdateKind::Back };
+    let reply = update_service(pending, (id, version), spec, rollback, kind)?;
+    let after = stored(pending)?;
+    if rollback != Rollback::No {
+        pending.change(id, |service| service.is_held = false);
+        if before.canary.is_some()
+            && fail_release(pending, &before, failure(&before.spec.name, "the canary was rolled back by hand"))
+        {
+            if rollback == Rollback::KeepSecrets
+                && let Some(release) = before.spec.stack().and_then(|stack| pending.tables().active_revision(stack))
+            {
+                pending.change(release.id, |release| release.policy.keeps_secrets = true);
+            }
+            return Ok(reply);
+        }
+    } else if before.spec.task != after.spec.task {
+        hold(pending, &after);
+        // The update must not start it ahead of its dependencies.
+        if before.is_asleep() && after.can_sleep() && after.canary.is_none() && stored(pending)?.is_held {
+            pending.change(id, |service| service.scale.clone_from(&before.scale));
+        }
+    }
+    // The history must not lead back to a canary that this update has discarded.
+    let earlier = if before.spec.task == after.spec.task { &before.spec } else { before.stable_spec().0 };
+    record(pending, random, Some(earlier), Some(&after.spec));
+    Ok(reply)
+}
+
+pub(crate) fn remove(pending: &mut PendingState, random: &mut Random, service: &Service) {
+    pending.remove(ObjectKey::Service(service.id));
+    record(pending, random, Some(&service.spec), None);
+}
+
+/// Checks only the labels that change, because an earlier release stored any value.
+pub(super) fn check_labels(
+    tables: &Tables,
+    before: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), ControlError> {
+    let is_changed = |label| before.and_then(|before| before.labels.get(label)) != spec.labels.get(label);
+    let invalid = |problem| ControlError::new(ControlErrorKind::Invalid, problem);
+    if is_changed(ONE_OFF_OF) {
+        return Err(invalid(format!("only Shoal sets the label {ONE_OFF_OF}: use `shoal service run`")));
+    }
+    let is_stored_as_is = spec.dependencies().is_err() && is_earlier_spec(tables, spec);
+    if is_changed(DEPENDS_ON) && !is_stored_as_is {
+        check_dependencies(tables, spec).map_err(invalid)?;
+    }
+    Ok(())
+}
+
+/// Refuses a request that only sets the replicas of an autoscaled service. In a stack, that cannot be told from a redeploy,
+/// and with an older version, the client may have sent back an earlier count.
+fn check_manual_scaling(service: &Service, seen: Version, spec: &ServiceSpec) -> Result<(), ControlError> {
+    let Some(settings) = service.autoscale() else { return Ok(()) };
+    let is_deliberate = seen == service.meta.version
+        && spec.stack().is_none()
+        && spec.mode != service.mode()
+        && spec.mode != service.spec.mode;
+    if !is_deliberate || *spec != (ServiceSpec { mode: spec.mode.clone(), ..service.spec.clone() }) {
+        return Ok(());
+    }
+    let text = format!(
+        "service {} is scaled by its label {AUTOSCALE}={}-{}: change or remove the label instead",
+        spec.name, settings.min, settings.max
+    );
+    Err(ControlError::new(ControlErrorKind::FailedPrecondition, text))
+}
+
+fn hold(pending: &mut PendingState, service: &Service) {
+    let is_held = dependencies(pending.tables(), &service.spec) != Readiness::Ready;
+    if is_held != service.is_held {
+        pending.change(service.id, |service| service.is_held = is_held);
+    }
+}
+
+fn record(pending: &mut PendingState, random: &mut Random, before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) {
+    // A service whose stack label changes leaves one stack and joins another.
+    if before.zip(after).is_some_and(|(before, after)| before.stack() != after.stack()) {
+        record(pending, random, before, None);
+        return record(pending, random, None, after);
+    }
+    let Some(spec) = after.or(before).filter(|spec| !spec.is_one_off()) else { return };
+    let Some(stack) = spec.stack() else { return };
+    if check_managers(pending.tables(), in_use(pending.tables()), FormatVersion::V7).is_err() {
+        return;
+    }
+    if let Some(active) = pending.tables().active_revision(stack).cloned()
+        && let Some(entry) = pending.tables().entry_named(active.id, &spec.name).cloned()
+    {
+        override_release(pending, &active, &entry, before, after);
+    }
+    if before == after {
+        return;
+    }
+    let tables = pending.tables();
+    let is_open = |last: &Arc<StackRevision>| {
+        last.origin == RevisionOrigin::Direct
+            && last.author == history::author(pending)
+            && pending.now().since(last.since) < DIRECT_CHANGE_GAP
+            && tables.entry_named(last.id, &spec.name).is_none()
+            && tables.entries_of(last.id).len() < DIRECT_CHANGES_MAX
+    };
+    let revision = match tables.stack_revisions(stack).pop().filter(is_open) {
+        Some(last) => StackRevision { since: pending.now(), ..StackRevision::clone(&last) },
+        None => history::next_revision(pending, unused_id(random, |id| tables.revision(*id).is_none()), stack),
+    };
+    let entry = history::new_entry(pending, random, revision.id, before, after);
+    pending.put(RevisionEntry { stage: EntryStage::Applied(pending.now()), ..entry });
+    pending.put(revision);
+    history::trim(pending, stack);
+}
+
+/// Keeps a release from undoing the request. It adopts a new replica count, and any other change ends it.
+fn override_release(
+    pending: &mut PendingState,
+    active: &StackRevision,
+    entry: &RevisionEntry,
+    before: Option<&ServiceSpec>,
+    after: Option<&ServiceSpec>,
+) {
+    if let (Some(before), Some(after)) = (before, after)
+        && before.mode != after.mode
+        && *after == (ServiceSpec { mode: after.mode.clone(), ..before.clone() })
+    {
+        if active.policy.is_atomic || !entry.is_applied() {
+            pending.change(entry.id, |entry| {
+                for spec in entry.before.iter_mut().chain(&mut entry.after) {
+                    Arc::make_mut(spec).mode = after.mode.clone();
+                }
+            });
+        }
+    } else if after != entry.after.as_deref() || before != after {
+        history::supersede(pending, active, &[]);
+    }
+}

@@ -1,0 +1,110 @@
+//! Starts and ends revisions, and keeps a stack's history within its bound.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    EntryStage, Meta, ReleasePolicy, RevisionEntry, RevisionId, RevisionOrigin, RevisionState, ServiceSpec,
+    StackRevision,
+};
+
+use super::{apply, one_off};
+use crate::ObjectKey;
+use crate::limits::REVISIONS_KEPT;
+use crate::objects::secrets::remove_unused_versions;
+use crate::objects::unused_id;
+use crate::random::Random;
+use crate::store::PendingState;
+
+/// Returns the stack's next revision, without storing it.
+pub(super) fn next_revision(pending: &PendingState, id: RevisionId, stack: &str) -> StackRevision {
+    let number = pending.tables().stack_revisions(stack).last().map_or(1, |last| last.number + 1);
+    StackRevision {
+        id,
+        meta: Meta { created_at: pending.now(), ..Meta::default() },
+        stack: stack.to_owned(),
+        number,
+        origin: RevisionOrigin::Direct,
+        author: author(pending).to_owned(),
+        policy: ReleasePolicy::default(),
+        state: RevisionState::Recorded,
+        since: pending.now(),
+        failure: None,
+    }
+}
+
+pub(super) fn author(pending: &PendingState) -> &str {
+    pending.author.as_ref().map_or("", |author| &author.name)
+}
+
+pub(super) fn new_entry(
+    pending: &PendingState,
+    random: &mut Random,
+    revision: RevisionId,
+
+    before: Option<&ServiceSpec>,
+    after: Option<&ServiceSpec>,
+) -> RevisionEntry {
+    RevisionEntry {
+        id: unused_id(random, |id| pending.tables().revision_entry(*id).is_none()),
+        meta: Meta { created_at: pending.now(), ..Meta::default() },
+        revision,
+        name: after.or(before).map(|spec| spec.name.clone()).unwrap_or_default(),
+        before: before.cloned().map(Arc::new),
+        after: after.cloned().map(Arc::new),
+        hooks: Vec::new(),
+        stage: EntryStage::Waiting,
+    }
+}
+
+pub(super) fn set_state(pending: &mut PendingState, revision: RevisionId, state: RevisionState) {
+    let now = pending.now();
+    pending.change(revision, |revision| {
+        revision.state = state;
+        revision.since = now;
+    });
+}
+
+/// Ends a release in favour of a newer revision with the entries `next`.
+pub(super) fn supersede(pending: &mut PendingState, revision: &StackRevision, next: &[RevisionEntry]) {
+    if revision.state == RevisionState::Reverting {
+        return set_state(pending, revision.id, RevisionState::Reverted);
+    }
+    for entry in pending.tables().entries_of(revision.id) {
+        match (next.iter().find(|next| next.name == entry.name), entry.stage) {
+            (None, _) => abandon(pending, &entry),
+            (Some(next), EntryStage::Hook { job, .. }) if next.stage != entry.stage => one_off::stop_hook(pending, job),
+            (Some(_), _) => {}
+        }
+    }
+    let is_done = revision.state == RevisionState::Monitoring && !revision.policy.is_atomic;
+    set_state(pending, revision.id, if is_done { RevisionState::Succeeded } else { RevisionState::Superseded });
+}
+
+/// Cleans up after an entry that will not be applied. A new service must not start without its `pre_start` steps.
+pub(super) fn abandon(pending: &mut PendingState, entry: &RevisionEntry) {
+    if entry.is_applied() || entry.hooks.is_empty() {
+        return;
+    }
+    one_off::remove_hook(pending, &entry.name);
+    if entry.before.is_none() && pending.tables().service_named(&entry.name).is_some_and(|service| service.is_held) {
+        apply::remove(pending, &entry.name);
+    }
+}
+
+/// Drops the oldest revisions beyond the limit, or all of them if the stack has no service left.
+pub(crate) fn trim(pending: &mut PendingState, stack: &str) {
+    let tables = pending.tables();
+    let revisions = tables.stack_revisions(stack);
+    let exists = tables.active_revision(stack).is_some() || tables.stack_services(stack).next().is_some();
+    let excess = revisions.len().saturating_sub(if exists { REVISIONS_KEPT } else { 0 });
+    for revision in revisions.iter().filter(|revision| !revision.state.is_active()).take(excess) {
+        for entry in pending.tables().entries_of(revision.id) {
+            pending.remove(ObjectKey::RevisionEntry(entry.id));
+        }
+        pending.remove(ObjectKey::StackRevision(revision.id));
+    }
+    // The client that removes a stack removes its secrets itself.
+    if excess > 0 && exists {
+        remove_unused_versions(pending);
+    }
+}

@@ -1,0 +1,144 @@
+//! Jobs that run one command with a service's settings: `pre_start` steps and `service run`.
+//!
+//! Such a job has no ports and no aliases, so it gets no traffic. It is never restarted, even if its node is lost.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    CONFINED, ControlError, ControlReply, EndpointMode, EndpointSpec, HealthCheck, Labels, LogDriver, ONE_OFF_OF,
+    OneOff, ResourceReservations, RestartCondition, RestartPolicy, Rollback, STACK_LABEL, Service, ServiceId,
+    ServiceMode, ServiceSpec, WAIT_FOR_VOLUMES,
+};
+use shoal_syntax::host_access::PRIVILEGED;
+
+use super::apply;
+use super::canary::UpdateKind;
+use super::services::{create_service, update_service};
+use crate::allowances::confine_for_author;
+use crate::limits::SERVICE_NAME_LENGTH;
+use crate::lookup::find_service;
+use crate::random::Random;
+use crate::store::{PendingState, Tables};
+
+/// Creates a job whose container does not start until its client says so.
+pub(crate) fn create_waiting(
+    pending: &mut PendingState,
+    random: &mut Random,
+    parent: &ServiceSpec,
+    suffix: &str,
+    one_off: &OneOff,
+) -> Result<ControlReply, ControlError> {
+    let mut spec = job_spec(parent, job_name(&parent.name, suffix), one_off);
+    // The output goes only to the client. It may be a dump of a database.
+    spec.task.log_driver = Some(LogDriver { name: "none".to_owned(), ..LogDriver::default() });
+    confine_for_author(pending, &mut spec);
+    let name = spec.name.clone();
+    // The request may be a repetition.
+    if job_named(pending.tables(), &name).is_none() {
+        create_service(pending, random, spec)?;
+    }
+    let service = find_service(pending.tables(), &name)?.id;
+    pending.change(service, |job| job.is_held = true);
+    Ok(ControlReply::ServiceCreated { service, warnings: Vec::new() })
+}
+
+/// Runs a `pre_start` step. A service's steps share one job, so each starts only after the one before it has stopped.
+pub(super) fn run_hook(
+    pending: &mut PendingState,
+    random: &mut Random,
+    parent: &ServiceSpec,
+    hook: &OneOff,
+) -> Result<ServiceId, ControlError> {
+    let name = hook_name(&parent.name);
+    let mut spec = job_spec(parent, name.clone(), hook);
+    spec.task.force_update = pending.index();
+    match job_named(pending.tables(), &name) {
+        Some(job) => update_service(pending, (job.id, job.meta.version), spec, Rollback::No, UpdateKind::Forward)?,
+        None => create_service(pending, random, spec)?,
+    };
+    Ok(find_service(pending.tables(), &name)?.id)
+}
+
+pub(super) fn remove_hook(pending: &mut PendingState, parent: &str) {
+    let name = hook_name(parent);
+    if job_named(pending.tables(), &name).is_some() {
+        apply::remove(pending, &name);
+    }
+}
+
+/// Stops a step but keeps its job, so that the next step waits for it to exit.
+pub(super) fn stop_hook(pending: &mut PendingState, job: ServiceId) {
+    pending.change(job, |job| job.cron_state = Some(Default::default()));
+}
+
+fn job_named<'a>(tables: &'a Tables, name: &str) -> Option<&'a Arc<Service>> {
+    tables.service_named(name).filter(|job| job.spec.is_one_off())
+}
+
+fn hook_name(parent: &str) -> String {
+    job_name(parent, "pre-start")
+}
+
+/// A long name loses its beginning, which the services of a stack have in common.
+fn job_name(parent: &str, suffix: &str) -> String {
+    let name = format!("{parent}-{suffix}");
+    let excess = name.len().saturating_sub(SERVICE_NAME_LENGTH);
+    name.chars().skip(excess).skip_while(|first| !first.is_ascii_alphanumeric()).collect()
+}
+
+pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> ServiceSpec {
+    let mut task = parent.task.clone();
+    task.restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
+    // It must fit beside the service's task on the node that has their volumes.
+    task.resources.reservations = ResourceReservations::default();
+    task.networks.iter_mut().for_each(|network| network.aliases.clear());
+    let OneOff { image, args, user, dir, env, privileged, tty, open_stdin } = one_off;
+    let container = &mut task.container;
+    if !image.is_empty() {
+        task.placement.platforms.clear();
+        container.command.clear();
+        container.args.clear();
+        container.user = None;
+        // The credentials must not reach another registry.
+        if registry(image) != registry(&container.image) {
+            container.pull_credentials = None;
+        }
+        container.image.clone_from(image);
+    }
+    for (field, value) in [(&mut container.user, user), (&mut container.dir, dir)] {
+        if !value.is_empty() {
+            *field = Some(value.clone());
+        }
+    }
+    if !args.is_empty() {
+        container.args.clone_from(args);
+    }
+    container.env.retain(|own| !env.iter().any(|given| given.split('=').next() == own.split('=').next()));
+    container.env.extend_from_slice(env);
+    if *privileged {
+        container.labels.insert(PRIVILEGED.to_owned(), "true".to_owned());
+    }
+    container.tty = *tty;
+    container.open_stdin = *open_stdin;
+    container.health_check = Some(HealthCheck { test: vec!["NONE".to_owned()], ..HealthCheck::default() });
+    // The service's other labels would make proxies send requests to the job.
+    let mut labels = Labels::from([
+        (ONE_OFF_OF.to_owned(), parent.name.clone()),
+        (WAIT_FOR_VOLUMES.to_owned(), "always".to_owned()),
+    ]);
+    labels.extend(parent.labels.get(CONFINED).map(|value| (CONFINED.to_owned(), value.clone())));
+    labels.extend(parent.stack().map(|stack| (STACK_LABEL.to_owned(), stack.to_owned())));
+    ServiceSpec {
+        name,
+        labels,
+        task,
+        mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
+        endpoint: EndpointSpec { mode: EndpointMode::DnsRoundRobin, ports: Vec::new() },
+        ..ServiceSpec::default()
+    }
+}
+
+/// Returns the registry's host, or on Docker Hub the account.
+fn registry(image: &str) -> Option<&str> {
+    image.split_once('/').map(|(first, _)| first)
+}

@@ -1,0 +1,259 @@
+//! Creates, updates and rolls back one service.
+
+use std::collections::BTreeMap;
+
+use shoal_proto::model::{
+    CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
+    Meta, Rollback, RouteSpec, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
+};
+
+use super::canary::{self, UpdateKind};
+use crate::ObjectKey;
+use crate::admission::{check_service, check_service_change};
+use crate::allowances::confine_for_author;
+use crate::cron::SCHEDULE;
+use crate::lookup::find_service;
+use crate::objects::{check_version, conflict_diff, not_found, unused_id, with_fields};
+use crate::predicates::baseline;
+use crate::random::Random;
+use crate::reconcile::allocator::port_allocation_error;
+use crate::reconcile::scale;
+use crate::reconcile::update::IN_PROGRESS;
+use crate::rotation::{rollback_spec, skips_canary};
+use crate::store::{PendingState, Tables};
+use crate::volumes::advice;
+
+/// Replaces network names with IDs, which stay correct if a name is later reused by another network.
+pub(super) fn resolve_network_names(tables: &Tables, spec: &mut ServiceSpec) {
+    for attachment in &mut spec.task.networks {
+        let network = tables.resolve_network(&attachment.target);
+        if let Some(network) = network.filter(|network| network.is_user_defined()) {
+            attachment.target = network.id.to_string();
+        }
+    }
+}
+
+pub(super) fn create_service(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    mut spec: ServiceSpec,
+) -> Result<ControlReply, ControlError> {
+    check_service(pending_state.tables(), None, &spec)?;
+    resolve_network_names(pending_state.tables(), &mut spec);
+    let id = unused_id(random, |id: &ServiceId| pending_state.tables().service(*id).is_none());
+    let version = pending_state.version();
+    let mut service = Service {
+        id,
+        meta: Meta { created_at: pending_state.now(), ..Meta::default() },
+        job_iteration: spec.mode.is_job().then_some(version),
+        cron_state: spec.labels.contains_key(SCHEDULE).then(CronState::default),
+        spec,
+        spec_version: version,
+        previous_spec: None,
+        is_held: false,
+        canary: None,
+        scale: None,
+        previous_spec_version: None,
+        endpoint: Endpoint::default(),
+        update_status: None,
+    };
+    scale::follow_spec(&mut service, 0);
+    pending_state.put(service);
+    let tables = pending_state.tables();
+    let warning = tables.service(id).and_then(|service| advice::creation_warning(tables, service));
+    Ok(ControlReply::ServiceCreated { service: id, warnings: Vec::from_iter(warning) })
+}
+
+pub(super) fn update_service(
+    pending_state: &mut PendingState,
+    (id, version): (ServiceId, Version),
+    spec: ServiceSpec,
+    rollback: Rollback,
+    kind: UpdateKind,
+) -> Result<ControlReply, ControlError> {
+    let stored = pending_state.tables().service(id).cloned().ok_or_else(|| not_found("service", id))?;
+    let mut service = Service::clone(&stored);
+    let mut resolved = spec.clone();
+    scale::keep_replicas(&stored, &mut resolved);
+    resolve_network_names(pending_state.tables(), &mut resolved);
+    preserve_list_order(&mut resolved.task.container, &service.spec.task.container);
+    let version_check = check_version(pending_state, ObjectKey::Service(id), version);
+    if service.spec == resolved && matches!(rollback, Rollback::No) {
+        // An unchanged spec succeeds regardless of the version, and keeps the rollback target. With a current version it
+        // raises the version, as in Docker, and acknowledges a paused update or a completed rollback.
+        if version_check.is_ok() {
+            if needs_acknowledgement(&service) {
+                service.update_status = None;
+            }
+            service.spec.given_parts = resolved.given_parts;
+            pending_state.rewrite(service);
+        }
+        return Ok(ControlReply::Done);
+    }
+    version_check
+        .map_err(|error| with_fields(error, &conflict_diff::service_conflict(&service, &resolved, version)))?;
+    check_service_change(&service, &spec)?;
+    check_service(pending_state.tables(), Some(&service), &spec)?;
+    let new_version = pending_state.version();
+    let before = &stored.spec;
+    match rollback {
+        // Scaling lets the update continue and keeps its rollback target.
+        Rollback::No if is_scaling_during_update(&service, &resolved) => {
+            service
+                .previous_spec
+                .iter_mut()
+                .filter(|previous| !previous.is_at_most_one())
+                .for_each(|previous| previous.mode = resolved.mode.clone());
+            service.spec = resolved;
+        }
+        Rollback::No => {
+            service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, resolved)));
+            service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, new_version));
+            service.update_status = None;
+        }
+        Rollback::Previous | Rollback::KeepSecrets => roll_back(&mut service, pending_state, rollback)?,
+    }
+    // Running tasks are not replaced for a port change, so no task status would report the shortage. Reject the request
+    // instead.
+    let endpoint_changed = matches!(rollback, Rollback::No) && before.endpoint != service.spec.endpoint;
+    if endpoint_changed && let Some(problem) = port_allocation_error(pending_state.tables(), &service) {
+        return Err(ControlError::new(ControlErrorKind::Invalid, problem));
+    }
+    scale::follow_spec(&mut service, before.mode.replicas().unwrap_or_default());
+    // A broken version must fail now, and not at the next request.
+    let wakes = service.is_asleep() && before.task != service.spec.task;
+    if wakes {
+        scale::set(&mut service, 1, "the service was updated");
+    }
+    if service.spec.mode.is_job() {
+        if !changes_only_order(before, &service.spec) {
+            rerun_job(&mut service, before, new_version);
+        }
+    } else if endpoint_changed || (rollback == Rollback::No && (wakes || adds_route_port(before, &service.spec))) {
+        // Docker replaces the tasks for a port change, so clients wait for the update to complete.
+        service.update_status = Some(UpdateStatus::new(UpdateState::Updating, IN_PROGRESS, pending_state.now()));
+    }
+    let kind = if skips_canary(baseline(&stored).0, &service.spec) { UpdateKind::Back } else { kind };
+    canary::put_updated(pending_state, &stored, service, kind)?;
+    Ok(ControlReply::Done)
+}
+
+/// Such a change is an update even if it replaces no task, so that it fails if the port is closed.
+fn adds_route_port(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let [old, new] =
+        [before, after].map(|spec| RouteSpec::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
+    new.routes.iter().any(|route| old.routes.iter().all(|known| known.port != route.port))
+}
+
+pub(crate) fn promote_service(
+    pending_state: &mut PendingState,
+    reference: &str,
+    version: Option<Version>,
+) -> Result<ControlReply, ControlError> {
+    let service = find_service(pending_state.tables(), reference)?.clone();
+    let name = &service.spec.name;
+    if service.canary.is_none() {
+        let text = format!(
+            "service {name} has no canary to promote: an update starts one if the service has the label {CANARY}"
+        );
+        return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+    }
+    check_version(pending_state, ObjectKey::Service(service.id), version.unwrap_or(service.meta.version))?;
+    canary::promote(pending_state, service.id, " by hand");
+    Ok(ControlReply::Done)
+}
+
+/// Keeps the stored order of lists that the Docker CLI reorders during an update, so that reordering does not replace
+/// tasks.
+pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &ContainerSpec) {
+    fn keep<T: PartialEq + Clone>(requested: &mut Vec<T>, current: &[T], key: fn(&T) -> &str) {
+        // If two entries have the same key, the last one wins.
+        let [one, other] =
+            [requested, current].map(|list| list.iter().map(|it| (key(it), it)).collect::<BTreeMap<_, _>>());
+        if requested.len() == current.len() && one == other {
+            current.clone_into(requested);
+        }
+    }
+    keep(&mut requested.env, &current.env, |entry| entry.split_once('=').map_or(entry, |(name, _)| name));
+    keep(&mut requested.mounts, &current.mounts, |mount| &mount.target);
+    keep(&mut requested.ulimits, &current.ulimits, |ulimit| &ulimit.name);
+}
+
+/// Returns whether an update changes at most the number of replicas and the counter that restarts the tasks.
+pub(crate) fn only_scales_or_restarts(tables: &Tables, current: &ServiceSpec, requested: &ServiceSpec) -> bool {
+    let mut spec = requested.clone();
+    resolve_network_names(tables, &mut spec);
+    preserve_list_order(&mut spec.task.container, &current.task.container);
+    spec.task.force_update = current.task.force_update;
+    // Admission refuses another kind of mode.
+    spec.mode = current.mode.clone();
+    spec == *current
+}
+
+/// Returns whether an update is in progress and `spec` changes only the replica count (and possibly labels).
+fn is_scaling_during_update(service: &Service, spec: &ServiceSpec) -> bool {
+    let current = &service.spec;
+    service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating)
+        && spec.mode != current.mode
+        && *current == ServiceSpec { mode: current.mode.clone(), labels: current.labels.clone(), ..spec.clone() }
+}
+
+/// Reruns an updated job. A scheduled job waits for its next run, unless the update is forced.
+fn rerun_job(service: &mut Service, before: &ServiceSpec, version: Version) {
+    if !service.spec.labels.contains_key(SCHEDULE) {
+        service.job_iteration = Some(version);
+        service.cron_state = None;
+        return;
+    }
+    let cron_state = service.cron_state.get_or_insert_default();
+    let schedule_labels = |spec: &ServiceSpec| {
+        let labels = spec.labels.iter().filter(|(key, _)| key.starts_with(SCHEDULE));
+        labels.map(|(key, value)| (key.clone(), value.clone())).collect::<Vec<_>>()
+    };
+    if schedule_labels(before) != schedule_labels(&service.spec) {
+        // Compute the next run from now rather than from the last run.
+        cron_state.processed_until = Timestamp::default();
+    }
+    cron_state.run_requested |= before.task.force_update != service.spec.task.force_update;
+}
+
+fn needs_acknowledgement(service: &Service) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
+}
+
+fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Rollback) -> Result<(), ControlError> {
+    let target = rollback_spec(pending_state.tables(), service, rollback)?;
+    let (Some(mut spec), Some(mut version)) = (target, service.previous_spec_version) else {
+        let text = format!(
+            "service {} does not have a previous spec: it was not updated, or was rolled back since",
+            service.spec.name
+        );
+        return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+    };
+    // Tasks that have a version are taken to have its spec.
+    if service.previous_spec.take().is_some_and(|previous| previous.task != spec.task) {
+        version = pending_state.version();
+    }
+    confine_for_author(pending_state, &mut spec);
+    // Another service may have taken the previous spec's ports in the meantime.
+    check_service(pending_state.tables(), Some(service), &spec)?;
+    let abandoned_image = service.spec.task.container.image.clone();
+    service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, spec)));
+    service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, version));
+    // A job is rerun rather than updated in place, so it has no update status.
+    service.update_status = (!service.spec.mode.is_job()).then(|| UpdateStatus {
+        abandoned_image,
+        ..UpdateStatus::new(UpdateState::RollbackStarted, "manually requested rollback", pending_state.now())
+    });
+    Ok(())
+}
+
+/// The Docker CLI drops `depends_on`, so a stack that both clients deploy gains and loses the label. The same
+/// holds for the mark of confinement if a deployer and an administrator take turns.
+fn changes_only_order(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let mut before = before.clone();
+    let mut after = after.clone();
+    let differs = [DEPENDS_ON, CONFINED].map(|label| before.labels.remove(label) != after.labels.remove(label));
+    differs.contains(&true) && before == after
+}

@@ -1,0 +1,169 @@
+//! Turns the target of a release into the spec that each of its services should have.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    ControlError, ControlErrorKind, OneOff, Release, ReleaseTarget, RevisionOrigin, RevisionState, STACK_LABEL,
+    ServiceSpec, StackRevision, StackSpecs,
+};
+
+use super::services::{preserve_list_order, resolve_network_names};
+use super::view;
+use crate::allowances::confine_for_author;
+use crate::objects::networks::create_network;
+use crate::objects::secrets;
+use crate::random::Random;
+use crate::reconcile::scale::keep_replicas;
+use crate::rotation::{check_not_removed, keep_secrets};
+use crate::store::{PendingState, Tables};
+
+pub(super) struct Target {
+    pub(super) origin: RevisionOrigin,
+    /// `None` removes the service. Those that are not named stay as they are.
+    pub(super) services: BTreeMap<String, Option<ServiceSpec>>,
+    pub(super) hooks: BTreeMap<String, Vec<OneOff>>,
+    /// What was done to networks, secrets and configs.
+    pub(super) actions: Vec<String>,
+}
+
+/// Also writes the networks, secrets and configs, which affects no running task.
+pub(super) fn resolve(
+    pending: &mut PendingState,
+    random: &mut Random,
+    release: &Release,
+) -> Result<Target, ControlError> {
+    let stack = &release.stack;
+    let mut target = match &release.target {
+        ReleaseTarget::Specs(specs) => {
+            let actions = write_objects(pending, random, stack, specs)?;
+            Target { actions, ..of_specs(pending.tables(), stack, specs)? }
+        }
+        ReleaseTarget::Revision(number) => {
+            let tables = pending.tables();
+            let mut target = of_revision(tables, stack, *number)?;
+            for spec in target.services.values_mut().flatten() {
+                if release.policy.keeps_secrets {
+                    keep_secrets(tables, tables.service_named(&spec.name).map(|service| &service.spec), spec);
+                }
+                check_not_removed(tables, spec)?;
+            }
+            target
+        }
+    };
+    for (name, spec) in &mut target.services {
+        spec.iter_mut().for_each(|spec| confine_for_author(pending, spec));
+        let Some(current) = pending.tables().service_named(name) else { continue };
+        if current.spec.stack() != Some(stack) || current.spec.is_one_off() {
+            let text = format!(
+                "name conflicts with an existing object: service {name} already exists outside stack {stack}; rename or remove one of them"
+            );
+            return Err(ControlError::new(ControlErrorKind::Conflict, text));
+        }
+        if let Some(spec) = spec {
+            spec.task.force_update = current.spec.task.force_update;
+            keep_replicas(current, spec);
+            preserve_list_order(&mut spec.task.container, &current.spec.task.container);
+        }
+    }
+    Ok(target)
+}
+
+fn write_objects(
+    pending: &mut PendingState,
+    random: &mut Random,
+    stack: &str,
+    specs: &StackSpecs,
+) -> Result<Vec<String>, ControlError> {
+    let mut actions = Vec::new();
+    for spec in &specs.networks {
+        let owner =
+            pending.tables().resolve_network(&spec.name).and_then(|network| network.spec.labels.get(STACK_LABEL));
+        if owner.is_none_or(|owner| owner != stack) {
+            create_network(pending, random, spec.clone())?;
+            actions.push(format!("Creating network {}", spec.name));
+        }
+    }
+    for (kind, spec) in &specs.secrets_and_configs {
+        let stored = |pending: &PendingState| pending.tables().secret_or_config_named(*kind, &spec.name).cloned();
+        let Some(known) = stored(pending) else {
+            secrets::create_unguarded(pending, random, *kind, spec.clone())?;
+            actions.push(format!("Creating {kind} {}", spec.name));
+            continue;
+        };
+        secrets::update_unguarded(pending, random, (*kind, &known.id.to_string()), known.meta.version, spec.clone())?;
+        if stored(pending).is_some_and(|object| object.id != known.id) {
+            actions.push(format!("Updating {kind} {}", spec.name));
+        }
+    }
+    Ok(actions)
+}
+
+fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, ControlError> {
+    let invalid = |text| ControlError::new(ControlErrorKind::Invalid, text);
+    let mut services = BTreeMap::new();
+    let mut hooks = BTreeMap::new();
+    for (spec, steps) in &specs.services {
+        let name = &spec.name;
+        let mut spec = spec.clone();
+        spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
+        resolve_network_names(tables, &mut spec);
+        for reference in &mut spec.task.container.secrets_and_configs {
+            let missing =
+                || invalid(format!("service {name}: {} {} not found: create it first", reference.kind, reference.name));
+            reference.id = tables.secret_or_config_named(reference.kind, &reference.name).ok_or_else(missing)?.id;
+        }
+        if services.insert(name.clone(), Some(spec)).is_some() {
+            return Err(invalid(format!("service {name} is listed twice: remove one of them")));
+        }
+        hooks.insert(name.clone(), steps.clone());
+    }
+    if let Some(spared) = &specs.prune {
+        for service in tables.stack_services(stack).filter(|service| !spared.contains(&service.spec.name)) {
+            services.entry(service.spec.name.clone()).or_default();
+        }
+    }
+    Ok(Target { origin: RevisionOrigin::Deploy, services, hooks, actions: Vec::new() })
+}
+
+fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Target, ControlError> {
+    let refuse = |problem: String| {
+        ControlError::new(ControlErrorKind::FailedPrecondition, format!("{problem}: see `shoal stack history {stack}`"))
+    };
+    let revisions = tables.stack_revisions(stack);
+    let is_whole = |revision: &StackRevision| tables.entries_of(revision.id).iter().all(|entry| entry.is_applied());
+    let chosen = match number {
+        Some(number) => view::find(tables, stack, number)?,
+        None => {
+            let in_effect = revisions
+                .iter()
+                .rev()
+                .filter(|it| !matches!(it.state, RevisionState::Reverting | RevisionState::Reverted));
+            let is_good = |it: &&Arc<StackRevision>| {
+                it.failure.is_none() && is_whole(it) && !(it.policy.is_atomic && it.state == RevisionState::Superseded)
+            };
+            in_effect
+                .skip(1)
+                .find(is_good)
+                .cloned()
+                .ok_or_else(|| refuse(format!("stack {stack} has no earlier revision to return to")))?
+        }
+    };
+    if !is_whole(&chosen) {
+        return Err(refuse(format!("revision {} was never applied in full, so choose another", chosen.number)));
+    }
+    // A service's spec at that revision is the `before` of the next revision that changed it.
+    let mut services = BTreeMap::new();
+    for revision in revisions.iter().filter(|revision| revision.number >= chosen.number) {
+        for entry in tables.entries_of(revision.id) {
+            let spec = if revision.id == chosen.id { &entry.after } else { &entry.before };
+            services.entry(entry.name.clone()).or_insert_with(|| spec.as_deref().cloned());
+        }
+    }
+    Ok(Target {
+        origin: RevisionOrigin::Rollback(chosen.number),
+        services,
+        hooks: BTreeMap::new(),
+        actions: Vec::new(),
+    })
+}

@@ -1,0 +1,100 @@
+//! Revisions as clients see them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    ControlError, ControlErrorKind, ControlReply, RevisionEntry, RevisionState, RevisionView, Service, StackRevision,
+};
+
+use super::progress;
+use crate::reconcile::readiness::Readiness;
+use crate::store::Tables;
+
+pub(crate) fn list(
+    tables: &Tables,
+    with_evidence: &dyn Fn(&Service) -> Service,
+    stack: &str,
+    number: Option<u64>,
+) -> Result<ControlReply, ControlError> {
+    let revisions = match number {
+        Some(number) => vec![find(tables, stack, number)?],
+        None => tables.stack_revisions(stack),
+    };
+    let mut views: Vec<_> = revisions.iter().map(|revision| of(tables, revision)).collect();
+    for (entry, status) in
+        views.iter_mut().filter(|view| view.revision.state.is_active()).flat_map(|view| &mut view.entries)
+    {
+        if entry.is_applied()
+            && let Some(service) = tables.service_named(&entry.name).filter(|service| service.canary.is_some())
+            && let Some(update) = with_evidence(service).update_status
+        {
+            *status = update.text();
+        }
+    }
+    Ok(ControlReply::Revisions(views))
+}
+
+pub(super) fn find(tables: &Tables, stack: &str, number: u64) -> Result<Arc<StackRevision>, ControlError> {
+    let missing = || {
+        ControlError::new(
+            ControlErrorKind::NotFound,
+            format!("stack {stack} has no revision {number}: see `shoal stack history {stack}`"),
+        )
+    };
+    tables.stack_revisions(stack).into_iter().find(|revision| revision.number == number).ok_or_else(missing)
+}
+
+pub(super) fn of(tables: &Tables, revision: &StackRevision) -> RevisionView {
+    let with_status = |entry: Arc<RevisionEntry>| (RevisionEntry::clone(&entry), status(tables, revision, &entry));
+    let entries: Vec<_> = in_order(tables, revision).into_iter().map(with_status).collect();
+    let attachments = entries.iter().flat_map(|(entry, _)| entry.specs()).flat_map(|spec| &spec.task.networks);
+    let networks = attachments
+        .filter_map(|it| Some((it.target.clone(), tables.resolve_network(&it.target)?.spec.name.clone())))
+        .collect();
+    RevisionView { revision: revision.clone(), entries, networks, actions: Vec::new(), warnings: Vec::new() }
+}
+
+fn status(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> String {
+    if !revision.state.is_active() {
+        return String::new();
+    }
+    let is_reverting = revision.state == RevisionState::Reverting;
+    let text = match progress::of_entry(tables, revision, entry) {
+        Readiness::Pending(detail) if is_reverting => return format!("going back: {detail}"),
+        Readiness::Pending(detail) => return detail,
+        Readiness::Failed(failure) if failure.service != entry.name => {
+            return format!("waiting for {}, which failed", failure.service);
+        }
+        Readiness::Failed(failure) => return format!("failed: {}", failure.reason),
+        Readiness::Ready if is_reverting && entry.is_applied() => "reverted",
+        Readiness::Ready if is_reverting => "not changed",
+        Readiness::Ready if entry.after.is_none() && entry.is_applied() => "removed",
+        Readiness::Ready if entry.after.is_none() => "to be removed once the release has succeeded",
+        Readiness::Ready if entry.is_applied() => "ready",
+        Readiness::Ready => "starting",
+    };
+    text.to_owned()
+}
+
+/// Sorts the entries topologically, by a depth-first search.
+fn in_order(tables: &Tables, revision: &StackRevision) -> Vec<Arc<RevisionEntry>> {
+    let mut open: Vec<_> = tables.entries_of(revision.id).into_iter().rev().map(|entry| (entry, false)).collect();
+    let mut seen = BTreeSet::new();
+    let mut sorted = Vec::new();
+    while let Some((entry, is_expanded)) = open.pop() {
+        if is_expanded {
+            sorted.push(entry);
+        } else if seen.insert(entry.id) {
+            let needed = entry.after.as_ref().and_then(|spec| spec.dependencies().ok()).unwrap_or_default();
+            open.push((entry, true));
+            open.extend(
+                needed
+                    .iter()
+                    .rev()
+                    .filter_map(|(name, _)| Some((tables.entry_named(revision.id, name)?.clone(), false))),
+            );
+        }
+    }
+    sorted
+}

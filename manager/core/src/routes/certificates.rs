@@ -1,0 +1,232 @@
+//! Decides which certificates to obtain, renew or drop, and how long to wait after a failure.
+//!
+//! All of it follows from the store, so a new leader continues each order and each back-off. A certificate stays until it
+//! expires even without a route, so that removing and deploying a stack orders nothing.
+//!
+//! The leader tests each challenge itself. A failed test delays an attempt but never prevents it, because a leader behind NAT
+//! or split DNS cannot reach an address that the CA can. A test that gets further than the last one ends the delay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use shoal_proto::model::{Certificate, CertificateId, CertificateSubject, Id, Issued, SelfTest, Timestamp};
+
+use super::{AcmeSettings, CertificateSource, certificate_source};
+use crate::limits::{
+    HOST_ORDER_WINDOW, HOST_ORDERS_MAX, ORDER_WINDOW, ORDERS_MAX, OUTAGE_DELAYS, REFUSAL_DELAYS, SELF_TEST_WAIT,
+};
+use crate::names::truncate_middle;
+use crate::store::Tables;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Obtain,
+    CheckRenewal,
+    Remove,
+}
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Each with the certificate to start from.
+    pub due: Vec<(Step, Certificate)>,
+    /// The certificates that wait after a failed test of their challenge.
+    pub to_test: Vec<Certificate>,
+    /// When more is due even if the store does not change.
+    pub wake: Option<Timestamp>,
+}
+
+impl Plan {
+    fn is_due(&mut self, at: Timestamp, now: Timestamp) -> bool {
+        if at > now {
+            self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
+        }
+        at <= now
+    }
+}
+
+#[must_use]
+pub fn decide(tables: &Tables, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    let wanted = wanted(tables);
+    let orders = tables.certificates().flat_map(|certificate| &certificate.ordered_at);
+    let mut orders = orders.filter(|at| !plan.is_due(**at + ORDER_WINDOW, now)).count();
+    let settings_changed = tables.cluster().map(|cluster| cluster.meta.version).unwrap_or_default();
+    for (subject, issuer) in &wanted {
+        let certificate = starting_point(tables, subject, issuer);
+        // New settings may be the fix for a CA that could not be reached.
+        let may_be_fixed = certificate.outages > 0 && settings_changed > certificate.meta.version;
+        if !may_be_fixed && !plan.is_due(certificate.retry_at, now) {
+            if has_failed_test(&certificate) {
+                plan.to_test.push(certificate);
+            }
+            continue;
+        }
+        if certificate.order.is_some() || plan.is_due(certificate.renew_at, now) {
+            let places_order =
+                certificate.order.is_none() && !issuer.is_empty() && matches!(subject, CertificateSubject::Host(_));
+            orders += usize::from(places_order);
+            if !places_order || orders <= ORDERS_MAX {
+                plan.due.push((Step::Obtain, certificate));
+            }
+        } else if certificate.check_at.is_some_and(|at| plan.is_due(at, now)) {
+            plan.due.push((Step::CheckRenewal, certificate));
+        }
+    }
+    for certificate in tables.certificates().filter(|it| !wanted.contains_key(&it.subject)) {
+        let expiry = certificate.issued.as_ref().map(|issued| issued.not_after).unwrap_or_default();
+        let is_needed = match &certificate.subject {
+            CertificateSubject::Host(_) => !plan.is_due(expiry.max(certificate.meta.updated_at + ORDER_WINDOW), now),
+            CertificateSubject::SwarmCa => true,
+            account @ CertificateSubject::Account(_) => {
+                AcmeSettings::of(tables).is_none_or(|acme| acme.subject() == *account)
+            }
+        };
+        if !is_needed {
+            plan.due.push((Step::Remove, Certificate::clone(certificate)));
+        }
+    }
+    plan
+}
+
+/// Returns each subject with its issuer. A host comes only after the CA or the account that it needs.
+fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
+    let mut wanted = BTreeMap::new();
+    for host in tables.routed_hosts() {
+        let (needed, issuer) = match certificate_source(tables, host) {
+            Some(CertificateSource::SwarmCa) => (CertificateSubject::SwarmCa, ""),
+            Some(CertificateSource::Acme(Some(acme))) => (acme.subject(), acme.directory),
+            Some(CertificateSource::Secret(_) | CertificateSource::Acme(None)) | None => continue,
+        };
+        if tables.certificate_of(&needed).is_some_and(|it| it.issuer == issuer && it.issued.is_some()) {
+            wanted.insert(CertificateSubject::Host(host.clone()), issuer);
+        }
+        wanted.insert(needed, issuer);
+    }
+    wanted
+}
+
+/// After a change of the CA, a host keeps its certificate until it has the new one.
+#[must_use]
+pub fn starting_point(tables: &Tables, subject: &CertificateSubject, issuer: &str) -> Certificate {
+    let fresh = Certificate::new(CertificateId::from_random(0), subject.clone(), issuer.to_owned());
+    match (tables.certificate_of(subject), subject) {
+        (Some(stored), _) if stored.issuer == issuer => Certificate::clone(stored),
+        (Some(stored), CertificateSubject::Host(_)) => {
+            Certificate { meta: stored.meta, issued: stored.issued.clone(), ..fresh }
+        }
+        (Some(stored), _) => Certificate { meta: stored.meta, ..fresh },
+        (None, _) => fresh,
+    }
+}
+
+pub fn record_order(certificate: &mut Certificate, now: Timestamp) {
+    certificate.ordered_at.retain(|at| now.since(*at) < ORDER_WINDOW);
+    certificate.ordered_at.push(now);
+}
+
+fn has_failed_test(certificate: &Certificate) -> bool {
+    certificate.self_test.is_some_and(|result| result != SelfTest::Passed)
+}
+
+/// Records the test before an attempt, and returns whether to put the attempt off. That needs evidence that tests can
+/// pass in this swarm, and happens once.
+pub fn record_test(tables: &Tables, certificate: &mut Certificate, result: SelfTest) -> bool {
+    let has_failed_before = has_failed_test(certificate);
+    certificate.self_test = Some(result);
+    let can_pass = tables.certificates().any(|other| other.self_test == Some(SelfTest::Passed));
+    result != SelfTest::Passed && can_pass && !has_failed_before
+}
+
+/// Ends the wait if a later test has got further. Returns whether it has.
+pub fn record_later_test(certificate: &mut Certificate, result: SelfTest, now: Timestamp) -> bool {
+    if certificate.self_test >= Some(result) {
+        return false;
+    }
+    certificate.self_test = Some(result);
+    end_wait(certificate, now);
+    true
+}
+
+/// Returns the waiting certificates that hold these hosts up, as they must be stored to be tried again.
+#[must_use]
+pub fn retry(tables: &Tables, hosts: &BTreeSet<&str>, now: Timestamp) -> Vec<Certificate> {
+    let uses_acme = |host: &&str| matches!(certificate_source(tables, host), Some(CertificateSource::Acme(Some(_))));
+    let mut waiting = Vec::new();
+    for (subject, issuer) in wanted(tables) {
+        let is_selected = match &subject {
+            CertificateSubject::Host(host) => hosts.contains(host.as_str()),
+            CertificateSubject::Account(_) => hosts.iter().any(uses_acme),
+            CertificateSubject::SwarmCa => false,
+        };
+        let mut certificate = starting_point(tables, &subject, issuer);
+        if is_selected && certificate.retry_at > now {
+            end_wait(&mut certificate, now);
+            waiting.push(certificate);
+        }
+    }
+    waiting
+}
+
+fn end_wait(certificate: &mut Certificate, now: Timestamp) {
+    certificate.refusals = 0;
+    certificate.retry_at = within_rate_limit(certificate, now);
+}
+
+/// Returns the first time from `at` when the certificate's next attempt is within the CA's limit for a name.
+fn within_rate_limit(certificate: &Certificate, at: Timestamp) -> Timestamp {
+    match certificate.ordered_at.iter().nth_back(HOST_ORDERS_MAX - 1) {
+        Some(oldest) if certificate.order.is_none() => at.max(*oldest + HOST_ORDER_WINDOW),
+        _ => at,
+    }
+}
+
+/// Renews after two thirds of the time that is left, unless the CA suggests another.
+pub fn record_success(certificate: &mut Certificate, issued: Issued, now: Timestamp) {
+    let is_host = matches!(certificate.subject, CertificateSubject::Host(_));
+    certificate.renew_at = if is_host { now + issued.not_after.since(now) * 2 / 3 } else { issued.not_after };
+    certificate.check_at = (is_host && !certificate.issuer.is_empty()).then_some(now);
+    certificate.issued = Some(issued);
+    certificate.order = None;
+    certificate.refusals = 0;
+    certificate.outages = 0;
+    certificate.retry_at = now;
+    certificate.error.clear();
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Failure {
+    /// The CA gave no decision, so the order is still open.
+    Outage,
+    /// The CA asked for a pause of this length.
+    Throttled(Duration),
+    Refusal,
+    /// The leader's own test failed, so the CA was not asked and the order is still open.
+    SelfTest,
+}
+
+pub fn record_failure(certificate: &mut Certificate, failure: Failure, error: String, now: Timestamp) {
+    let delay = |delays: [u64; 6], count: u32| Duration::from_secs(delays[(count as usize).min(delays.len() - 1)]);
+    let outages = std::mem::take(&mut certificate.outages);
+    certificate.error = truncate_middle(error);
+    if matches!(failure, Failure::Outage | Failure::Throttled(_)) {
+        // A repaired challenge must not end this wait.
+        certificate.self_test.take_if(|result| *result != SelfTest::Passed);
+    }
+    match failure {
+        Failure::SelfTest => certificate.retry_at = now + SELF_TEST_WAIT,
+        Failure::Outage => {
+            certificate.retry_at = now + delay(OUTAGE_DELAYS, outages);
+            certificate.outages = outages.saturating_add(1);
+        }
+        Failure::Throttled(pause) => certificate.retry_at = now + pause.max(delay(OUTAGE_DELAYS, 1)),
+        Failure::Refusal => {
+            let mut wait = delay(REFUSAL_DELAYS, certificate.refusals);
+            if has_failed_test(certificate) {
+                wait = wait.max(SELF_TEST_WAIT);
+            }
+            certificate.refusals += 1;
+            certificate.order = None;
+            certificate.retry_at = within_rate_limit(certificate, now + wait);
+        }
+    }
+}

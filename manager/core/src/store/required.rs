@@ -1,0 +1,343 @@
+//! Declares the format version that each request, Raft write and assignment requires of the nodes that read it.
+//!
+//! The patterns here are exhaustive on purpose: a new variant or field does not compile until it is listed. A value requires
+//! a newer version if an older node would fail to decode it, or would drop a field that changes its meaning. Require the
+//! newer version only when the new field is set, so that mixed swarms can still use everything else. The types whose fields
+//! need no check are listed in `fields`.
+
+mod fields;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    AUTOSCALE, AssignmentDiff, CANARY, CONFINED, CanaryDeadlines, ClusterSpec, ContainerSpec, ControlRequest,
+    DEPENDS_ON, DataWork, EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges,
+    Protection, ProxySettings, ROUTE, ReleaseTarget, Resources, Rollback, SecretOrConfigRef, SecretOrConfigSpec,
+    SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
+};
+use shoal_syntax::host_access::{API, HostAccess};
+
+use super::{Tables, Write};
+use crate::ObjectKey;
+use crate::labels::ACME_PREFIX;
+use crate::labels::backups::{is_requested, needs_version_12};
+use crate::labels::network_options::is_encrypted_by_yaml_boolean;
+
+const V1: FormatVersion = FormatVersion::V1;
+const V3: FormatVersion = FormatVersion::V3;
+const V4: FormatVersion = FormatVersion::V4;
+const V6: FormatVersion = FormatVersion::V6;
+const V7: FormatVersion = FormatVersion::V7;
+const V8: FormatVersion = FormatVersion::V8;
+const V9: FormatVersion = FormatVersion::V9;
+const V10: FormatVersion = FormatVersion::V10;
+const V11: FormatVersion = FormatVersion::V11;
+const V12: FormatVersion = FormatVersion::V12;
+
+fn has_route_settings(labels: &Labels) -> bool {
+    labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(ACME_PREFIX))
+}
+
+/// Returns whether the request sets matching labels on a service or on the swarm.
+fn has_labels(request: &ControlRequest, of_service: fn(&Labels) -> bool, of_swarm: fn(&Labels) -> bool) -> bool {
+    has_service(request, |spec| of_service(&spec.labels))
+        || matches!(request, ControlRequest::UpdateCluster { spec, .. } if of_swarm(&spec.labels))
+}
+
+fn has_service(request: &ControlRequest, matches: impl Fn(&ServiceSpec) -> bool) -> bool {
+    match request {
+        ControlRequest::CreateService { spec } | ControlRequest::UpdateService { spec, .. } => matches(spec),
+        ControlRequest::Release { release } | ControlRequest::CheckRelease { release } => match &release.target {
+            ReleaseTarget::Specs(specs) => specs.services.iter().any(|(spec, _)| matches(spec)),
+            ReleaseTarget::Revision(_) => false,
+        },
+
+        _ => false,
+    }
+}
+
+/// An older leader would restore the old secrets, ignore the labels, or let the canary wait forever.
+fn request_needs_version_12(request: &ControlRequest) -> bool {
+    let keeps_secrets = match request {
+        ControlRequest::UpdateService { rollback, .. } => *rollback == Rollback::KeepSecrets,
+        ControlRequest::Release { release } | ControlRequest::CheckRelease { release } => release.policy.keeps_secrets,
+        _ => false,
+    };
+    keeps_secrets
+        || has_labels(request, needs_version_12, needs_version_12)
+        || has_service(request, |spec| CanaryDeadlines::label(&spec.labels).is_some())
+}
+
+/// The version that the managers need for the writes that a request causes.
+pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
+    use ControlRequest as Request;
+    match request {
+        _ if request_needs_version_12(request) => V12,
+        // An older leader would give a canary all traffic, and reset the number of replicas.
+        Request::PromoteService { .. } => V11,
+        _ if has_service(request, |spec| [CANARY, AUTOSCALE].iter().any(|key| spec.labels.contains_key(*key))) => V11,
+        // An older leader would treat every client as an administrator.
+        Request::Access { .. } => V10,
+        Request::UpdateCluster { spec, .. } if spec.labels.contains_key(UserPort::PORT) => V10,
+        _ if has_service(request, |spec| spec.task.container.labels.contains_key(API)) => V10,
+        // An older leader would neither validate nor act on these labels.
+        _ if has_labels(request, is_requested, is_requested) => V9,
+        _ if has_labels(request, |labels| labels.contains_key(ROUTE), has_route_settings) => V8,
+        Request::ListProtections { .. } | Request::Protect { .. } => V9,
+        Request::PutCertificate { .. } | Request::RemoveCertificate { .. } => V8,
+        _ if has_labels(request, |labels| labels.contains_key(DEPENDS_ON), |_| false) => V7,
+        // An older leader would ignore the swarm's default for waiting, and take `always` for `false`.
+        Request::UpdateCluster { spec, .. } if matches!(WaitForVolumes::from_labels(&spec.labels), Ok(Some(_))) => V6,
+        Request::CreateService { spec } | Request::UpdateService { spec, .. }
+            if WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::Always)) =>
+        {
+            V6
+        }
+        Request::UpdateCluster { spec, .. } => for_cluster(spec),
+        Request::UpdateNode { spec, .. } => for_node(spec),
+        Request::CreateService { spec } | Request::UpdateService { spec, .. } => {
+            // An older leader would schedule the tasks on nodes that ignore the labels.
+            for_service(spec).max(for_labels(&spec.task.container))
+        }
+        Request::CreateNetwork { spec } => for_network(spec),
+        Request::CreateSecretOrConfig { spec, .. } | Request::UpdateSecretOrConfig { spec, .. } => {
+            for_secret_or_config(spec)
+        }
+        Request::CreateVolume { spec } => for_volume(spec),
+        // An older leader cannot decode these.
+        Request::CreateMove { .. }
+        | Request::DrainWithVolumes { .. }
+        | Request::CancelMove { .. }
+        | Request::ListMoves
+        | Request::GetMove { .. } => FormatVersion::V5,
+        Request::ListVolumeRecords | Request::ForgetVolume { .. } => V6,
+        Request::Release { .. }
+        | Request::CheckRelease { .. }
+        | Request::ListRevisions { .. }
+        | Request::RunTask { .. }
+        | Request::RemoveRevisions { .. }
+        | Request::StartTask { .. } => V7,
+        Request::UpdateVolume { .. }
+        | Request::ReportVolume { .. }
+        | Request::RemoveNode { .. }
+        | Request::RemoveService { .. }
+        | Request::RemoveNetwork { .. }
+        | Request::RemoveSecretOrConfig { .. }
+        | Request::RemoveVolume { .. } => V1,
+        // These write nothing.
+        Request::GetCluster
+        | Request::ListNodes
+        | Request::GetNode { .. }
+        | Request::ListServices
+        | Request::GetService { .. }
+        | Request::ListTasks { .. }
+        | Request::GetTask { .. }
+        | Request::ExplainTask { .. }
+        | Request::ExplainService { .. }
+        | Request::CheckService { .. }
+        | Request::ListEndpoints { .. }
+        | Request::ListNetworks
+        | Request::GetNetwork { .. }
+        | Request::VerifyNetworks
+        | Request::Plan { .. }
+        | Request::Survive { .. }
+        | Request::ListSecretsOrConfigs { .. }
+        | Request::GetSecretOrConfig { .. }
+        | Request::ListVolumes
+        | Request::ListVolumeOperations => V1,
+    }
+}
+
+/// The version that a manager needs to apply a write.
+pub(crate) fn for_write(write: &Write) -> FormatVersion {
+    match write {
+        Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => V11,
+        Write::User { .. } | Write::StackPolicy { .. } => V10,
+        Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
+        Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
+        Write::Cluster { object, .. } if object.has_volume_records => V6,
+        Write::Node { object, .. } if object.has_recorded_volumes => V6,
+        Write::VolumeRecord { object, .. } if object.identity.is_some() => V12,
+        Write::VolumeRecord { object, .. } if object.user.as_ref().is_some_and(|user| user.stack.is_some()) => V12,
+        Write::Move { object, .. } if object.confinement.is_some() => V12,
+        Write::VolumeRecord { .. } => V6,
+        Write::Certificate { .. } => V8,
+        Write::Protection { object, .. } => for_protection(object),
+        Write::StackRevision { object, .. } if object.policy.keeps_secrets => V12,
+        Write::StackRevision { .. } | Write::RevisionEntry { .. } => V7,
+        Write::Service { object, .. } if object.is_held => V7,
+        Write::Cluster { object, .. } => for_cluster(&object.spec),
+        Write::Node { object, .. } => for_node(&object.spec),
+        Write::Service { object, .. } => for_service(&object.spec),
+        Write::Network { object, .. } => for_network(&object.spec),
+        Write::SecretOrConfig { object, .. } => for_secret_or_config(&object.spec),
+        Write::Volume { object, .. } => for_volume(&object.spec),
+        Write::Move { .. } => FormatVersion::V5,
+        // The task's spec was written with its service.
+        Write::Task { .. } | Write::TaskPatch(_) => V1,
+        Write::Remove { key, .. } => match key {
+            ObjectKey::Cluster
+            | ObjectKey::Node(_)
+            | ObjectKey::Network(_)
+            | ObjectKey::Service(_)
+            | ObjectKey::Task(_)
+            | ObjectKey::SecretOrConfig(_)
+            | ObjectKey::Volume(_) => V1,
+            ObjectKey::Move(_) => FormatVersion::V5,
+            ObjectKey::VolumeRecord(_) => V6,
+            ObjectKey::Certificate(_) => V8,
+            ObjectKey::Protection(_) => V9,
+            ObjectKey::User(_) | ObjectKey::StackPolicy(_) => V10,
+            ObjectKey::StackRevision(_) | ObjectKey::RevisionEntry(_) => V7,
+        },
+    }
+}
+
+fn for_protection(object: &Protection) -> FormatVersion {
+    let standby = object.standby.iter().map(|standby| &standby.point);
+    let has_identities = standby.chain(&object.backup).any(|point| !point.identities.is_empty());
+    let is_scheduled = |work: &DataWork| matches!(work, DataWork::Backup { is_scheduled: true, .. });
+    if has_identities || object.jobs.iter().any(|job| is_scheduled(&job.work)) { V12 } else { V9 }
+}
+
+/// Removes the assignments that a worker of version `supported` cannot read.
+#[rustfmt::skip]
+pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVersion) {
+    let AssignmentDiff {
+        tasks, base: _, result: _, networks: _, peers: _, services: _, discovery: _, drained: _, attachments: _, secrets_and_configs: _,
+        volumes: _, local_volumes: _, moves: _, data_jobs: _, routes: _, index: _, verify: _,
+    } = diff;
+    tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|it| for_task(&it.task.spec) <= supported));
+}
+
+/// The version that a worker needs to run a task.
+pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
+    for_task_fields(spec).max(for_labels(&spec.container))
+}
+
+/// The version that a worker needs to run a task and to create its networks.
+pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
+    // An older worker would not check its volumes, or give it no socket.
+    if task.service_labels.contains_key(CONFINED) || task.spec.container.labels.contains_key(API) {
+        return V10;
+    }
+    // An older worker would run it without a lease.
+    if task.service_labels.contains_key(FAILOVER_AFTER) {
+        return V9;
+    }
+    let spec = &task.spec;
+    let mut networks = spec.networks.iter().filter_map(|attachment| tables.resolve_network(&attachment.target));
+    for_task(spec).max(if networks.any(|network| network.spec.configures_each_host()) { V4 } else { V1 })
+}
+
+fn for_task_fields(spec: &TaskSpec) -> FormatVersion {
+    let TaskSpec { container, resources, restart: _, placement: _, networks, log_driver, force_update: _ } = spec;
+    // An older worker would reject the task.
+    let mut options = networks.iter().flat_map(|attachment| attachment.driver_options.keys());
+    let for_options = if options.any(|key| EndpointOptions::is_foreign(key)) { V4 } else { V1 };
+    for_container(container).max(for_resources(resources)).max(for_options).max(for_log_driver(log_driver.as_ref()))
+}
+
+/// Labels are not part of [`for_write`]: an older release may have stored them, and the leader must be able to write such
+/// a service while older managers remain.
+fn for_labels(spec: &ContainerSpec) -> FormatVersion {
+    if HostAccess::is_requested(&spec.labels) { V4 } else { V1 }
+}
+
+/// An older node has no log plugins, and would refuse the driver.
+fn for_log_driver(driver: Option<&shoal_proto::model::LogDriver>) -> FormatVersion {
+    if driver.is_some_and(|driver| driver.is_plugin()) { FormatVersion::V5 } else { V1 }
+}
+
+fn for_resources(resources: &Resources) -> FormatVersion {
+    let Resources { named_generic, limits: _, reservations: _, generic: _, swap_bytes: _, memory_swappiness: _ } =
+        resources;
+    if named_generic.is_empty() { V1 } else { V4 }
+}
+
+/// An older worker would not resolve `..` in the target.
+fn for_reference(reference: &SecretOrConfigRef) -> FormatVersion {
+    match &reference.target {
+        SecretOrConfigTarget::File(file) if file.name.split('/').any(|segment| segment == "..") => V4,
+        SecretOrConfigTarget::File(_) | SecretOrConfigTarget::Runtime => V1,
+    }
+}
+
+#[rustfmt::skip]
+fn for_container(spec: &ContainerSpec) -> FormatVersion {
+    let ContainerSpec {
+        mounts, image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
+        privileges, init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
+        health_check: _, hosts: _, dns: _, sysctls: _, capability_add: _, capability_drop: _, ulimits: _,
+        oom_score_adj: _, pull_credentials: _, secrets_and_configs,
+    } = spec;
+    let mounts = mounts.iter().map(|mount| for_mount(&mount.kind));
+    mounts.chain(secrets_and_configs.iter().map(for_reference)).fold(for_privileges(privileges), Ord::max)
+}
+
+fn for_privileges(privileges: &Privileges) -> FormatVersion {
+    let Privileges { apparmor_unconfined, no_new_privileges: _, seccomp_unconfined: _, seccomp_profile: _ } =
+        privileges;
+    if *apparmor_unconfined { V3 } else { V1 }
+}
+
+fn for_mount(kind: &MountKind) -> FormatVersion {
+    match kind {
+        MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Cluster { .. } => V1,
+        MountKind::Tmpfs { options: TmpfsOptions { uid, gid, size_bytes: _, mode: _, exec: _ } } => {
+            if uid.is_some() || gid.is_some() { V3 } else { V1 }
+        }
+    }
+}
+
+fn for_service(spec: &ServiceSpec) -> FormatVersion {
+    // An older manager drops `given_parts`, which changes only how the API shows the spec.
+    let ServiceSpec { task, mode, name: _, labels: _, update: _, rollback: _, endpoint: _, given_parts: _ } = spec;
+    let for_mode = match mode {
+        ServiceMode::Replicated { .. }
+        | ServiceMode::Global
+        | ServiceMode::ReplicatedJob { .. }
+        | ServiceMode::GlobalJob => V1,
+    };
+    for_task_fields(task).max(for_mode)
+}
+
+#[rustfmt::skip]
+fn for_cluster(spec: &ClusterSpec) -> FormatVersion {
+    let ClusterSpec {
+        labels: _, task_history_retention_limit: _, raft: _, heartbeat_period: _, ca: _, autolock_managers: _,
+        log_driver,
+    } = spec;
+    for_log_driver(log_driver.as_ref())
+}
+
+fn for_node(spec: &NodeSpec) -> FormatVersion {
+    let NodeSpec { name: _, labels: _, role: _, availability: _ } = spec;
+    V1
+}
+
+#[rustfmt::skip]
+fn for_network(spec: &NetworkSpec) -> FormatVersion {
+    let NetworkSpec {
+        name: _, labels: _, driver: _, driver_options: _, ingress: _, attachable: _, internal: _, ipam: _, reserved: _,
+        families: _, per_host: _, ipam_options,
+    } = spec;
+    if spec.configures_each_host() || !ipam_options.is_empty() {
+        return V4;
+    }
+    // An older manager would treat the network as unencrypted.
+    if is_encrypted_by_yaml_boolean(spec) { V3 } else { V1 }
+}
+
+fn for_secret_or_config(spec: &SecretOrConfigSpec) -> FormatVersion {
+    let SecretOrConfigSpec { name: _, labels: _, data: _, template: _, driver: _ } = spec;
+    V1
+}
+
+#[rustfmt::skip]
+fn for_volume(spec: &VolumeSpec) -> FormatVersion {
+    let VolumeSpec {
+        name: _, labels: _, group: _, driver: _, options: _, access: _, secrets: _, requisite: _, preferred: _,
+        required_bytes: _, limit_bytes: _, availability: _,
+    } = spec;
+    V1
+}

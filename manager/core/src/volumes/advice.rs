@@ -1,0 +1,151 @@
+//! The messages about local data that explanations, dry runs and warnings share. Advice that keeps the data comes
+//! first, and advice that loses it says so.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Protection, Service, ServiceMode, Task, VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes,
+};
+use shoal_syntax::human::counted;
+
+use super::protected::Subject;
+use super::records::{self, host_name, user_name};
+use super::waiting::{chosen_setting, wait_policy};
+use crate::limits::LOSSES_MAX;
+use crate::names::utc;
+use crate::store::Tables;
+use crate::store::mounts::local_mounts;
+
+/// Returns the command that drops the records of a copy.
+pub(crate) fn forget_command(tables: &Tables, record: &VolumeRecord) -> String {
+    let host = host_name(tables, record);
+    // A host that has joined again is another node with the same name.
+    let is_reused = tables.node(record.node).is_none() && tables.nodes().any(|node| node.description.hostname == host);
+    let node = if is_reused { record.node.to_string() } else { host };
+    format!("shoal volume forget {} --node {node}", record.name)
+}
+
+/// Names a copy's node, and says if it has been removed.
+pub(crate) fn location(tables: &Tables, record: &VolumeRecord) -> String {
+    let host = host_name(tables, record);
+    if tables.node(record.node).is_some() { host } else { format!("the removed node {host}") }
+}
+
+/// Says how to let a waiting task start without these copies.
+pub(crate) fn give_up(tables: &Tables, records: &[Arc<VolumeRecord>]) -> String {
+    if records.is_empty() {
+        return format!("to start without the data: set the label {WAIT_FOR_VOLUMES}=false");
+    }
+    let commands: Vec<String> = records.iter().map(|record| forget_command(tables, record)).collect();
+    format!("to lose the data and start with an empty volume: {}", commands.join(", and "))
+}
+
+/// Describes what is wrong with a copy, if anything, and how to resolve that.
+pub(crate) fn problem(tables: &Tables, record: &VolumeRecord) -> Option<String> {
+    if record.is_left_behind() {
+        return Some(left_behind(tables, record));
+    }
+    let fault = record.fault?;
+    let mut remedies = vec!["mount its disk or put its directory back, and the task starts by itself".to_owned()];
+    remedies.extend(record_remedy(tables, record));
+    let outcome = match fault {
+        VolumeFault::Missing => "to give up the data",
+        VolumeFault::Replaced => "to go on with what is there now",
+    };
+    remedies.push(format!("{outcome}: {}", forget_command(tables, record)));
+    Some(format!("{}: {}", describe_fault(tables, record, fault), remedies.join("; ")))
+}
+
+pub(crate) fn describe_fault(tables: &Tables, record: &VolumeRecord, fault: VolumeFault) -> String {
+    format!("volume {} of {} on {} {fault}", record.name, user_name(tables, record), location(tables, record))
+}
+
+/// Describes a copy that was left behind, and how to return to it or give it up.
+pub(crate) fn left_behind(tables: &Tables, record: &VolumeRecord) -> String {
+    let user = record.user.iter();
+    let mut of_slot = user.flat_map(|user| tables.slot_volume_records(&user.service_name, user.slot));
+    let current = of_slot.find(|other| other.is_current && other.name == record.name);
+    let mut text = format!(
+        "{} was started without its data in volume {} on {}",
+        user_name(tables, record),
+        record.name,
+        location(tables, record)
+    );
+    if let Some(current) = current.filter(|_| tables.node(record.node).is_some()) {
+        let host = host_name(tables, current);
+        text += &format!("; to return to that data and lose what was written on {host}: ");
+        text += &forget_command(tables, current);
+    }
+    if let Some(remedy) = record_remedy(tables, record) {
+        text += &format!("; {remedy}");
+    }
+    format!("{text}; to give up the old data: {}", forget_command(tables, record))
+}
+
+/// Describes the copies that a service has left behind, or that its nodes no longer find.
+pub(crate) fn problems_of(tables: &Tables, service: &Service) -> Vec<String> {
+    let mut problems = tables.service_volume_records(&service.spec.name).filter_map(|record| problem(tables, record));
+    let mut notes: Vec<String> = problems.by_ref().take(LOSSES_MAX).collect();
+    let omitted = problems.count();
+    if omitted > 0 {
+        notes.push(format!("{} left behind or missing: see shoal volume ls --swarm", counted(omitted, "more volume")));
+    }
+    notes
+}
+
+/// Lists records as `VOLUME of TASK`, up to a limit.
+pub(crate) fn volume_list(tables: &Tables, records: &[Arc<VolumeRecord>]) -> Vec<String> {
+    let describe = |record: &Arc<VolumeRecord>| format!("{} of {}", record.name, user_name(tables, record));
+    let all: BTreeSet<String> = records.iter().map(describe).collect();
+    let omitted = all.len().saturating_sub(LOSSES_MAX);
+    let more = (omitted > 0).then(|| format!("and {omitted} more"));
+    all.into_iter().take(LOSSES_MAX).chain(more).collect()
+}
+
+/// Warns about a new service that looks like a database, and would start empty if its node failed.
+pub(crate) fn creation_warning(tables: &Tables, service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    let is_at_risk = spec.mode == ServiceMode::Replicated { replicas: 1 }
+        && local_mounts(&spec.task).any(|mount| mount.is_writable)
+        && chosen_setting(tables, &spec.labels).is_none()
+        && wait_policy(tables, service, &spec.task) == WaitForVolumes::No;
+    is_at_risk.then(|| {
+        format!(
+            "service {} writes to a local volume, and will start on another node with an empty one if its node is down \
+             or drained: set the service label {WAIT_FOR_VOLUMES}=always to make it wait for its data, or =false to \
+             allow this",
+            spec.name
+        )
+    })
+}
+
+/// Says how a task whose node is lost can start with a copy of its data.
+pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
+    let object = tables.protection_of(&task.service_name, task.slot)?;
+    standby_remedy(tables, task)
+        .into_iter()
+        .chain(restore_remedy(object))
+        .reduce(|first, second| format!("{first}; {second}"))
+}
+
+/// Like [`remedy`], for the slot that uses a volume.
+pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<String> {
+    remedy(tables, &records::next_task(tables, record.user.as_ref()?, record.node)?)
+}
+
+/// Like [`remedy`], but only for a standby copy that has a volume or a directory of the task.
+pub(crate) fn standby_remedy(tables: &Tables, task: &Task) -> Option<String> {
+    let object = tables.protection_of(&task.service_name, task.slot)?;
+    let point = &object.standby.as_ref()?.point;
+    let is_relevant = Subject::new(tables, object).trees().iter().any(|tree| point.trees.contains(tree));
+    is_relevant.then(|| {
+        format!("to start it without the writes since {}: shoal service failover {}", utc(point.at), object.subject())
+    })
+}
+
+/// Says how to start a slot from a backup, if it has a repository.
+pub(crate) fn restore_remedy(object: &Protection) -> Option<String> {
+    object.repository.as_ref()?;
+    Some(format!("to start it from its last backup: shoal backup restore {}", object.subject()))
+}

@@ -1,0 +1,130 @@
+//! Decides how the volume records change when a task is assigned, a move commits or is abandoned, or a copy is gone.
+//!
+//! A slot has at most one current copy of each volume.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use shoal_proto::model::{Move, MovePhase, NodeId, Task, TaskState, VolumeRecord};
+
+use super::records::{is_user, unused_copies};
+use super::upgrade::new_record;
+use crate::names::node_name;
+use crate::plan::Step;
+use crate::predicates::is_live;
+use crate::store::mounts::{LocalMount, has_local_volumes, is_mounted, local_mounts};
+use crate::store::{SlotKey, Tables};
+
+/// Makes the copies on the task's new node current, and marks those that it leaves behind.
+pub(crate) fn for_assignment(tables: &Tables, task: &Task, node: NodeId) -> Vec<Step> {
+    if !tables.has_volume_records() {
+        return Vec::new();
+    }
+    // A task can mount one volume several times.
+    let mut volumes: BTreeMap<String, LocalMount<'_>> = BTreeMap::new();
+    for mount in local_mounts(&task.spec) {
+        volumes.entry(mount.name_on(tables, task, node)).or_insert(mount).is_writable |= mount.is_writable;
+    }
+    let mut steps = Vec::new();
+    for mount in volumes.into_values() {
+        let record = new_record(tables, task, mount, node);
+        if task.slot > 0 {
+            steps.extend(leave_other_copies(tables, task, mount, &record));
+        }
+        steps.push(use_copy(tables, task, record));
+    }
+    steps
+}
+
+/// Makes the copies of a slot's only running task current again. Its replacement was assigned to another node, but has
+/// ended or was lost before it could take over.
+pub(crate) fn for_slot(tables: &Tables, slot: SlotKey) -> Vec<Step> {
+    let tasks = tables.slot_tasks(slot);
+    let mut live = tasks.iter().filter(|task| is_live(task));
+    let (Some(task), None) = (live.next(), live.next()) else { return Vec::new() };
+    let Some(node) = task.node else { return Vec::new() };
+    if task.status.state != TaskState::Running || !has_local_volumes(&task.spec) {
+        return Vec::new();
+    }
+    let mut records = tables.slot_volume_records(&task.service_name, task.slot);
+    let is_outdated = task.slot > 0
+        && tables.move_holding(task).is_none()
+        && records.any(|record| record.node == node && !record.is_current && is_mounted(tables, task, record));
+    if is_outdated { for_assignment(tables, task, node) } else { Vec::new() }
+}
+
+/// Updates the slot's record of the copy, takes over the record that has no user, or creates one.
+fn use_copy(tables: &Tables, task: &Task, record: VolumeRecord) -> Step {
+    let existing = || tables.copy_records(record.node, &record.name);
+    let own = existing().find(|known| is_user(known, task));
+    let without_user = || existing().find(|known| known.user.is_none() && record.is_written);
+    match own.or_else(without_user) {
+        Some(known) => {
+            let is_written = known.is_written || record.is_written;
+            let VolumeRecord { id, meta, identity, fault, .. } = **known;
+            set(VolumeRecord { id, meta, is_written, identity, fault, ..record.clone() })
+        }
+        None => Step::CreateVolumeRecord(Box::new(record.clone())),
+    }
+}
+
+/// Marks the copies on other nodes that the task should have got: the slot's own, or else those that no service uses.
+fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, new: &VolumeRecord) -> Vec<Step> {
+    let own = tables.slot_volume_records(&task.service_name, task.slot);
+    let own: Vec<_> = own.filter(|record| mount.is_for(tables, task, record)).collect();
+    if !own.is_empty() {
+        let left = own.into_iter().filter(|record| record.is_current && record.node != new.node);
+        return left.map(|record| set(VolumeRecord { is_current: false, ..VolumeRecord::clone(record) })).collect();
+    }
+    if !mount.is_writable || tables.copy_records(new.node, &new.name).any(|record| record.is_written) {
+        return Vec::new();
+    }
+    let leave = |copy: Arc<VolumeRecord>| {
+        let left = VolumeRecord { user: new.user.clone(), is_current: false, ..VolumeRecord::clone(&copy) };
+        // The record of another service stays, because that service may be created again.
+        if copy.user.is_none() { set(left) } else { Step::CreateVolumeRecord(Box::new(left)) }
+    };
+    unused_copies(tables, task, &new.name).into_iter().map(leave).collect()
+}
+
+/// Makes the records follow a move's change from `before` to `after`.
+pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step> {
+    let volumes = after.subject.volumes();
+    let records_on = |node| volumes.iter().flat_map(move |name| tables.copy_records(node, name));
+    let on = |record: &VolumeRecord, node| VolumeRecord { node, hostname: node_name(tables, node), ..record.clone() };
+    let was_committed = before.phase == MovePhase::Committed;
+    let mut steps = Vec::new();
+    if !was_committed && after.phase == MovePhase::Committed {
+        steps.extend(records_on(after.source).map(|record| set(on(record, after.target))));
+    } else if was_committed && after.phase == MovePhase::Abandoned {
+        // Both nodes keep what they have, which may be nothing.
+        for record in records_on(after.target).filter(|record| record.is_current) {
+            let is_back = after.home == after.source;
+            let record = VolumeRecord { identity: None, fault: None, ..VolumeRecord::clone(record) };
+            let on_source = VolumeRecord { is_current: is_back, ..on(&record, after.source) };
+            steps.push(Step::CreateVolumeRecord(Box::new(on_source)));
+            steps.push(set(VolumeRecord { is_current: !is_back, ..record }));
+        }
+    }
+    steps
+}
+
+/// Drops a record. If it was current, the copy that its slot left last becomes current again.
+pub(crate) fn for_removal(tables: &Tables, record: &VolumeRecord) -> Vec<Step> {
+    let mut steps = vec![Step::DeleteVolumeRecord { id: record.id }];
+    if let Some(earlier) = earlier_copy(tables, record) {
+        steps.push(set(VolumeRecord { is_current: true, ..VolumeRecord::clone(earlier) }));
+    }
+    steps
+}
+
+/// Returns the copy that the slot left last, if the record is its current one.
+pub(crate) fn earlier_copy<'a>(tables: &'a Tables, record: &VolumeRecord) -> Option<&'a Arc<VolumeRecord>> {
+    let user = record.user.as_ref().filter(|_| record.is_current)?;
+    let of_slot = tables.slot_volume_records(&user.service_name, user.slot);
+    of_slot.filter(|other| other.name == record.name && other.is_left_behind()).max_by_key(|other| other.meta.version)
+}
+
+fn set(record: VolumeRecord) -> Step {
+    Step::SetVolumeRecord(Box::new(record))
+}

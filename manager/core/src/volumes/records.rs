@@ -1,0 +1,122 @@
+//! Reads the volume records: where a slot's data is, and what data a node holds.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{Id, NodeId, Task, TaskId, TaskState, Timestamp, VolumeRecord, VolumeUser};
+
+use super::upgrade;
+use crate::names::display_name;
+use crate::plan::tasks::new_task;
+use crate::store::mounts::{has_local_volumes, is_mounted};
+use crate::store::{Slot, Tables};
+
+pub(crate) type Records = Vec<Arc<VolumeRecord>>;
+
+/// Returns the records of the slot that the task fills. For a global service, those of all nodes.
+pub(crate) fn of_slot(tables: &Tables, task: &Task) -> Records {
+    if tables.has_volume_records() {
+        tables.slot_volume_records(&task.service_name, task.slot).cloned().collect()
+    } else {
+        upgrade::records_from_tasks(tables, (task.service, Slot::of(task)))
+    }
+}
+
+pub(crate) fn on_node(tables: &Tables, node: NodeId) -> Records {
+    if tables.has_volume_records() {
+        return tables.node_volume_records(node).cloned().collect();
+    }
+    let mut records = upgrade::records_from_slots_of(tables, tables.node_tasks(node));
+    records.retain(|record| record.node == node);
+    records
+}
+
+pub(crate) fn all(tables: &Tables) -> Records {
+    if tables.has_volume_records() {
+        tables.volume_records().cloned().collect()
+    } else {
+        upgrade::records_from_slots_of(tables, tables.tasks())
+    }
+}
+
+/// Returns the current copies that the task's slot has written, whether or not the task mounts them.
+pub(crate) fn slot_data(tables: &Tables, task: &Task) -> Records {
+    let mut records = of_slot(tables, task);
+    records.retain(|record| record.is_current && record.is_written);
+    records
+}
+
+/// Returns the current copies that the task's slot has written and that the task mounts.
+pub(crate) fn needed_by(tables: &Tables, task: &Task) -> Records {
+    if !has_local_volumes(&task.spec) {
+        return Vec::new();
+    }
+    let mut records = slot_data(tables, task);
+    records.retain(|record| is_mounted(tables, task, record));
+    records
+}
+
+/// Returns one record for each copy of a volume that no service uses, and that the task's service may take over. A
+/// service that has the volume on some node takes over no other copy.
+pub(crate) fn unused_copies(tables: &Tables, task: &Task, name: &str) -> Records {
+    let mut own = tables.named_volume_records_of(name, &task.service_name);
+    if own.any(|record| record.is_current && record.is_written && tables.node(record.node).is_some()) {
+        return Vec::new();
+    }
+    let is_data = |record: &&Arc<VolumeRecord>| record.is_current && record.is_written;
+    let mut nodes = BTreeSet::new();
+    let copies = tables.named_volume_records(name).filter(is_data).filter(|record| nodes.insert(record.node));
+    let is_used = |copy: &VolumeRecord| {
+        tables.copy_records(copy.node, name).filter(is_data).any(|record| is_in_use(tables, record))
+    };
+    copies.filter(|copy| !is_used(copy)).cloned().collect()
+}
+
+/// Returns the task that the slot would get now, or `None` if no service has the user's name.
+pub(crate) fn next_task(tables: &Tables, user: &VolumeUser, node: NodeId) -> Option<Task> {
+    let service = tables.service_named(&user.service_name)?;
+    let slot = if user.slot == 0 { Slot::Node(node) } else { Slot::Number(user.slot) };
+    let place = (service.id, slot, service.job_iteration);
+    new_task((tables, Timestamp::default()), TaskId::from_random(0), place, TaskState::Running)
+}
+
+/// Returns whether the record's service exists and mounts the volume, even if it is scaled to zero.
+pub(crate) fn is_in_use(tables: &Tables, record: &VolumeRecord) -> bool {
+    let next = record.user.as_ref().and_then(|user| next_task(tables, user, record.node));
+    next.is_some_and(|task| is_mounted(tables, &task, record))
+}
+
+/// Returns the tasks that may be writing to the record's copy or are about to, of any slot.
+pub(crate) fn tasks_on_copy<'a>(tables: &'a Tables, record: &'a VolumeRecord) -> impl Iterator<Item = &'a Arc<Task>> {
+    let is_open = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+    tables.node_tasks(record.node).filter(move |task| is_open(task) && is_mounted(tables, task, record))
+}
+
+pub(crate) fn is_user(record: &VolumeRecord, task: &Task) -> bool {
+    let user = record.user.as_ref();
+    user.is_some_and(|user| user.slot == task.slot && user.service_name.eq_ignore_ascii_case(&task.service_name))
+}
+
+/// Returns the data that replicated services and jobs have only on these nodes. A global service's volumes are not
+/// included, because each of its tasks has its own by design.
+pub(crate) fn service_data_on(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Records {
+    let is_numbered = |record: &VolumeRecord| record.user.as_ref().is_some_and(|user| user.slot > 0);
+    let records = nodes.iter().flat_map(|node| on_node(tables, *node));
+    let data = records.filter(|record| record.is_current && record.is_written && is_numbered(record));
+    data.filter(|record| is_in_use(tables, record)).collect()
+}
+
+/// Returns the display name of the record's node, also if that has been removed.
+pub(crate) fn host_name(tables: &Tables, record: &VolumeRecord) -> String {
+    tables.node(record.node).map_or_else(|| record.hostname.clone(), |node| display_name(node))
+}
+
+/// Returns the record's user as task lists name it, or the name of a global service.
+pub(crate) fn user_name(tables: &Tables, record: &VolumeRecord) -> String {
+    let Some(VolumeUser { service_name, slot, .. }) = &record.user else { return String::new() };
+    if *slot == 0 {
+        return service_name.clone();
+    }
+    let is_job = tables.service_named(service_name).is_some_and(|service| service.spec.mode.is_job());
+    format!("{service_name}.{}", slot - u64::from(is_job))
+}

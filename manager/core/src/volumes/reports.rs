@@ -1,0 +1,128 @@
+//! Compares the volume records with the volumes that the nodes report.
+//!
+//! Reports are leader memory. A node sends its report at the start of each session, and sends a change before any later
+//! task status or move report. So when the store shows that a task or a move has ended, the node's last report
+//! includes every volume that it created.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_proto::model::{
+    Id, Meta, Node, NodeId, NodeState, VolumeRecord, VolumeRecordId, VolumeReport, VolumeStorage,
+};
+
+use super::protected::is_being_renamed;
+use super::records::tasks_on_copy;
+use super::{changes, identity, upgrade};
+use crate::limits::{LOCAL_VOLUME_NAME_LENGTH, VOLUME_RECORDS_MAX};
+use crate::names::display_name;
+use crate::plan::{Plan, Step};
+use crate::store::Tables;
+use crate::store::mounts::has_local_volumes;
+
+/// The last report of each node in its current session.
+#[derive(Debug, Default)]
+pub(crate) struct ReportedVolumes {
+    reports: BTreeMap<NodeId, VolumeReport>,
+    /// The nodes that have reported having no volumes, so that their later ones are new.
+    started_empty: BTreeSet<NodeId>,
+}
+
+impl ReportedVolumes {
+    pub(crate) fn record(&mut self, tables: &Tables, node: NodeId, report: VolumeReport) {
+        if !report.is_partial && stored_volumes(&report).next().is_none() && upgrade::can_store_records(tables) {
+            self.started_empty.insert(node);
+        }
+        self.reports.insert(node, report);
+    }
+
+    /// Drops a node's report, which may be out of date by the time of its next session.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.reports.remove(&node);
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.reports.keys().copied()
+    }
+}
+
+/// Returns whether the swarm should begin to store records now. One without local volumes does not, so that older
+/// releases can still become managers.
+pub(crate) fn is_upgrade_due(tables: &Tables, reported: &ReportedVolumes) -> bool {
+    let has_volumes = || {
+        tables.services().any(|service| has_local_volumes(&service.spec.task))
+            || reported.reports.values().any(|report| stored_volumes(report).next().is_some())
+    };
+    !tables.has_volume_records() && upgrade::can_store_records(tables) && has_volumes()
+}
+
+/// Updates the records of a node's volumes, and records those that it had from the start.
+pub(crate) fn decide(tables: &Tables, reported: &ReportedVolumes, node: NodeId) -> Plan {
+    let mut plan = Plan::default();
+    let (Some(node), Some(report)) = (tables.node(node), reported.reports.get(&node)) else { return plan };
+    if !tables.has_volume_records() || node.status.state != NodeState::Ready {
+        return plan;
+    }
+    for record in tables.node_volume_records(node.id) {
+        plan.steps.extend(follow_report(tables, node, report, record));
+    }
+    if !node.has_recorded_volumes && stored_volumes(report).next().is_some() {
+        if !reported.started_empty.contains(&node.id) {
+            let unknown = stored_volumes(report).filter(|name| tables.copy_records(node.id, name).next().is_none());
+            let records: Vec<Step> = unknown.map(|name| record_without_user(node, name)).collect();
+            if tables.volume_record_count() + records.len() > VOLUME_RECORDS_MAX {
+                return plan;
+            }
+            plan.steps.extend(records);
+        }
+        plan.push(Step::SetVolumesRecorded { node: node.id });
+    }
+    plan
+}
+
+/// Drops the record of a volume that was removed on purpose. That of one that has vanished stays, and gets a fault.
+fn follow_report(tables: &Tables, node: &Node, report: &VolumeReport, record: &VolumeRecord) -> Vec<Step> {
+    // A mount without options gets the share of that name if the node already has one.
+    if report.volumes.get(&record.name) == Some(&VolumeStorage::Anywhere) {
+        return changes::for_removal(tables, record);
+    }
+    if is_being_moved(tables, record) || is_being_renamed(tables, record.node, &record.name) {
+        return Vec::new();
+    }
+    let updated = identity::compare(tables, node, report, record);
+    let is_gone = updated.identity.is_none() && report.lacks(&record.name);
+    // A task may yet create the volume.
+    if is_gone && tasks_on_copy(tables, record).next().is_none() {
+        changes::for_removal(tables, record)
+    } else if updated != *record {
+        vec![Step::SetVolumeRecord(Box::new(updated))]
+    } else {
+        Vec::new()
+    }
+}
+
+/// Returns the names of the volumes whose data is in the node's data root.
+fn stored_volumes(report: &VolumeReport) -> impl Iterator<Item = &String> {
+    let stored = report.volumes.iter().filter(|(_, storage)| **storage == VolumeStorage::DataRoot);
+    stored.map(|(name, _)| name).filter(|name| name.len() <= LOCAL_VOLUME_NAME_LENGTH)
+}
+
+/// Returns whether the record's node has yet to finish its part in a move of the volume.
+pub(crate) fn is_being_moved(tables: &Tables, record: &VolumeRecord) -> bool {
+    tables.moves().any(|object| object.awaits(record.node) && object.subject.volumes().contains(&record.name))
+}
+
+fn record_without_user(node: &Node, name: &str) -> Step {
+    Step::CreateVolumeRecord(Box::new(VolumeRecord {
+        id: VolumeRecordId::from_random(0),
+        meta: Meta::default(),
+        name: name.to_owned(),
+        node: node.id,
+        hostname: display_name(node),
+        user: None,
+        is_written: true,
+        is_current: true,
+        device: None,
+        identity: None,
+        fault: None,
+    }))
+}

@@ -1,0 +1,43 @@
+//! Decides whether a task waits for its local volumes, or may start without their data.
+
+use shoal_proto::model::{Labels, Service, TaskSpec, WaitForVolumes};
+
+use crate::labels::backups::is_requested;
+use crate::store::Tables;
+use crate::store::mounts::local_mounts;
+
+/// Returns the setting that the user has chosen for the service: its own, or else the swarm's.
+pub(crate) fn chosen_setting(tables: &Tables, service_labels: &Labels) -> Option<WaitForVolumes> {
+    setting(service_labels).or_else(|| setting(&tables.cluster()?.spec.labels))
+}
+
+/// Returns when the service's tasks with this spec may start without their data.
+pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -> WaitForVolumes {
+    // A task that started empty would replace the copies of its data with its own.
+    // Without the labels, it still waits while the copies may be all that is left.
+    let is_protected = is_requested(&service.spec.labels)
+        || tables.service_protections(&service.spec.name).any(|it| it.standby.is_some() || it.lost_at.is_some());
+    if is_protected && setting(&service.spec.labels) != Some(WaitForVolumes::No) {
+        return WaitForVolumes::Always;
+    }
+    if let Some(own) = setting(&service.spec.labels) {
+        return own;
+    }
+    // A slot that has its own volume cannot do without it, whatever the swarm's default is.
+    let is_per_slot = local_mounts(spec).any(|mount| mount.device.is_none() && mount.source.contains(".Task.Slot"));
+    // Sleep frees its room on the node, which must not cost it its data.
+    let sleeps = service.can_sleep() && local_mounts(spec).any(|mount| mount.is_writable);
+    let implied = if is_per_slot || sleeps { WaitForVolumes::UntilNodeRemoved } else { WaitForVolumes::No };
+    chosen_setting(tables, &service.spec.labels).map_or(implied, |default| default.max(implied))
+}
+
+/// Returns whether the user has allowed the service's tasks to start without their local data, or they have none.
+pub(crate) fn may_leave_data(service: &Service) -> bool {
+    setting(&service.spec.labels) == Some(WaitForVolumes::No)
+        || !local_mounts(&service.spec.task).any(|mount| mount.is_writable)
+}
+
+/// Admission refuses an invalid value, but an earlier release stored any label of the swarm.
+fn setting(labels: &Labels) -> Option<WaitForVolumes> {
+    WaitForVolumes::from_labels(labels).unwrap_or_default()
+}
