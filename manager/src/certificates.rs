@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
 use shoal_manager_core::Change;
 use shoal_manager_core::routes::certificates::{
-    Step, decide, record_failure, record_later_test, record_success, starting_point,
+    Action, decide, record_failure, record_later_test, record_success, starting_point,
 };
 use shoal_proto::model::{Certificate, CertificateSubject, ControlRequest, Timestamp};
 use tokio::time::{sleep, timeout};
@@ -65,10 +65,10 @@ async fn run(manager: &ManagerHandle) {
         let mut changed = std::pin::pin!(timeout(pause, changed));
         loop {
             while jobs.len() < CERTIFICATE_JOBS_MAX
-                && let (Some((step, certificate)), Some(tables)) = (due.pop(), &tables)
+                && let (Some((action, certificate)), Some(tables)) = (due.pop(), &tables)
             {
                 running.insert(certificate.subject.clone());
-                jobs.push(perform(step, Job { manager, tables: tables.clone(), certificate }));
+                jobs.push(perform(action, Job { manager, tables: tables.clone(), certificate }));
             }
             if is_stale && due.is_empty() {
                 break;
@@ -122,17 +122,17 @@ pub async fn retry(
     Ok(attempts)
 }
 
-async fn perform(step: Step, mut job: Job<'_>) -> CertificateSubject {
-    let stored = match step {
-        Step::Obtain => {
+async fn perform(action: Action, mut job: Job<'_>) -> CertificateSubject {
+    let stored = match action {
+        Action::Obtain => {
             obtain(&mut job).await;
             job.save().await
         }
-        Step::CheckRenewal => {
+        Action::CheckRenewal => {
             acme::check_renewal(&mut job).await;
             job.save().await
         }
-        Step::Remove => job
+        Action::Remove => job
             .manager
             .call(ControlRequest::RemoveCertificate { id: job.certificate.id })
             .await

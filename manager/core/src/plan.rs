@@ -1,4 +1,4 @@
-//! The output of the reconcilers: fully specified, printable steps. The executor makes no decisions.
+//! The output of the reconcilers and controllers: fully specified, printable steps. The executor makes no decisions.
 
 pub(crate) mod backoff;
 pub(crate) mod tasks;
@@ -7,8 +7,8 @@ use std::fmt;
 
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, Move, MoveId, NetworkAttachment, NodeId, NodeState,
-    Publication, ServiceId, TaskId, TaskState, Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord,
-    VolumeRecordId,
+    Protection, ProtectionId, Publication, ReleaseFailure, RevisionId, Service, ServiceId, TaskId, TaskState,
+    Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord, VolumeRecordId,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -159,6 +159,23 @@ pub enum Step {
     DeleteService {
         service: ServiceId,
     },
+    /// Replaces a service, to change its canary or its number of replicas.
+    SetService(Box<Service>),
+    /// Records why a revision has failed, unless it has a failure already.
+    FailRevision {
+        revision: RevisionId,
+        failure: Box<ReleaseFailure>,
+    },
+    /// Makes a release revert because of this failure, even if it is not atomic.
+    RevertRelease {
+        revision: RevisionId,
+        failure: Box<ReleaseFailure>,
+    },
+    /// Creates or replaces the record of a slot's backups and standby copy.
+    SetProtection(Box<Protection>),
+    DeleteProtection {
+        id: ProtectionId,
+    },
     /// Marks the swarm's volume records as complete.
     EnableVolumeRecords,
     /// Marks the volumes that a node had from the start as recorded.
@@ -241,16 +258,7 @@ impl fmt::Display for Step {
                 write!(out, "update {service} {:?}: {}", status.state, status.text())
             }
             Step::RollBack { service, status } => write!(out, "roll back {service}: {}", status.message),
-            Step::Schedule { service, cron_state } => {
-                write!(out, "schedule {service}: handled until {}", Seconds(cron_state.processed_until))?;
-                cron_state.runs.iter().try_for_each(|run| match &run.end {
-                    None if run.iteration == Version::default() => write!(out, "; start {}", Seconds(run.due)),
-                    None => write!(out, "; {} running", Seconds(run.due)),
-                    Some(end) => write!(out, "; {} {:?}", Seconds(run.due), end.outcome),
-                })?;
-                let skipped = cron_state.last_skipped.iter();
-                skipped.into_iter().try_for_each(|it| write!(out, "; skipped {}: {}", Seconds(it.due), it.reason))
-            }
+            Step::Schedule { service, cron_state } => write_schedule(out, *service, cron_state),
             Step::SetIngressAddress { node, address: Some(address) } => {
                 write!(out, "set-ingress-address {node} {address}")
             }
@@ -282,10 +290,26 @@ impl fmt::Display for Step {
             Step::DeleteVolumeRecord { id } => write!(out, "delete volume record {id}"),
             Step::EndHold { service } => write!(out, "end the hold of {service}"),
             Step::DeleteService { service } => write!(out, "delete service {service}"),
+            Step::SetService(service) => write!(out, "set service {}", service.id),
+            Step::FailRevision { revision, failure } => write!(out, "fail revision {revision}: {}", failure.reason),
+            Step::RevertRelease { revision, failure } => write!(out, "revert revision {revision}: {}", failure.reason),
+            Step::SetProtection(record) => write!(out, "set protection of {}", record.subject()),
+            Step::DeleteProtection { id } => write!(out, "delete protection {id}"),
             Step::EnableVolumeRecords => write!(out, "enable volume records"),
             Step::SetVolumesRecorded { node } => write!(out, "volumes of {node} are recorded"),
             Step::CompleteCaRotation { root } => write!(out, "complete-ca-rotation {root}"),
             Step::SetNodeState { node, state, message } => write!(out, "set-node-state {node} {state:?}: {message}"),
         }
     }
+}
+
+fn write_schedule(out: &mut fmt::Formatter<'_>, service: ServiceId, cron_state: &CronState) -> fmt::Result {
+    write!(out, "schedule {service}: handled until {}", Seconds(cron_state.processed_until))?;
+    cron_state.runs.iter().try_for_each(|run| match &run.end {
+        None if run.iteration == Version::default() => write!(out, "; start {}", Seconds(run.due)),
+        None => write!(out, "; {} running", Seconds(run.due)),
+        Some(end) => write!(out, "; {} {:?}", Seconds(run.due), end.outcome),
+    })?;
+    let skipped = cron_state.last_skipped.iter();
+    skipped.into_iter().try_for_each(|it| write!(out, "; skipped {}: {}", Seconds(it.due), it.reason))
 }

@@ -33,4 +33,4 @@ pub mod unreachable;
 pub mod update;
 pub mod volumes;
 
-pub(crate) use execute::execute;
+pub(crate) use execute::{execute, execute_all};

@@ -16,12 +16,13 @@ use super::{schedule, standby, switch};
 use crate::labels::backups::is_requested;
 use crate::limits::{BATCH_WEIGHT, PROTECTION_POLL, STATUS_TEXT_BYTES};
 use crate::names::node_name;
+use crate::plan::Step;
 use crate::predicates::is_live;
 use crate::random::Random;
-use crate::store::{PendingState, Tables};
+use crate::reconcile::{execute, execute_all};
+use crate::store::{Change, PendingState, Tables};
 use crate::versions::in_use;
 use crate::volumes::protected::check_node;
-use crate::{Change, ObjectKey};
 
 #[derive(Debug, Default)]
 pub(crate) struct Controller {
@@ -101,11 +102,8 @@ impl Controller {
             {
                 self.due.insert(id);
             }
-            if is_obsolete(&draft) {
-                pending.remove(ObjectKey::Protection(id));
-            } else {
-                draft.finish().apply(pending, random);
-            }
+            let steps = if is_obsolete(&draft) { vec![Step::DeleteProtection { id }] } else { draft.finish() };
+            execute_all(pending, random, steps);
         }
     }
 }
@@ -134,7 +132,7 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
         if pending.weight() >= BATCH_WEIGHT {
             return false;
         }
-        pending.put(Protection {
+        let record = Protection {
             id: random.id(),
             meta: Meta { created_at: pending.now(), ..Meta::default() },
             service,
@@ -149,7 +147,8 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
             switch: None,
             jobs: Vec::new(),
             outcomes: BTreeMap::new(),
-        });
+        };
+        execute(pending, random, Step::SetProtection(Box::new(record)));
     }
     true
 }

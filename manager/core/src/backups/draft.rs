@@ -13,7 +13,6 @@ use crate::limits::PROTECTION_RETRY;
 use crate::names::truncate_middle;
 use crate::plan::Step;
 use crate::random::Random;
-use crate::reconcile::execute;
 use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
 use crate::volumes::protected::{Subject, check_node};
@@ -26,16 +25,6 @@ pub(super) struct Draft<'a> {
     /// The changes to tasks and volume records that go with it.
     pub(super) steps: Vec<Step>,
     random: &'a mut Random,
-}
-
-/// A finished draft.
-pub(super) struct Planned(Protection, Vec<Step>);
-
-impl Planned {
-    pub(super) fn apply(self, pending: &mut PendingState, random: &mut Random) {
-        pending.put(self.0);
-        self.1.into_iter().for_each(|step| execute(pending, random, step));
-    }
 }
 
 impl<'a> Draft<'a> {
@@ -52,8 +41,10 @@ impl<'a> Draft<'a> {
         Some(draft)
     }
 
-    pub(super) fn finish(self) -> Planned {
-        Planned(self.object, self.steps)
+    /// Returns the steps that store the record and what goes with it. They must be in one log entry.
+    pub(super) fn finish(mut self) -> Vec<Step> {
+        self.steps.insert(0, Step::SetProtection(Box::new(self.object)));
+        self.steps
     }
 
     pub(super) fn set_home(&mut self, home: Option<NodeId>) {

@@ -16,6 +16,7 @@ use crate::lookup::{find_node, find_service, split_slot};
 use crate::names::truncate_middle;
 use crate::predicates::is_live;
 use crate::random::Random;
+use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
 use crate::volumes::protected::Subject;
 
@@ -81,7 +82,7 @@ pub(crate) fn apply(
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
     let ids: Vec<_> = objects.iter().map(|object| object.id).collect();
-    let mut plans = Vec::new();
+    let mut steps = Vec::new();
     for id in &ids {
         let Some(mut draft) = Draft::new(pending, random, *id) else { continue };
         schedule::follow_labels(&mut draft);
@@ -89,9 +90,9 @@ pub(crate) fn apply(
             let text = truncate_middle(format!("cannot {verb} {}: {reason}", draft.object.subject()));
             return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
         }
-        plans.push(draft.finish());
+        steps.extend(draft.finish());
     }
-    plans.into_iter().for_each(|plan| plan.apply(pending, random));
+    execute_all(pending, random, steps);
     let objects = ids.iter().filter_map(|id| pending.tables().protection(*id));
     Ok(ControlReply::Protections(
         objects.map(|object| view::view(pending.tables(), &DataJobReports::new(), object, pending.now())).collect(),
@@ -185,6 +186,7 @@ pub(crate) fn abandon(pending: &mut PendingState) {
             draft.withdraw(Activity::Backup);
         }
         cancel(&mut draft, "the swarm was recovered meanwhile");
-        draft.finish().apply(pending, &mut random);
+        let steps = draft.finish();
+        execute_all(pending, &mut random, steps);
     }
 }

@@ -20,6 +20,7 @@ use crate::names::{node_name, utc};
 use crate::plan::Step;
 use crate::predicates::{confirm_stopped, initial_desired_state, is_live};
 use crate::random::Random;
+use crate::reconcile::execute_all;
 use crate::store::mounts::local_mounts;
 use crate::store::{PendingState, Slot};
 use crate::volumes::advice::{self, restore_remedy};
@@ -372,7 +373,8 @@ pub(crate) fn assume_failovers(pending: &mut PendingState, random: &mut Random) 
             && let Ok(switch) = plan_automatic(&draft.subject, &draft.object, lost_at)
         {
             commit(&mut draft, switch);
-            draft.finish().apply(pending, random);
+            let steps = draft.finish();
+            execute_all(pending, random, steps);
         }
     }
 }

@@ -12,9 +12,7 @@ use super::volume_records;
 use crate::admission::check_service;
 use crate::cron::schedule_status;
 use crate::explain::{self, status};
-use crate::lookup::{
-    find_move, find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot,
-};
+use crate::lookup::{find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot};
 use crate::objects::secrets;
 use crate::predicates::is_current;
 use crate::reconcile::membership::MembersView;
@@ -161,9 +159,7 @@ impl Reader<'_> {
                 backups::requests::list(tables, self.data_jobs, reference.as_deref(), self.now)?
             }
             ControlRequest::ListMoves => ControlReply::Moves(moves::requests::list(tables, self.moves)),
-            ControlRequest::GetMove { reference } => {
-                ControlReply::Move(Box::new(moves::requests::view(tables, self.moves, find_move(tables, reference)?)))
-            }
+            ControlRequest::GetMove { reference } => moves::requests::get(tables, self.moves, reference)?,
             write => {
                 assert!(is_read(write), "Reader received a write request");
                 ControlReply::Done

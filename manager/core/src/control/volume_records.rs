@@ -15,7 +15,7 @@ use crate::names::truncate_middle;
 use crate::plan::Step;
 use crate::predicates::is_live;
 use crate::random::Random;
-use crate::reconcile::execute;
+use crate::reconcile::execute_all;
 use crate::store::{PendingState, Slot, Tables};
 use crate::volumes::reports::is_being_moved;
 use crate::volumes::waiting::wait_policy;
@@ -79,7 +79,7 @@ pub(super) fn forget(
         let text = truncate_middle(format!("cannot forget volume {name}: {reason}"));
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     }
-    steps.into_iter().for_each(|step| execute(pending_state, random, step));
+    execute_all(pending_state, random, steps);
     let kept = refusal.map(|reason| format!("one record of volume {name} is kept: {reason}"));
     let notes = dropped.iter().filter_map(|record| next_copy_note(pending_state.tables(), record));
     Ok(ControlReply::VolumeForgotten { notes: notes.chain(kept).collect() })

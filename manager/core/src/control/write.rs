@@ -55,13 +55,9 @@ fn apply(
         ControlRequest::UpdateService { service, version, spec, rollback } => {
             direct::update(pending_state, random, (service, version), *spec, rollback)
         }
-        ControlRequest::RemoveService { reference } => {
-            let service = find_service(pending_state.tables(), &reference)?.clone();
-            direct::remove(pending_state, random, &service);
-            Ok(ControlReply::ServiceRemoved { warnings: Vec::new() })
-        }
+        ControlRequest::RemoveService { reference } => direct::remove(pending_state, random, &reference),
         ControlRequest::PromoteService { reference, version } => {
-            services::promote_service(pending_state, &reference, version)
+            services::promote_service(pending_state, random, &reference, version)
         }
         ControlRequest::CreateNetwork { spec } => create_network(pending_state, random, *spec),
         ControlRequest::RemoveNetwork { reference } => remove_network(pending_state, &reference),

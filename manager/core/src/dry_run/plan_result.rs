@@ -20,6 +20,7 @@ use crate::limits::FORECAST_TASKS_MAX;
 use crate::lookup::find_node;
 use crate::names::task_name;
 use crate::predicates::is_live;
+use crate::reconcile::execute_all;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::membership::MembersView;
 use crate::reconcile::migration::is_paused;
@@ -65,7 +66,8 @@ impl PlanRun {
                 "a canary runs first: this assumes that it is promoted, and leaves out the wait for the verdict"
                     .to_owned(),
             );
-            canary::promote(&mut self.sandbox.pending_state, id, "");
+            let steps = canary::promote(self.sandbox.tables(), id, "");
+            execute_all(&mut self.sandbox.pending_state, &mut self.sandbox.random, steps);
             return self.advance(cache, budget);
         }
         self.is_complete

@@ -12,8 +12,8 @@ use crate::plan::{Plan, Step};
 use crate::predicates::{ASSUMED_LOST, is_assumed_lost, is_down_or_removed};
 use crate::random::Random;
 use crate::reconcile::allocator::AllocatorCursor;
-use crate::reconcile::execute;
 use crate::reconcile::leader_cache::LeaderCache;
+use crate::reconcile::{execute, execute_all};
 use crate::reconcile_round::{ReconcileTarget, replace_lost, run_round, slots_to_examine};
 use crate::store::{Change, PendingState, Tables};
 
@@ -96,9 +96,7 @@ impl ReconcileTarget for SandboxTarget<'_> {
     }
 
     fn perform(&mut self, plan: Plan) -> Result<(), Infallible> {
-        plan.steps
-            .into_iter()
-            .for_each(|step| execute(&mut self.sandbox.pending_state, &mut self.sandbox.random, step));
+        execute_all(&mut self.sandbox.pending_state, &mut self.sandbox.random, plan.steps);
         Ok(())
     }
 

@@ -121,7 +121,11 @@ pub(crate) fn list(tables: &Tables, reports: &ReportedMoves) -> Vec<MoveView> {
     views
 }
 
-pub(crate) fn view(tables: &Tables, reports: &ReportedMoves, object: &Move) -> MoveView {
+pub(crate) fn get(tables: &Tables, reports: &ReportedMoves, reference: &str) -> Result<ControlReply, ControlError> {
+    Ok(ControlReply::Move(Box::new(view(tables, reports, find_move(tables, reference)?))))
+}
+
+fn view(tables: &Tables, reports: &ReportedMoves, object: &Move) -> MoveView {
     let reported = |node| reports.get(object.id, node).filter(|_| object.awaits(node))?.error.clone();
     let obstacle = match object.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => None,

@@ -1,8 +1,8 @@
 //! Applies plan steps to the leader's pending state.
 
 use shoal_proto::model::{
-    Cluster, CronState, GenericResources, Meta, Move, NextRootCa, NodeId, RootCa, Service, ServiceId, TaskId,
-    TaskState, TaskStatus, Timestamp, UpdateStatus, Version, VolumeRecord,
+    Cluster, CronState, GenericResources, Meta, Move, NextRootCa, Node, NodeId, NodeState, RootCa, Service, ServiceId,
+    Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version, VolumeRecord,
 };
 
 use super::{scale, scheduler};
@@ -14,33 +14,36 @@ use crate::rotation::note_returning_secrets;
 use crate::store::{PendingState, Tables};
 use crate::volumes::changes;
 
+/// Applies steps in order, all in the open log entry.
+pub(crate) fn execute_all(pending: &mut PendingState, random: &mut Random, steps: Vec<Step>) {
+    for step in steps {
+        execute(pending, random, step);
+    }
+}
+
 /// Applies one step. New tasks get their IDs here.
 pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Step) {
     let now = pending.now();
     match step {
         Step::Create { service, slot, run, desired } => {
-            if let Some(task) =
-                new_task((pending.tables(), now), fresh_id(pending, random), (service, slot, run), desired)
-            {
+            let id = fresh_id(pending, random);
+            if let Some(task) = new_task((pending.tables(), now), id, (service, slot, run), desired) {
                 pending.put(task);
             }
         }
         Step::SetDesired { task, state } => pending.change(task, |task| task.desired = task.desired.max(state)),
-        Step::SetObserved { task, state, message } => pending.change(task, |task| {
-            let (message, ran_from) = (message.to_owned(), task.status.running_since());
-            // Clients display the error rather than the message, so put the rejection reason there.
-            let error = if state == TaskState::Rejected { message.clone() } else { task.status.error.clone() };
-            task.status = TaskStatus { state, message, error, timestamp: now, ran_from, ..task.status.clone() };
-        }),
+        Step::SetObserved { task, state, message } => {
+            pending.change(task, |task| set_observed(task, state, message, now))
+        }
         Step::SetError { task, error } => pending.change(task, |task| task.status.error = error),
         Step::Admit { task, attachments } => pending.change(task, |task| {
             task.attachments = attachments;
-            task.status = status(TaskState::Pending, "pending task scheduling", now);
+            task.status = TaskStatus::new(TaskState::Pending, "pending task scheduling", now);
         }),
         Step::Assign { task, node, message } => assign(pending, random, task, node, message),
         Step::SetMove { object, with } => {
             put_move(pending, random, *object);
-            with.into_iter().for_each(|step| execute(pending, random, step));
+            execute_all(pending, random, with);
         }
         Step::DeleteMove { id } => pending.remove(ObjectKey::Move(id)),
         Step::CreateVolumeRecord(record) => {
@@ -51,6 +54,16 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::DeleteVolumeRecord { id } => pending.remove(ObjectKey::VolumeRecord(id)),
         Step::EndHold { service } => pending.change(service, |service| service.is_held = false),
         Step::DeleteService { service } => pending.remove(ObjectKey::Service(service)),
+        Step::SetService(service) => pending.put(*service),
+        Step::FailRevision { revision, failure } => pending.change(revision, |revision| {
+            revision.failure.get_or_insert(*failure);
+        }),
+        Step::RevertRelease { revision, failure } => pending.change(revision, |revision| {
+            revision.policy.is_atomic = true;
+            revision.failure = Some(*failure);
+        }),
+        Step::SetProtection(record) => pending.put(*record),
+        Step::DeleteProtection { id } => pending.remove(ObjectKey::Protection(id)),
         Step::EnableVolumeRecords => pending.change_cluster(|cluster| cluster.has_volume_records = true),
         Step::SetVolumesRecorded { node } => pending.change(node, |node| node.has_recorded_volumes = true),
         Step::Release { volume, task } => pending.change(volume, |volume| drop(volume.users.remove(&task))),
@@ -76,14 +89,31 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::ReleaseAttachments { node } => pending.change(node, |node| node.attachments.clear()),
         Step::SetNodeMessage { node, message } => pending.change(node, |node| node.status.message = message),
         Step::CompleteCaRotation { root } => pending.change_cluster(|cluster| complete_ca_rotation(cluster, &root)),
-        Step::SetNodeState { node, state, message } => pending.change(node, |node| {
-            if std::mem::replace(&mut node.status.state, state) != state {
-                node.status.since = now;
-            }
-            message.clone_into(&mut node.status.message);
-            node.status.departure = None;
-        }),
+        Step::SetNodeState { node, state, message } => {
+            pending.change(node, |node| set_state(node, state, message, now))
+        }
     }
+}
+
+fn set_observed(task: &mut Task, state: TaskState, message: &str, now: Timestamp) {
+    let status = &mut task.status;
+    status.ran_from = status.running_since();
+    status.state = state;
+    status.timestamp = now;
+    message.clone_into(&mut status.message);
+    // Clients display the error rather than the message, so put the rejection reason there.
+    if state == TaskState::Rejected {
+        message.clone_into(&mut status.error);
+    }
+}
+
+fn set_state(node: &mut Node, state: NodeState, message: &str, now: Timestamp) {
+    if node.status.state != state {
+        node.status.since = now;
+    }
+    node.status.state = state;
+    node.status.departure = None;
+    message.clone_into(&mut node.status.message);
 }
 
 fn with_returning_secrets(tables: &Tables, service: ServiceId, mut status: UpdateStatus) -> UpdateStatus {
@@ -110,14 +140,14 @@ fn put_move(pending: &mut PendingState, random: &mut Random, object: Move) {
     let tables = pending.tables();
     let steps = tables.move_by_id(object.id).map(|before| changes::for_move(tables, before, &object));
     pending.put(object);
-    steps.into_iter().flatten().for_each(|step| execute(pending, random, step));
+    execute_all(pending, random, steps.unwrap_or_default());
 }
 
 /// Assigns a task, and records its volumes in the same log entry.
 fn assign(pending: &mut PendingState, random: &mut Random, task: TaskId, node: NodeId, message: &str) {
     let tables = pending.tables();
     let records = tables.task(task).map(|task| changes::for_assignment(tables, task, node));
-    records.into_iter().flatten().for_each(|step| execute(pending, random, step));
+    execute_all(pending, random, records.unwrap_or_default());
     let (generic, now) = (generic_share(pending, task, node), pending.now());
     for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), task, node) {
         pending.change(volume, |volume| drop(volume.users.insert(task, volume_user)));
@@ -125,7 +155,7 @@ fn assign(pending: &mut PendingState, random: &mut Random, task: TaskId, node: N
     pending.change(task, |task| {
         task.node = Some(node);
         task.generic = generic;
-        task.status = status(TaskState::Assigned, message, now);
+        task.status = TaskStatus::new(TaskState::Assigned, message, now);
     });
 }
 
@@ -166,8 +196,4 @@ fn fresh_id(pending: &PendingState, random: &mut Random) -> TaskId {
             return id;
         }
     }
-}
-
-fn status(state: TaskState, message: &str, timestamp: Timestamp) -> TaskStatus {
-    TaskStatus::new(state, message, timestamp)
 }

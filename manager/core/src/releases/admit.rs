@@ -5,7 +5,7 @@ use std::sync::Arc;
 use shoal_proto::codec;
 use shoal_proto::model::{
     CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, PRE_START, Release, RevisionEntry,
-    RevisionOrigin, RevisionState, RevisionView, Rollback, ServiceSpec, StackRevision, Timestamp, UpdateState,
+    RevisionOrigin, RevisionState, RevisionView, ServiceSpec, StackRevision, Timestamp, UpdateState,
 };
 
 use super::apply::{self, Direction};
@@ -203,13 +203,7 @@ fn entries(
         if before == after.as_ref() && current == before && !is_paused {
             // This acknowledges a rollback, as a request for the service alone does.
             if let (Some(service), Some(spec)) = (&service, after) {
-                update_service(
-                    pending,
-                    (service.id, service.meta.version),
-                    spec.clone(),
-                    Rollback::No,
-                    UpdateKind::Forward,
-                )?;
+                update_service(pending, random, (service.id, service.meta.version), spec.clone(), UpdateKind::Forward)?;
             }
             continue;
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    ControlError, CronState, PortConfig, PublishMode, RevisionId, RevisionOrigin, Rollback, ServiceSpec, StackRevision,
+    ControlError, CronState, PortConfig, PublishMode, RevisionId, RevisionOrigin, ServiceSpec, StackRevision,
     UpdateState, UpdateStatus,
 };
 
@@ -59,7 +59,7 @@ fn write_spec(
     let current = pending.tables().service_named(&spec.name).cloned();
     let kind = if direction == Direction::Forward { UpdateKind::Forward } else { UpdateKind::Back };
     match &current {
-        Some(current) => update_service(pending, (current.id, current.meta.version), spec.clone(), Rollback::No, kind)?,
+        Some(current) => update_service(pending, random, (current.id, current.meta.version), spec.clone(), kind)?,
         None => create_service(pending, random, spec.clone())?,
     };
     if direction != Direction::Forward {

@@ -1,4 +1,4 @@
-//! Starts, promotes and discards canaries in the store.
+//! Starts, promotes and discards canaries, and fails the releases that they belong to. `traffic` gives the verdict.
 //!
 //! A task gets no ordinary traffic only while its slot is one of the canary's. The log entry that ends a canary therefore also
 //! removes the tasks that must not get any.
@@ -8,27 +8,34 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Canary, CanaryDeadlines, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Service, ServiceId,
-    ServiceSpec, Share, Task, TaskState, UpdateState, UpdateStatus,
+    Canary, CanaryDeadlines, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Rollback, Service,
+    ServiceId, ServiceSpec, Share, Task, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus,
 };
 
 use crate::admission::{canary_problem, check_beside_stable};
 use crate::limits::CANARY_TASKS_MAX;
+use crate::plan::Step;
 use crate::predicates::{baseline, is_current, is_live, is_lost};
+use crate::random::Random;
+use crate::reconcile::execute_all;
 use crate::reconcile::readiness::failure;
-use crate::reconcile::update::PROMOTED;
+use crate::reconcile::update::{PROMOTED, ROLLED_BACK};
 use crate::store::{PendingState, Slot, Tables};
 
 /// Whether an update may start a canary. A return to an earlier spec does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UpdateKind {
     Forward,
+    /// The given spec is an earlier one.
     Back,
+    /// A client asks for the service's previous spec.
+    Rollback(Rollback),
 }
 
 /// Stores an updated service, and starts, continues or ends its canary. If it fails, it has written nothing.
 pub(crate) fn put_updated(
     pending: &mut PendingState,
+    random: &mut Random,
     before: &Service,
     mut service: Service,
     kind: UpdateKind,
@@ -72,11 +79,12 @@ pub(crate) fn put_updated(
     }
     let id = service.id;
     pending.put(service);
-    match running {
-        Some(_) if !continues => discard(pending, before, "its canary was not promoted"),
-        Some(_) if share.is_none() => promote(pending, id, " by removing its label"),
-        Some(_) | None => {}
-    }
+    let steps = match running {
+        Some(_) if !continues => discard(pending.tables(), before, "its canary was not promoted"),
+        Some(_) if share.is_none() => promote(pending.tables(), id, " by removing its label"),
+        Some(_) | None => Vec::new(),
+    };
+    execute_all(pending, random, steps);
     Ok(())
 }
 
@@ -151,9 +159,8 @@ pub(crate) fn is_running(tables: &Tables, service: ServiceId, slot: u64) -> bool
 }
 
 /// Lets the running canary tasks take the place of old ones. The rolling update replaces the rest.
-pub(crate) fn promote(pending: &mut PendingState, id: ServiceId, detail: &str) {
-    let tables = pending.tables();
-    let Some(service) = tables.service(id) else { return };
+pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step> {
+    let Some(service) = tables.service(id) else { return Vec::new() };
     let kept: BTreeSet<u64> =
         tables.service_tasks(id).filter(|task| task.desired != TaskState::Remove).map(|task| task.slot).collect();
     let (new, mut old): (Vec<u64>, Vec<u64>) = kept.into_iter().partition(|slot| service.is_canary_slot(*slot));
@@ -161,52 +168,61 @@ pub(crate) fn promote(pending: &mut PendingState, id: ServiceId, detail: &str) {
     old.sort_by_cached_key(|slot| Reverse(is_running(tables, id, *slot)));
     let excess = (old.len() + ready.len()).saturating_sub(service.mode().replicas().unwrap_or_default() as usize);
     removed.extend(old.into_iter().rev().take(excess.min(ready.len())));
-    remove_slots(pending, id, removed);
-    pending.change(id, |service| {
-        service.canary = None;
-        if let Some(status) = &mut service.update_status {
-            *status = UpdateStatus::new(UpdateState::Updating, format!("{PROMOTED}{detail}"), status.started_at);
-        }
-    });
+
+    let mut promoted = Service::clone(service);
+    promoted.canary = None;
+    if let Some(status) = &mut promoted.update_status {
+        *status = UpdateStatus::new(UpdateState::Updating, format!("{PROMOTED}{detail}"), status.started_at);
+    }
+    let mut steps = remove_slots(tables, id, removed);
+    steps.push(Step::SetService(Box::new(promoted)));
+    steps
+}
+
+/// Discards a canary that has failed, and returns its service and its release to their earlier specs.
+pub(crate) fn roll_back(
+    tables: &Tables,
+    service: &Service,
+    reason: &str,
+    task: Option<TaskId>,
+    now: Timestamp,
+) -> Vec<Step> {
+    let failure = ReleaseFailure { task, ..failure(&service.spec.name, reason) };
+    let status = UpdateStatus::new(UpdateState::RollbackStarted, format!("{ROLLED_BACK} because {reason}"), now);
+    let mut steps = Vec::from_iter(fail_release(tables, service, failure));
+    steps.extend(discard(tables, service, reason));
+    steps.push(Step::RollBack { service: service.id, status });
+    steps
 }
 
 /// Removes the canary's tasks, and marks its revisions as failed, so that `stack rollback` does not choose them.
-pub(crate) fn discard(pending: &mut PendingState, service: &Service, reason: &str) {
-    remove_slots(pending, service.id, service.canary.iter().flat_map(|canary| canary.slots.clone()));
+fn discard(tables: &Tables, service: &Service, reason: &str) -> Vec<Step> {
+    let mut steps = remove_slots(tables, service.id, service.canary.iter().flat_map(|canary| canary.slots.clone()));
     let spec = &service.spec;
-    let revisions = spec.stack().map(|stack| pending.tables().stack_revisions(stack)).unwrap_or_default();
+    let revisions = spec.stack().map(|stack| tables.stack_revisions(stack)).unwrap_or_default();
     for revision in revisions.iter().rev() {
-        let Some(entry) = pending.tables().entry_named(revision.id, &spec.name).filter(|entry| entry.is_applied())
-        else {
+        let Some(entry) = tables.entry_named(revision.id, &spec.name).filter(|entry| entry.is_applied()) else {
             continue;
         };
         if entry.after.as_ref().is_none_or(|after| after.task != spec.task) {
-            return;
+            break;
         }
-        pending.change(revision.id, |revision| {
-            revision.failure.get_or_insert(failure(&spec.name, reason));
-        });
+        steps.push(Step::FailRevision { revision: revision.id, failure: Box::new(failure(&spec.name, reason)) });
     }
+    steps
 }
 
-fn remove_slots(pending: &mut PendingState, service: ServiceId, slots: impl IntoIterator<Item = u64>) {
-    let tasks = slots.into_iter().flat_map(|slot| pending.tables().slot_tasks((service, Slot::Number(slot))));
-    for task in tasks.map(|task| task.id).collect::<Vec<_>>() {
-        pending.change(task, |task| task.desired = task.desired.max(TaskState::Remove));
-    }
+fn remove_slots(tables: &Tables, service: ServiceId, slots: impl IntoIterator<Item = u64>) -> Vec<Step> {
+    let tasks = slots.into_iter().flat_map(|slot| tables.slot_tasks((service, Slot::Number(slot))));
+    tasks.map(|task| Step::SetDesired { task: task.id, state: TaskState::Remove }).collect()
 }
 
-/// Makes the release that gave the service its canary revert, even if it is not atomic. Returns whether there is one.
-pub(crate) fn fail_release(pending: &mut PendingState, service: &Service, failure: ReleaseFailure) -> bool {
-    let tables = pending.tables();
-    let Some(revision) = service.spec.stack().and_then(|stack| tables.active_revision(stack)) else { return false };
+/// Returns the step that reverts the release that gave the service its canary, if that release is in progress.
+pub(super) fn fail_release(tables: &Tables, service: &Service, failure: ReleaseFailure) -> Option<Step> {
+    let revision = tables.active_revision(service.spec.stack()?)?;
     let is_applied = tables.entry_named(revision.id, &service.spec.name).is_some_and(|entry| entry.is_applied());
     if !is_applied || revision.state == RevisionState::Reverting {
-        return false;
+        return None;
     }
-    pending.change(revision.id, |revision| {
-        revision.policy.is_atomic = true;
-        revision.failure = Some(failure);
-    });
-    true
+    Some(Step::RevertRelease { revision: revision.id, failure: Box::new(failure) })
 }

@@ -14,8 +14,10 @@ use super::services::{create_service, update_service};
 use crate::ObjectKey;
 use crate::admission::{check_certificates, check_dependencies, is_earlier_spec};
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
+use crate::lookup::find_service;
 use crate::objects::{not_found, unused_id};
 use crate::random::Random;
+use crate::reconcile::execute;
 use crate::reconcile::readiness::{Readiness, dependencies, failure};
 use crate::store::{PendingState, Tables};
 use crate::versions::{check_managers, in_use};
@@ -50,14 +52,19 @@ pub(crate) fn update(
     if rollback == Rollback::No {
         check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
     }
-    let kind = if rollback == Rollback::No { UpdateKind::Forward } else { UpdateKind::Back };
-    let reply = update_service(pending, (id, version), spec, rollback, kind)?;
+    let kind = if rollback == Rollback::No { UpdateKind::Forward } else { UpdateKind::Rollback(rollback) };
+    let reply = update_service(pending, random, (id, version), spec, kind)?;
     let after = stored(pending)?;
     if rollback != Rollback::No {
         pending.change(id, |service| service.is_held = false);
         if before.canary.is_some()
-            && fail_release(pending, &before, failure(&before.spec.name, "the canary was rolled back by hand"))
+            && let Some(step) = fail_release(
+                pending.tables(),
+                &before,
+                failure(&before.spec.name, "the canary was rolled back by hand"),
+            )
         {
+            execute(pending, random, step);
             if rollback == Rollback::KeepSecrets
                 && let Some(release) = before.spec.stack().and_then(|stack| pending.tables().active_revision(stack))
             {
@@ -78,9 +85,15 @@ pub(crate) fn update(
     Ok(reply)
 }
 
-pub(crate) fn remove(pending: &mut PendingState, random: &mut Random, service: &Service) {
+pub(crate) fn remove(
+    pending: &mut PendingState,
+    random: &mut Random,
+    reference: &str,
+) -> Result<ControlReply, ControlError> {
+    let service = find_service(pending.tables(), reference)?.clone();
     pending.remove(ObjectKey::Service(service.id));
     record(pending, random, Some(&service.spec), None);
+    Ok(ControlReply::ServiceRemoved { warnings: Vec::new() })
 }
 
 /// Checks only the labels that change, because an earlier release stored any value.

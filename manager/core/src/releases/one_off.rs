@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     CONFINED, ControlError, ControlReply, EndpointMode, EndpointSpec, HealthCheck, Labels, LogDriver, ONE_OFF_OF,
-    OneOff, ResourceReservations, RestartCondition, RestartPolicy, Rollback, STACK_LABEL, Service, ServiceId,
-    ServiceMode, ServiceSpec, WAIT_FOR_VOLUMES,
+    OneOff, ResourceReservations, RestartCondition, RestartPolicy, STACK_LABEL, Service, ServiceId, ServiceMode,
+    ServiceSpec, WAIT_FOR_VOLUMES,
 };
 use shoal_syntax::host_access::PRIVILEGED;
 
@@ -53,7 +53,7 @@ pub(super) fn run_hook(
     let mut spec = job_spec(parent, name.clone(), hook);
     spec.task.force_update = pending.index();
     match job_named(pending.tables(), &name) {
-        Some(job) => update_service(pending, (job.id, job.meta.version), spec, Rollback::No, UpdateKind::Forward)?,
+        Some(job) => update_service(pending, random, (job.id, job.meta.version), spec, UpdateKind::Forward)?,
         None => create_service(pending, random, spec)?,
     };
     Ok(find_service(pending.tables(), &name)?.id)

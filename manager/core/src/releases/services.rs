@@ -17,8 +17,8 @@ use crate::objects::{check_version, conflict_diff, not_found, unused_id, with_fi
 use crate::predicates::baseline;
 use crate::random::Random;
 use crate::reconcile::allocator::port_allocation_error;
-use crate::reconcile::scale;
 use crate::reconcile::update::IN_PROGRESS;
+use crate::reconcile::{execute_all, scale};
 use crate::rotation::{rollback_spec, skips_canary};
 use crate::store::{PendingState, Tables};
 use crate::volumes::advice;
@@ -66,11 +66,12 @@ pub(super) fn create_service(
 
 pub(super) fn update_service(
     pending_state: &mut PendingState,
+    random: &mut Random,
     (id, version): (ServiceId, Version),
     spec: ServiceSpec,
-    rollback: Rollback,
     kind: UpdateKind,
 ) -> Result<ControlReply, ControlError> {
+    let rollback = if let UpdateKind::Rollback(rollback) = kind { rollback } else { Rollback::No };
     let stored = pending_state.tables().service(id).cloned().ok_or_else(|| not_found("service", id))?;
     let mut service = Service::clone(&stored);
     let mut resolved = spec.clone();
@@ -134,7 +135,7 @@ pub(super) fn update_service(
         service.update_status = Some(UpdateStatus::new(UpdateState::Updating, IN_PROGRESS, pending_state.now()));
     }
     let kind = if skips_canary(baseline(&stored).0, &service.spec) { UpdateKind::Back } else { kind };
-    canary::put_updated(pending_state, &stored, service, kind)?;
+    canary::put_updated(pending_state, random, &stored, service, kind)?;
     Ok(ControlReply::Done)
 }
 
@@ -147,6 +148,7 @@ fn adds_route_port(before: &ServiceSpec, after: &ServiceSpec) -> bool {
 
 pub(crate) fn promote_service(
     pending_state: &mut PendingState,
+    random: &mut Random,
     reference: &str,
     version: Option<Version>,
 ) -> Result<ControlReply, ControlError> {
@@ -159,7 +161,8 @@ pub(crate) fn promote_service(
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     }
     check_version(pending_state, ObjectKey::Service(service.id), version.unwrap_or(service.meta.version))?;
-    canary::promote(pending_state, service.id, " by hand");
+    let steps = canary::promote(pending_state.tables(), service.id, " by hand");
+    execute_all(pending_state, random, steps);
     Ok(ControlReply::Done)
 }
 

@@ -18,24 +18,26 @@ use crate::limits::{
 use crate::names::truncate_middle;
 use crate::store::Tables;
 
+/// What the shell does for one certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum Action {
     Obtain,
     CheckRenewal,
     Remove,
 }
 
+/// The work that is due. It changes nothing in the store: the shell talks to the CA, and stores results with requests.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct Agenda {
     /// Each with the certificate to start from.
-    pub due: Vec<(Step, Certificate)>,
+    pub due: Vec<(Action, Certificate)>,
     /// The certificates that wait after a failed test of their challenge.
     pub to_test: Vec<Certificate>,
     /// When more is due even if the store does not change.
     pub wake: Option<Timestamp>,
 }
 
-impl Plan {
+impl Agenda {
     fn is_due(&mut self, at: Timestamp, now: Timestamp) -> bool {
         if at > now {
             self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
@@ -45,47 +47,47 @@ impl Plan {
 }
 
 #[must_use]
-pub fn decide(tables: &Tables, now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
+pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
+    let mut agenda = Agenda::default();
     let wanted = wanted(tables);
     let orders = tables.certificates().flat_map(|certificate| &certificate.ordered_at);
-    let mut orders = orders.filter(|at| !plan.is_due(**at + ORDER_WINDOW, now)).count();
+    let mut orders = orders.filter(|at| !agenda.is_due(**at + ORDER_WINDOW, now)).count();
     let settings_changed = tables.cluster().map(|cluster| cluster.meta.version).unwrap_or_default();
     for (subject, issuer) in &wanted {
         let certificate = starting_point(tables, subject, issuer);
         // New settings may be the fix for a CA that could not be reached.
         let may_be_fixed = certificate.outages > 0 && settings_changed > certificate.meta.version;
-        if !may_be_fixed && !plan.is_due(certificate.retry_at, now) {
+        if !may_be_fixed && !agenda.is_due(certificate.retry_at, now) {
             if has_failed_test(&certificate) {
-                plan.to_test.push(certificate);
+                agenda.to_test.push(certificate);
             }
             continue;
         }
-        if certificate.order.is_some() || plan.is_due(certificate.renew_at, now) {
+        if certificate.order.is_some() || agenda.is_due(certificate.renew_at, now) {
             let places_order =
                 certificate.order.is_none() && !issuer.is_empty() && matches!(subject, CertificateSubject::Host(_));
             orders += usize::from(places_order);
             if !places_order || orders <= ORDERS_MAX {
-                plan.due.push((Step::Obtain, certificate));
+                agenda.due.push((Action::Obtain, certificate));
             }
-        } else if certificate.check_at.is_some_and(|at| plan.is_due(at, now)) {
-            plan.due.push((Step::CheckRenewal, certificate));
+        } else if certificate.check_at.is_some_and(|at| agenda.is_due(at, now)) {
+            agenda.due.push((Action::CheckRenewal, certificate));
         }
     }
     for certificate in tables.certificates().filter(|it| !wanted.contains_key(&it.subject)) {
         let expiry = certificate.issued.as_ref().map(|issued| issued.not_after).unwrap_or_default();
         let is_needed = match &certificate.subject {
-            CertificateSubject::Host(_) => !plan.is_due(expiry.max(certificate.meta.updated_at + ORDER_WINDOW), now),
+            CertificateSubject::Host(_) => !agenda.is_due(expiry.max(certificate.meta.updated_at + ORDER_WINDOW), now),
             CertificateSubject::SwarmCa => true,
             account @ CertificateSubject::Account(_) => {
                 AcmeSettings::of(tables).is_none_or(|acme| acme.subject() == *account)
             }
         };
         if !is_needed {
-            plan.due.push((Step::Remove, Certificate::clone(certificate)));
+            agenda.due.push((Action::Remove, Certificate::clone(certificate)));
         }
     }
-    plan
+    agenda
 }
 
 /// Returns each subject with its issuer. A host comes only after the CA or the account that it needs.

@@ -1,11 +1,11 @@
-//! Feeds the nodes' reports to the judges and the scalers, and writes their decisions. A sleeping service costs it nothing.
+//! Feeds the nodes' reports to the judges and the scalers, and turns their decisions into steps.
+//! A sleeping service costs it nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_proto::model::{
-    Canary, CanaryDeadlines, CanaryStage, LoadReport, NodeId, ReleaseFailure, Service, ServiceId, Share, TaskId,
-    TaskState, Timestamp, UpdateState, UpdateStatus, Version,
+    Canary, CanaryDeadlines, CanaryStage, LoadReport, NodeId, Service, ServiceId, Share, TaskState, Timestamp, Version,
 };
 
 use super::judge::{Judge, Verdict};
@@ -15,9 +15,7 @@ use crate::limits::{BATCH_WEIGHT, SCALE_PERIOD};
 use crate::plan::Step;
 use crate::predicates::{exited_on_its_own, is_live};
 use crate::random::Random;
-use crate::reconcile::readiness::failure;
-use crate::reconcile::update::ROLLED_BACK;
-use crate::reconcile::{execute, scale};
+use crate::reconcile::{execute, execute_all, scale};
 use crate::releases::canary;
 use crate::store::{Change, PendingState, Slot, Tables};
 
@@ -37,6 +35,36 @@ struct Comparison {
     id: Version,
     since: Timestamp,
     judge: Judge,
+}
+
+impl Comparison {
+    /// Acts on the judge's verdict, or on a deadline that has passed without one.
+    fn decide(&mut self, tables: &Tables, id: ServiceId, now: Timestamp) -> Vec<Step> {
+        let Some(service) = tables.service(id) else { return Vec::new() };
+        let Some(canary) = service.canary.as_ref().filter(|canary| canary.id == self.id) else { return Vec::new() };
+        let judge = &mut self.judge;
+        let elapsed = now.since(self.since);
+        let deadlines = CanaryDeadlines::from_labels(&service.spec.labels).unwrap_or_default();
+        let has_passed = |deadline: Option<Duration>| deadline.is_some_and(|deadline| elapsed >= deadline);
+        let roll_back = |reason: String| canary::roll_back(tables, service, &reason, None, now);
+        match judge.verdict(elapsed) {
+            Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.promote_after) && !judge.is_suspect() => {
+                canary::promote(tables, id, &format!(" by {}: {}", CanaryDeadlines::PROMOTE_AFTER, judge.evidence()))
+            }
+            Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.rollback_after) => {
+                let label = CanaryDeadlines::ROLLBACK_AFTER;
+                roll_back(format!("the canary had no verdict within {label}: {}", judge.evidence()))
+            }
+            Verdict::TooLittleTraffic if canary.stage != CanaryStage::Inconclusive => {
+                let mut service = Service::clone(service);
+                set_stage(&mut service, CanaryStage::Inconclusive);
+                vec![Step::SetService(Box::new(service))]
+            }
+            Verdict::Wait | Verdict::TooLittleTraffic => Vec::new(),
+            Verdict::Promote => canary::promote(tables, id, &format!(": {}", judge.evidence())),
+            Verdict::RollBack(fault) => roll_back(format!("the canary {fault}: {}", judge.evidence())),
+        }
+    }
 }
 
 impl Controller {
@@ -110,50 +138,20 @@ impl Controller {
     pub(crate) fn advance(&mut self, pending: &mut PendingState, random: &mut Random) {
         let now = pending.now();
         while let Some(id) = self.changed.pop_first() {
-            check_tasks(pending, random, id);
+            let steps = check_tasks(pending.tables(), id, now);
+            execute_all(pending, random, steps);
         }
         for (id, comparison) in &mut self.comparisons {
-            let Some(service) = pending.tables().service(*id).cloned() else { continue };
-            let Some(canary) = service.canary.as_ref().filter(|canary| canary.id == comparison.id) else { continue };
-            let judge = &mut comparison.judge;
-            let elapsed = now.since(comparison.since);
-            let deadlines = CanaryDeadlines::from_labels(&service.spec.labels).unwrap_or_default();
-            let has_passed = |deadline: Option<Duration>| deadline.is_some_and(|deadline| elapsed >= deadline);
-            match judge.verdict(elapsed) {
-                Verdict::Wait | Verdict::TooLittleTraffic
-                    if has_passed(deadlines.promote_after) && !judge.is_suspect() =>
-                {
-                    canary::promote(
-                        pending,
-                        *id,
-                        &format!(" by {}: {}", CanaryDeadlines::PROMOTE_AFTER, judge.evidence()),
-                    );
-                }
-                Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.rollback_after) => {
-                    let reason = format!(
-                        "the canary had no verdict within {}: {}",
-                        CanaryDeadlines::ROLLBACK_AFTER,
-                        judge.evidence()
-                    );
-                    roll_back(pending, random, &service, &reason, None);
-                }
-                Verdict::TooLittleTraffic if canary.stage != CanaryStage::Inconclusive => {
-                    pending.change(*id, |service| set_stage(service, CanaryStage::Inconclusive));
-                }
-                Verdict::Wait | Verdict::TooLittleTraffic => {}
-                Verdict::Promote => canary::promote(pending, *id, &format!(": {}", judge.evidence())),
-                Verdict::RollBack(fault) => {
-                    roll_back(pending, random, &service, &format!("the canary {fault}: {}", judge.evidence()), None);
-                }
-            }
+            let steps = comparison.decide(pending.tables(), *id, now);
+            execute_all(pending, random, steps);
         }
         if now >= self.scale_at && !self.scalers.is_empty() {
             self.scale_at = now + SCALE_PERIOD;
-            self.scale(pending);
+            self.scale(pending, random);
         }
     }
 
-    fn scale(&mut self, pending: &mut PendingState) {
+    fn scale(&mut self, pending: &mut PendingState, random: &mut Random) {
         let now = pending.now();
         self.samples.refresh(pending.tables(), now);
         for (id, scaler) in &mut self.scalers {
@@ -166,15 +164,14 @@ impl Controller {
                 self.scale_at = now;
                 return;
             }
-            let first =
-                tables.service_tasks(*id).find(|task| is_live(task) && !service.is_canary_slot(task.slot)).cloned();
-            pending.change(*id, |service| {
-                scale::set(service, replicas, &reason);
-                if let (0, Some(scale), Some(task)) = (replicas, &mut service.scale, first) {
-                    scale.last_node = task.node;
-                    scale.last_slot = Some(task.slot);
-                }
-            });
+            let first = tables.service_tasks(*id).find(|task| is_live(task) && !service.is_canary_slot(task.slot));
+            let mut scaled = Service::clone(service);
+            scale::set(&mut scaled, replicas, &reason);
+            if let (0, Some(scale), Some(task)) = (replicas, &mut scaled.scale, first) {
+                scale.last_node = task.node;
+                scale.last_slot = Some(task.slot);
+            }
+            execute(pending, random, Step::SetService(Box::new(scaled)));
         }
     }
 
@@ -210,18 +207,16 @@ impl Controller {
 }
 
 /// Rolls a canary back if one of its tasks has exited, and gives it traffic once all of them run.
-fn check_tasks(pending: &mut PendingState, random: &mut Random, id: ServiceId) {
-    let tables = pending.tables();
-    let Some(mut service) = tables.service(id).map(|service| Service::clone(service)) else { return };
+fn check_tasks(tables: &Tables, id: ServiceId, now: Timestamp) -> Vec<Step> {
+    let Some(mut service) = tables.service(id).map(|service| Service::clone(service)) else { return Vec::new() };
     canary::add_slots(tables, &mut service);
-    let Some(Canary { slots, stage, .. }) = service.canary.as_deref() else { return };
+    let Some(Canary { slots, stage, .. }) = service.canary.as_deref() else { return Vec::new() };
     let all = slots.iter().flat_map(|slot| tables.slot_tasks((id, Slot::Number(*slot))));
     let tasks: Vec<_> = all.filter(|task| task.desired != TaskState::Remove).collect();
     if let Some(task) = tasks.iter().find(|task| exited_on_its_own(task)) {
         let cause = if task.status.error.is_empty() { "it exited" } else { &task.status.error };
         let reason = format!("a canary task failed: {cause}");
-        let task = Some(task.id);
-        return roll_back(pending, random, &service, &reason, task);
+        return canary::roll_back(tables, &service, &reason, Some(task.id), now);
     }
     if *stage == CanaryStage::Starting && slots.iter().all(|slot| canary::is_running(tables, id, *slot)) {
         set_stage(&mut service, CanaryStage::Ready);
@@ -230,7 +225,7 @@ fn check_tasks(pending: &mut PendingState, random: &mut Random, id: ServiceId) {
         let unplaced = tasks.iter().find(|task| is_live(task) && task.status.state < TaskState::Assigned);
         status.pending_reason = unplaced.map(|task| task.status.error.clone()).unwrap_or_default();
     }
-    pending.put(service);
+    vec![Step::SetService(Box::new(service))]
 }
 
 fn set_stage(service: &mut Service, stage: CanaryStage) {
@@ -241,12 +236,4 @@ fn set_stage(service: &mut Service, stage: CanaryStage) {
     if let Some(status) = &mut service.update_status {
         status.message = message;
     }
-}
-
-fn roll_back(pending: &mut PendingState, random: &mut Random, service: &Service, reason: &str, task: Option<TaskId>) {
-    canary::fail_release(pending, service, ReleaseFailure { task, ..failure(&service.spec.name, reason) });
-    canary::discard(pending, service, reason);
-    let status =
-        UpdateStatus::new(UpdateState::RollbackStarted, format!("{ROLLED_BACK} because {reason}"), pending.now());
-    execute(pending, random, Step::RollBack { service: service.id, status });
 }

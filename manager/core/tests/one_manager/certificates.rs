@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use shoal_manager_core::routes::certificates::{
-    Failure, Step, decide, record_failure, record_later_test, record_order, record_success, record_test, retry,
+    Action, Failure, decide, record_failure, record_later_test, record_order, record_success, record_test, retry,
 };
 use shoal_proto::model::{Certificate, CertificateSubject, ControlErrorKind, ControlRequest, Issued, SelfTest};
 
@@ -31,20 +31,20 @@ fn orders(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<Dura
         }
         for (step, mut certificate) in plan.due {
             let is_host = matches!(certificate.subject, CertificateSubject::Host(_));
-            if step == Step::Obtain && is_host && !certificate.issuer.is_empty() {
+            if step == Action::Obtain && is_host && !certificate.issuer.is_empty() {
                 record_order(&mut certificate, now);
                 orders.push(now.since(host.now));
             }
             match (step, failure) {
-                (Step::Remove, _) => {
+                (Action::Remove, _) => {
                     host.request(ControlRequest::RemoveCertificate { id: certificate.id }).unwrap();
                     continue;
                 }
-                (Step::CheckRenewal, _) => certificate.check_at = None,
-                (Step::Obtain, Some(failure)) if is_host => {
+                (Action::CheckRenewal, _) => certificate.check_at = None,
+                (Action::Obtain, Some(failure)) if is_host => {
                     record_failure(&mut certificate, failure, "refused".to_owned(), now)
                 }
-                (Step::Obtain, _) => {
+                (Action::Obtain, _) => {
                     record_success(&mut certificate, Issued { not_after: now + 90 * DAY, ..Issued::default() }, now)
                 }
             }
