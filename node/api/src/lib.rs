@@ -96,8 +96,8 @@ pub use releases::{ReleaseBackend, RunGuard};
 pub use remote::{RemoteBackend, RemoteContainer, RemoteNode};
 #[cfg(feature = "server")]
 pub use server::{
-    ListenAccess, ListenAddress, ListenError, Listener, PeerServer, ServerTls, TlsError, TlsFiles, get_from_node,
-    route_table, serve, serve_with_idle_timeout,
+    ListenAccess, ListenAddress, ListenError, Listener, PeerServer, ServerTls, TlsError, TlsFiles, endpoint_table,
+    get_from_node, serve, serve_with_idle_timeout,
 };
 #[cfg(feature = "server")]
 pub use swarm_usage::{SwarmUsageBackend, TaskStatsQuery};

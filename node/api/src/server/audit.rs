@@ -5,9 +5,9 @@ use axum::http::{Method, StatusCode, Uri};
 use serde::Deserialize;
 
 use super::app::App;
+use super::endpoint::Endpoint;
 use super::params::Params;
 use super::response::{self, HandlerResult};
-use super::route::Route;
 use crate::limits::{AUDIT_ENTRIES, AUDIT_ENTRIES_MAX, UNREADABLE_FIELDS_MAX};
 use crate::types::{AuditEntry, ExecCreateRequest, OneOffSpec, decode_partial};
 use crate::{ApiError, AuditQuery, Caller};
@@ -17,7 +17,7 @@ const RECORDED_PARAMETERS: [&str; 10] =
     ["path", "port", "node", "at", "force", "rollback", "signal", "scope", "repo", "tag"];
 
 /// Notes the name of a new object, or a command. That is decoded as its handler does, so no body can hide it.
-pub(super) fn note_body(route: &Route, body: &[u8]) {
+pub(super) fn note_body(endpoint: &Endpoint, body: &[u8]) {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase", default)]
     struct Named {
@@ -26,7 +26,7 @@ pub(super) fn note_body(route: &Route, body: &[u8]) {
     fn decode<T: serde::de::DeserializeOwned + Default>(body: &[u8]) -> T {
         decode_partial(body, UNREADABLE_FIELDS_MAX).map(|(value, _)| value).unwrap_or_default()
     }
-    let verb = if route.method == Method::POST { route.path.rsplit('/').next() } else { None };
+    let verb = if endpoint.method == Method::POST { endpoint.path.rsplit('/').next() } else { None };
     let (command, privileged, user, image) = match verb {
         Some("exec") => {
             let ExecCreateRequest { cmd, privileged, user, .. } = decode(body);
@@ -36,7 +36,7 @@ pub(super) fn note_body(route: &Route, body: &[u8]) {
             let OneOffSpec { args, privileged, user, image, .. } = decode(body);
             (args, privileged, user, image)
         }
-        Some("create" | "users") if route.path != "/containers/create" => {
+        Some("create" | "users") if endpoint.path != "/containers/create" => {
             return Caller::note(|entry| entry.object = decode::<Named>(body).name);
         }
         _ => return,
@@ -49,7 +49,7 @@ pub(super) fn note_body(route: &Route, body: &[u8]) {
 }
 
 pub(super) fn entry(
-    route: &Route,
+    endpoint: &Endpoint,
     object: &str,
     uri: &Uri,
     notes: AuditEntry,
@@ -78,7 +78,7 @@ pub(super) fn entry(
         None => "ok",
     };
     AuditEntry {
-        action: route.action(),
+        action: endpoint.action(),
         object,
         detail: details.join("; "),
         result: result.to_owned(),

@@ -16,8 +16,8 @@ use hyper::body::Incoming;
 use tower::ServiceExt as _;
 
 use super::app::{App, Origin};
+use super::endpoints::ENDPOINTS;
 use super::request_body::discard;
-use super::routes::ROUTES;
 use super::version::{self, ApiVersion};
 use super::{guard, response};
 use crate::Caller;
@@ -98,10 +98,10 @@ impl Dispatcher {
 /// As in Docker, a wrong method on a known path returns 404.
 fn router(app: App) -> Router {
     let mut router = Router::new();
-    for route in ROUTES {
-        if let Ok(method) = MethodFilter::try_from(route.method.clone()) {
-            let guarded = move |State(app), path: RawPathParams, request| guard::run(route, app, path, request);
-            router = router.route(route.path, on(method, guarded));
+    for endpoint in ENDPOINTS {
+        if let Ok(method) = MethodFilter::try_from(endpoint.method.clone()) {
+            let guarded = move |State(app), path: RawPathParams, request| guard::run(endpoint, app, path, request);
+            router = router.route(endpoint.path, on(method, guarded));
         }
     }
     router.fallback(page_not_found).method_not_allowed_fallback(page_not_found).with_state(app)

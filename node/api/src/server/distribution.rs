@@ -1,7 +1,7 @@
 //! The handler that queries a registry about an image.
 //!
-//! Programs use this route to learn whether an image was pushed, so a local image is considered only for a client that is
-//! pinning a service's image: the Docker CLI, which uses the route for nothing else, or one that passes `service=1`.
+//! Programs use this endpoint to learn whether an image was pushed, so a local image is considered only for a client that is
+//! pinning a service's image: the Docker CLI, which uses the endpoint for nothing else, or one that passes `service=1`.
 
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;

@@ -10,31 +10,31 @@ use shoal_syntax::access::{DENIED, Right};
 
 use super::app::{App, Origin};
 use super::audit;
+use super::endpoint::{Endpoint, Mode, Target};
 use super::image_transfer::upload;
 use super::relay::Relay;
 use super::request_body::read_whole;
 use super::response::HandlerResult;
-use super::route::{Mode, Route, Target};
 use crate::caller::with_notes;
 use crate::limits::{ANONYMOUS_BODY_BYTES_MAX, JSON_BODY_BYTES_MAX};
 use crate::{ApiError, Caller, CallerKind};
 
-pub(super) async fn run(route: &'static Route, app: App, path: RawPathParams, request: Request) -> Response {
+pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathParams, request: Request) -> Response {
     let caller = Caller::current();
     let object = path.iter().next().map_or("", |(_, value)| value);
     let uri = request.uri().clone();
     // The node that the client is connected to keeps the record.
     let is_recorded = app.origin == Origin::Client;
-    let is_audited = is_recorded && route.is_audited();
+    let is_audited = is_recorded && endpoint.is_audited();
     if is_audited && let Err(error) = app.backend.audit().pace(&caller).await {
         return reject(&app, request, error).into_response();
     }
-    let (result, notes) = with_notes(Box::pin(serve(route, &app, &caller, object, request))).await;
+    let (result, notes) = with_notes(Box::pin(serve(endpoint, &app, &caller, object, request))).await;
     let response = result.into_response();
     let refusal = response.extensions().get::<ApiError>().and_then(|error| error.message.strip_prefix(DENIED));
     let refusal = refusal.or((response.status() == 403 && !caller.is_admin()).then_some(""));
     if is_audited || (is_recorded && refusal.is_some()) {
-        let entry = audit::entry(route, object, &uri, notes, response.status(), refusal);
+        let entry = audit::entry(endpoint, object, &uri, notes, response.status(), refusal);
         if !is_audited && let Err(error) = app.backend.audit().pace(&caller).await {
             return error.into_response();
         }
@@ -49,81 +49,88 @@ fn reject(app: &App, request: Request, error: ApiError) -> ApiError {
     error
 }
 
-async fn serve(route: &Route, app: &App, caller: &Arc<Caller>, object: &str, mut request: Request) -> HandlerResult {
-    if let Err(error) = check_route(route, app, caller, object) {
+async fn serve(
+    endpoint: &Endpoint,
+    app: &App,
+    caller: &Arc<Caller>,
+    object: &str,
+    mut request: Request,
+) -> HandlerResult {
+    if let Err(error) = check_endpoint(endpoint, app, caller, object) {
         return Err(reject(app, request, error));
     }
-    if route.mode != Mode::Streamed {
+    if endpoint.mode != Mode::Streamed {
         let limit = if caller.is_anonymous() { ANONYMOUS_BODY_BYTES_MAX } else { JSON_BODY_BYTES_MAX };
         let body = read_whole(std::mem::take(request.body_mut()), limit).await?;
-        audit::note_body(route, &body);
+        audit::note_body(endpoint, &body);
         *request.body_mut() = Body::from(body);
     }
-    // A GET route also answers HEAD, but only on this node.
-    let may_relay = app.origin == Origin::Client && *request.method() == route.method;
-    let located = locate(route, app, caller, object, may_relay).await;
+    // A GET endpoint also answers HEAD, but only on this node.
+    let may_relay = app.origin == Origin::Client && *request.method() == endpoint.method;
+    let located = locate(endpoint, app, caller, object, may_relay).await;
     // An upload takes effect while it lasts, and may never end.
-    if located.is_ok() && route.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin() {
-        app.backend
-            .audit()
-            .record(caller, audit::entry(route, object, request.uri(), Default::default(), StatusCode::CONTINUE, None));
+    if located.is_ok() && endpoint.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin() {
+        app.backend.audit().record(
+            caller,
+            audit::entry(endpoint, object, request.uri(), Default::default(), StatusCode::CONTINUE, None),
+        );
     }
     match located {
         Ok((caller, Some(relay))) => caller.scope(Box::pin(relay.run(app, request))).await,
-        Ok((caller, None)) => Ok(caller.scope((route.handler)(app.clone(), request)).await),
+        Ok((caller, None)) => Ok(caller.scope((endpoint.handler)(app.clone(), request)).await),
         Err(error) => Err(reject(app, request, error)),
     }
 }
 
-fn check_route(route: &Route, app: &App, caller: &Caller, object: &str) -> Result<(), ApiError> {
+fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<(), ApiError> {
     let is_served = match app.origin {
         Origin::Client => true,
-        Origin::Manager => matches!(route.target, Target::Node | Target::Container(_) | Target::Exec(_)),
-        Origin::Worker => matches!(route.target, Target::Stacks | Target::Events),
+        Origin::Manager => matches!(endpoint.target, Target::Node | Target::Container(_) | Target::Exec(_)),
+        Origin::Worker => matches!(endpoint.target, Target::Stacks | Target::Events),
     };
     if !is_served {
-        return Err(ApiError::forbidden(format!("{} is not available to other nodes", route.action())));
+        return Err(ApiError::forbidden(format!("{} is not available to other nodes", endpoint.action())));
     }
-    let is_allowed = match (route.target, &caller.kind) {
+    let is_allowed = match (endpoint.target, &caller.kind) {
         (Target::Public, CallerKind::Anonymous { .. }) => true,
         (_, CallerKind::Anonymous { reason }) => return Err(ApiError::unauthorized(format!("{DENIED}{reason}"))),
-        (_, CallerKind::Task) if route.mode != Mode::Discovery => {
+        (_, CallerKind::Task) if endpoint.mode != Mode::Discovery => {
             return Err(ApiError::forbidden(format!(
                 "{DENIED}the read-only socket serves only discovery and events, not {}",
-                route.action()
+                endpoint.action()
             )));
         }
         (Target::Public | Target::Caller, _) => true,
-        (Target::Swarm | Target::Node, _) => caller.rights.has(route.right, None),
+        (Target::Swarm | Target::Node, _) => caller.rights.has(endpoint.right, None),
         (Target::Stacks | Target::Local | Target::Events | Target::Container(_) | Target::Exec(_), _) => {
-            caller.rights.has_anywhere(route.right)
+            caller.rights.has_anywhere(endpoint.right)
         }
     };
     if !is_allowed {
-        if let Some(missing) = hidden_object(route, caller, object) {
+        if let Some(missing) = hidden_object(endpoint, caller, object) {
             return Err(missing);
         }
-        let place = if route.target == Target::Swarm && route.right == Right::View {
+        let place = if endpoint.target == Target::Swarm && endpoint.right == Right::View {
             "the whole swarm".to_owned()
         } else {
-            route.action()
+            endpoint.action()
         };
-        return Err(ApiError::forbidden(route.right.refusal(&caller.name, &place)));
+        return Err(ApiError::forbidden(endpoint.right.refusal(&caller.name, &place)));
     }
     // An administrator must be able to free the disk.
-    if route.is_audited() && app.origin == Origin::Client && !caller.is_admin() {
+    if endpoint.is_audited() && app.origin == Origin::Client && !caller.is_admin() {
         app.backend.audit().check_writable()?;
     }
     Ok(())
 }
 
 /// `docker inspect NAME` tries images and plugins before other kinds of object, and goes on only after a 404.
-fn hidden_object(route: &Route, caller: &Caller, object: &str) -> Option<ApiError> {
+fn hidden_object(endpoint: &Endpoint, caller: &Caller, object: &str) -> Option<ApiError> {
     if !caller.rights.has_anywhere(Right::View) {
         return None;
     }
     let name = object.strip_suffix("/json")?;
-    let kind = match route.action().as_str() {
+    let kind = match endpoint.action().as_str() {
         "GET /images/{*rest}" => "image",
         "GET /plugins/{*rest}" => "plugin",
         _ => return None,
@@ -133,7 +140,7 @@ fn hidden_object(route: &Route, caller: &Caller, object: &str) -> Option<ApiErro
 
 /// Checks the right for a container. Returns the caller with which the request goes on, and the other node that serves it.
 async fn locate(
-    route: &Route,
+    endpoint: &Endpoint,
     app: &App,
     caller: &Arc<Caller>,
     object: &str,
@@ -142,26 +149,28 @@ async fn locate(
     let mut caller = Arc::clone(caller);
     let access = app.backend.access();
     if caller.kind == CallerKind::Task {
-        let manager = (may_relay && route.target == Target::Stacks).then(|| access.manager()).flatten();
+        let manager = (may_relay && endpoint.target == Target::Stacks).then(|| access.manager()).flatten();
         return Ok((caller, manager.map(Relay::to_manager)));
     }
-    if !matches!(route.target, Target::Container(_) | Target::Exec(_)) {
+    if !matches!(endpoint.target, Target::Container(_) | Target::Exec(_)) {
         return Ok((caller, None));
     }
-    let container = container_of(route, app, &caller, object).await?;
+    let container = container_of(endpoint, app, &caller, object).await?;
     if app.origin == Origin::Client && !caller.is_admin() {
-        caller = Arc::new(access.admit_to_container(&container, route.right).await?);
+        caller = Arc::new(access.admit_to_container(&container, endpoint.right).await?);
     }
-    let relay = if may_relay { Relay::find(app, route, object).await? } else { None };
-    if let (None, Right::Exec, CallerKind::Admitted { stack, volumes, user: _ }) = (&relay, route.right, &caller.kind) {
+    let relay = if may_relay { Relay::find(app, endpoint, object).await? } else { None };
+    if let (None, Right::Exec, CallerKind::Admitted { stack, volumes, user: _ }) =
+        (&relay, endpoint.right, &caller.kind)
+    {
         access.check_volumes(&container, stack, volumes)?;
     }
     Ok((caller, relay))
 }
 
 /// A manager may name only a task's container, by its full ID, or an exec in one.
-async fn container_of(route: &Route, app: &App, caller: &Caller, object: &str) -> Result<String, ApiError> {
-    let is_exec = matches!(route.target, Target::Exec(_));
+async fn container_of(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<String, ApiError> {
+    let is_exec = matches!(endpoint.target, Target::Exec(_));
     let missing =
         || ApiError::not_found(format!("No such {}: {object}", if is_exec { "exec instance" } else { "container" }));
     let container = if !is_exec || (app.origin == Origin::Client && caller.is_admin()) {

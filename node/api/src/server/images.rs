@@ -79,7 +79,7 @@ pub(super) async fn create(
     response::progress(app.backend.pull_image(request).await?, &app.shutdown).await
 }
 
-/// Handles search, save, history, attestations and inspect. Search and save have no routes of their own, because those
+/// Handles search, save, history, attestations and inspect. Search and save have no endpoints of their own, because those
 /// would hide the images named `search` and `get` from DELETE.
 pub(super) async fn read(
     State(app): State<App>,

@@ -47,7 +47,7 @@ pub(super) async fn kill(State(app): State<App>, Path(id): Path<String>, params:
     response::empty(StatusCode::NO_CONTENT)
 }
 
-/// Names the route, so that users do not mistake the error for a typo.
+/// Names the endpoint, so that users do not mistake the error for a typo.
 pub(super) async fn checkpoints(method: axum::http::Method, body: axum::body::Body) -> ApiError {
     super::request_body::discard(body).await;
     let name = if method == "DELETE" { "/{}" } else { "" };

@@ -31,7 +31,7 @@ pub(super) struct LineFormat {
     batched: bool,
 }
 
-/// Parses the parameters that the container, task and service log routes share.
+/// Parses the parameters that the container, task and service log endpoints share.
 pub(super) fn parse_params(params: &Params) -> Result<(LogsQuery, LineFormat), ApiError> {
     let streams = LogStreams { stdout: params.flag("stdout"), stderr: params.flag("stderr") };
     if !streams.stdout && !streams.stderr {

@@ -1,7 +1,7 @@
 //! The HTTP server, which turns requests on a listening socket into backend calls.
 //!
 //! [`serve`] accepts connections. `dispatch` strips the API version from the path and adds the common response headers.
-//! `routes` is the routing table, and `guard` checks and records each request. Each API area has a module of handlers.
+//! `endpoints` is the table of the API, and `guard` checks and records each request. Each API area has a module of handlers.
 //! On a manager, `relay` forwards requests for
 //! the containers of tasks to their nodes, where [`PeerServer`] serves them.
 
@@ -19,6 +19,8 @@ mod detach_keys;
 mod dispatch;
 mod distribution;
 mod dry_run;
+mod endpoint;
+mod endpoints;
 mod events;
 mod exec;
 mod files;
@@ -48,8 +50,6 @@ mod remote_execs;
 mod request_body;
 mod request_line;
 mod response;
-mod route;
-mod routes;
 mod secrets;
 mod serve;
 mod services;
@@ -68,9 +68,9 @@ mod version_gates;
 mod visible;
 mod websocket;
 
+pub use endpoints::endpoint_table;
 pub use listen::{ListenAccess, ListenAddress, ListenError, Listener};
 pub use node_client::get_from_node;
 pub use peer_server::PeerServer;
-pub use routes::route_table;
 pub use serve::{serve, serve_with_idle_timeout};
 pub use tls::{ServerTls, TlsError, TlsFiles};

@@ -15,7 +15,7 @@ use crate::limits::NODE_RESPONSE_BYTES_MAX;
 use crate::remote::RemoteNode;
 use crate::types::ErrorResponse;
 
-/// Fetches a JSON document from one of the routes that a node serves to managers.
+/// Fetches a JSON document from one of the endpoints that a node serves to managers.
 ///
 /// # Errors
 /// Fails if the node is unreachable, refuses, or sends something else. The message names the node.

@@ -8,7 +8,7 @@ use super::params::Params;
 use super::response::{self, HandlerResult};
 use crate::{ApiError, ProtectionAction};
 
-/// `None` on the routes for the swarm's state.
+/// `None` on the endpoints for the swarm's state.
 type Subject = Option<Path<String>>;
 
 fn name(subject: Subject) -> Result<String, ApiError> {
@@ -34,7 +34,7 @@ pub(super) async fn backups(State(app): State<App>, subject: Subject) -> Handler
 pub(super) async fn restore(app: State<App>, subject: Subject, params: Params) -> HandlerResult {
     let node = Some(params.text("node").to_owned()).filter(|node| !node.is_empty());
     let at = params.time("at")?;
-    // For other routes, zero means no limit. Here that would restore the latest backup.
+    // For other endpoints, zero means no limit. Here that would restore the latest backup.
     if at.is_none() && !params.text("at").is_empty() {
         return Err(ApiError::invalid_parameter(format!(
             "invalid time {:?}: give that of a backup",

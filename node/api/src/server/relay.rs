@@ -24,13 +24,13 @@ use tokio_util::codec::{BytesCodec, FramedRead};
 use tokio_util::io::StreamReader;
 
 use super::app::App;
+use super::endpoint::{Endpoint, Exchange, Target};
 use super::hijack::Hijack;
 use super::image_transfer::upload;
 use super::logs;
 use super::node_client::{self, connection_lost};
 use super::remote_execs::RemoteExec;
 use super::response::{self, HandlerResult};
-use super::route::{Exchange, Route, Target};
 use super::session::Session;
 use super::stdcopy::{self, FRAMED_HEADER, FrameStream};
 use super::version::{self, ApiVersion};
@@ -55,10 +55,10 @@ pub(super) struct Relay {
 
 impl Relay {
     /// Returns `None` if the request is for this node.
-    pub(super) async fn find(app: &App, route: &Route, reference: &str) -> Result<Option<Self>, ApiError> {
-        Ok(match route.target {
+    pub(super) async fn find(app: &App, endpoint: &Endpoint, reference: &str) -> Result<Option<Self>, ApiError> {
+        Ok(match endpoint.target {
             Target::Container(action) => app.backend.locate_container(reference).await?.map(|container| {
-                let path = Some(route.path.replace("{id}", &container.id));
+                let path = Some(endpoint.path.replace("{id}", &container.id));
                 let task = container.named_task.filter(|_| action == Exchange::Inspect);
                 let named_task = task.map(|task| (reference.to_owned(), task));
                 Self { node: container.node, path, action, exec: None, id: container.id, named_task }

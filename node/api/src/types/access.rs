@@ -57,7 +57,7 @@ pub struct AuditEntry {
     pub user: String,
     /// An IP address, or `local`.
     pub address: String,
-    /// The method and the route, such as `POST /services/{id}/update`.
+    /// The method and the path of the endpoint, such as `POST /services/{id}/update`.
     pub action: String,
     pub object: String,
     /// The names of the fields that the request changes.

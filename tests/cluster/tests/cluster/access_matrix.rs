@@ -81,7 +81,7 @@ fn rules() -> Vec<Rule> {
     let lines = include_str!("access_matrix.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut rules: Vec<Rule> = lines.map(Rule::parse).collect();
     let listed: Vec<_> = rules.iter().map(|rule| (rule.method, rule.route)).collect();
-    let served: Vec<_> = shoal_api::route_table().collect();
+    let served: Vec<_> = shoal_api::endpoint_table().collect();
     let unknown: Vec<_> = listed.iter().filter(|route| !served.contains(route)).collect();
     assert!(unknown.is_empty(), "these routes are listed but not served: {unknown:?}");
     for (method, route) in served.into_iter().filter(|route| !listed.contains(route)) {

@@ -1,4 +1,4 @@
-//! A row of the table of routes.
+//! A row of the table of endpoints.
 
 use axum::extract::Request;
 use axum::http::Method;
@@ -8,7 +8,7 @@ use shoal_syntax::access::Right;
 
 use super::app::App;
 
-pub(super) struct Route {
+pub(super) struct Endpoint {
     pub(super) method: Method,
     pub(super) path: &'static str,
     pub(super) right: Right,
@@ -67,7 +67,7 @@ pub(super) enum Mode {
     Quiet,
 }
 
-impl Route {
+impl Endpoint {
     pub(super) fn is_audited(&self) -> bool {
         self.mode == Mode::Audited || (self.mode != Mode::Quiet && !self.method.is_safe())
     }

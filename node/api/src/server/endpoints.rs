@@ -1,4 +1,4 @@
-//! The one table of routes, from which the router, the relay, the permission check and the audit log work.
+//! The one table of endpoints, from which the router, the relay, the permission check and the audit log work.
 //!
 //! A row has the method, the path without the API version, the right that it needs, its target, the handler, and
 //! optionally a mode. A row without a right or a target does not compile.
@@ -7,16 +7,16 @@ use axum::handler::Handler;
 use axum::http::Method;
 use shoal_syntax::access::Right;
 
-use super::route::{Exchange, Mode, Route, Target};
+use super::endpoint::{Endpoint, Exchange, Mode, Target};
 use super::{
     attach, audit, backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files,
     http_routes, image_transfer, images, lifecycle, moves, networks, nodes, plugins, port_forward, protection,
     releases, secrets, services, swarm, swarm_usage, swarm_volumes, system, tasks, usage, users,
 };
 
-macro_rules! routes {
+macro_rules! endpoints {
     ($($method:ident $path:literal $right:ident $target:ident$(($exchange:ident))? => $handler:path $(, $mode:ident)?;)+) => {
-        pub(super) static ROUTES: &[Route] = &[$(Route {
+        pub(super) static ENDPOINTS: &[Endpoint] = &[$(Endpoint {
             method: Method::$method,
             path: $path,
             right: Right::$right,
@@ -27,7 +27,7 @@ macro_rules! routes {
     };
 }
 
-routes! {
+endpoints! {
     // The daemon
     GET    "/_ping" View Public => system::ping, Discovery;
     GET    "/version" View Local => system::version, Discovery;
@@ -224,7 +224,7 @@ routes! {
     DELETE "/shoal/volume-records/{name}" Administer Swarm => swarm_volumes::forget;
 }
 
-/// Returns the method and the path of every route.
-pub fn route_table() -> impl Iterator<Item = (&'static str, &'static str)> {
-    ROUTES.iter().map(|route| (route.method.as_str(), route.path))
+/// Returns the method and the path of every endpoint.
+pub fn endpoint_table() -> impl Iterator<Item = (&'static str, &'static str)> {
+    ENDPOINTS.iter().map(|endpoint| (endpoint.method.as_str(), endpoint.path))
 }
