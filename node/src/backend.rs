@@ -1,7 +1,7 @@
 //! Implements the API's backend traits, using the managers for swarm objects and the worker for local ones.
 //!
-//! This module holds only handles and has no state of its own. Each API area has its own file, and `control` is the
-//! client for the managers. This is the only place in the daemon where errors are converted to API errors.
+//! Each API area has a file with a part that holds only the handles that it needs, and [`Daemon`] assembles the parts.
+//! `control` is the client for the managers. This is the only place in the daemon where errors are converted to API errors.
 
 mod access;
 mod audit;
@@ -36,7 +36,6 @@ mod services;
 mod swarm;
 mod swarm_usage;
 mod system;
-mod unreadable;
 mod usage;
 mod user_execs;
 mod user_port;
@@ -44,154 +43,169 @@ mod users;
 mod volumes;
 
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use shoal_api::{
-    AccessBackend, ApiError, AuditBackend, BackendParts, ProtectionBackend, ReleaseBackend, RouteBackend, UserBackend,
-};
+use shoal_api::Backend;
 use shoal_build::Builder;
 use shoal_build::buildkit::BuildKit;
-use shoal_image::ImageStore;
 use shoal_peer::Peers;
 use shoal_worker::WorkerHandle;
+use shoal_worker::csi::CsiPlugins;
 
-use crate::audit::AuditFiles;
+use crate::doctor::swarm::SwarmDoctor;
 use crate::events::EventBus;
 use crate::image_checks::ImageChecks;
 use crate::plugins::ManagedPlugins;
 use crate::settings::Settings;
-use crate::swarm::{LOCKED, Membership, SwarmHandle};
+use crate::swarm::SwarmHandle;
 use access::Access;
 use audit::Audit;
-use control::ControlClient;
+use build::Builds;
+use containers::Containers;
+use files::Files;
+use image_transfer::ImageTransfer;
+use image_watch::ImageWatch;
+use images::Images;
+use lifecycle::Lifecycle;
+use moves::Moves;
+use networks::Networks;
 pub(crate) use peer_service::serve_nodes;
+use plugins::Plugins;
 use protection::Protections;
 use releases::Releases;
-use remote::NodeQueries;
+use remote::{NodeQueries, Remote};
 use routes::Routes;
-use user_execs::UserExecs;
+use secrets::Secrets;
+use services::Services;
+use swarm::SwarmAdmin;
+use swarm_usage::SwarmUsage;
+use system::System;
+use usage::Usage;
 pub(crate) use user_port::serve_users;
 use users::Users;
+use volumes::Volumes;
 
-/// The backend of the API.
-#[derive(Debug, Clone)]
-pub struct Daemon {
-    settings: Arc<Settings>,
-    pub(crate) swarm: SwarmHandle,
-    worker: WorkerHandle,
-    builder: Builder,
-    buildkit: BuildKit,
-    engine_id: Arc<str>,
-    managed_plugins: ManagedPlugins,
-    events: EventBus,
-    peers: Peers,
-    pub(crate) image_checks: ImageChecks,
-    releases: Releases,
-    protections: Protections,
-    routes: Routes,
+/// The backend of the API, and those of its parts that also work outside requests.
+pub(crate) struct Daemon {
+    api: Arc<Backend>,
     nodes: NodeQueries,
-    access: Access,
-    audit: Audit,
-    users: Users,
+    builder: Builder,
+    access: Arc<Access>,
+    audit: Arc<Audit>,
+    users: Arc<Users>,
+    image_watch: Arc<ImageWatch>,
 }
 
-/// The running parts of the daemon that the backend calls.
-#[derive(Debug)]
-pub struct DaemonParts {
-    pub swarm: SwarmHandle,
-    pub worker: WorkerHandle,
-    pub managed_plugins: ManagedPlugins,
-    pub events: EventBus,
-    pub peers: Peers,
+/// The running components of the daemon that the backend calls.
+pub(crate) struct Components {
+    pub(crate) swarm: SwarmHandle,
+    pub(crate) worker: WorkerHandle,
+    pub(crate) managed_plugins: ManagedPlugins,
+    pub(crate) events: EventBus,
+    pub(crate) peers: Peers,
 }
-
-const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
-const STARTING: &str = "this node is starting and rejoining its swarm: retry shortly";
-const NOT_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
 
 impl Daemon {
-    /// Creates the backend. `engine_id` identifies this engine for the lifetime of its data root.
-    #[must_use]
-    pub fn new(settings: Arc<Settings>, engine_id: Arc<str>, parts: DaemonParts) -> Self {
-        let DaemonParts { swarm, worker, managed_plugins, events, peers } = parts;
+    /// Assembles the parts. `engine_id` identifies this engine for the lifetime of its data root.
+    pub(crate) fn new(settings: Arc<Settings>, engine_id: Arc<str>, components: Components) -> Self {
+        let Components { swarm, worker, managed_plugins, events, peers } = components;
+        let nodes = NodeQueries { swarm: swarm.clone(), peers };
         let builder = Builder::new(worker.containers().clone(), worker.images().clone());
         let buildkit = BuildKit::new(builder.clone());
-        let nodes = NodeQueries { swarm: swarm.clone(), peers: peers.clone() };
-        Self {
-            access: Access {
-                nodes: nodes.clone(),
+
+        let access = Arc::new(Access::new(nodes.clone(), worker.clone(), &settings.exec_root));
+        let audit = Arc::new(Audit::new(nodes.clone(), &settings.data_root));
+        let users = Arc::new(Users::new(swarm.clone()));
+        let containers = Arc::new(Containers { settings: settings.clone(), worker: worker.clone() });
+        let images = Arc::new(Images { swarm: swarm.clone(), worker: worker.clone() });
+        let networks = Arc::new(Networks { settings: settings.clone(), swarm: swarm.clone(), worker: worker.clone() });
+        let volumes = Arc::new(Volumes { swarm: swarm.clone(), worker: worker.clone() });
+        let plugins = Arc::new(Plugins { managed: managed_plugins, worker: worker.clone() });
+        let builds = Arc::new(Builds { builder: builder.clone(), buildkit, networks: networks.clone() });
+        let admin = Arc::new(SwarmAdmin { swarm: swarm.clone(), worker: worker.clone() });
+        let protection = Arc::new(Protections::new(nodes.clone(), worker.clone()));
+        let routes = Arc::new(Routes { nodes: nodes.clone(), proxy: worker.proxy().clone() });
+        let image_watch =
+            Arc::new(ImageWatch { swarm: swarm.clone(), images: images.clone(), checks: ImageChecks::default() });
+        let usage = Usage {
+            worker: worker.clone(),
+            images: images.clone(),
+            containers: containers.clone(),
+            volumes: volumes.clone(),
+        };
+        let swarm_usage = SwarmUsage { settings: settings.clone(), nodes: nodes.clone(), worker: worker.clone() };
+        let doctor = SwarmDoctor {
+            swarm: swarm.clone(),
+            nodes: admin.clone(),
+            protection: protection.clone(),
+            routes: routes.clone(),
+            users: users.clone(),
+        };
+
+        let api = Arc::new(Backend {
+            access: access.clone(),
+            audit: audit.clone(),
+            buildkit: builds.clone(),
+            builds,
+            containers: containers.clone(),
+            files: Arc::new(Files { worker: worker.clone() }),
+            http_routes: routes,
+            image_transfer: Arc::new(ImageTransfer { store: worker.images().clone() }),
+            images: images.clone(),
+            lifecycle: Arc::new(Lifecycle {
+                settings: settings.clone(),
                 worker: worker.clone(),
-                is_current: Default::default(),
-                execs: UserExecs::open(settings.exec_root.join("user-execs.json")),
-            },
-            audit: Audit {
-                nodes: nodes.clone(),
-                files: Arc::new(Mutex::new(AuditFiles::new(settings.data_root.join("audit")))),
-                unsent: Default::default(),
-            },
-            users: Users { swarm: swarm.clone(), issuers: Default::default(), port_failure: Default::default() },
-            protections: Protections::new(nodes.clone(), worker.clone()),
-            routes: Routes { nodes: nodes.clone(), proxy: worker.proxy().clone() },
-            nodes,
-            releases: Releases { settings: Arc::clone(&settings), swarm: swarm.clone(), worker: worker.clone() },
-            settings,
-            swarm,
-            worker,
-            builder,
-            buildkit,
-            engine_id,
-            managed_plugins,
-            events,
-            peers,
-            image_checks: ImageChecks::default(),
-        }
+                containers: containers.clone(),
+                networks: networks.clone(),
+            }),
+            moves: Arc::new(Moves { nodes: nodes.clone(), worker: worker.clone() }),
+            networks,
+            plugins: plugins.clone(),
+            protection,
+            releases: Arc::new(Releases { settings: settings.clone(), swarm: swarm.clone(), worker: worker.clone() }),
+            remote: Arc::new(Remote { nodes: nodes.clone(), worker: worker.clone() }),
+            secrets: Arc::new(Secrets { swarm: swarm.clone() }),
+            services: Arc::new(Services {
+                swarm: swarm.clone(),
+                worker: worker.clone(),
+                images: images.clone(),
+                image_watch: image_watch.clone(),
+            }),
+            swarm: admin,
+            swarm_usage: Arc::new(swarm_usage),
+            usage: Arc::new(usage),
+            users: users.clone(),
+            volumes,
+            system: Arc::new(System { settings, engine_id, swarm, worker, events, images, plugins, doctor }),
+        });
+        Self { api, nodes, builder, access, audit, users, image_watch }
+    }
+
+    /// Returns the backend for an API server.
+    pub(crate) fn api(&self) -> Arc<Backend> {
+        Arc::clone(&self.api)
+    }
+
+    /// Returns the outcomes of the image watch, for the metrics.
+    pub(crate) fn image_checks(&self) -> ImageChecks {
+        self.image_watch.checks.clone()
+    }
+
+    /// Updates the services that watch their images, until cancelled.
+    pub(crate) async fn watch_images(self: Arc<Self>) {
+        self.image_watch.run().await;
+    }
+
+    /// Runs CSI controller operations whenever this node is the leader, until cancelled.
+    pub(crate) async fn control_volumes(self: Arc<Self>, plugins: CsiPlugins) {
+        csi_controller::control_volumes(&self.nodes.swarm, plugins).await;
     }
 
     /// Cancels the running builds, and waits until they have cleaned up.
-    pub async fn cancel_builds(&self) {
+    pub(crate) async fn cancel_builds(&self) {
         self.builder.close().await;
-    }
-
-    /// Returns a client for the control API. Fails unless this node is a manager.
-    fn control(&self) -> Result<ControlClient, ApiError> {
-        control_of(&self.swarm)
-    }
-
-    /// Like [`Self::control`], but returns a client only while this manager is the leader.
-    fn leader_control(&self) -> Option<ControlClient> {
-        self.control().ok().filter(|control| control.manager().local_status().is_leader)
-    }
-
-    fn images(&self) -> &ImageStore {
-        self.worker.images()
-    }
-}
-
-impl BackendParts for Daemon {
-    fn access(&self) -> &dyn AccessBackend {
-        &self.access
-    }
-
-    fn audit(&self) -> &dyn AuditBackend {
-        &self.audit
-    }
-
-    fn users(&self) -> &dyn UserBackend {
-        &self.users
-    }
-
-    fn releases(&self) -> &dyn ReleaseBackend {
-        &self.releases
-    }
-
-    fn protection(&self) -> &dyn ProtectionBackend {
-        &self.protections
-    }
-
-    fn http_routes(&self) -> &dyn RouteBackend {
-        &self.routes
     }
 }
 
@@ -203,18 +217,4 @@ fn with_producer<T: Send + 'static>(
 ) -> BoxStream<'static, T> {
     let work = stream::once(work).filter_map(|()| async { None });
     stream::select(items, work).boxed()
-}
-
-fn control_of(swarm: &SwarmHandle) -> Result<ControlClient, ApiError> {
-    let view = swarm.view();
-    match (&view.manager, view.membership) {
-        (Some(manager), _) => Ok(ControlClient::new(manager.clone())),
-        (None, Membership::Active) => Err(ApiError::unavailable(NOT_MANAGER)),
-        (None, Membership::Locked) => Err(ApiError::unavailable(LOCKED)),
-        (None, Membership::Error) => {
-            Err(ApiError::unavailable(format!("this node cannot serve its swarm: {}", view.error)))
-        }
-        (None, Membership::Pending) => Err(ApiError::unavailable(STARTING)),
-        (None, Membership::Inactive) => Err(ApiError::unavailable(NOT_IN_SWARM)),
-    }
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use clap::ArgMatches;
 use sd_notify::NotifyState;
-use shoal_api::{Caller, ListenAccess, Listener, ServerTls};
+use shoal_api::{Backend, Caller, ListenAccess, Listener, ServerTls};
 use shoal_network::{gateway_bridge_capacity, host_routes};
 use shoal_plugin::{Directories, Plugins};
 use shoal_proto::model::NodeDescription;
@@ -17,7 +17,7 @@ use shoal_worker::{Worker, WorkerConfig, WorkerError, WorkerHandle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::backend::{Daemon, DaemonParts, serve_nodes, serve_users};
+use crate::backend::{Components, Daemon, serve_nodes, serve_users};
 use crate::events::SwarmEvents;
 use crate::host::HostFacts;
 use crate::limits::DRAIN_TIMEOUT;
@@ -184,8 +184,8 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let node = tokio::spawn(node.run());
     let (watcher, events) = SwarmEvents::new(swarm.clone(), settings.exec_root.join("events"));
     let watcher = tokio::spawn(watcher.run());
-    let parts = DaemonParts { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events, peers };
-    let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), parts));
+    let components = Components { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events, peers };
+    let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), components));
     let stopping = CancellationToken::new();
     let itself = Arc::new(Caller::host("(shoal)"));
     let images = tokio::spawn(
@@ -196,12 +196,12 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(itself.scope(volumes)));
     let image_store = worker.images().clone();
     shoal_manager::set_outgoing_proxy(move |url| image_store.proxy_for(url));
-    let clients = serve_clients(listeners, Arc::clone(&backend), swarm.clone(), notifier.clone(), stopping.clone());
+    let clients = serve_clients(listeners, backend.api(), swarm.clone(), notifier.clone(), stopping.clone());
     let api = requests.spawn(clients);
     requests.spawn(serve_nodes(Arc::clone(&backend), stopping.clone()));
     requests.spawn(stopping.clone().run_until_cancelled_owned(serve_users(Arc::clone(&backend))));
     requests.spawn(stopping.clone().run_until_cancelled_owned(routes::maintain_certificates(swarm.clone())));
-    let metrics = metrics::serve(Arc::clone(&settings), swarm.clone(), worker.clone(), backend.image_checks.clone());
+    let metrics = metrics::serve(Arc::clone(&settings), swarm.clone(), worker.clone(), backend.image_checks());
     requests.spawn(stopping.clone().run_until_cancelled_owned(metrics));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
@@ -236,7 +236,7 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
 /// quorum, because the commands that fix both need the API.
 async fn serve_clients(
     listeners: Vec<Listener>,
-    backend: Arc<Daemon>,
+    backend: Arc<Backend>,
     swarm: SwarmHandle,
     notifier: Notifier,
     stopping: CancellationToken,

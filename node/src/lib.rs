@@ -10,7 +10,7 @@ compile_error!("shoald needs panic = \"unwind\", so that a panic in one API requ
 mod allocator;
 mod archive;
 mod audit;
-pub mod backend;
+mod backend;
 pub mod cleanup;
 pub mod convert;
 pub mod daemon;

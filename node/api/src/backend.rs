@@ -5,6 +5,7 @@
 //! keys, malformed JSON and invalid queries.
 
 use std::fmt;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -41,59 +42,32 @@ use crate::types::{
 };
 use crate::usage::{PruneQuery, UsageBackend};
 
-/// The parts of a backend that are objects of their own.
-pub trait BackendParts {
-    fn access(&self) -> &dyn AccessBackend;
-    fn audit(&self) -> &dyn AuditBackend;
-    fn users(&self) -> &dyn UserBackend;
-    fn releases(&self) -> &dyn ReleaseBackend;
-    fn http_routes(&self) -> &dyn RouteBackend;
-    fn protection(&self) -> &dyn ProtectionBackend;
-}
-
-/// All backend traits that the server needs.
-pub trait Backend:
-    SystemBackend
-    + SwarmBackend
-    + ServiceBackend
-    + SecretBackend
-    + ImageBackend
-    + ImageTransferBackend
-    + BuildBackend
-    + BuildKitBackend
-    + ContainerBackend
-    + LifecycleBackend
-    + FilesBackend
-    + UsageBackend
-    + SwarmUsageBackend
-    + NetworkBackend
-    + PluginBackend
-    + MoveBackend
-    + BackendParts
-    + RemoteBackend
-{
-}
-
-impl<T> Backend for T where
-    T: SystemBackend
-        + SwarmBackend
-        + ServiceBackend
-        + SecretBackend
-        + ImageBackend
-        + ImageTransferBackend
-        + BuildBackend
-        + BuildKitBackend
-        + ContainerBackend
-        + LifecycleBackend
-        + FilesBackend
-        + UsageBackend
-        + SwarmUsageBackend
-        + NetworkBackend
-        + PluginBackend
-        + MoveBackend
-        + BackendParts
-        + RemoteBackend
-{
+/// Everything that the server calls: one part for each area of the API.
+pub struct Backend {
+    pub access: Arc<dyn AccessBackend>,
+    pub audit: Arc<dyn AuditBackend>,
+    pub buildkit: Arc<dyn BuildKitBackend>,
+    pub builds: Arc<dyn BuildBackend>,
+    pub containers: Arc<dyn ContainerBackend>,
+    pub files: Arc<dyn FilesBackend>,
+    pub http_routes: Arc<dyn RouteBackend>,
+    pub image_transfer: Arc<dyn ImageTransferBackend>,
+    pub images: Arc<dyn ImageBackend>,
+    pub lifecycle: Arc<dyn LifecycleBackend>,
+    pub moves: Arc<dyn MoveBackend>,
+    pub networks: Arc<dyn NetworkBackend>,
+    pub plugins: Arc<dyn PluginBackend>,
+    pub protection: Arc<dyn ProtectionBackend>,
+    pub releases: Arc<dyn ReleaseBackend>,
+    pub remote: Arc<dyn RemoteBackend>,
+    pub secrets: Arc<dyn SecretBackend>,
+    pub services: Arc<dyn ServiceBackend>,
+    pub swarm: Arc<dyn SwarmBackend>,
+    pub swarm_usage: Arc<dyn SwarmUsageBackend>,
+    pub system: Arc<dyn SystemBackend>,
+    pub usage: Arc<dyn UsageBackend>,
+    pub users: Arc<dyn UserBackend>,
+    pub volumes: Arc<dyn VolumeBackend>,
 }
 
 /// Daemon-wide information and events.
@@ -313,7 +287,7 @@ pub trait ContainerBackend: Send + Sync + 'static {
     async fn inspect_exec(&self, id: &str) -> Result<ExecInspect, ApiError>;
 }
 
-/// Networks and volumes.
+/// Swarm networks, local networks and the predefined ones.
 #[async_trait]
 pub trait NetworkBackend: Send + Sync + 'static {
     /// Filter keys: dangling, driver, id, label, name, scope, type.
@@ -330,7 +304,11 @@ pub trait NetworkBackend: Send + Sync + 'static {
 
     /// Removes unused networks.
     async fn prune_networks(&self, query: PruneQuery) -> Result<NetworkPruneResponse, ApiError>;
+}
 
+/// Local volumes, those of plugins, and cluster volumes.
+#[async_trait]
+pub trait VolumeBackend: Send + Sync + 'static {
     /// Returns the existing volume if there is one with this name.
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError>;
 
@@ -370,6 +348,12 @@ pub struct LogRecord {
 pub enum OutputStream {
     Stdout,
     Stderr,
+}
+
+impl fmt::Debug for Backend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Backend")
+    }
 }
 
 impl fmt::Debug for EventFeed {

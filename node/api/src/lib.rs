@@ -1,5 +1,5 @@
 //! The Docker Engine API: Rust types for its JSON and, with the `server` feature, an HTTP server. The server calls a
-//! `Backend`, which this crate declares and the daemon implements.
+//! `Backend`, whose traits this crate declares and the daemon implements.
 //!
 //! This crate owns everything on the wire: paths, queries, bodies, API versions, status codes and streams. It does not
 //! depend on the store, the runtime or any other Shoal crate. Clients that need only the types use `default-features =
@@ -57,8 +57,8 @@ mod usage;
 pub use access::{AccessBackend, AuditBackend, AuditQuery, Credential, Identity, UserBackend, UserChange};
 #[cfg(feature = "server")]
 pub use backend::{
-    Backend, BackendParts, ContainerBackend, EventFeed, ImageBackend, LogFeed, LogRecord, NetworkBackend, OutputStream,
-    SecretBackend, ServiceBackend, SwarmBackend, SwarmMembership, SystemBackend,
+    Backend, ContainerBackend, EventFeed, ImageBackend, LogFeed, LogRecord, NetworkBackend, OutputStream,
+    SecretBackend, ServiceBackend, SwarmBackend, SwarmMembership, SystemBackend, VolumeBackend,
 };
 #[cfg(feature = "server")]
 pub use build::{BuildBackend, BuildClient, BuildQuery};

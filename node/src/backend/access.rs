@@ -1,6 +1,7 @@
 //! API backend that identifies the client of a connection, and admits users to the containers of tasks.
 
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -18,7 +19,6 @@ use tokio::sync::watch;
 
 use super::containers::container_error;
 use super::control::to_api_error;
-use super::control_of;
 use super::remote::{AnyManager, NodeQueries, task_of_container};
 use super::user_execs::UserExecs;
 use super::users::user_addresses;
@@ -26,7 +26,7 @@ use crate::convert::label;
 use crate::limits::ANONYMOUS_CONNECTION_LIFETIME;
 use crate::swarm::now;
 
-#[derive(Debug, Clone)]
+/// Identifies callers, and checks their rights for containers.
 pub(super) struct Access {
     pub(super) nodes: NodeQueries,
     pub(super) worker: WorkerHandle,
@@ -58,7 +58,7 @@ impl AccessBackend for Access {
 
     async fn admit_to_container(&self, reference: &str, right: Right) -> Result<Caller, ApiError> {
         let caller = Caller::current();
-        let tables = control_of(&self.nodes.swarm)?.tables().await?;
+        let tables = self.nodes.swarm.control()?.tables().await?;
         // A container of this node that matches the reference would get the request.
         let local = self.worker.containers().inspect(reference).ok();
         let task = task_of_container(&tables, reference)
@@ -121,6 +121,11 @@ impl AccessBackend for Access {
 }
 
 impl Access {
+    pub(super) fn new(nodes: NodeQueries, worker: WorkerHandle, exec_root: &Path) -> Self {
+        let execs = UserExecs::open(exec_root.join("user-execs.json"));
+        Self { nodes, worker, is_current: watch::Sender::new(false), execs }
+    }
+
     /// Only for the audit log, because every client of the read-only socket has the same rights.
     fn task_of_process(&self, pid: i32) -> Option<String> {
         let own = fs::read_link(format!("/proc/{pid}/ns/pid")).ok()?;

@@ -1,6 +1,7 @@
 //! API backend for the audit log.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -11,14 +12,13 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::Node;
 use tokio::sync::watch;
 
-use super::control_of;
 use super::remote::NodeQueries;
 use crate::audit::{AuditFiles, EntryCopy, merge, search};
 use crate::convert;
 use crate::limits::{AUDIT_COPIES_QUEUED_MAX, NODE_AUDIT_TIMEOUT, NODES_ASKED_AT_ONCE, REMOVED_NODES_NAMED};
 use crate::swarm::now;
 
-#[derive(Debug, Clone)]
+/// Writes this node's audit log, and reads those of all nodes.
 pub(super) struct Audit {
     pub(super) nodes: NodeQueries,
     pub(super) files: Arc<Mutex<AuditFiles>>,
@@ -27,6 +27,11 @@ pub(super) struct Audit {
 }
 
 impl Audit {
+    pub(super) fn new(nodes: NodeQueries, data_root: &Path) -> Self {
+        let files = Arc::new(Mutex::new(AuditFiles::new(data_root.join("audit"))));
+        Self { nodes, files, unsent: watch::Sender::default() }
+    }
+
     fn files(&self) -> MutexGuard<'_, AuditFiles> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -138,7 +143,7 @@ impl AuditBackend for Audit {
     }
 
     async fn swarm_entries(&self, query: AuditQuery, encoded: &str) -> Result<AuditLog, ApiError> {
-        let Ok(control) = control_of(&self.nodes.swarm) else {
+        let Ok(control) = self.nodes.swarm.control() else {
             let note =
                 self.nodes.swarm.view().node.map(|_| "this node shows only its own entries: ask a manager".to_owned());
             return Ok(AuditLog { errors: Vec::from_iter(note), ..self.node_entries(query).await? });

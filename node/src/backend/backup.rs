@@ -9,43 +9,44 @@ use shoal_manager::backup::{self, Backup, BackupError};
 use shoal_proto::model::Sensitive;
 use tokio::task::spawn_blocking;
 
-use super::Daemon;
 use super::control::to_api_error as control_error;
 use super::swarm::membership_error;
 use crate::swarm::address::AddressFlags;
-use crate::swarm::{RestoreParameters, now};
+use crate::swarm::{RestoreParameters, SwarmHandle, now};
 
-impl Daemon {
-    /// Creates a backup file. Encryption is slow, so it runs on a blocking thread.
-    pub(super) async fn create_backup(&self, request: BackupRequest) -> Result<Bytes, ApiError> {
-        let passphrase = match (request.passphrase.is_empty(), request.unencrypted) {
-            (false, false) => Some(Sensitive(request.passphrase)),
-            (true, true) => None,
-            (true, false) => return Err(ApiError::invalid_parameter(PASSPHRASE_REQUIRED)),
-            (false, true) => {
-                return Err(ApiError::invalid_parameter("a passphrase and Unencrypted are mutually exclusive"));
-            }
-        };
-        let snapshot = self.control()?.manager().snapshot(SNAPSHOT_TIMEOUT).await.map_err(control_error)?;
-        let written = spawn_blocking(move || backup::write(&snapshot, now(), passphrase.as_ref())).await;
-        let file = written.map_err(|error| ApiError::from_source(&error))?.map_err(|error| backup_error(&error))?;
-        Ok(file.into())
-    }
-
-    /// Verifies a backup and, unless this is a dry run, restores the swarm from it.
-    pub(super) async fn restore_backup(&self, query: RestoreQuery, file: Bytes) -> Result<BackupSummary, ApiError> {
-        let passphrase = (!query.passphrase.is_empty()).then_some(Sensitive(query.passphrase));
-        let read = spawn_blocking(move || backup::read(&file, passphrase.as_ref())).await;
-        let backup = read.map_err(|error| ApiError::from_source(&error))?.map_err(|error| backup_error(&error))?;
-        let summary = summary(&backup);
-        if query.dry_run {
-            return Ok(summary);
+/// Creates a backup file. Encryption is slow, so it runs on a blocking thread.
+pub(super) async fn create_backup(swarm: &SwarmHandle, request: BackupRequest) -> Result<Bytes, ApiError> {
+    let passphrase = match (request.passphrase.is_empty(), request.unencrypted) {
+        (false, false) => Some(Sensitive(request.passphrase)),
+        (true, true) => None,
+        (true, false) => return Err(ApiError::invalid_parameter(PASSPHRASE_REQUIRED)),
+        (false, true) => {
+            return Err(ApiError::invalid_parameter("a passphrase and Unencrypted are mutually exclusive"));
         }
-        let RestoreQuery { listen_addr: listen, advertise_addr: advertise, data_path_addr: data_path, .. } = query;
-        let parameters = RestoreParameters { backup, addresses: AddressFlags { listen, advertise, data_path } };
-        let node = self.swarm.restore(parameters).await.map_err(membership_error)?;
-        Ok(BackupSummary { node_id: node.to_string(), ..summary })
+    };
+    let snapshot = swarm.control()?.manager().snapshot(SNAPSHOT_TIMEOUT).await.map_err(control_error)?;
+    let written = spawn_blocking(move || backup::write(&snapshot, now(), passphrase.as_ref())).await;
+    let file = written.map_err(|error| ApiError::from_source(&error))?.map_err(|error| backup_error(&error))?;
+    Ok(file.into())
+}
+
+/// Verifies a backup and, unless this is a dry run, restores the swarm from it.
+pub(super) async fn restore_backup(
+    swarm: &SwarmHandle,
+    query: RestoreQuery,
+    file: Bytes,
+) -> Result<BackupSummary, ApiError> {
+    let passphrase = (!query.passphrase.is_empty()).then_some(Sensitive(query.passphrase));
+    let read = spawn_blocking(move || backup::read(&file, passphrase.as_ref())).await;
+    let backup = read.map_err(|error| ApiError::from_source(&error))?.map_err(|error| backup_error(&error))?;
+    let summary = summary(&backup);
+    if query.dry_run {
+        return Ok(summary);
     }
+    let RestoreQuery { listen_addr: listen, advertise_addr: advertise, data_path_addr: data_path, .. } = query;
+    let parameters = RestoreParameters { backup, addresses: AddressFlags { listen, advertise, data_path } };
+    let node = swarm.restore(parameters).await.map_err(membership_error)?;
+    Ok(BackupSummary { node_id: node.to_string(), ..summary })
 }
 
 fn summary(backup: &Backup) -> BackupSummary {

@@ -14,7 +14,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::json;
 use shoal_api::types::{EndpointSettings, HostConfig, ProgressMessage};
 use shoal_api::{ApiError, BuildBackend, BuildClient, BuildQuery};
-use shoal_build::buildkit::{PostedBuild, Report};
+use shoal_build::buildkit::{BuildKit, PostedBuild, Report};
 use shoal_build::{BuildError, BuildRequest, Builder, CacheMode, ClientServices, ErrorKind, NamedContext};
 use shoal_engine::ContainerSpec;
 use shoal_image::Reference;
@@ -23,13 +23,20 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::output::Output;
 use self::session::{RequestServices, RequestSession};
-use super::Daemon;
 use super::images::{new_name, parse_platform};
+use super::networks::Networks;
 use crate::convert;
 use crate::limits::PROGRESS_MESSAGES;
 
+/// Runs builds for `POST /build` and for buildx.
+pub(super) struct Builds {
+    pub(super) builder: Builder,
+    pub(super) buildkit: BuildKit,
+    pub(super) networks: Arc<Networks>,
+}
+
 #[async_trait]
-impl BuildBackend for Daemon {
+impl BuildBackend for Builds {
     async fn build_image(
         &self,
         query: BuildQuery,
@@ -64,7 +71,7 @@ impl BuildBackend for Daemon {
     }
 }
 
-impl Daemon {
+impl Builds {
     /// Converts the settings for `RUN` steps.
     async fn step_template(&self, host: &HostConfig) -> Result<ContainerSpec, ApiError> {
         let invalid = |error: convert::ValidationError| ApiError::invalid_parameter(error.to_string());
@@ -81,7 +88,7 @@ impl Daemon {
                 )));
             }
             name => {
-                let network = self.attachment_network(name).await?;
+                let network = self.networks.attachment_network(name).await?;
                 spec.networks
                     .push(convert::standalone_endpoint_spec(network, &EndpointSettings::default()).map_err(invalid)?);
             }

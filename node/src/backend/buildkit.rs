@@ -3,10 +3,10 @@
 use async_trait::async_trait;
 use shoal_api::{BuildKitBackend, BuildSession, UpgradedConnection};
 
-use super::Daemon;
+use super::build::Builds;
 
 #[async_trait]
-impl BuildKitBackend for Daemon {
+impl BuildKitBackend for Builds {
     async fn serve_buildkit(&self, connection: Box<dyn UpgradedConnection>) {
         self.buildkit.serve(connection).await;
     }

@@ -8,14 +8,14 @@ use shoal_image::{ImageRecord, Platform};
 use shoal_network::EndpointConfig;
 use shoal_runtime::host::HostSupport;
 
-use super::Daemon;
 use super::containers::container_error;
 use super::control::bad_request;
 use super::images::image_error;
+use super::lifecycle::Lifecycle;
 use crate::convert::{self, CreateContext};
 use crate::labels::{self, LabelTarget};
 
-impl Daemon {
+impl Lifecycle {
     pub(super) async fn create_standalone(
         &self,
         query: ContainerCreateQuery,
@@ -25,7 +25,7 @@ impl Daemon {
         convert::normalize_networking(&mut request).map_err(bad_request)?;
         let networks = self.requested_networks(&request).await?;
         // The engine reports a missing image, after the request's own errors.
-        let image = self.images().inspect(&request.config.image).ok();
+        let image = self.worker.images().inspect(&request.config.image).ok();
         let platform_warning = check_platform(&request.config.image, image.as_ref(), &query.platform)?;
         let context = CreateContext {
             image: &image.map(|image| image.config).unwrap_or_default(),
@@ -38,7 +38,8 @@ impl Daemon {
         spec.networks = networks;
         self.resolve_links(&mut spec)?;
         for mount in &mut spec.image_mounts {
-            mount.image_id = self.images().inspect(&mount.source).map_err(|error| image_error(&error))?.id.to_string();
+            mount.image_id =
+                self.worker.images().inspect(&mount.source).map_err(|error| image_error(&error))?.id.to_string();
         }
         warnings.extend(resource_warnings(&spec).into_iter().chain(platform_warning).chain(label_warnings));
         let id = self.worker.containers().create(spec).await.map_err(container_error)?;
@@ -86,7 +87,7 @@ impl Daemon {
         let default_settings = EndpointSettings::default();
         // Clients repeat the network mode's network in the endpoint list, along with its settings.
         for name in [mode].into_iter().chain(endpoints.keys().map(String::as_str).filter(|name| *name != mode)) {
-            let network = self.attachment_network(if name == "default" { "bridge" } else { name }).await;
+            let network = self.networks.attachment_network(if name == "default" { "bridge" } else { name }).await;
             let network = network.map_err(not_found_is_invalid)?;
             let spec = convert::standalone_endpoint_spec(network, endpoints.get(name).unwrap_or(&default_settings))
                 .map_err(bad_request)?;

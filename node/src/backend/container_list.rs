@@ -10,11 +10,10 @@ use shoal_api::{ApiError, ContainerListQuery};
 use shoal_engine::{ContainerSpec, ContainerView, HealthStatus, Owner, RunState};
 use shoal_proto::model::Timestamp;
 
-use super::Daemon;
-use super::containers::container_error;
+use super::containers::{Containers, container_error};
 use crate::convert::{self, ContainerFacts};
 
-impl Daemon {
+impl Containers {
     pub(super) async fn container_list(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
         let mut summaries = self.summaries(&query)?;
         if query.size {
@@ -111,7 +110,7 @@ impl Daemon {
     /// Applies the `ancestor` filter, which matches the container's image and the parents of that image.
     fn has_ancestor(&self, view: &ContainerView, filters: &Filters) -> bool {
         let record = &view.record;
-        let parent = |id: &String| Some(self.images().inspect(id).ok()?.parent?.to_string());
+        let parent = |id: &String| Some(self.worker.images().inspect(id).ok()?.parent?.to_string());
         let is_in_lineage = |wanted: String| {
             let mut seen = BTreeSet::new();
             let lineage = successors(Some(record.image_id.clone()), parent);
@@ -125,7 +124,7 @@ impl Daemon {
     }
 
     fn image_id(&self, name: &str) -> Option<String> {
-        self.images().inspect(name).ok().map(|image| image.id.to_string())
+        self.worker.images().inspect(name).ok().map(|image| image.id.to_string())
     }
 
     fn add_host_paths(&self, inspect: &mut ContainerInspect) {

@@ -1,5 +1,7 @@
 //! API backend for this node's containers and exec sessions.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryFutureExt};
 use shoal_api::types::{
@@ -13,15 +15,23 @@ use shoal_engine::{self as container, ContainerError, ExecRequest, LogQuery};
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;
 use shoal_volume::VolumeError;
+use shoal_worker::WorkerHandle;
+use tokio::task::spawn_blocking;
 
-use super::Daemon;
-use super::images::image_error;
+use super::images::{bytes, image_error};
 use super::logs::nanoseconds;
 use super::networks::network_error;
 use crate::convert;
+use crate::settings::Settings;
+
+/// Reads this node's containers, and runs execs in them.
+pub(super) struct Containers {
+    pub(super) settings: Arc<Settings>,
+    pub(super) worker: WorkerHandle,
+}
 
 #[async_trait]
-impl ContainerBackend for Daemon {
+impl ContainerBackend for Containers {
     async fn list_containers(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
         self.container_list(query).await
     }
@@ -102,6 +112,22 @@ impl ContainerBackend for Daemon {
             pid: view.pid.map_or(0, i64::from),
             detach_keys: view.request.detach_keys,
         })
+    }
+}
+
+impl Containers {
+    /// Returns the size of a container's writable layer, and that size plus its image's, in bytes.
+    pub(super) async fn container_sizes(&self, container: &str, image: &str) -> (i64, i64) {
+        let written = self.writable_layer_size(container).await;
+        let image = self.worker.images().inspect(image).map_or(0, |image| image.size);
+        (bytes(written), bytes(written.saturating_add(image)))
+    }
+
+    /// Returns the size of a container's writable layer in bytes, or zero if the container no longer exists.
+    pub(super) async fn writable_layer_size(&self, container: &str) -> u64 {
+        let (images, container) = (self.worker.images().clone(), container.to_owned());
+        let written = spawn_blocking(move || images.writable_layer_size(&container)).await;
+        written.ok().and_then(Result::ok).unwrap_or_default()
     }
 }
 

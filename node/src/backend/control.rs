@@ -17,6 +17,11 @@ use shoal_proto::model::{
 use shoal_syntax::access::Right;
 
 use crate::convert::{RootCas, ValidationError};
+use crate::swarm::{LOCKED, Membership, SwarmHandle};
+
+const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
+const STARTING: &str = "this node is starting and rejoining its swarm: retry shortly";
+const NOT_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
 
 /// Sends a request and awaits the reply. Evaluates to `Ok(value)` if it matches the pattern, and to an error if not.
 macro_rules! call {
@@ -28,6 +33,28 @@ macro_rules! call {
     };
 }
 
+impl SwarmHandle {
+    /// Returns a client for the control API, with the rights of the current caller. Fails unless this node is a manager.
+    pub(super) fn control(&self) -> Result<ControlClient, ApiError> {
+        let view = self.view();
+        if let Some(manager) = &view.manager {
+            return Ok(ControlClient { manager: manager.clone(), caller: Caller::current() });
+        }
+        Err(match view.membership {
+            Membership::Active => ApiError::unavailable(NOT_MANAGER),
+            Membership::Locked => ApiError::unavailable(LOCKED),
+            Membership::Error => ApiError::unavailable(format!("this node cannot serve its swarm: {}", view.error)),
+            Membership::Pending => ApiError::unavailable(STARTING),
+            Membership::Inactive => ApiError::unavailable(NOT_IN_SWARM),
+        })
+    }
+
+    /// Like [`Self::control`], but returns a client only while this manager is the leader.
+    pub(super) fn leader_control(&self) -> Option<ControlClient> {
+        self.control().ok().filter(|control| control.manager().local_status().is_leader)
+    }
+}
+
 /// Sends requests to the leader, on whichever node it is, and unpacks the replies.
 #[derive(Debug, Clone)]
 pub(super) struct ControlClient {
@@ -36,11 +63,6 @@ pub(super) struct ControlClient {
 }
 
 impl ControlClient {
-    /// The client has the rights of the current caller.
-    pub(super) fn new(manager: ManagerHandle) -> Self {
-        Self { manager, caller: Caller::current() }
-    }
-
     /// For cleaning up after a caller who may have lost their rights.
     pub(super) fn with_all_rights(self) -> Self {
         Self { caller: Arc::new(Caller::host(&self.caller.name)), ..self }

@@ -15,29 +15,23 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::Daemon;
 use super::control::ControlClient;
 use crate::limits::{VOLUME_CALLS, VOLUME_RETRY, VOLUME_RETRY_MAX};
+use crate::swarm::SwarmHandle;
 
-impl Daemon {
-    /// Runs CSI controller operations whenever this node is the leader, until cancelled.
-    pub async fn control_volumes(self: Arc<Self>, plugins: CsiPlugins) {
-        loop {
-            if let Some(control) = self.leader_control() {
-                let manager = control.manager().clone();
-                let controller = CsiController {
-                    control,
-                    plugins: plugins.clone(),
-                    attempts: BTreeMap::new(),
-                    calls: JoinSet::new(),
-                };
-                tokio::select! {
-                    () = controller.run() => {}
-                    _deposed = manager.wait_for_status(|status| !status.is_leader) => {}
-                }
+/// Runs CSI controller operations whenever this node is the leader, until cancelled.
+pub(super) async fn control_volumes(swarm: &SwarmHandle, plugins: CsiPlugins) {
+    loop {
+        if let Some(control) = swarm.leader_control() {
+            let manager = control.manager().clone();
+            let controller =
+                CsiController { control, plugins: plugins.clone(), attempts: BTreeMap::new(), calls: JoinSet::new() };
+            tokio::select! {
+                () = controller.run() => {}
+                _deposed = manager.wait_for_status(|status| !status.is_leader) => {}
             }
-            sleep(VOLUME_RETRY).await;
         }
+        sleep(VOLUME_RETRY).await;
     }
 }
 

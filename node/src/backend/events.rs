@@ -8,30 +8,32 @@ use shoal_api::types::{EventActor, EventMessage, Timestamp};
 use shoal_api::{ApiError, EventFeed};
 use shoal_engine::events::{LocalEvent, LocalEventKind};
 use shoal_syntax::human::counted;
+use shoal_worker::WorkerHandle;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::Daemon;
+use crate::events::EventBus;
 
-impl Daemon {
-    pub(super) async fn event_feed(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
-        let read_error =
-            |error: &dyn std::error::Error| ApiError::system(format!("failed to read past events: {error}"));
-        let local = self.worker.events();
-        let swarm = self.events.subscribe().map_err(|error| read_error(&error))?;
-        let (mut past, swarm) = match since {
-            None => (Vec::new(), swarm.live),
-            Some(since) => {
-                let since_nanos = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
-                let read = tokio::task::spawn_blocking(move || swarm.since(since_nanos)).await;
-                read.map_err(|error| read_error(&error))?
-            }
-        };
-        past.extend(local.past.into_iter().map(local_message));
-        past.sort_by_key(|event| event.time_nano);
-        let live = stream::select(messages(local.live, local_message), messages(swarm, |event| *event)).boxed();
-        Ok(EventFeed { past, live })
-    }
+pub(super) async fn event_feed(
+    worker: &WorkerHandle,
+    bus: &EventBus,
+    since: Option<Timestamp>,
+) -> Result<EventFeed, ApiError> {
+    let read_error = |error: &dyn std::error::Error| ApiError::system(format!("failed to read past events: {error}"));
+    let local = worker.events();
+    let swarm = bus.subscribe().map_err(|error| read_error(&error))?;
+    let (mut past, swarm) = match since {
+        None => (Vec::new(), swarm.live),
+        Some(since) => {
+            let since_nanos = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
+            let read = tokio::task::spawn_blocking(move || swarm.since(since_nanos)).await;
+            read.map_err(|error| read_error(&error))?
+        }
+    };
+    past.extend(local.past.into_iter().map(local_message));
+    past.sort_by_key(|event| event.time_nano);
+    let live = stream::select(messages(local.live, local_message), messages(swarm, |event| *event)).boxed();
+    Ok(EventFeed { past, live })
 }
 
 /// Converts a broadcast channel to an event stream. A client that lags gets an error and the stream ends, so that it

@@ -10,14 +10,19 @@ use shoal_api::types::{FilesystemChange, PathStat, Timestamp};
 use shoal_api::{ApiError, CommitRequest, ExtractQuery, FilesBackend};
 use shoal_engine::{CommitOptions, CopyOptions};
 use shoal_image::archive::Change;
+use shoal_worker::WorkerHandle;
 
-use super::Daemon;
 use super::containers::container_error;
 use super::images::{image_error, new_name};
 use crate::convert;
 
+/// Reads and writes the files of this node's containers.
+pub(super) struct Files {
+    pub(super) worker: WorkerHandle,
+}
+
 #[async_trait]
-impl FilesBackend for Daemon {
+impl FilesBackend for Files {
     async fn stat_path(&self, id: &str, path: &str) -> Result<PathStat, ApiError> {
         self.worker.containers().files().stat_path(id, path).await.map(path_stat).map_err(container_error)
     }
@@ -61,8 +66,8 @@ impl FilesBackend for Daemon {
     async fn commit_container(&self, request: CommitRequest) -> Result<String, ApiError> {
         let (engine, name) = (self.worker.containers(), new_name(&request.repository, &request.tag)?);
         let record = engine.inspect(&request.container).map_err(container_error)?.record;
-        let parent = self.images().inspect(&record.image_id).map_err(|error| image_error(&error))?.id.clone();
-        let (base, mut config) = self.images().open_image(&parent).await.map_err(|error| image_error(&error))?;
+        let parent = self.worker.images().inspect(&record.image_id).map_err(|error| image_error(&error))?.id.clone();
+        let (base, mut config) = self.worker.images().open_image(&parent).await.map_err(|error| image_error(&error))?;
         config.config = convert::commit_config(&record.config, request.config).map_err(invalid)?;
         let volumes = &mut config.config.volumes;
         volumes.extend(engine.spec(&record.id).map(|spec| spec.volumes).unwrap_or_default());

@@ -9,18 +9,23 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_api::types::{ProgressMessage, SearchResult};
 use shoal_api::{ApiError, ImageTransferBackend, ImportRequest, PushRequest, SearchQuery};
 use shoal_image::{
-    HistoryEntry, ImageConfig, ImportSource, LoadedImage, Platform, Progress, PushOptions, Reference, Status,
+    HistoryEntry, ImageConfig, ImageStore, ImportSource, LoadedImage, Platform, Progress, PushOptions, Reference,
+    Status,
 };
 use tokio_util::io::StreamReader;
 
-use super::Daemon;
 use super::images::{Messages, image_error, new_name, parse, parse_platform, registry_auth, with_progress, with_tag};
 
+/// Moves images into and out of the image store.
+pub(super) struct ImageTransfer {
+    pub(super) store: ImageStore,
+}
+
 #[async_trait]
-impl ImageTransferBackend for Daemon {
+impl ImageTransferBackend for ImageTransfer {
     async fn push_image(&self, request: PushRequest) -> Result<Messages, ApiError> {
         let name = with_tag(&request.image, &request.tag);
-        let (reference, images) = (parse(&name)?, self.images().clone());
+        let (reference, images) = (parse(&name)?, self.store.clone());
         let options = PushOptions {
             auth: registry_auth(request.auth),
             all_tags: Reference::is_repository(&name),
@@ -37,7 +42,7 @@ impl ImageTransferBackend for Daemon {
         platform: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
         let platform = parse_platform(platform)?;
-        let chunks = self.images().save(&names, platform.as_ref()).await.map_err(|error| image_error(&error))?;
+        let chunks = self.store.save(&names, platform.as_ref()).await.map_err(|error| image_error(&error))?;
         Ok(chunks.map_err(|error| image_error(&error)).boxed())
     }
 
@@ -47,7 +52,7 @@ impl ImageTransferBackend for Daemon {
         platform: &str,
         quiet: bool,
     ) -> Result<Messages, ApiError> {
-        let (platform, images) = (parse_platform(platform)?, self.images().clone());
+        let (platform, images) = (parse_platform(platform)?, self.store.clone());
         Ok(with_progress(move |progress| async move {
             let loaded = images.load_with(StreamReader::new(archive), platform, (!quiet).then_some(progress)).await?;
             Ok(loaded.iter().flat_map(loaded_lines).map(ProgressMessage::stream).collect())
@@ -68,7 +73,7 @@ impl ImageTransferBackend for Daemon {
                 (ImportSource::Url(url), Some(Progress { id: None, status: note }))
             }
         };
-        let images = self.images().clone();
+        let images = self.store.clone();
         Ok(with_progress(move |progress| async move {
             // The first message fixes the response's status, which must show a failed download.
             let id = images.import(source, config, name).await?;
@@ -81,7 +86,7 @@ impl ImageTransferBackend for Daemon {
     }
 
     async fn search_images(&self, query: SearchQuery) -> Result<Vec<SearchResult>, ApiError> {
-        let found = self.images().search(&query.term, query.limit, registry_auth(query.auth)).await;
+        let found = self.store.search(&query.term, query.limit, registry_auth(query.auth)).await;
         let results = found.map_err(|error| image_error(&error))?.into_iter().map(|result| SearchResult {
             name: result.name,
             description: result.description,

@@ -15,20 +15,29 @@ use shoal_manager::watch_interval;
 use shoal_proto::model::{ControlRequest, Rollback, Service, ServiceId};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use super::Daemon;
 use super::control::ControlClient;
+use super::images::Images;
 use super::services::{auth_config, set_pin, without_digest};
+use crate::image_checks::ImageChecks;
 use crate::limits::{IMAGE_LOOKUP_TIMEOUT, IMAGE_LOOKUPS_MAX, IMAGE_WATCH_INTERVAL};
+use crate::swarm::SwarmHandle;
 
-impl Daemon {
+/// Checks the registries for the services that watch their images.
+pub(super) struct ImageWatch {
+    pub(super) swarm: SwarmHandle,
+    pub(super) images: Arc<Images>,
+    pub(super) checks: ImageChecks,
+}
+
+impl ImageWatch {
     /// Polls for new images until cancelled.
-    pub async fn watch_images(self: Arc<Self>) {
+    pub(super) async fn run(&self) {
         let mut last_checked: BTreeMap<ServiceId, Instant> = BTreeMap::new();
         let mut round = interval(IMAGE_WATCH_INTERVAL);
         round.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             round.tick().await;
-            let Some(control) = self.leader_control() else {
+            let Some(control) = self.swarm.leader_control() else {
                 last_checked.clear();
                 continue;
             };
@@ -54,10 +63,10 @@ impl Daemon {
             let due: Vec<Service> = due.map(|(service, _)| service).collect();
             last_checked.extend(due.iter().map(|service| (service.id, Instant::now())));
             let follow = |service: Service| {
-                let (daemon, control) = (&self, &control);
+                let control = &control;
                 async move {
                     let name = service.spec.name.clone();
-                    if let Err(error) = daemon.follow_tag(control, service).await {
+                    if let Err(error) = self.follow_tag(control, service).await {
                         tracing::warn!(service = name, %error, "failed to check the service's image tag for updates");
                     }
                 }
@@ -67,12 +76,12 @@ impl Daemon {
     }
 
     /// Reports why a service gets no new images. Each manager queries the registry itself, at most once per interval.
-    pub(super) async fn image_watch_note(&self, service: &Service) -> Option<String> {
+    pub(super) async fn note(&self, service: &Service) -> Option<String> {
         watch_interval(&service.spec).ok()??;
-        if !self.image_checks.is_current(service) {
+        if !self.checks.is_current(service) {
             drop(self.look_up_tag(service).await);
         }
-        let failure = self.image_checks.failure(service.id)?;
+        let failure = self.checks.failure(service.id)?;
         Some(format!(
             "new images are not deployed, because the check for shoal.watch-image failed: {failure}; if the credentials have expired, log in and run 'shoal service update --with-registry-auth {}'",
             service.spec.name
@@ -82,11 +91,12 @@ impl Daemon {
     async fn look_up_tag(&self, service: &Service) -> Result<DistributionInspect, ApiError> {
         let container = &service.spec.task.container;
         let auth = container.pull_credentials.as_ref().map(auth_config).unwrap_or_default();
-        let lookup = timeout(IMAGE_LOOKUP_TIMEOUT, self.inspect_distribution(without_digest(&container.image), auth));
+        let lookup =
+            timeout(IMAGE_LOOKUP_TIMEOUT, self.images.inspect_distribution(without_digest(&container.image), auth));
         let timed_out = |_| Err(ApiError::system(format!("timed out waiting for the registry of {}", container.image)));
         let found = lookup.await.unwrap_or_else(timed_out);
         let interval = watch_interval(&service.spec).ok().flatten().unwrap_or_default();
-        self.image_checks.record(service, interval, found.as_ref().err().map(|error| error.message.clone()));
+        self.checks.record(service, interval, found.as_ref().err().map(|error| error.message.clone()));
         found
     }
 

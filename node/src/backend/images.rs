@@ -16,19 +16,26 @@ use shoal_fs::chain;
 use shoal_image::{
     self as image, ImageError, ImageFilters, ImageId, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
 };
+use shoal_worker::WorkerHandle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::Daemon;
 use crate::limits::PROGRESS_MESSAGES;
+use crate::swarm::SwarmHandle;
 
 pub(super) type Messages = BoxStream<'static, Result<ProgressMessage, ApiError>>;
 
+/// Manages this node's images, and pins those of services to digests.
+pub(super) struct Images {
+    pub(super) swarm: SwarmHandle,
+    pub(super) worker: WorkerHandle,
+}
+
 #[async_trait]
-impl ImageBackend for Daemon {
+impl ImageBackend for Images {
     async fn pull_image(&self, request: PullRequest) -> Result<Messages, ApiError> {
         let name = request.reference();
-        let (reference, images) = (parse(&name)?, self.images().clone());
+        let (reference, images) = (parse(&name)?, self.worker.images().clone());
         if reference.familiar_name() == "scratch" {
             return Err(ApiError::forbidden("'scratch' is a reserved name"));
         }
@@ -46,8 +53,8 @@ impl ImageBackend for Daemon {
 
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError> {
         let filters = image_filters(&query)?;
-        let records = self.images().list(&filters).map_err(|error| image_error(&error))?;
-        let shared_sizes = if query.shared_size { self.images().shared_sizes() } else { BTreeMap::new() };
+        let records = self.worker.images().list(&filters).map_err(|error| image_error(&error))?;
+        let shared_sizes = if query.shared_size { self.worker.images().shared_sizes() } else { BTreeMap::new() };
         let containers = self.worker.containers().list();
         let summaries = records.into_iter().map(|record| {
             let users = containers.iter().filter(|view| view.record.image_id == record.id.as_str()).count();
@@ -58,19 +65,19 @@ impl ImageBackend for Daemon {
     }
 
     async fn inspect_image(&self, name: &str) -> Result<ImageInspect, ApiError> {
-        let record = self.images().inspect(name).map_err(|error| image_error(&error))?;
-        let layers = self.images().layers(&record.id).map_err(|error| image_error(&error))?;
+        let record = self.worker.images().inspect(name).map_err(|error| image_error(&error))?;
+        let layers = self.worker.images().layers(&record.id).map_err(|error| image_error(&error))?;
         Ok(ImageInspect { graph_driver: graph_driver(&layers), ..inspect(record) })
     }
 
     async fn check_image_platform(&self, name: &str, platform: &str) -> Result<(), ApiError> {
-        let (images, platform) = (self.images(), parse_platform(platform)?);
+        let (images, platform) = (self.worker.images(), parse_platform(platform)?);
         let checked = images.inspect(name).and_then(|image| images.check_platform(name, &image.id, platform.as_ref()));
         checked.map_err(|error| image_error(&error))
     }
 
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError> {
-        let removed = self.images().remove_except(name, query.force, self.images_kept_for_swarm()).await;
+        let removed = self.worker.images().remove_except(name, query.force, self.kept_for_swarm()).await;
         let removed = removed.map_err(|error| self.removal_error(&error))?;
         Ok(removed.into_iter().map(delete_item).collect())
     }
@@ -78,14 +85,14 @@ impl ImageBackend for Daemon {
     async fn tag_image(&self, name: &str, repository: &str, tag: &str) -> Result<(), ApiError> {
         let reference = parse(&with_tag(repository, tag))?;
         check_unambiguous(&reference)?;
-        self.images().tag(name, &reference).await.map_err(|error| image_error(&error))
+        self.worker.images().tag(name, &reference).await.map_err(|error| image_error(&error))
     }
 
     async fn image_history(&self, name: &str) -> Result<Vec<ImageHistoryItem>, ApiError> {
-        let image = self.images().inspect(name).map_err(|error| image_error(&error))?;
+        let image = self.worker.images().inspect(name).map_err(|error| image_error(&error))?;
         let mut steps = history(&image);
         // Only a commit records a parent, and it adds one step to its parent's history.
-        let parent = |child: &ImageRecord| self.images().inspect(child.parent.as_ref()?.as_str()).ok();
+        let parent = |child: &ImageRecord| self.worker.images().inspect(child.parent.as_ref()?.as_str()).ok();
         for (step, image) in steps.iter_mut().zip(std::iter::successors(Some(image), parent)) {
             (step.id, step.tags) = (image.id.to_string(), image.repo_tags);
         }
@@ -94,7 +101,7 @@ impl ImageBackend for Daemon {
 
     async fn inspect_distribution(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
         let reference = parse(name)?;
-        let found = self.images().distribution(&reference, registry_auth(auth)).await;
+        let found = self.worker.images().distribution(&reference, registry_auth(auth)).await;
         found.map(distribution).map_err(|error| image_error(&error))
     }
 
@@ -103,10 +110,10 @@ impl ImageBackend for Daemon {
     }
 }
 
-impl Daemon {
+impl Images {
     /// Returns the images that the leader relies on this node to keep.
-    pub(super) fn images_kept_for_swarm(&self) -> BTreeSet<ImageId> {
-        let find = |name: &String| self.images().find_by_digest(Reference::parse(name).ok()?.digest()?);
+    pub(super) fn kept_for_swarm(&self) -> BTreeSet<ImageId> {
+        let find = |name: &String| self.worker.images().find_by_digest(Reference::parse(name).ok()?.digest()?);
         self.worker.assignments().kept_images.iter().filter_map(find).collect()
     }
 
@@ -130,7 +137,7 @@ impl Daemon {
             )));
         }
         let reference = parse(format!("{host}/any").trim_start_matches('/'))?;
-        self.images().log_in(&reference, registry_auth(auth)).await.map_err(|error| image_error(&error))
+        self.worker.images().log_in(&reference, registry_auth(auth)).await.map_err(|error| image_error(&error))
     }
 }
 

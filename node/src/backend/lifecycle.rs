@@ -2,6 +2,8 @@
 //!
 //! Stopping or removing a task's container ends the task, and its service replaces it.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -13,17 +15,25 @@ use shoal_api::{
     LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
 };
 use shoal_engine::{ContainerError, ContainerSpec, Engine, Owner, WaitFor};
-use shoal_network::{AttachmentNetwork, HostNetworkError};
-use shoal_proto::model::NetworkId;
+use shoal_network::AttachmentNetwork;
+use shoal_worker::WorkerHandle;
 
-use super::Daemon;
-use super::containers::{container_error, exec_streams};
+use super::containers::{Containers, container_error, exec_streams};
 use super::control::bad_request;
-use super::networks::network_error;
+use super::networks::Networks;
 use crate::convert;
+use crate::settings::Settings;
+
+/// Creates, changes and removes this node's containers.
+pub(super) struct Lifecycle {
+    pub(super) settings: Arc<Settings>,
+    pub(super) worker: WorkerHandle,
+    pub(super) containers: Arc<Containers>,
+    pub(super) networks: Arc<Networks>,
+}
 
 #[async_trait]
-impl LifecycleBackend for Daemon {
+impl LifecycleBackend for Lifecycle {
     async fn create_container(
         &self,
         query: ContainerCreateQuery,
@@ -139,7 +149,7 @@ impl LifecycleBackend for Daemon {
     }
 
     async fn connect_network(&self, network: &str, request: NetworkConnectRequest) -> Result<(), ApiError> {
-        let network = self.attachment_network(network).await?;
+        let network = self.networks.attachment_network(network).await?;
         let settings = request.endpoint_config.unwrap_or_default();
         let spec = convert::standalone_endpoint_spec(network, &settings).map_err(bad_request)?;
         self.engine_for(&request.container)?.connect(&request.container, spec).await.map_err(container_error)
@@ -148,7 +158,7 @@ impl LifecycleBackend for Daemon {
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
         let network = match self.own_network(&request.container, network).await {
             Some(own) => own,
-            None => self.attachment_network(network).await?,
+            None => self.networks.attachment_network(network).await?,
         };
         match self.engine_for(&request.container)?.disconnect(&request.container, network).await {
             Err(ContainerError::NotFound(_)) if request.force => Ok(()),
@@ -157,7 +167,7 @@ impl LifecycleBackend for Daemon {
     }
 }
 
-impl Daemon {
+impl Lifecycle {
     /// Returns the engine for a request that starts or reconfigures a container. Fails for a task's container, for
     /// which only its service may do that.
     fn engine_for(&self, reference: &str) -> Result<&Engine, ApiError> {
@@ -175,57 +185,10 @@ impl Daemon {
     /// Finds a network by the name or ID that inspecting the container shows. A stopped container can be connected to a
     /// network that has been removed, and cannot start until it is disconnected.
     async fn own_network(&self, container: &str, reference: &str) -> Option<AttachmentNetwork> {
-        let inspect = self.container_details(container, false).await.ok()?;
+        let inspect = self.containers.container_details(container, false).await.ok()?;
         let wanted = inspect.network_settings.networks.get(reference).map_or(reference, |own| &own.network_id);
         let is_wanted = |network: &AttachmentNetwork| network.id().is_some_and(|id| id.to_string() == wanted);
         self.worker.containers().spec(&inspect.id)?.networks.iter().map(|config| config.network).find(is_wanted)
-    }
-
-    /// Resolves a network name or ID to a network that a standalone container may join.
-    pub(super) async fn attachment_network(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
-        match reference {
-            "bridge" => return Ok(AttachmentNetwork::Bridge),
-            "host" => {
-                return Err(ApiError::forbidden(
-                    "container cannot be disconnected from host network or connected to host network",
-                ));
-            }
-            "none" => {
-                return Err(ApiError::forbidden(
-                    "container cannot be connected to multiple networks with one of the networks in private (none) mode",
-                ));
-            }
-            _ => {}
-        }
-        match self.worker.networks().find(reference) {
-            Ok(view) => Ok(AttachmentNetwork::Local(view.record.id)),
-            Err(HostNetworkError::NotFound(name)) => self.attachable(&name).await,
-            Err(error) => Err(network_error(&error)),
-        }
-    }
-
-    /// Resolves a name or ID to an attachable swarm network.
-    async fn attachable(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
-        // Clients match on "Could not attach to network" and on "not manually attachable".
-        let not_attachable = || {
-            ApiError::forbidden(format!(
-                "Could not attach to network {reference}: network {reference} not manually attachable: create it with \
-                 --attachable"
-            ))
-        };
-        if let Ok(control) = self.control() {
-            let network = control.network(reference).await?;
-            let is_attachable = network.spec.attachable && !network.spec.ingress;
-            return if is_attachable { Ok(AttachmentNetwork::Overlay(network.id)) } else { Err(not_attachable()) };
-        }
-        // A worker knows the attachable networks from its assignments.
-        let assignments = self.worker.assignments();
-        let is_match = |id: &NetworkId, name: &str| name == reference || id.to_string() == reference;
-        if let Some((id, _)) = assignments.attachable.iter().find(|(id, name)| is_match(id, name)) {
-            return Ok(AttachmentNetwork::Overlay(*id));
-        }
-        let exists = assignments.networks.iter().any(|(id, network)| is_match(id, &network.name));
-        Err(if exists { not_attachable() } else { ApiError::not_found(format!("network {reference} not found")) })
     }
 }
 

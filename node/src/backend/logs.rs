@@ -7,99 +7,107 @@ use shoal_manager::{LogLine, LogStream, Tables};
 use shoal_proto::model::{Id, Labels, LogOptions, LogTarget, STACK_LABEL, ServiceId, ServiceView, TaskSpec, Timestamp};
 use shoal_syntax::access::{Right, Rights};
 
-use super::Daemon;
+use super::control::ControlClient;
 use crate::convert;
 
-impl Daemon {
-    pub(super) async fn logs_of_service(&self, reference: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        match self.control()?.service(reference).await {
-            Ok(ServiceView { service, .. }) => {
-                require_logs(&service.spec.name, &service.spec.labels)?;
-                self.collect_logs(
-                    LogTarget::Service(service.id),
-                    service.id,
-                    &service.spec.task,
-                    log_options(&query, &service.spec.name),
-                )
-                .await
-            }
-            Err(error) => {
-                self.logs_of_removed(
-                    LogTarget::Service(ServiceId::from_random(0)),
-                    log_options(&query, reference),
-                    error,
-                )
-                .await
-            }
+pub(super) async fn logs_of_service(
+    control: &ControlClient,
+    reference: &str,
+    query: LogsQuery,
+) -> Result<LogFeed, ApiError> {
+    match control.service(reference).await {
+        Ok(ServiceView { service, .. }) => {
+            require_logs(&service.spec.name, &service.spec.labels)?;
+            collect_logs(
+                control,
+                LogTarget::Service(service.id),
+                service.id,
+                &service.spec.task,
+                log_options(&query, &service.spec.name),
+            )
+            .await
+        }
+        Err(error) => {
+            logs_of_removed(
+                control,
+                LogTarget::Service(ServiceId::from_random(0)),
+                log_options(&query, reference),
+                error,
+            )
+            .await
         }
     }
+}
 
-    pub(super) async fn logs_of_task(&self, reference: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        let options = log_options(&query, "");
-        match (self.control()?.task(reference).await, reference.parse()) {
-            (Ok(task), _) => {
-                require_logs(&task.service_name, &task.service_labels)?;
-                self.collect_logs(LogTarget::Task(task.id), task.service, &task.spec, options).await
-            }
-            (Err(error), Ok(id)) => self.logs_of_removed(LogTarget::Task(id), options, error).await,
-            (Err(error), Err(_)) => Err(error),
+pub(super) async fn logs_of_task(
+    control: &ControlClient,
+    reference: &str,
+    query: LogsQuery,
+) -> Result<LogFeed, ApiError> {
+    let options = log_options(&query, "");
+    match (control.task(reference).await, reference.parse()) {
+        (Ok(task), _) => {
+            require_logs(&task.service_name, &task.service_labels)?;
+            collect_logs(control, LogTarget::Task(task.id), task.service, &task.spec, options).await
         }
+        (Err(error), Ok(id)) => logs_of_removed(control, LogTarget::Task(id), options, error).await,
+        (Err(error), Err(_)) => Err(error),
     }
+}
 
-    /// Searches the nodes' archives. Fails with the error of the lookup if they have no line either.
-    async fn logs_of_removed(
-        &self,
-        target: LogTarget,
-        options: LogOptions,
-        error: ApiError,
-    ) -> Result<LogFeed, ApiError> {
-        if options.archive.is_none() || error.kind != ErrorKind::NotFound {
-            return Err(error);
-        }
-        let options = LogOptions { follow: false, ..options };
-        let mut feed = self.collect_logs(target, ServiceId::from_random(0), &TaskSpec::default(), options).await?;
-        // Warnings about nodes may come first.
-        let mut first = Vec::new();
-        while let Some(record) = feed.records.try_next().await? {
-            let is_of_task = record.details.contains_key(convert::TASK_NAME_LABEL);
-            first.push(Ok(record));
-            if is_of_task {
-                return Ok(LogFeed { tty: false, records: stream::iter(first).chain(feed.records).boxed() });
-            }
-        }
-        Err(error)
+/// Searches the nodes' archives. Fails with the error of the lookup if they have no line either.
+async fn logs_of_removed(
+    control: &ControlClient,
+    target: LogTarget,
+    options: LogOptions,
+    error: ApiError,
+) -> Result<LogFeed, ApiError> {
+    if options.archive.is_none() || error.kind != ErrorKind::NotFound {
+        return Err(error);
     }
+    let options = LogOptions { follow: false, ..options };
+    let mut feed = collect_logs(control, target, ServiceId::from_random(0), &TaskSpec::default(), options).await?;
+    // Warnings about nodes may come first.
+    let mut first = Vec::new();
+    while let Some(record) = feed.records.try_next().await? {
+        let is_of_task = record.details.contains_key(convert::TASK_NAME_LABEL);
+        first.push(Ok(record));
+        if is_of_task {
+            return Ok(LogFeed { tty: false, records: stream::iter(first).chain(feed.records).boxed() });
+        }
+    }
+    Err(error)
+}
 
-    async fn collect_logs(
-        &self,
-        target: LogTarget,
-        service: ServiceId,
-        spec: &TaskSpec,
-        options: LogOptions,
-    ) -> Result<LogFeed, ApiError> {
-        if let Some(driver) = spec.log_driver.as_ref().filter(|driver| driver.name == "none") {
-            return Err(ApiError::not_implemented(format!(
-                "configured logging driver does not support reading: the tasks use '{}'; update the service with --log-driver json-file",
-                driver.name
-            )));
-        }
-        let caller = Caller::current();
-        let is_limited = options.archive.is_some() && !caller.rights.has(Right::Logs, None);
-        let tables = if is_limited { Some(self.control()?.tables().await?) } else { None };
-        let lines = self.control()?.logs(target, service, options).await?;
-        let batches = unfold(lines, |mut lines| async move { lines.recv().await.map(|set| (set, lines)) });
-        let records = batches
-            .map_ok(move |mut set| {
-                if let Some(tables) = &tables {
-                    set.retain(|line| may_read(tables, &caller.rights, line));
-                }
-                stream::iter(set.into_iter().map(|line| Ok(record(line))))
-            })
-            .map_err(|error| ApiError::unavailable(error.to_string()))
-            .try_flatten()
-            .boxed();
-        Ok(LogFeed { tty: spec.container.tty, records })
+async fn collect_logs(
+    control: &ControlClient,
+    target: LogTarget,
+    service: ServiceId,
+    spec: &TaskSpec,
+    options: LogOptions,
+) -> Result<LogFeed, ApiError> {
+    if let Some(driver) = spec.log_driver.as_ref().filter(|driver| driver.name == "none") {
+        return Err(ApiError::not_implemented(format!(
+            "configured logging driver does not support reading: the tasks use '{}'; update the service with --log-driver json-file",
+            driver.name
+        )));
     }
+    let caller = Caller::current();
+    let is_limited = options.archive.is_some() && !caller.rights.has(Right::Logs, None);
+    let tables = if is_limited { Some(control.tables().await?) } else { None };
+    let lines = control.logs(target, service, options).await?;
+    let batches = unfold(lines, |mut lines| async move { lines.recv().await.map(|set| (set, lines)) });
+    let records = batches
+        .map_ok(move |mut set| {
+            if let Some(tables) = &tables {
+                set.retain(|line| may_read(tables, &caller.rights, line));
+            }
+            stream::iter(set.into_iter().map(|line| Ok(record(line))))
+        })
+        .map_err(|error| ApiError::unavailable(error.to_string()))
+        .try_flatten()
+        .boxed();
+    Ok(LogFeed { tty: spec.container.tty, records })
 }
 
 /// The nodes search their archives by a service's name, which several stacks may have had in turn.

@@ -5,49 +5,66 @@ use futures_util::future::join_all;
 use shoal_api::types::Move;
 use shoal_api::{ApiError, MoveBackend};
 use shoal_proto::model::{ControlRequest, MovePhase, MoveRequest, MoveSubject, MoveView, Node, NodeId, NodeState};
-use shoal_worker::{FoundContainer, find_container, find_local_container};
+use shoal_worker::{FoundContainer, WorkerHandle, find_container, find_local_container};
 
-use super::Daemon;
 use super::control::ControlClient;
+use super::remote::NodeQueries;
 use crate::convert::api_move;
 
 /// The length of a container ID as `docker ps` shows it.
 const SHORT_ID_LENGTH: usize = 12;
 
+/// Starts, lists and cancels moves.
+pub(super) struct Moves {
+    pub(super) nodes: NodeQueries,
+    pub(super) worker: WorkerHandle,
+}
+
 #[async_trait]
-impl MoveBackend for Daemon {
+impl MoveBackend for Moves {
     async fn move_container(&self, container: &str, node: &str) -> Result<Move, ApiError> {
-        let control = self.control()?;
+        let control = self.nodes.swarm.control()?;
         let subject = self.locate_container(&control, container).await?;
         control.one_move(ControlRequest::CreateMove { subject, target: node.to_owned() }).await.map(api_move)
     }
 
     async fn move_task(&self, task: &str, node: &str) -> Result<Move, ApiError> {
         let subject = MoveRequest::Task { reference: task.to_owned() };
-        self.control()?.one_move(ControlRequest::CreateMove { subject, target: node.to_owned() }).await.map(api_move)
+        self.nodes
+            .swarm
+            .control()?
+            .one_move(ControlRequest::CreateMove { subject, target: node.to_owned() })
+            .await
+            .map(api_move)
     }
 
     async fn drain_with_volumes(&self, node: &str) -> Result<Vec<Move>, ApiError> {
-        let views = self.control()?.moves(ControlRequest::DrainWithVolumes { reference: node.to_owned() }).await?;
+        let views =
+            self.nodes.swarm.control()?.moves(ControlRequest::DrainWithVolumes { reference: node.to_owned() }).await?;
         Ok(views.into_iter().map(api_move).collect())
     }
 
     async fn list_moves(&self) -> Result<Vec<Move>, ApiError> {
-        let control = self.control()?;
+        let control = self.nodes.swarm.control()?;
         let mut views = control.moves(ControlRequest::ListMoves).await?;
         report_absent_targets(&control, &mut views).await?;
         Ok(views.into_iter().map(api_move).collect())
     }
 
     async fn inspect_move(&self, id: &str) -> Result<Move, ApiError> {
-        let control = self.control()?;
+        let control = self.nodes.swarm.control()?;
         let mut view = control.one_move(ControlRequest::GetMove { reference: id.to_owned() }).await?;
         report_absent_targets(&control, std::slice::from_mut(&mut view)).await?;
         Ok(api_move(view))
     }
 
     async fn cancel_move(&self, id: &str, force: bool) -> Result<Move, ApiError> {
-        self.control()?.one_move(ControlRequest::CancelMove { reference: id.to_owned(), force }).await.map(api_move)
+        self.nodes
+            .swarm
+            .control()?
+            .one_move(ControlRequest::CancelMove { reference: id.to_owned(), force })
+            .await
+            .map(api_move)
     }
 }
 
@@ -75,7 +92,7 @@ struct Candidate {
     container: FoundContainer,
 }
 
-impl Daemon {
+impl Moves {
     async fn locate_container(&self, control: &ControlClient, reference: &str) -> Result<MoveRequest, ApiError> {
         let (nodes, moves) = (control.nodes().await?, control.moves(ControlRequest::ListMoves).await?);
         let answers = join_all(nodes.iter().map(|view| self.ask_for_container(&view.node, reference))).await;
@@ -96,14 +113,14 @@ impl Daemon {
     }
 
     async fn ask_for_container(&self, node: &Node, reference: &str) -> Result<Option<FoundContainer>, String> {
-        if self.swarm.view().node == Some(node.id) {
+        if self.nodes.swarm.view().node == Some(node.id) {
             return find_local_container(self.worker.containers(), reference).map_err(|error| error.to_string());
         }
         match (node.status.state, &node.description.peer_address) {
             (NodeState::Down | NodeState::Disconnected, _) => Err("it is unreachable".to_owned()),
             (_, None) => Err("it accepts no connections from other nodes; it may need an upgrade".to_owned()),
             (_, Some(address)) => {
-                find_container(&self.peers, node.id, address, reference).await.map_err(|error| error.to_string())
+                find_container(&self.nodes.peers, node.id, address, reference).await.map_err(|error| error.to_string())
             }
         }
     }

@@ -1,28 +1,36 @@
 //! API backend for networks: swarm networks, local networks, and the three predefined ones.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use shoal_api::types::{
     EndpointResource, Filters, HostVerification, IpamConfig, NetworkCreateRequest, NetworkCreateResponse,
-    NetworkPruneResponse, NetworkResource, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse,
+    NetworkPruneResponse, NetworkResource,
 };
 use shoal_api::{ApiError, Caller, ErrorKind, NetworkBackend, NetworkInspectQuery, PruneQuery};
-use shoal_network::{HostNetworkError, NetworkError};
-use shoal_proto::model::{
-    Cidr, ControlRequest, LocalDriver, Network, NetworkAssignment, NetworkId, TaskFilter, Version,
-};
+use shoal_network::{AttachmentNetwork, HostNetworkError, NetworkError};
+use shoal_proto::model::{Cidr, ControlRequest, LocalDriver, Network, NetworkAssignment, NetworkId, TaskFilter};
 use shoal_syntax::access::Right;
+use shoal_worker::WorkerHandle;
 
-use super::Daemon;
 use super::control::{ControlClient, bad_request};
 use crate::convert;
+use crate::settings::Settings;
+use crate::swarm::SwarmHandle;
 
 /// The name and driver of the predefined networks, which exist whether or not the node is in a swarm.
 const PREDEFINED: [(&str, &str); 3] = [("bridge", "bridge"), ("host", "host"), ("none", "null")];
 
+/// Manages networks, and resolves the names by which containers join them.
+pub(super) struct Networks {
+    pub(super) settings: Arc<Settings>,
+    pub(super) swarm: SwarmHandle,
+    pub(super) worker: WorkerHandle,
+}
+
 #[async_trait]
-impl NetworkBackend for Daemon {
+impl NetworkBackend for Networks {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
         check_filters(&filters)?;
         // The bridge gets its subnet when it is created. Without it, the other networks are still listed.
@@ -35,7 +43,7 @@ impl NetworkBackend for Daemon {
         let mut networks: Vec<NetworkResource> =
             self.predefined().map(|(name, driver)| self.predefined_network(name, driver, false)).collect();
         let dangling = filters.values("dangling").next().map(|value| matches!(value, "true" | "1"));
-        match self.control() {
+        match self.swarm.control() {
             Ok(control) => {
                 let overlays = overlays(&control).await?;
                 let unused = match dangling {
@@ -84,7 +92,7 @@ impl NetworkBackend for Daemon {
         if !is_in("swarm") || (query.scope.is_empty() && id == "bridge") {
             return Err(not_found(id));
         }
-        let Ok(control) = self.control() else { return self.inspect_assigned(id) };
+        let Ok(control) = self.swarm.control() else { return self.inspect_assigned(id) };
         let network = control.network(id).await?;
         let mut resource = convert::network_resource(network.clone());
         if query.verbose {
@@ -112,7 +120,7 @@ impl NetworkBackend for Daemon {
         let spec = convert::network_spec(request).map_err(bad_request)?;
         let request = ControlRequest::CreateNetwork { spec: Box::new(spec) };
         // As in Docker, creating a swarm network on a node that is not a manager is forbidden.
-        let control = self.control().map_err(|error| ApiError::forbidden(error.message))?;
+        let control = self.swarm.control().map_err(|error| ApiError::forbidden(error.message))?;
         let id = control.create_network(request).await?;
         Ok(NetworkCreateResponse { id: id.to_string(), ..NetworkCreateResponse::default() })
     }
@@ -122,7 +130,7 @@ impl NetworkBackend for Daemon {
             return Err(ApiError::forbidden(format!("{id} is a pre-defined network and cannot be removed")));
         }
         if !Caller::current().is_admin() {
-            return self.control()?.execute(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await;
+            return self.swarm.control()?.execute(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await;
         }
         self.check_config_network_unused(id)?;
         match self.worker.networks().remove(id).await {
@@ -130,7 +138,7 @@ impl NetworkBackend for Daemon {
             Err(HostNetworkError::NotFound(_)) => {}
             Err(error) => return Err(network_error(&error)),
         }
-        match self.control() {
+        match self.swarm.control() {
             Ok(control) => control.execute(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await,
             // Outside a swarm there are no other networks to try.
             Err(_) if self.swarm.view().node.is_none() => Err(not_found(id)),
@@ -139,14 +147,14 @@ impl NetworkBackend for Daemon {
     }
 
     async fn verify_networks(&self) -> Result<Vec<HostVerification>, ApiError> {
-        let hosts = self.control()?.verify_networks().await?;
+        let hosts = self.swarm.control()?.verify_networks().await?;
         Ok(hosts.into_iter().map(convert::host_verification).collect())
     }
 
     async fn prune_networks(&self, query: PruneQuery) -> Result<NetworkPruneResponse, ApiError> {
         let mut deleted = self.prune_local(&query).await?;
         // Only a manager can remove swarm networks.
-        let Ok(control) = self.control() else {
+        let Ok(control) = self.swarm.control() else {
             return Ok(NetworkPruneResponse { networks_deleted: Some(deleted) });
         };
         let overlays = overlays(&control).await?;
@@ -165,41 +173,9 @@ impl NetworkBackend for Daemon {
         }
         Ok(NetworkPruneResponse { networks_deleted: Some(deleted) })
     }
-
-    async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
-        if request.cluster_volume_spec.is_none() {
-            return self.create_node_volume(request).await;
-        }
-        let spec = convert::volume_spec(request).map_err(bad_request)?;
-        self.control()?.create_volume(spec).await.map(convert::cluster_volume)
-    }
-
-    async fn update_volume(&self, name: &str, version: u64, availability: NodeAvailability) -> Result<(), ApiError> {
-        let (reference, version, availability) =
-            (name.to_owned(), Version(version), convert::availability(availability));
-        self.control()?.execute(ControlRequest::UpdateVolume { reference, version, availability }).await
-    }
-
-    async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
-        let removed = match (self.remove_node_volume(name, force).await, self.control()) {
-            (Err(error), Ok(control)) if error.kind == ErrorKind::NotFound => {
-                control.execute(ControlRequest::RemoveVolume { reference: name.to_owned(), force }).await
-            }
-            (removed, _) => removed,
-        };
-        removed.or_else(|error| if force && error.kind == ErrorKind::NotFound { Ok(()) } else { Err(error) })
-    }
-
-    async fn inspect_plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError> {
-        self.plugin_volume(name).await
-    }
-
-    async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
-        self.all_volumes(&filters).await
-    }
 }
 
-impl Daemon {
+impl Networks {
     /// The name and driver of the predefined networks that this daemon has.
     fn predefined(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let has_bridge = self.worker.networks().settings().has_default_network;
@@ -250,7 +226,7 @@ impl Daemon {
         let mut taken: Vec<Cidr> =
             self.worker.assignments().networks.values().flat_map(NetworkAssignment::subnets).collect();
         check_name_unused(&spec.name, self.worker.assignments().networks.values().map(|network| &network.name))?;
-        if let Ok(control) = self.control() {
+        if let Ok(control) = self.swarm.control() {
             let overlays = overlays(&control).await?;
             check_name_unused(&spec.name, overlays.iter().map(|network| &network.spec.name))?;
             taken.extend(overlays.iter().flat_map(Network::subnets));
@@ -335,6 +311,53 @@ impl Daemon {
         let is_used = |network: &Network| convert::is_used(network, &services, &tasks, &nodes);
         let unused = networks.iter().filter(|network| !network.spec.ingress && !is_used(network));
         Ok(unused.map(|network| network.id).collect())
+    }
+
+    /// Resolves a network name or ID to a network that a standalone container may join.
+    pub(super) async fn attachment_network(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
+        match reference {
+            "bridge" => return Ok(AttachmentNetwork::Bridge),
+            "host" => {
+                return Err(ApiError::forbidden(
+                    "container cannot be disconnected from host network or connected to host network",
+                ));
+            }
+            "none" => {
+                return Err(ApiError::forbidden(
+                    "container cannot be connected to multiple networks with one of the networks in private (none) mode",
+                ));
+            }
+            _ => {}
+        }
+        match self.worker.networks().find(reference) {
+            Ok(view) => Ok(AttachmentNetwork::Local(view.record.id)),
+            Err(HostNetworkError::NotFound(name)) => self.attachable(&name).await,
+            Err(error) => Err(network_error(&error)),
+        }
+    }
+
+    /// Resolves a name or ID to an attachable swarm network.
+    async fn attachable(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
+        // Clients match on "Could not attach to network" and on "not manually attachable".
+        let not_attachable = || {
+            ApiError::forbidden(format!(
+                "Could not attach to network {reference}: network {reference} not manually attachable: create it with \
+                 --attachable"
+            ))
+        };
+        if let Ok(control) = self.swarm.control() {
+            let network = control.network(reference).await?;
+            let is_attachable = network.spec.attachable && !network.spec.ingress;
+            return if is_attachable { Ok(AttachmentNetwork::Overlay(network.id)) } else { Err(not_attachable()) };
+        }
+        // A worker knows the attachable networks from its assignments.
+        let assignments = self.worker.assignments();
+        let is_match = |id: &NetworkId, name: &str| name == reference || id.to_string() == reference;
+        if let Some((id, _)) = assignments.attachable.iter().find(|(id, name)| is_match(id, name)) {
+            return Ok(AttachmentNetwork::Overlay(*id));
+        }
+        let exists = assignments.networks.iter().any(|(id, network)| is_match(id, &network.name));
+        Err(if exists { not_attachable() } else { ApiError::not_found(format!("network {reference} not found")) })
     }
 }
 

@@ -29,12 +29,12 @@ pub(super) type Refusal = Option<String>;
 pub(crate) async fn serve_nodes(daemon: Arc<Daemon>, stop: CancellationToken) {
     // The handlers outlive the daemon, so they must not hold the backend.
     let (queue, of_managers) = mpsc::channel(FORWARDED_STREAMS_MAX);
-    daemon.peers.serve(SERVICE, Arc::new(Enqueue(queue, None)));
+    daemon.nodes.peers.serve(SERVICE, Arc::new(Enqueue(queue, None)));
     let (queue, of_workers) = mpsc::channel(FORWARDED_STREAMS_MAX);
-    daemon.peers.serve(DISCOVERY, Arc::new(Enqueue(queue, Some(daemon.swarm.watch()))));
+    daemon.nodes.peers.serve(DISCOVERY, Arc::new(Enqueue(queue, Some(daemon.nodes.swarm.watch()))));
     tokio::join!(
-        serve_all(|| PeerServer::new(daemon.clone(), stop.clone()), of_managers, &stop),
-        serve_all(|| PeerServer::for_workers(daemon.clone(), stop.clone()), of_workers, &stop)
+        serve_all(|| PeerServer::new(daemon.api(), stop.clone()), of_managers, &stop),
+        serve_all(|| PeerServer::for_workers(daemon.api(), stop.clone()), of_workers, &stop)
     );
 }
 

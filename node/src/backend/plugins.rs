@@ -15,20 +15,26 @@ use shoal_proto::model::{LOG_DRIVERS, LogDriver};
 use shoal_worker::WorkerHandle;
 use tokio_util::io::StreamReader;
 
-use super::Daemon;
 use super::control::ControlClient;
 use super::images::{Messages, image_error, parse, registry_auth, with_progress};
 use crate::limits::PLUGIN_START_TIMEOUT;
 use crate::plugins::{Installed, ManagedPluginError, ManagedPlugins, config};
 
+/// Installs and changes this node's managed plugins.
+#[derive(Clone)]
+pub(super) struct Plugins {
+    pub(super) managed: ManagedPlugins,
+    pub(super) worker: WorkerHandle,
+}
+
 #[async_trait]
-impl PluginBackend for Daemon {
+impl PluginBackend for Plugins {
     async fn list_plugins(&self) -> Result<Vec<Plugin>, ApiError> {
-        Ok(self.managed_plugins.list().iter().map(Installed::describe).collect())
+        Ok(self.managed.list().iter().map(Installed::describe).collect())
     }
 
     async fn inspect_plugin(&self, name: &str) -> Result<Plugin, ApiError> {
-        Ok(self.managed_plugins.find(name)?.describe())
+        Ok(self.managed.find(name)?.describe())
     }
 
     async fn plugin_privileges(&self, remote: &str, auth: AuthConfig) -> Result<Vec<PluginPrivilege>, ApiError> {
@@ -38,7 +44,7 @@ impl PluginBackend for Daemon {
     async fn pull_plugin(&self, request: PluginPullRequest) -> Result<(String, Messages), ApiError> {
         let remote = parse(&request.remote)?;
         let (name, upgraded) = if request.is_upgrade {
-            let plugin = self.managed_plugins.find_for_upgrade(&request.name)?;
+            let plugin = self.managed.find_for_upgrade(&request.name)?;
             (plugin.name().to_owned(), Some(plugin.id().to_owned()))
         } else if request.name.is_empty() {
             (self.new_plugin_name(&format!("{}:{}", remote.name(), remote.tag().unwrap_or("latest")))?, None)
@@ -47,10 +53,11 @@ impl PluginBackend for Daemon {
         };
         let (found, config) = self.resolve_plugin(&remote, request.auth).await?;
         config::check_granted(&config, &request.privileges)?;
-        let (daemon, pull) = (self.clone(), Pull { remote, name: name.clone(), upgraded, config });
+        let plugins = self.clone();
+        let pull = Pull { remote, name: name.clone(), upgraded, config };
         let messages = with_progress(move |progress| async move {
-            let content = found.download(daemon.managed_plugins.staging_path(), progress).await?;
-            let outcome = daemon.finish_pull(pull, content).await;
+            let content = found.download(plugins.managed.staging_path(), progress).await?;
+            let outcome = plugins.finish_pull(pull, content).await;
             Ok(outcome.unwrap_or_else(|error| vec![ProgressMessage::failure(error.message)]))
         });
         Ok((name, messages))
@@ -58,8 +65,7 @@ impl PluginBackend for Daemon {
 
     async fn create_plugin(&self, name: &str, archive: BoxStream<'static, io::Result<Bytes>>) -> Result<(), ApiError> {
         let name = self.new_plugin_name(name)?;
-        let upload =
-            self.images().receive_plugin(StreamReader::new(archive), self.managed_plugins.staging_path()).await;
+        let upload = self.worker.images().receive_plugin(StreamReader::new(archive), self.managed.staging_path()).await;
         let upload = upload.map_err(|error| image_error(&error))?;
         let created = self.change_plugins(move |plugins| {
             let mut config = config::parse(&upload.config)?;
@@ -73,7 +79,7 @@ impl PluginBackend for Daemon {
     }
 
     async fn push_plugin(&self, name: &str, auth: AuthConfig) -> Result<Messages, ApiError> {
-        let (plugin, images) = (self.managed_plugins.find(name)?, self.images().clone());
+        let (plugin, images) = (self.managed.find(name)?, self.worker.images().clone());
         let reference = parse(plugin.name())?;
         Ok(with_progress(move |progress| async move {
             images.push_plugin(&reference, registry_auth(auth), &plugin.content(), progress).await.map(|()| Vec::new())
@@ -113,7 +119,7 @@ struct Pull {
     config: PluginConfig,
 }
 
-impl Daemon {
+impl Plugins {
     /// Stops the plugins for a host shutdown. Call it after the containers have stopped.
     pub(super) async fn stop_plugins(&self) -> Result<(), ApiError> {
         self.change_plugins(|plugins| {
@@ -129,7 +135,7 @@ impl Daemon {
         if name.digest().is_some() {
             return Err(ApiError::invalid_parameter(format!("cannot use digest in plugin tag: {text}: use a tag")));
         }
-        self.managed_plugins.check_unused(&name.familiar())?;
+        self.managed.check_unused(&name.familiar())?;
         Ok(name.familiar())
     }
 
@@ -138,8 +144,12 @@ impl Daemon {
         remote: &Reference,
         auth: AuthConfig,
     ) -> Result<(RemotePlugin, PluginConfig), ApiError> {
-        let found =
-            self.images().resolve_plugin(remote, registry_auth(auth)).await.map_err(|error| image_error(&error))?;
+        let found = self
+            .worker
+            .images()
+            .resolve_plugin(remote, registry_auth(auth))
+            .await
+            .map_err(|error| image_error(&error))?;
         let found = found.ok_or_else(|| {
             ApiError::invalid_parameter(format!(
                 "did not find plugin config for specified reference {remote}: to get an image, use 'pull'"
@@ -169,7 +179,7 @@ impl Daemon {
         &self,
         work: impl FnOnce(&ManagedPlugins) -> Result<T, ManagedPluginError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let plugins = self.managed_plugins.clone();
+        let plugins = self.managed.clone();
         let outcome = tokio::task::spawn_blocking(move || work(&plugins)).await;
         Ok(outcome.map_err(|error| ApiError::from_source(&error))??)
     }

@@ -10,12 +10,11 @@ use shoal_proto::model::{ControlRequest, ProtectionRequest, Timestamp};
 use shoal_worker::{BackupEntry, WorkerHandle, list_backups_on};
 
 use super::backup::SNAPSHOT_TIMEOUT;
-use super::control_of;
 use super::remote::NodeQueries;
 use crate::convert;
 use crate::swarm::now;
 
-#[derive(Debug, Clone)]
+/// Lists backups and standby copies, and passes requests for them to the leader.
 pub(super) struct Protections {
     nodes: NodeQueries,
     worker: WorkerHandle,
@@ -43,7 +42,7 @@ async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>
 #[async_trait]
 impl ProtectionBackend for Protections {
     async fn protections(&self, subject: Option<&str>) -> Result<Vec<Protection>, ApiError> {
-        let control = control_of(&self.nodes.swarm)?;
+        let control = self.nodes.swarm.control()?;
         // The leader may be too old for the request.
         if subject.is_none() && control.cluster().await?.format_version < FormatVersion::V9 {
             return Ok(Vec::new());
@@ -54,7 +53,7 @@ impl ProtectionBackend for Protections {
     }
 
     async fn stored_backups(&self, subject: &str) -> Result<Vec<StoredBackup>, ApiError> {
-        let control = control_of(&self.nodes.swarm)?;
+        let control = self.nodes.swarm.control()?;
         let views =
             control.protections(ControlRequest::ListProtections { reference: Some(subject.to_owned()) }).await?;
         let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else { return Ok(Vec::new()) };
@@ -90,7 +89,10 @@ impl ProtectionBackend for Protections {
                 ProtectionRequest::Restore { at, node }
             }
         };
-        let views = control_of(&self.nodes.swarm)?
+        let views = self
+            .nodes
+            .swarm
+            .control()?
             .protections(ControlRequest::Protect { reference: subject.to_owned(), request })
             .await?;
         Ok(views.into_iter().map(convert::protection).collect())

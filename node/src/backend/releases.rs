@@ -15,7 +15,6 @@ use shoal_worker::WorkerHandle;
 use tokio::sync::oneshot;
 
 use super::control::bad_request;
-use super::control_of;
 use super::networks::check_name_unused;
 use super::plugins::check_log_plugin;
 use super::services::{credentials, kept_credentials};
@@ -23,7 +22,7 @@ use crate::settings::Settings;
 use crate::swarm::SwarmHandle;
 use crate::{convert, labels};
 
-#[derive(Debug, Clone)]
+/// Converts releases and one-off tasks, and passes them to the leader.
 pub(super) struct Releases {
     pub(super) settings: Arc<Settings>,
     pub(super) swarm: SwarmHandle,
@@ -49,7 +48,7 @@ impl ReleaseBackend for Releases {
                 specs.secrets_and_configs.push((kind, convert::secret_spec(spec).map_err(bad_request)?));
             }
         }
-        let known = control_of(&self.swarm)?.services().await?;
+        let known = self.swarm.control()?.services().await?;
         for service in services {
             let name = service.spec.name.clone();
             let current = known.iter().map(|view| &view.service.spec).find(|spec| spec.name == name);
@@ -70,18 +69,17 @@ impl ReleaseBackend for Releases {
     }
 
     async fn revisions(&self, stack: &str, number: Option<u64>, with_changes: bool) -> Result<Vec<Revision>, ApiError> {
-        let views = control_of(&self.swarm)?
-            .revisions(ControlRequest::ListRevisions { stack: stack.to_owned(), number })
-            .await?;
+        let views =
+            self.swarm.control()?.revisions(ControlRequest::ListRevisions { stack: stack.to_owned(), number }).await?;
         Ok(views.into_iter().map(|view| convert::api_revision(view, with_changes)).collect())
     }
 
     async fn remove_revisions(&self, stack: &str) -> Result<(), ApiError> {
-        control_of(&self.swarm)?.execute(ControlRequest::RemoveRevisions { stack: stack.to_owned() }).await
+        self.swarm.control()?.execute(ControlRequest::RemoveRevisions { stack: stack.to_owned() }).await
     }
 
     async fn create_one_off(&self, service: &str, spec: OneOffSpec) -> Result<(String, RunGuard), ApiError> {
-        let control = control_of(&self.swarm)?;
+        let control = self.swarm.control()?;
         let suffix = format!("run-{:08x}", rand::random::<u32>());
         let request = ControlRequest::RunTask {
             reference: service.to_owned(),
@@ -104,11 +102,11 @@ impl ReleaseBackend for Releases {
 
     async fn promote(&self, service: &str, version: Option<u64>) -> Result<(), ApiError> {
         let request = ControlRequest::PromoteService { reference: service.to_owned(), version: version.map(Version) };
-        control_of(&self.swarm)?.execute(request).await
+        self.swarm.control()?.execute(request).await
     }
 
     async fn start_one_off(&self, job: &str) -> Result<(), ApiError> {
-        control_of(&self.swarm)?.execute(ControlRequest::StartTask { reference: job.to_owned() }).await
+        self.swarm.control()?.execute(ControlRequest::StartTask { reference: job.to_owned() }).await
     }
 }
 
@@ -130,7 +128,9 @@ impl Releases {
         } else {
             ControlRequest::Release { release }
         };
-        let view = control_of(&self.swarm)?
+        let view = self
+            .swarm
+            .control()?
             .revisions(request)
             .await?
             .pop()
@@ -184,7 +184,7 @@ impl Releases {
         }
         let mut spec = convert::service_spec(spec).map_err(bad_request)?;
         check_log_plugin(
-            &control_of(&self.swarm)?,
+            &self.swarm.control()?,
             &self.worker,
             spec.task.log_driver.as_ref(),
             current.and_then(|current| current.task.log_driver.as_ref()),

@@ -16,20 +16,26 @@ use shoal_manager::Tables;
 use shoal_peer::{PausableStream, PeerError, Peers, Stream};
 use shoal_proto::model::{Network, Node, NodeId, NodeState, SHORT_ID, STACK_LABEL, Task, TaskId, Volume, container_id};
 use shoal_syntax::access::Right;
+use shoal_worker::WorkerHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Daemon;
 use super::peer_service::{DISCOVERY, Refusal, SERVICE};
 use super::port_forward;
 use crate::convert;
 use crate::limits::{AUTHORIZATION_TIMEOUT, NEXT_MANAGER_DELAY, NODES_ASKED_AT_ONCE};
 use crate::swarm::SwarmHandle;
 
+/// Finds the containers of tasks on any node, and connects to ports in those on this one.
+pub(super) struct Remote {
+    pub(super) nodes: NodeQueries,
+    pub(super) worker: WorkerHandle,
+}
+
 #[async_trait]
-impl RemoteBackend for Daemon {
+impl RemoteBackend for Remote {
     async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError> {
         let Some(wanted) = Reference::parse(reference) else { return Ok(None) };
-        let Some(manager) = self.swarm.view().manager.clone() else { return Ok(None) };
+        let Some(manager) = self.nodes.swarm.view().manager.clone() else { return Ok(None) };
         if !matches!(self.worker.containers().inspect(reference), Err(ContainerError::NotFound(_))) {
             return Ok(None);
         }
@@ -37,7 +43,7 @@ impl RemoteBackend for Daemon {
         let task = task_of_container(&tables, reference);
         let node = task.and_then(|task| tables.node(task.node?)).filter(|node| node.id != manager.node());
         let (Some(task), Some(node)) = (task, node) else { return Ok(None) };
-        let peer = PeerNode::new(&self.peers, node);
+        let peer = PeerNode::new(&self.nodes.peers, node);
         if node.status.state != NodeState::Down {
             let sees_spec =
                 Caller::current().rights.has(Right::Logs, task.service_labels.get(STACK_LABEL).map(String::as_str));

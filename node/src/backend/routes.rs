@@ -13,12 +13,11 @@ use shoal_proxy::control::{LogEntry, Request};
 use shoal_syntax::access::Right;
 use shoal_worker::ProxyHandle;
 
-use super::control_of;
 use super::remote::NodeQueries;
 use crate::convert;
 use crate::limits::{ACCESS_LOG_ENTRIES_MAX, NODE_STATS_TIMEOUT};
 
-#[derive(Debug, Clone)]
+/// Reports the HTTP routes, with the traffic and the logs of the nodes' proxies.
 pub(super) struct Routes {
     pub(super) nodes: NodeQueries,
     pub(super) proxy: ProxyHandle,
@@ -49,7 +48,7 @@ impl RouteBackend for Routes {
     }
 
     async fn route_ca(&self) -> Result<RouteCa, ApiError> {
-        let created = certificates::swarm_ca(control_of(&self.nodes.swarm)?.manager(), self.tables().await?).await;
+        let created = certificates::swarm_ca(self.nodes.swarm.control()?.manager(), self.tables().await?).await;
         Ok(RouteCa { certificate: created.map_err(ApiError::unavailable)? })
     }
 
@@ -71,7 +70,7 @@ impl RouteBackend for Routes {
             }
         }
         Caller::note(|entry| host.clone_into(&mut entry.object));
-        let control = control_of(&self.nodes.swarm)?;
+        let control = self.nodes.swarm.control()?;
         let attempts = certificates::retry(control.manager(), &tables, &hosts).await.map_err(ApiError::unavailable)?;
         Ok(attempts
             .into_iter()
@@ -139,7 +138,7 @@ impl RouteBackend for Routes {
 
 impl Routes {
     async fn tables(&self) -> Result<Tables, ApiError> {
-        control_of(&self.nodes.swarm)?.tables().await
+        self.nodes.swarm.control()?.tables().await
     }
 }
 

@@ -5,18 +5,23 @@ use shoal_api::types::{Config, ConfigSpec, Filters, Secret, SecretSpec};
 use shoal_api::{ApiError, SecretBackend};
 use shoal_proto::model::{ControlRequest, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Version};
 
-use super::Daemon;
 use super::control::bad_request;
 use crate::convert;
+use crate::swarm::SwarmHandle;
+
+/// Passes requests for secrets and configs to the leader.
+pub(super) struct Secrets {
+    pub(super) swarm: SwarmHandle,
+}
 
 #[async_trait]
-impl SecretBackend for Daemon {
+impl SecretBackend for Secrets {
     async fn list_secrets(&self, filters: Filters) -> Result<Vec<Secret>, ApiError> {
         Ok(self.list_secrets_or_configs(SecretOrConfigKind::Secret, &filters).await?.map(convert::secret).collect())
     }
 
     async fn inspect_secret(&self, id: &str) -> Result<Secret, ApiError> {
-        self.control()?.secret_or_config(SecretOrConfigKind::Secret, id).await.map(convert::secret)
+        self.swarm.control()?.secret_or_config(SecretOrConfigKind::Secret, id).await.map(convert::secret)
     }
 
     async fn create_secret(&self, spec: SecretSpec) -> Result<String, ApiError> {
@@ -37,7 +42,7 @@ impl SecretBackend for Daemon {
     }
 
     async fn inspect_config(&self, id: &str) -> Result<Config, ApiError> {
-        self.control()?.secret_or_config(SecretOrConfigKind::Config, id).await.map(convert::config)
+        self.swarm.control()?.secret_or_config(SecretOrConfigKind::Config, id).await.map(convert::config)
     }
 
     async fn create_config(&self, spec: ConfigSpec) -> Result<String, ApiError> {
@@ -54,13 +59,13 @@ impl SecretBackend for Daemon {
     }
 }
 
-impl Daemon {
+impl Secrets {
     async fn list_secrets_or_configs(
         &self,
         kind: SecretOrConfigKind,
         filters: &Filters,
     ) -> Result<impl Iterator<Item = SecretOrConfig>, ApiError> {
-        let mut all = self.control()?.secrets_or_configs(kind).await?;
+        let mut all = self.swarm.control()?.secrets_or_configs(kind).await?;
         all.retain(|object| matches(object, filters));
         Ok(all.into_iter())
     }
@@ -71,7 +76,7 @@ impl Daemon {
         spec: SecretOrConfigSpec,
     ) -> Result<String, ApiError> {
         let request = ControlRequest::CreateSecretOrConfig { kind, spec: Box::new(spec) };
-        self.control()?.create_secret_or_config(request).await.map(|id| id.to_string())
+        self.swarm.control()?.create_secret_or_config(request).await.map(|id| id.to_string())
     }
 
     async fn update_secret_or_config(
@@ -81,13 +86,14 @@ impl Daemon {
         spec: SecretOrConfigSpec,
     ) -> Result<(), ApiError> {
         let (reference, version) = (id.to_owned(), Version(version));
-        self.control()?
+        self.swarm
+            .control()?
             .execute(ControlRequest::UpdateSecretOrConfig { kind, reference, version, spec: Box::new(spec) })
             .await
     }
 
     async fn remove_secret_or_config(&self, kind: SecretOrConfigKind, id: &str) -> Result<(), ApiError> {
-        self.control()?.execute(ControlRequest::RemoveSecretOrConfig { kind, reference: id.to_owned() }).await
+        self.swarm.control()?.execute(ControlRequest::RemoveSecretOrConfig { kind, reference: id.to_owned() }).await
     }
 }
 

@@ -1,6 +1,7 @@
 //! API backend for services and their tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use base64::Engine;
@@ -18,17 +19,29 @@ use shoal_proto::model::{
     ServiceView, TaskFilter, TaskState, Version,
 };
 use shoal_syntax::access::Right;
+use shoal_worker::WorkerHandle;
 
-use super::Daemon;
 use super::control::{ControlClient, bad_request};
+use super::image_watch::ImageWatch;
+use super::images::Images;
+use super::logs::{logs_of_service, logs_of_task};
 use super::plugins::check_log_plugin;
 use crate::convert::{self, Defaults};
 use crate::labels;
+use crate::swarm::SwarmHandle;
+
+/// Converts requests for services and tasks, and passes them to the leader.
+pub(super) struct Services {
+    pub(super) swarm: SwarmHandle,
+    pub(super) worker: WorkerHandle,
+    pub(super) images: Arc<Images>,
+    pub(super) image_watch: Arc<ImageWatch>,
+}
 
 #[async_trait]
-impl ServiceBackend for Daemon {
+impl ServiceBackend for Services {
     async fn list_services(&self, query: ServiceListQuery) -> Result<Vec<Service>, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let (services, networks) = (control.services().await?, control.networks().await?);
         let matching = services.into_iter().filter(|view| matches(view, &query.filters));
         Ok(matching.map(|view| self.api_service(view, query.status, Defaults::Omit, &networks)).collect())
@@ -39,7 +52,7 @@ impl ServiceBackend for Daemon {
         spec: ServiceSpec,
         query: ServiceCreateQuery,
     ) -> Result<ServiceCreateResponse, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let mut spec = self.convert_service_spec(spec).await?;
         check_log_plugin(&control, &self.worker, spec.task.log_driver.as_ref(), None).await?;
         generate_name_if_empty(&mut spec);
@@ -57,7 +70,7 @@ impl ServiceBackend for Daemon {
     async fn service_problems(&self, spec: ServiceSpec) -> Vec<String> {
         let (mut spec, conversion_error) = convert::service_spec_lenient(spec);
         generate_name_if_empty(&mut spec);
-        let admission_error = match self.control() {
+        let admission_error = match self.swarm.control() {
             Ok(control) => control.execute(ControlRequest::CheckService { spec: Box::new(spec) }).await.err(),
             Err(error) => Some(error),
         };
@@ -65,7 +78,7 @@ impl ServiceBackend for Daemon {
     }
 
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let defaults = if insert_defaults { Defaults::Insert } else { Defaults::Omit };
         Ok(self.api_service(control.service(id).await?, false, defaults, &control.networks().await?))
     }
@@ -76,7 +89,7 @@ impl ServiceBackend for Daemon {
         mut spec: ServiceSpec,
         query: ServiceUpdateQuery,
     ) -> Result<ServiceUpdateResponse, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let current = control.service(id).await?.service;
         let may_deploy = Caller::current().rights.has(Right::Deploy, current.spec.stack());
         let rollback_warnings = current.previous_spec.as_deref().map(labels::service_warnings).unwrap_or_default();
@@ -113,7 +126,7 @@ impl ServiceBackend for Daemon {
         {
             // A forced update picks up a rebuild of an image that is in no registry.
             let auth = spec.task.container.pull_credentials.as_ref().map(auth_config).unwrap_or_default();
-            if self.is_pinned_locally(&image, auth.clone()).await {
+            if self.images.is_pinned_locally(&image, auth.clone()).await {
                 self.pin_image(&mut spec.task, auth).await;
             }
         }
@@ -161,15 +174,15 @@ impl ServiceBackend for Daemon {
     }
 
     async fn remove_service(&self, id: &str) -> Result<Vec<String>, ApiError> {
-        self.control()?.remove_service(id).await
+        self.swarm.control()?.remove_service(id).await
     }
 
     async fn service_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        self.logs_of_service(id, query).await
+        logs_of_service(&self.swarm.control()?, id, query).await
     }
 
     async fn list_tasks(&self, filters: Filters) -> Result<Vec<Task>, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let filter = task_filter(&filters)?;
         let mut tasks = control.tasks(filter).await?;
         // Filter by the service's labels, because tasks have none of their own. `stack ps` relies on this.
@@ -181,46 +194,46 @@ impl ServiceBackend for Daemon {
     }
 
     async fn inspect_task(&self, id: &str) -> Result<Task, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let task = control.task(id).await?;
         Ok(api_tasks(&control, vec![task]).await?.remove(0))
     }
 
     async fn explain_task(&self, id: &str) -> Result<TaskExplanation, ApiError> {
-        Ok(convert::task_explanation(self.control()?.explain_task(id).await?))
+        Ok(convert::task_explanation(self.swarm.control()?.explain_task(id).await?))
     }
 
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let mut explanation = convert::service_explanation(control.explain_service(id).await?);
         let service = control.service(&explanation.service_id).await?.service;
         explanation.notes.extend(labels::service_warnings(&service.spec));
-        explanation.notes.extend(self.image_watch_note(&service).await);
+        explanation.notes.extend(self.image_watch.note(&service).await);
         Ok(explanation)
     }
 
     async fn service_endpoints(&self, id: &str) -> Result<Vec<TaskEndpoint>, ApiError> {
-        Ok(self.control()?.endpoints(id).await?.into_iter().map(convert::task_endpoint).collect())
+        Ok(self.swarm.control()?.endpoints(id).await?.into_iter().map(convert::task_endpoint).collect())
     }
 
     async fn plan(&self, request: PlanRequest) -> Result<Forecast, ApiError> {
         let what_if = convert::what_if(request).map_err(bad_request)?;
         let label_warnings = what_if.spec.as_deref().map(labels::service_warnings).unwrap_or_default();
-        let mut forecast = convert::forecast(self.control()?.plan(what_if).await?);
+        let mut forecast = convert::forecast(self.swarm.control()?.plan(what_if).await?);
         forecast.notes.extend(label_warnings);
         Ok(forecast)
     }
 
     async fn survive(&self, by: &str) -> Result<Survival, ApiError> {
-        Ok(convert::survival(self.control()?.survive(by).await?))
+        Ok(convert::survival(self.swarm.control()?.survive(by).await?))
     }
 
     async fn task_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        self.logs_of_task(id, query).await
+        logs_of_task(&self.swarm.control()?, id, query).await
     }
 }
 
-impl Daemon {
+impl Services {
     fn api_service(
         &self,
         view: ServiceView,
@@ -240,6 +253,15 @@ impl Daemon {
         match convert::service_spec(spec.clone()) {
             Ok(converted) => Ok(converted),
             Err(_) => Err(ApiError::invalid_parameter(self.service_problems(spec).await.join("; "))),
+        }
+    }
+
+    /// Pins the image to the digest that its tag currently points to. If the lookup fails, the image stays as it is.
+    async fn pin_image(&self, task: &mut model::TaskSpec, auth: AuthConfig) {
+        let tag = without_digest(&task.container.image).to_owned();
+        match self.images.resolve_service_image(&tag, auth).await {
+            Ok(found) => set_pin(task, found),
+            Err(error) => tracing::warn!(image = tag, %error, "failed to resolve the image digest"),
         }
     }
 }
@@ -335,17 +357,6 @@ pub(super) fn kept_credentials(stored: &model::ServiceSpec, new: &model::Service
 pub(super) fn auth_config(stored: &PullCredentials) -> AuthConfig {
     let json = base64::engine::general_purpose::URL_SAFE.decode(&stored.registry_auth.0);
     json.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
-}
-
-impl Daemon {
-    /// Pins the image to the digest that its tag currently points to. If the lookup fails, the image stays as it is.
-    async fn pin_image(&self, task: &mut model::TaskSpec, auth: AuthConfig) {
-        let tag = without_digest(&task.container.image).to_owned();
-        match self.resolve_service_image(&tag, auth).await {
-            Ok(found) => set_pin(task, found),
-            Err(error) => tracing::warn!(image = tag, %error, "failed to resolve the image digest"),
-        }
-    }
 }
 
 pub(super) fn without_digest(image: &str) -> &str {

@@ -12,18 +12,25 @@ use shoal_manager::ca::{JoinToken, TokenSecret};
 use shoal_manager::keys::UnlockKey;
 use shoal_manager::signing::Signer;
 use shoal_proto::model::{ClusterSpec, ControlRequest, NodeView, Reachability, Role, Rotation, Version};
+use shoal_worker::WorkerHandle;
 
-use super::Daemon;
+use super::backup::{create_backup, restore_backup};
 use super::control::bad_request;
 use super::plugins::check_log_plugin;
 use crate::convert;
 use crate::swarm::address::{self, AddressFlags};
-use crate::swarm::{InitParameters, JoinParameters, Membership, SwarmError, now};
+use crate::swarm::{InitParameters, JoinParameters, Membership, SwarmError, SwarmHandle, now};
+
+/// Manages the swarm's settings, its nodes and this node's membership.
+pub(super) struct SwarmAdmin {
+    pub(super) swarm: SwarmHandle,
+    pub(super) worker: WorkerHandle,
+}
 
 #[async_trait]
-impl SwarmBackend for Daemon {
+impl SwarmBackend for SwarmAdmin {
     async fn inspect_swarm(&self) -> Result<Swarm, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let (cluster, roots) = control.cluster_and_roots().await?;
         Ok(Swarm {
             cluster: convert::cluster_info(&cluster, roots.desired()),
@@ -87,7 +94,7 @@ impl SwarmBackend for Daemon {
         if !force {
             self.check_swarm_state_is_loaded()?;
         }
-        if !force && let Ok(control) = self.control() {
+        if !force && let Ok(control) = self.swarm.control() {
             return Err(ApiError::unavailable(leave_warning(&control.manager().local_status().members)));
         }
         self.swarm.leave().await.map_err(membership_error)
@@ -98,7 +105,7 @@ impl SwarmBackend for Daemon {
     }
 
     async fn unlock_key(&self) -> Result<String, ApiError> {
-        let key = self.control()?.cluster().await?.unlock_key;
+        let key = self.swarm.control()?.cluster().await?.unlock_key;
         Ok(key.map(|key| key.0).unwrap_or_default())
     }
 
@@ -107,22 +114,22 @@ impl SwarmBackend for Daemon {
     }
 
     async fn backup_swarm(&self, request: BackupRequest) -> Result<Bytes, ApiError> {
-        self.create_backup(request).await
+        create_backup(&self.swarm, request).await
     }
 
     async fn restore_swarm(&self, query: RestoreQuery, file: Bytes) -> Result<BackupSummary, ApiError> {
-        self.restore_backup(query, file).await
+        restore_backup(&self.swarm, query, file).await
     }
 
     async fn list_nodes(&self, filters: Filters) -> Result<Vec<Node>, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let (_, roots) = control.cluster_and_roots().await?;
         let matching = control.nodes().await?.into_iter().filter(|view| matches(view, &filters));
         Ok(matching.map(|view| convert::node(view, &roots)).collect())
     }
 
     async fn inspect_node(&self, id: &str) -> Result<Node, ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let own_id = self.swarm.view().node.map(|node| node.to_string());
         let reference = if id == "self" { own_id.unwrap_or_else(|| id.to_owned()) } else { id.to_owned() };
         let (_, roots) = control.cluster_and_roots().await?;
@@ -130,18 +137,18 @@ impl SwarmBackend for Daemon {
     }
 
     async fn update_node(&self, id: &str, version: u64, spec: NodeSpec) -> Result<(), ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let node = control.node(id).await?.node.id;
         let request = ControlRequest::UpdateNode { node, version: Version(version), spec: convert::node_spec(spec) };
         control.execute(request).await
     }
 
     async fn remove_node(&self, id: &str, force: bool) -> Result<(), ApiError> {
-        self.control()?.execute(ControlRequest::RemoveNode { reference: id.to_owned(), force }).await
+        self.swarm.control()?.execute(ControlRequest::RemoveNode { reference: id.to_owned(), force }).await
     }
 }
 
-impl Daemon {
+impl SwarmAdmin {
     /// Updates the swarm settings. Fields that `spec` leaves unset come from `base`.
     async fn change_settings(
         &self,
@@ -149,7 +156,7 @@ impl Daemon {
         mut spec: SwarmSpec,
         base: &ClusterSpec,
     ) -> Result<(), ApiError> {
-        let control = self.control()?;
+        let control = self.swarm.control()?;
         let before = control.cluster().await?;
         let root = &before.root_ca.certificate_pem;
         let fresh = |rotate: bool| rotate.then(|| JoinToken::new(root, TokenSecret(rand::rng().random())).to_text());
@@ -158,8 +165,13 @@ impl Daemon {
             external.ca_cert.clone_from(root);
         }
         let spec = convert::cluster_spec(spec, base).map_err(bad_request)?;
-        check_log_plugin(&self.control()?, &self.worker, spec.log_driver.as_ref(), before.spec.log_driver.as_ref())
-            .await?;
+        check_log_plugin(
+            &self.swarm.control()?,
+            &self.worker,
+            spec.log_driver.as_ref(),
+            before.spec.log_driver.as_ref(),
+        )
+        .await?;
         let signer = Signer::new(&before.root_ca, &spec, Some(control.manager().client_cert_resolver()));
         let change = signer.plan_change(&before.spec, target, now()).await;
         let locks = spec.autolock_managers;
@@ -180,7 +192,7 @@ impl Daemon {
 
     /// Applies the settings given with `--force-new-cluster` to the recovered swarm.
     async fn amend_settings(&self, mut spec: SwarmSpec) -> Result<(), ApiError> {
-        let current = self.control()?.cluster().await?;
+        let current = self.swarm.control()?.cluster().await?;
         if spec.ca_config.force_rotate == 0 {
             spec.ca_config.force_rotate = current.spec.ca.force_rotate;
         }
@@ -189,6 +201,19 @@ impl Daemon {
         }
         let query = SwarmUpdateQuery { version: current.meta.version.0, rotate: Default::default() };
         self.change_settings(query, spec, &current.spec).await
+    }
+
+    /// Fails if this node may have a Raft log that it could not load. Leaving the swarm would delete the log.
+    fn check_swarm_state_is_loaded(&self) -> Result<(), ApiError> {
+        let view = self.swarm.view();
+        let may_be_manager = view.node.is_none() || view.role == Role::Manager;
+        if view.membership == Membership::Error && view.manager.is_none() && may_be_manager {
+            let cause = &view.error;
+            return Err(ApiError::unavailable(format!(
+                "leaving deletes this node's swarm state, which is not loaded ({cause}); use `--force` to leave anyway"
+            )));
+        }
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 //! A node that fails or is silent gets an entry with an error, and delays the response only until a common deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 
@@ -17,20 +18,29 @@ use shoal_engine::{ContainerRecord, HostCpu, HostMemory, Owner};
 use shoal_proto::model::{Node, NodeState, TaskFilter, TaskState};
 use shoal_syntax::access::Right;
 use shoal_volume::Volume;
+use shoal_worker::WorkerHandle;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use super::Daemon;
 use super::containers::container_error;
 use super::control::ControlClient;
+use super::remote::NodeQueries;
 use super::volumes::volume_error;
 use crate::convert::{self, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, label};
 use crate::limits::{NODE_STATS_TIMEOUT, NODE_VOLUMES_TIMEOUT, VOLUME_SIZES_TIMEOUT};
+use crate::settings::Settings;
+
+/// Reports the usage and the volumes of this node, or of all nodes.
+pub(super) struct SwarmUsage {
+    pub(super) settings: Arc<Settings>,
+    pub(super) nodes: NodeQueries,
+    pub(super) worker: WorkerHandle,
+}
 
 #[async_trait]
-impl SwarmUsageBackend for Daemon {
+impl SwarmUsageBackend for SwarmUsage {
     async fn swarm_stats(&self, nodes: Vec<String>, mut tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError> {
-        let control = self.control()?;
+        let control = self.nodes.swarm.control()?;
         let mut nodes = select_nodes(&control, &nodes).await?;
         if !tasks.services.is_empty() {
             for service in &mut tasks.services {
@@ -92,7 +102,7 @@ impl SwarmUsageBackend for Daemon {
     }
 
     async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {
-        let nodes = select_nodes(&self.control()?, &nodes).await?;
+        let nodes = select_nodes(&self.nodes.swarm.control()?, &nodes).await?;
         let path = format!("/shoal/node/volumes?size={measure}");
         let timeout = if measure { NODE_VOLUMES_TIMEOUT + VOLUME_SIZES_TIMEOUT } else { NODE_VOLUMES_TIMEOUT };
         let results = self.nodes.ask(nodes, |_| path.clone(), |_| self.node_volumes(measure), timeout).await;
@@ -132,15 +142,15 @@ impl SwarmUsageBackend for Daemon {
     }
 
     async fn volume_records(&self) -> Result<Vec<VolumeRecord>, ApiError> {
-        Ok(self.control()?.volume_records().await?.into_iter().map(convert::volume_record).collect())
+        Ok(self.nodes.swarm.control()?.volume_records().await?.into_iter().map(convert::volume_record).collect())
     }
 
     async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
-        Ok(VolumeForgetResponse { notes: self.control()?.forget_volume(name, node).await? })
+        Ok(VolumeForgetResponse { notes: self.nodes.swarm.control()?.forget_volume(name, node).await? })
     }
 }
 
-impl Daemon {
+impl SwarmUsage {
     /// Measures volumes until [`VOLUME_SIZES_TIMEOUT`] has passed, and then adds a warning.
     async fn volume_sizes(&self, volumes: &[Volume], warnings: &mut Vec<String>) -> BTreeMap<String, u64> {
         let deadline = Instant::now() + VOLUME_SIZES_TIMEOUT;
@@ -164,7 +174,7 @@ impl Daemon {
     /// Returns this node's ID, which is empty outside a swarm, and its hostname.
     fn own_names(&self) -> (String, String) {
         let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
-        (self.swarm.view().node.map(|node| node.to_string()).unwrap_or_default(), hostname)
+        (self.nodes.swarm.view().node.map(|node| node.to_string()).unwrap_or_default(), hostname)
     }
 }
 

@@ -13,19 +13,38 @@ use shoal_api::{SwarmMembership, SystemBackend};
 use shoal_plugin::Capability;
 use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeView};
 use shoal_runtime::host::HostSupport;
+use shoal_worker::WorkerHandle;
 use tokio::runtime::Handle;
 
-use super::Daemon;
+use super::events::event_feed;
+use super::images::Images;
+use super::plugins::Plugins;
+use crate::doctor::swarm::SwarmDoctor;
+use crate::events::EventBus;
 use crate::host::{HostFacts, file_system_name};
 use crate::labels::{self, LabelTarget};
-use crate::swarm::Membership;
+use crate::settings::Settings;
+use crate::swarm::{Membership, SwarmHandle};
 use crate::{convert, doctor};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const COMMIT: &str = env!("SHOAL_COMMIT");
 
+/// Describes, checks and shuts down this host.
+pub(super) struct System {
+    pub(super) settings: Arc<Settings>,
+    /// Identifies this engine for the lifetime of its data root.
+    pub(super) engine_id: Arc<str>,
+    pub(super) swarm: SwarmHandle,
+    pub(super) worker: WorkerHandle,
+    pub(super) events: EventBus,
+    pub(super) images: Arc<Images>,
+    pub(super) plugins: Arc<Plugins>,
+    pub(super) doctor: SwarmDoctor,
+}
+
 #[async_trait]
-impl SystemBackend for Daemon {
+impl SystemBackend for System {
     fn server_version(&self) -> String {
         VERSION.to_owned()
     }
@@ -70,9 +89,9 @@ impl SystemBackend for Daemon {
         let containers = self.worker.containers().list();
         let active = containers.iter().filter(|view| view.is_active()).count();
         let paused = containers.iter().filter(|view| view.paused).count();
-        let images = self.list_images(ImageListQuery::default()).await?.len();
+        let images = self.images.list_images(ImageListQuery::default()).await?.len();
         let swarm = self.swarm_info().await;
-        let proxies = self.images().proxies();
+        let proxies = self.worker.images().proxies();
         let engine = self.worker.containers().clone();
         let devices = tokio::task::spawn_blocking(move || engine.cdi_devices()).await;
         let devices = devices.map_err(|error| ApiError::system(format!("failed to list CDI devices: {error}")))?;
@@ -123,7 +142,7 @@ impl SystemBackend for Daemon {
     async fn doctor(&self) -> Result<DoctorReport, ApiError> {
         let settings = Arc::clone(&self.settings);
         let host = tokio::task::spawn_blocking(move || doctor::host_checks(&settings));
-        let swarm = doctor::swarm::swarm_checks(self).await;
+        let swarm = self.doctor.checks().await;
         let mut checks = host.await.map_err(|error| ApiError::system(format!("failed to check the host: {error}")))?;
         checks.extend(swarm);
         Ok(DoctorReport { checks })
@@ -133,20 +152,20 @@ impl SystemBackend for Daemon {
         tracing::info!("the host is shutting down; stopping all containers");
         self.worker.shut_down_host().await.map_err(|error| ApiError::system(shoal_fs::chain(&error)))?;
         self.worker.containers().finish_plugin_calls().await;
-        self.stop_plugins().await
+        self.plugins.stop_plugins().await
     }
 
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError> {
-        self.log_in(auth).await?;
+        self.images.log_in(auth).await?;
         Ok(AuthStatus { status: "Login Succeeded".to_owned(), ..AuthStatus::default() })
     }
 
     async fn events(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
-        self.event_feed(since).await
+        event_feed(&self.worker, &self.events, since).await
     }
 }
 
-impl Daemon {
+impl System {
     /// Returns the part of `GET /info` that describes the drivers and what they can do on this host.
     fn capabilities(&self) -> SystemInfo {
         let (support, settings) = (HostSupport::get(), &self.settings);
@@ -192,8 +211,14 @@ impl Daemon {
     }
 
     fn warnings(&self, swarm: &SwarmInfo) -> Vec<String> {
-        let exposure = self.settings.api.exposure_warnings();
-        let all = [exposure, HostSupport::get().warnings(), swarm.warnings.clone(), self.unreadable_objects()];
+        let all = [
+            self.settings.api.exposure_warnings(),
+            HostSupport::get().warnings(),
+            swarm.warnings.clone(),
+            self.worker.containers().unreadable(),
+            self.worker.images().unreadable(),
+            self.worker.volumes().unreadable(),
+        ];
         all.iter().flatten().map(|warning| format!("WARNING: {warning}")).collect()
     }
 
@@ -233,7 +258,7 @@ impl Daemon {
         }
         info.remote_managers =
             Some(view.managers.iter().map(|addr| Peer { node_id: String::new(), addr: addr.clone() }).collect());
-        let Ok(control) = self.control() else { return info };
+        let Ok(control) = self.swarm.control() else { return info };
         // `GET /info` must work during an election, so fields that the managers cannot provide now stay empty.
         let request = async { Ok::<_, ApiError>((control.cluster_and_roots().await?, control.nodes().await?)) };
         match request.await {

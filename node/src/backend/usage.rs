@@ -1,6 +1,7 @@
 //! API backend for container stats, process lists, disk usage and pruning.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use shoal_api::types::{
@@ -16,18 +17,26 @@ use shoal_engine::{ContainerError, ContainerView, Owner, log_size};
 use shoal_image::{CacheEntry, CachePrune};
 use shoal_proto::model::Timestamp;
 use shoal_volume::{VolumeError, is_kept_copy};
+use shoal_worker::WorkerHandle;
 use tokio::task::spawn_blocking;
 
-use super::Daemon;
-use super::containers::container_error;
+use super::containers::{Containers, container_error};
 use super::control::bad_request;
-use super::images::{bytes, delete_item, image_error};
-use super::volumes::volume_error;
+use super::images::{Images, bytes, delete_item, image_error};
+use super::volumes::{Volumes, volume_error};
 use crate::convert;
 use crate::host::HostFacts;
 
+/// Measures and prunes this node's objects.
+pub(super) struct Usage {
+    pub(super) worker: WorkerHandle,
+    pub(super) images: Arc<Images>,
+    pub(super) containers: Arc<Containers>,
+    pub(super) volumes: Arc<Volumes>,
+}
+
 #[async_trait]
-impl UsageBackend for Daemon {
+impl UsageBackend for Usage {
     async fn container_stats(&self, id: &str) -> Result<ContainerStats, ApiError> {
         let containers = self.worker.containers();
         let view = containers.inspect(id).map_err(container_error)?;
@@ -48,19 +57,20 @@ impl UsageBackend for Daemon {
     async fn disk_usage(&self, query: DiskUsageQuery) -> Result<DiskUsage, ApiError> {
         let mut usage = DiskUsage::default();
         if query.images {
-            usage.layers_size = bytes(self.images().layers_size());
-            usage.images = Some(self.list_images(ImageListQuery { shared_size: true, ..Default::default() }).await?);
+            usage.layers_size = bytes(self.worker.images().layers_size());
+            usage.images =
+                Some(self.images.list_images(ImageListQuery { shared_size: true, ..Default::default() }).await?);
         }
         if query.containers {
             let all = ContainerListQuery { all: true, size: true, ..Default::default() };
-            usage.containers = Some(self.list_containers(all).await?);
+            usage.containers = Some(self.containers.list_containers(all).await?);
             usage.logs = Some(self.log_usage().await?);
         }
         if query.volumes {
-            usage.volumes = Some(self.measured_volumes().await?);
+            usage.volumes = Some(self.volumes.measured_volumes().await?);
         }
         if query.build_cache {
-            let entries = self.images().cache_entries().await.map_err(|error| image_error(&error))?;
+            let entries = self.worker.images().cache_entries().await.map_err(|error| image_error(&error))?;
             usage.build_cache = Some(entries.into_iter().map(build_cache_record).collect());
         }
         Ok(usage)
@@ -75,7 +85,7 @@ impl UsageBackend for Daemon {
             if !matches_prune_query(record.created_at, record.config.labels.clone().into_iter().collect(), &query) {
                 continue;
             }
-            let written = self.writable_layer_size(&record.id).await;
+            let written = self.containers.writable_layer_size(&record.id).await;
             match self.worker.containers().remove(&record.id, false, false).await {
                 Ok(()) => {
                     deleted.push(record.id.clone());
@@ -92,8 +102,8 @@ impl UsageBackend for Daemon {
 
     async fn prune_images(&self, query: PruneQuery) -> Result<ImagesPruneResponse, ApiError> {
         let dangling_only = !query.filters.values("dangling").any(|value| matches!(value, "false" | "0"));
-        let kept = self.images_kept_for_swarm();
-        let pruned = self.images().prune(move |image| {
+        let kept = self.images.kept_for_swarm();
+        let pruned = self.worker.images().prune(move |image| {
             let built = Timestamp(image.created_seconds().saturating_mul(1_000_000_000));
             (!dangling_only || image.repo_tags.is_empty())
                 && !kept.contains(&image.id)
@@ -106,10 +116,10 @@ impl UsageBackend for Daemon {
     }
 
     async fn prune_volumes(&self, query: PruneQuery, all: bool) -> Result<VolumesPruneResponse, ApiError> {
-        self.check_volume_users_are_known()?;
+        self.volumes.check_volume_users_are_known()?;
         let volumes = self.worker.volumes().clone();
         let found = volumes.list().map_err(volume_error)?;
-        let mut used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();
+        let mut used: BTreeSet<String> = self.volumes.used_volumes().map(|(name, _)| name).collect();
         // A service that sleeps or is scaled to zero has no container.
         let assignments = self.worker.assignments();
         used.extend(assignments.local_volumes.iter().filter(|(_, it)| it.is_in_use).map(|(name, _)| name.clone()));
@@ -147,7 +157,7 @@ impl UsageBackend for Daemon {
         let options =
             CachePrune { all, unused_since: until.map(nanos), reserved_space, max_used_space, min_free_space };
         let matches = move |entry: &CacheEntry| filters.iter().all(|(field, value)| entry.matches(field, value));
-        let pruned = self.images().prune_cache(options, matches).await.map_err(|error| image_error(&error))?;
+        let pruned = self.worker.images().prune_cache(options, matches).await.map_err(|error| image_error(&error))?;
         let space_reclaimed = pruned.iter().map(CacheEntry::reclaimable).sum();
         self.publish_prune(LocalEventKind::Builder, space_reclaimed);
         let caches_deleted = (!pruned.is_empty()).then(|| pruned.into_iter().map(|entry| entry.id).collect());
@@ -155,7 +165,7 @@ impl UsageBackend for Daemon {
     }
 }
 
-impl Daemon {
+impl Usage {
     fn publish_prune(&self, kind: LocalEventKind, reclaimed: u64) {
         let attributes = [("reclaimed".to_owned(), reclaimed.to_string())].into();
         self.worker.publish_event(LocalEvent {
@@ -182,29 +192,6 @@ impl Daemon {
         logs.retain(|log| log.size > 0);
         logs.sort_by_key(|log| std::cmp::Reverse(log.size));
         Ok(logs)
-    }
-
-    /// Returns the size of a container's writable layer, and that size plus its image's, in bytes.
-    pub(super) async fn container_sizes(&self, container: &str, image: &str) -> (i64, i64) {
-        let written = self.writable_layer_size(container).await;
-        let image = self.images().inspect(image).map_or(0, |image| image.size);
-        (bytes(written), bytes(written.saturating_add(image)))
-    }
-
-    /// Returns the size of a container's writable layer in bytes, or zero if the container no longer exists.
-    async fn writable_layer_size(&self, container: &str) -> u64 {
-        let (images, container) = (self.images().clone(), container.to_owned());
-        let written = spawn_blocking(move || images.writable_layer_size(&container)).await;
-        written.ok().and_then(Result::ok).unwrap_or_default()
-    }
-
-    /// Returns the volume name and container ID of each volume mount.
-    pub(super) fn used_volumes(&self) -> impl Iterator<Item = (String, String)> {
-        self.worker.containers().list().into_iter().flat_map(|view| {
-            let names: Vec<String> =
-                view.record.mounts.iter().filter_map(|mount| mount.volume().map(str::to_owned)).collect();
-            names.into_iter().map(move |name| (name, view.record.id.clone()))
-        })
     }
 }
 

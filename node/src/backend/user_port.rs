@@ -22,7 +22,7 @@ use crate::limits::{LEADERLESS_USERS_MAX, USER_PORT_RETRY};
 /// Also copies the audit log and ends revoked users' execs. Runs until the swarm actor stops.
 pub(crate) async fn serve_users(daemon: Arc<Daemon>) {
     let daemon = &daemon;
-    let as_manager = daemon.swarm.with_each_manager(|manager| async move {
+    let as_manager = daemon.nodes.swarm.with_each_manager(|manager| async move {
         let is_current = ResetOnDrop(&daemon.access.is_current);
         tokio::select! {
             () = follow_store(daemon, &manager) => {}
@@ -61,7 +61,7 @@ async fn follow_leader(is_current: &watch::Sender<bool>, manager: &ManagerHandle
     }
 }
 
-async fn follow_store(daemon: &Arc<Daemon>, manager: &ManagerHandle) {
+async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
     let mut changes = manager.subscribe_changes();
     let mut serving: Option<(UserPort, DropGuard)> = None;
     loop {
@@ -95,7 +95,7 @@ async fn follow_store(daemon: &Arc<Daemon>, manager: &ManagerHandle) {
 }
 
 async fn start(
-    daemon: &Arc<Daemon>,
+    daemon: &Daemon,
     manager: &ManagerHandle,
     settings: &UserPort,
 ) -> Result<DropGuard, Box<dyn Error + Send + Sync>> {
@@ -104,9 +104,9 @@ async fn start(
         Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, settings.port)).await?,
     };
     let hostname = nix::unistd::gethostname()?.to_string_lossy().into_owned();
-    let own = [daemon.swarm.view().address.clone(), hostname, "localhost".to_owned(), "127.0.0.1".to_owned()];
+    let own = [daemon.nodes.swarm.view().address.clone(), hostname, "localhost".to_owned(), "127.0.0.1".to_owned()];
     let config = users::server_config(&user_ca(manager).await?, settings.names.iter().cloned().chain(own).collect())?;
     let stop = CancellationToken::new();
-    tokio::spawn(shoal_api::serve(vec![Listener::Users(socket, ServerTls::new(config))], daemon.clone(), stop.clone()));
+    tokio::spawn(shoal_api::serve(vec![Listener::Users(socket, ServerTls::new(config))], daemon.api(), stop.clone()));
     Ok(stop.drop_guard())
 }

@@ -13,15 +13,14 @@ use tokio::sync::watch;
 
 use super::backup::SNAPSHOT_TIMEOUT;
 use super::control::to_api_error;
-use super::control_of;
 use crate::convert;
 use crate::limits::{OIDC_CERTIFICATE_LIFETIME, USER_CERTIFICATE_LIFETIME, USER_CERTIFICATE_LIFETIME_MAX};
 use crate::swarm::SwarmHandle;
 
-#[derive(Debug, Clone)]
+/// Manages users, and issues their certificates.
 pub(super) struct Users {
-    pub(super) swarm: SwarmHandle,
-    pub(super) issuers: Issuers,
+    swarm: SwarmHandle,
+    issuers: Issuers,
     /// Why this manager does not listen on the port for users.
     pub(super) port_failure: watch::Sender<Option<String>>,
 }
@@ -62,13 +61,17 @@ pub(super) async fn user_ca(manager: &ManagerHandle) -> Result<Issued, ApiError>
 }
 
 impl Users {
+    pub(super) fn new(swarm: SwarmHandle) -> Self {
+        Self { swarm, issuers: Issuers::default(), port_failure: watch::Sender::new(None) }
+    }
+
     async fn tables(&self) -> Result<Tables, ApiError> {
-        current_tables(control_of(&self.swarm)?.manager()).await
+        current_tables(self.swarm.control()?.manager()).await
     }
 
     async fn execute(&self, request: AccessRequest) -> Result<(), ApiError> {
         let ends_connection = matches!(&request, AccessRequest::Renew { name, .. } if *name == Caller::current().name);
-        control_of(&self.swarm)?.execute(ControlRequest::Access { request: Box::new(request) }).await?;
+        self.swarm.control()?.execute(ControlRequest::Access { request: Box::new(request) }).await?;
         // The user's next connection may be to this manager.
         if !ends_connection {
             let _applied_later = self.tables().await;
@@ -93,7 +96,7 @@ impl Users {
         let UserPort { port, names } = port_settings(&tables).ok_or_else(|| {
             ApiError::conflict("the managers do not serve users yet: run shoal swarm update --user-port 2376")
         })?;
-        let ca = user_ca(control_of(&self.swarm)?.manager()).await?;
+        let ca = user_ca(self.swarm.control()?.manager()).await?;
         if let Some(error) = &*self.port_failure.borrow() {
             return Err(ApiError::conflict(format!(
                 "this manager cannot serve users on port {port}: {error}; choose another with shoal swarm update --user-port"
@@ -185,7 +188,9 @@ impl UserBackend for Users {
 
     async fn sign_in(&self, LoginRequest { user: name, token }: LoginRequest) -> Result<UserCredentials, ApiError> {
         let refused = |error: TokenError| ApiError::unauthorized(format!("{DENIED}{error}"));
-        let user = control_of(&self.swarm)?
+        let user = self
+            .swarm
+            .control()?
             .tables()
             .await?
             .user_named(&name)

@@ -1,29 +1,72 @@
-//! API backend for this node's volumes.
+//! API backend for volumes.
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{Filters, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
-use shoal_api::{ApiError, ErrorKind};
+use async_trait::async_trait;
+use shoal_api::types::{Filters, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
+use shoal_api::{ApiError, ErrorKind, VolumeBackend};
 use shoal_plugin::{PluginError, short_name};
-use shoal_proto::model::Timestamp;
+use shoal_proto::model::{ControlRequest, Timestamp, Version};
 use shoal_volume::{self as volumes, DriverOptions, PluginVolumeView, VolumeError};
+use shoal_worker::WorkerHandle;
 use tokio::task::spawn_blocking;
 
-use super::Daemon;
 use super::containers::container_error;
+use super::control::bad_request;
 use super::images::bytes;
 use crate::convert;
+use crate::swarm::SwarmHandle;
 
-impl Daemon {
+/// Manages this node's volumes and, on a manager, cluster volumes.
+pub(super) struct Volumes {
+    pub(super) swarm: SwarmHandle,
+    pub(super) worker: WorkerHandle,
+}
+
+#[async_trait]
+impl VolumeBackend for Volumes {
+    async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
+        if request.cluster_volume_spec.is_none() {
+            return self.create_node_volume(request).await;
+        }
+        let spec = convert::volume_spec(request).map_err(bad_request)?;
+        self.swarm.control()?.create_volume(spec).await.map(convert::cluster_volume)
+    }
+
+    async fn update_volume(&self, name: &str, version: u64, availability: NodeAvailability) -> Result<(), ApiError> {
+        let request = ControlRequest::UpdateVolume {
+            reference: name.to_owned(),
+            version: Version(version),
+            availability: convert::availability(availability),
+        };
+        self.swarm.control()?.execute(request).await
+    }
+
+    async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
+        let removed = match (self.remove_node_volume(name, force).await, self.swarm.control()) {
+            (Err(error), Ok(control)) if error.kind == ErrorKind::NotFound => {
+                control.execute(ControlRequest::RemoveVolume { reference: name.to_owned(), force }).await
+            }
+            (removed, _) => removed,
+        };
+        removed.or_else(|error| if force && error.kind == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    }
+
+    async fn inspect_plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError> {
+        // "Not found" would say that the volume is missing, when only its plugin is.
+        let found = self.worker.volumes().inspect_in_plugin(name).await;
+        Ok(found.map_err(|error| ApiError::from_source(&error))?.map(api_plugin_volume))
+    }
+
     /// Lists local volumes, those of plugins and, on a manager, cluster volumes. If a plugin or the leader is
     /// unavailable, the response has a warning instead.
-    pub(super) async fn all_volumes(&self, filters: &Filters) -> Result<VolumeListResponse, ApiError> {
+    async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
         let volumes = self.worker.volumes().list().map_err(|error| container_error(error.into()))?;
         let mut used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();
         let wants_plugins = filters.matches("driver", |driver| driver != "local");
         let (plugin_volumes, mut warnings) =
             if wants_plugins { self.worker.volumes().list_in_plugins(&used).await } else { Default::default() };
-        let cluster_volumes = match self.control() {
+        let cluster_volumes = match self.swarm.control() {
             Ok(control) if wants_plugins => control.volumes().await,
             _ => Ok(Vec::new()),
         };
@@ -44,7 +87,9 @@ impl Daemon {
         };
         Ok(VolumeListResponse { volumes: all.filter(is_match).collect(), warnings })
     }
+}
 
+impl Volumes {
     /// Lists all local volumes with their reference counts and sizes.
     pub(super) async fn measured_volumes(&self) -> Result<Vec<Volume>, ApiError> {
         let used: Vec<String> = self.used_volumes().map(|(name, _)| name).collect();
@@ -61,14 +106,8 @@ impl Daemon {
         spawn_blocking(measure).await.map_err(|error| ApiError::from_source(&error))?
     }
 
-    pub(super) async fn plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError> {
-        // "Not found" would say that the volume is missing, when only its plugin is.
-        let found = self.worker.volumes().inspect_in_plugin(name).await;
-        Ok(found.map_err(|error| ApiError::from_source(&error))?.map(api_plugin_volume))
-    }
-
     /// Creates a local volume or a plugin's. Without a driver, it returns a plugin's volume of that name if there is one.
-    pub(super) async fn create_node_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
+    async fn create_node_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
         let (volumes, name) = (self.worker.volumes(), &request.name);
         let (labels, options) = (request.labels.into_iter().collect(), request.driver_opts.into_iter().collect());
         let plugin = match request.driver.as_str() {
@@ -84,7 +123,7 @@ impl Daemon {
     }
 
     /// Removes a local volume or a plugin's.
-    pub(super) async fn remove_node_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
+    async fn remove_node_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
         let plugin = self.worker.volumes().find_plugin(name).await.map_err(volume_error)?;
         if plugin.is_none() {
             self.worker.volumes().inspect(name).map_err(volume_error)?;
@@ -104,6 +143,23 @@ impl Daemon {
         let (volumes, name) = (self.worker.volumes().clone(), name.to_owned());
         let removed = spawn_blocking(move || volumes.remove(&name)).await;
         removed.map_err(|error| ApiError::from_source(&error))?.map_err(volume_error)
+    }
+
+    /// Returns the volume name and container ID of each volume mount.
+    pub(super) fn used_volumes(&self) -> impl Iterator<Item = (String, String)> {
+        self.worker.containers().list().into_iter().flat_map(|view| {
+            let names: Vec<String> =
+                view.record.mounts.iter().filter_map(|mount| mount.volume().map(str::to_owned)).collect();
+            names.into_iter().map(move |name| (name, view.record.id.clone()))
+        })
+    }
+
+    /// Fails while a container is unreadable, because it may use any volume.
+    pub(super) fn check_volume_users_are_known(&self) -> Result<(), ApiError> {
+        match self.worker.containers().unreadable().first() {
+            Some(cause) => Err(ApiError::conflict(format!("cannot tell which volumes are in use: {cause}"))),
+            None => Ok(()),
+        }
     }
 }
 

@@ -1,78 +1,90 @@
 //! The checks of `shoal doctor` that concern the other nodes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use shoal_api::types::{DoctorCheck, Filters, Node, NodeState, NodeStatus, Protection};
-use shoal_api::{BackendParts as _, SwarmBackend as _};
+use shoal_api::{ProtectionBackend, RouteBackend, SwarmBackend, UserBackend};
 use tokio::net::TcpStream;
 
 use super::{FREE_SPACE, error, ok, warning};
-use crate::backend::Daemon;
 use crate::limits::DOCTOR_CONNECT_TIMEOUT;
-use crate::swarm::Membership;
+use crate::swarm::{Membership, SwarmHandle};
 
-/// Checks that this node reaches every manager. A manager also reports the nodes that are down, have a full disk or
-/// have found a fault.
-pub(crate) async fn swarm_checks(backend: &Daemon) -> Vec<DoctorCheck> {
-    let view = backend.swarm.view();
-    match view.membership {
-        Membership::Active => {}
-        Membership::Inactive => return vec![ok("swarm", "this node is not in a swarm")],
-        Membership::Pending => return vec![warning("swarm", "the daemon is starting", "retry shortly")],
-        Membership::Locked => return vec![error("swarm", "this manager is locked", "run 'shoal swarm unlock'")],
-        Membership::Error => return vec![error("swarm", view.error.clone(), "read the daemon's log")],
-    }
-    let mut checks = join_all(view.managers.iter().map(|address| manager(address))).await;
-    if view.manager.is_some() {
-        match backend.list_nodes(Filters::default()).await {
-            Ok(nodes) => {
-                let slots = backend.protection().protections(None).await.unwrap_or_default();
-                let problems: Vec<DoctorCheck> = nodes.iter().flat_map(|node| node_problems(node, &slots)).collect();
-                if problems.is_empty() {
-                    checks.push(ok("nodes", format!("{} ready", nodes.len())));
-                }
-                checks.extend(problems);
-                checks.extend(route_problems(backend).await);
-                for slot in slots {
-                    let name = format!("data of {}", slot.subject);
-                    checks.extend(
-                        slot.problems.iter().map(|problem| warning(&name, problem, "see 'shoal backup status'")),
-                    );
-                }
-                for user in backend.users().list_users().await.unwrap_or_default() {
-                    if let Some([problem, fix]) = user.oidc.and_then(|trust| trust.warning(&user.name)) {
-                        checks.push(warning(&format!("user {}", user.name), problem, fix));
-                    }
-                }
-            }
-            Err(failure) => {
-                let fix = "bring back a majority of the managers, or run 'shoal swarm recover'";
-                checks.push(error("nodes", failure.to_string(), fix));
-            }
-        }
-    }
-    checks
+/// The parts of the backend that the checks read.
+pub(crate) struct SwarmDoctor {
+    pub(crate) swarm: SwarmHandle,
+    pub(crate) nodes: Arc<dyn SwarmBackend>,
+    pub(crate) protection: Arc<dyn ProtectionBackend>,
+    pub(crate) routes: Arc<dyn RouteBackend>,
+    pub(crate) users: Arc<dyn UserBackend>,
 }
 
-async fn route_problems(backend: &Daemon) -> Vec<DoctorCheck> {
-    let list = backend.http_routes().routes("", "", true).await.unwrap_or_default();
-    let mut checks = Vec::new();
-    let mut hosts = BTreeSet::new();
-    for route in list.routes {
-        let fix = format!("run 'shoal explain {}'", route.url);
-        if !route.problem.is_empty() {
-            checks.push(warning(&format!("route {}", route.url), route.problem, &fix));
+impl SwarmDoctor {
+    /// Checks that this node reaches every manager. A manager also reports the nodes that are down, have a full disk or
+    /// have found a fault.
+    pub(crate) async fn checks(&self) -> Vec<DoctorCheck> {
+        let view = self.swarm.view();
+        match view.membership {
+            Membership::Active => {}
+            Membership::Inactive => return vec![ok("swarm", "this node is not in a swarm")],
+            Membership::Pending => return vec![warning("swarm", "the daemon is starting", "retry shortly")],
+            Membership::Locked => return vec![error("swarm", "this manager is locked", "run 'shoal swarm unlock'")],
+            Membership::Error => return vec![error("swarm", view.error.clone(), "read the daemon's log")],
         }
-        if let Some(certificate) = route.certificate
-            && !certificate.problem.is_empty()
-            && hosts.insert(route.host.clone())
-        {
-            let message = format!("{}: {}", certificate.state, certificate.problem);
-            checks.push(warning(&format!("certificate of {}", route.host), message, fix));
+        let mut checks = join_all(view.managers.iter().map(|address| manager(address))).await;
+        if view.manager.is_some() {
+            match self.nodes.list_nodes(Filters::default()).await {
+                Ok(nodes) => {
+                    let slots = self.protection.protections(None).await.unwrap_or_default();
+                    let problems: Vec<DoctorCheck> =
+                        nodes.iter().flat_map(|node| node_problems(node, &slots)).collect();
+                    if problems.is_empty() {
+                        checks.push(ok("nodes", format!("{} ready", nodes.len())));
+                    }
+                    checks.extend(problems);
+                    checks.extend(self.route_problems().await);
+                    for slot in slots {
+                        let name = format!("data of {}", slot.subject);
+                        checks.extend(
+                            slot.problems.iter().map(|problem| warning(&name, problem, "see 'shoal backup status'")),
+                        );
+                    }
+                    for user in self.users.list_users().await.unwrap_or_default() {
+                        if let Some([problem, fix]) = user.oidc.and_then(|trust| trust.warning(&user.name)) {
+                            checks.push(warning(&format!("user {}", user.name), problem, fix));
+                        }
+                    }
+                }
+                Err(failure) => {
+                    let fix = "bring back a majority of the managers, or run 'shoal swarm recover'";
+                    checks.push(error("nodes", failure.to_string(), fix));
+                }
+            }
         }
+        checks
     }
-    checks
+
+    async fn route_problems(&self) -> Vec<DoctorCheck> {
+        let list = self.routes.routes("", "", true).await.unwrap_or_default();
+        let mut checks = Vec::new();
+        let mut hosts = BTreeSet::new();
+        for route in list.routes {
+            let fix = format!("run 'shoal explain {}'", route.url);
+            if !route.problem.is_empty() {
+                checks.push(warning(&format!("route {}", route.url), route.problem, &fix));
+            }
+            if let Some(certificate) = route.certificate
+                && !certificate.problem.is_empty()
+                && hosts.insert(route.host.clone())
+            {
+                let message = format!("{}: {}", certificate.state, certificate.problem);
+                checks.push(warning(&format!("certificate of {}", route.host), message, fix));
+            }
+        }
+        checks
+    }
 }
 
 async fn manager(address: &str) -> DoctorCheck {

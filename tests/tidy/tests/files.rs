@@ -7,7 +7,7 @@ const OBJECT_LINES_MAX: usize = 1_200;
 
 /// Types that are larger, each with a size that it must not exceed. Split one when your work touches it.
 const LARGE_OBJECTS: &[(&str, usize)] =
-    &[("node::Daemon", 2_600), ("runtime::Keeper", 2_200), ("sim::World", 2_200), ("worker/network::Actor", 2_000)];
+    &[("runtime::Keeper", 2_200), ("sim::World", 2_200), ("worker/network::Actor", 2_000)];
 
 #[test]
 fn every_file_follows_every_rule() {

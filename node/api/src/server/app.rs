@@ -13,7 +13,7 @@ use crate::backend::Backend;
 /// The state shared by all request handlers.
 #[derive(Clone)]
 pub(super) struct App {
-    pub(super) backend: Arc<dyn Backend>,
+    pub(super) backend: Arc<Backend>,
     /// Starts a graceful shutdown: stop accepting connections and end endless streams.
     pub(super) shutdown: CancellationToken,
     /// Aborts all remaining work immediately.
@@ -34,7 +34,7 @@ pub(super) enum Origin {
 }
 
 impl App {
-    pub(super) fn new(backend: Arc<dyn Backend>, shutdown: CancellationToken, abort: CancellationToken) -> Self {
+    pub(super) fn new(backend: Arc<Backend>, shutdown: CancellationToken, abort: CancellationToken) -> Self {
         Self {
             backend,
             shutdown,

@@ -47,7 +47,7 @@ pub(super) async fn websocket(
         Ok(socket) => socket,
         Err(error) if error.kind == ErrorKind::Forbidden => return Err(error),
         // As in Docker, a missing container is reported first.
-        Err(error) => return Err(app.backend.inspect_container(&id, false).await.err().unwrap_or(error)),
+        Err(error) => return Err(app.backend.containers.inspect_container(&id, false).await.err().unwrap_or(error)),
     };
     let mut options = AttachOptions::parse(&params)?;
     if version.before(42) {
@@ -85,12 +85,12 @@ impl AttachOptions {
         // The log is opened first, so that a failure leaves nothing behind. It is read only after the attach.
         let log = if self.logs {
             let query = LogsQuery { streams: self.streams, ..LogsQuery::default() };
-            app.backend.container_logs(&reference, query).await?.records
+            app.backend.containers.container_logs(&reference, query).await?.records
         } else {
             stream::empty().boxed()
         };
         let AttachedContainer { id, tty, running, mut streams } =
-            app.backend.attach_container(&reference, self.query).await?;
+            app.backend.lifecycle.attach_container(&reference, self.query).await?;
         // Later lines arrive on the attached streams.
         let attached_at = self.query.stream.then(OffsetDateTime::now_utc);
         let history = log.take_while(move |record| {

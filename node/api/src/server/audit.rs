@@ -114,10 +114,10 @@ fn query(params: &Params) -> Result<AuditQuery, ApiError> {
 }
 
 pub(super) async fn of_swarm(State(app): State<App>, params: Params, uri: Uri) -> HandlerResult {
-    response::json(&app.backend.audit().swarm_entries(query(&params)?, uri.query().unwrap_or_default()).await?)
+    response::json(&app.backend.audit.swarm_entries(query(&params)?, uri.query().unwrap_or_default()).await?)
 }
 
 pub(super) async fn of_node(State(app): State<App>, params: Params) -> HandlerResult {
     let query = AuditQuery { with_copies: params.flag("copies"), ..query(&params)? };
-    response::json(&app.backend.audit().node_entries(query).await?)
+    response::json(&app.backend.audit.node_entries(query).await?)
 }

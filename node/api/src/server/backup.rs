@@ -21,7 +21,7 @@ use crate::types::{BackupRequest, RestoreQuery};
 const PASSPHRASE: &str = "x-shoal-passphrase";
 
 pub(super) async fn backup(State(app): State<App>, JsonBody(request): JsonBody<BackupRequest>) -> HandlerResult {
-    let file = app.backend.backup_swarm(request).await?;
+    let file = app.backend.swarm.backup_swarm(request).await?;
     let chunks = futures_util::stream::unfold(file, |mut rest| async move {
         let chunk = rest.split_to(rest.len().min(BACKUP_CHUNK_BYTES));
         (!chunk.is_empty()).then_some((Ok(chunk), rest))
@@ -39,7 +39,7 @@ pub(super) async fn restore(State(app): State<App>, params: Params, headers: Hea
         data_path_addr: params.text("data-path-addr").to_owned(),
         passphrase: passphrase(&headers)?,
     };
-    response::json(&app.backend.restore_swarm(query, file).await?)
+    response::json(&app.backend.swarm.restore_swarm(query, file).await?)
 }
 
 fn passphrase(headers: &HeaderMap) -> Result<String, ApiError> {

@@ -24,7 +24,7 @@ pub(super) async fn cancel(State(app): State<App>, params: Params) -> Result<(),
     if id.is_empty() {
         return Err(ApiError::invalid_parameter("build ID not provided: add the parameter id"));
     }
-    app.backend.cancel_build(id);
+    app.backend.builds.cancel_build(id);
     Ok(())
 }
 
@@ -40,7 +40,7 @@ struct Output {
 /// begun is dropped when the client disconnects.
 pub(super) async fn build(State(app): State<App>, params: Params, headers: HeaderMap, body: Body) -> HandlerResult {
     let context = upload(&app, body);
-    let messages = app.backend.build_image(query(&params, &headers)?, context).await?;
+    let messages = app.backend.builds.build_image(query(&params, &headers)?, context).await?;
     // Clients take a stream that ends without an error for a success.
     let shutdown = app.shutdown.clone();
     let stopped = stream::once(async move { shutdown.is_cancelled() }).filter_map(|is_stopping| async move {

@@ -51,8 +51,8 @@ fn hand_over(app: &App, upgrade: OnUpgrade, session: Option<BuildSession>) -> Ha
             Err(error) => return tracing::debug!(%error, "the client disconnected before the upgrade"),
         };
         match session {
-            Some(session) => backend.serve_build_session(session, connection).await,
-            None => backend.serve_buildkit(connection).await,
+            Some(session) => backend.buildkit.serve_build_session(session, connection).await,
+            None => backend.buildkit.serve_buildkit(connection).await,
         }
     };
     app.spawn(app.shutdown.clone().run_until_cancelled_owned(serve));

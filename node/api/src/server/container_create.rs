@@ -32,5 +32,5 @@ pub(super) async fn create(
         platform: params.text("platform").to_owned(),
         legacy: LegacyDefaults { shareable_ipc: version.before(40), host_cgroupns_on_v1: version.before(41) },
     };
-    response::json_with(StatusCode::CREATED, &app.backend.create_container(query, request).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.lifecycle.create_container(query, request).await?)
 }

@@ -30,7 +30,7 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResul
         all: query.all || (limit.is_some() && !caller.is_admin()),
         ..query
     };
-    let mut containers = app.backend.list_containers(query).await?;
+    let mut containers = app.backend.containers.list_containers(query).await?;
     containers.retain(|container| caller.sees_container(&container.labels));
     containers.truncate(limit.map_or(usize::MAX, |limit| limit as usize));
     response::json(&containers)
@@ -42,7 +42,7 @@ pub(super) async fn inspect(
     Path(id): Path<String>,
     params: Params,
 ) -> HandlerResult {
-    let mut container = app.backend.inspect_container(&id, params.flag("size")).await?;
+    let mut container = app.backend.containers.inspect_container(&id, params.flag("size")).await?;
     visible::container(&mut container);
     version_gates::container_inspect(version, &mut container);
     response::json(&container)
@@ -64,7 +64,7 @@ pub(super) async fn logs(
     params: Params,
 ) -> HandlerResult {
     let (query, line_format) = logs::parse_params(&params)?;
-    let feed = app.backend.container_logs(&id, query).await?;
+    let feed = app.backend.containers.container_logs(&id, query).await?;
     Ok(logs::stream(feed, line_format, version, &app.shutdown))
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Dispatcher {
 
 impl Dispatcher {
     pub(super) fn new(app: App) -> Self {
-        let headers = common_headers(&app.backend.server_version());
+        let headers = common_headers(&app.backend.system.server_version());
         Self { router: router(app.clone()), app, headers }
     }
 

@@ -21,9 +21,9 @@ pub(super) async fn inspect(
 ) -> HandlerResult {
     let name = rest.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
     let found = if params.flag_or("service", is_docker_cli(&headers)) {
-        app.backend.resolve_service_image(name, auth.unwrap_or_default()).await?
+        app.backend.images.resolve_service_image(name, auth.unwrap_or_default()).await?
     } else {
-        app.backend.inspect_distribution(name, auth.unwrap_or_default()).await?
+        app.backend.images.inspect_distribution(name, auth.unwrap_or_default()).await?
     };
     response::json(&found)
 }

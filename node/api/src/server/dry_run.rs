@@ -13,9 +13,9 @@ pub(super) async fn plan(State(app): State<App>, JsonBody(mut request): JsonBody
     if let Some(spec) = &mut request.spec {
         version_gates::service_spec(spec);
     }
-    response::json(&app.backend.plan(request).await?)
+    response::json(&app.backend.services.plan(request).await?)
 }
 
 pub(super) async fn survive(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.survive(params.text("by")).await?)
+    response::json(&app.backend.services.survive(params.text("by")).await?)
 }

@@ -34,7 +34,7 @@ pub(super) async fn stream(State(app): State<App>, params: Params, uri: Uri) -> 
         )));
     }
     let since = since.or(until.map(|_| Timestamp::ZERO));
-    let feed = app.backend.events(since).await?;
+    let feed = app.backend.system.events(since).await?;
 
     let past: Vec<_> = feed.past.into_iter().filter(|event| since.is_some() && within(event, since, until)).collect();
     let live = match until {
@@ -43,7 +43,7 @@ pub(super) async fn stream(State(app): State<App>, params: Params, uri: Uri) -> 
     };
     let caller = Caller::current();
     let of_manager = match (caller.kind == CallerKind::Task && wants_swarm(&filters))
-        .then(|| app.backend.access().manager())
+        .then(|| app.backend.access.manager())
         .flatten()
     {
         Some(manager) => manager_lines(manager, uri, until.is_none()).await?,

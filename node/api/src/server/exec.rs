@@ -36,7 +36,7 @@ pub(super) async fn create(
         // Docker has status 500 here, and 400 for an attach.
         return Err(ApiError::system(format!("Invalid escape keys ({keys}) provided: {DETACH_KEYS_HINT}")));
     }
-    let id = app.backend.create_exec(&container, request).await?;
+    let id = app.backend.containers.create_exec(&container, request).await?;
     response::json_with(StatusCode::CREATED, &IdResponse { id })
 }
 
@@ -51,12 +51,12 @@ pub(super) async fn start(
     let (detach, tty) = (request.detach, request.tty);
     let mut detach_keys = None;
     if !detach {
-        let exec = app.backend.inspect_exec(&id).await?;
+        let exec = app.backend.containers.inspect_exec(&id).await?;
         hijack.check_stdin(exec.open_stdin)?;
         detach_keys = DetachKeys::parse(&exec.detach_keys);
     }
-    let started = app.backend.start_exec(&id, request).await?;
-    app.backend.access().track_exec(&id);
+    let started = app.backend.containers.start_exec(&id, request).await?;
+    app.backend.access.track_exec(&id);
     let streams = match started {
         ExecStarted::Failed(reason) if detach => return Err(ApiError::invalid_parameter(reason)),
         ExecStarted::Failed(reason) => failure_output(&reason),
@@ -76,12 +76,12 @@ fn failure_output(reason: &str) -> ExecStreams {
 
 pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let size = params.terminal_size()?;
-    app.backend.resize_exec(&id, size).await?;
+    app.backend.containers.resize_exec(&id, size).await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    let mut exec = app.backend.inspect_exec(&id).await?;
+    let mut exec = app.backend.containers.inspect_exec(&id).await?;
     // Docker reports the keys as bytes, which Go encodes in base64.
     if let Some(keys) = DetachKeys::parse(&exec.detach_keys).filter(|_| !exec.detach_keys.is_empty()) {
         exec.detach_keys = BASE64_STANDARD.encode(keys.sequence());

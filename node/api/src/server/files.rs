@@ -18,11 +18,11 @@ use crate::files::{CommitRequest, ExtractQuery};
 use crate::types::{ContainerConfig, IdResponse, PathStat};
 
 pub(super) async fn stat(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    with_stat(&app.backend.stat_path(&id, path(&params)?).await?, StatusCode::OK.into_response())
+    with_stat(&app.backend.files.stat_path(&id, path(&params)?).await?, StatusCode::OK.into_response())
 }
 
 pub(super) async fn read(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    let (stat, archive) = app.backend.read_archive(&id, path(&params)?).await?;
+    let (stat, archive) = app.backend.files.read_archive(&id, path(&params)?).await?;
     with_stat(&stat, tar(archive))
 }
 
@@ -38,18 +38,18 @@ pub(super) async fn extract(
         no_overwrite_dir_non_dir: params.flag("noOverwriteDirNonDir"),
         copy_uid_gid: params.flag("copyUIDGID"),
     };
-    app.backend.extract_archive(&id, query, archive).await?;
+    app.backend.files.extract_archive(&id, query, archive).await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn changes(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    let changes = app.backend.container_changes(&id).await?;
+    let changes = app.backend.files.container_changes(&id).await?;
     // Docker sends `null` for none.
     response::json(&Some(changes).filter(|changes| !changes.is_empty()))
 }
 
 pub(super) async fn export(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    Ok(tar(app.backend.export_container(&id).await?))
+    Ok(tar(app.backend.files.export_container(&id).await?))
 }
 
 pub(super) async fn commit(
@@ -67,7 +67,7 @@ pub(super) async fn commit(
         config: config.unwrap_or_default(),
         changes: params.all("changes"),
     };
-    response::json_with(StatusCode::CREATED, &IdResponse { id: app.backend.commit_container(request).await? })
+    response::json_with(StatusCode::CREATED, &IdResponse { id: app.backend.files.commit_container(request).await? })
 }
 
 fn path(params: &Params) -> Result<&str, ApiError> {

@@ -26,7 +26,7 @@ pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathPara
     // The node that the client is connected to keeps the record.
     let is_recorded = app.origin == Origin::Client;
     let is_audited = is_recorded && endpoint.is_audited();
-    if is_audited && let Err(error) = app.backend.audit().pace(&caller).await {
+    if is_audited && let Err(error) = app.backend.audit.pace(&caller).await {
         return reject(&app, request, error).into_response();
     }
     let (result, notes) = with_notes(Box::pin(serve(endpoint, &app, &caller, object, request))).await;
@@ -35,10 +35,10 @@ pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathPara
     let refusal = refusal.or((response.status() == 403 && !caller.is_admin()).then_some(""));
     if is_audited || (is_recorded && refusal.is_some()) {
         let entry = audit::entry(endpoint, object, &uri, notes, response.status(), refusal);
-        if !is_audited && let Err(error) = app.backend.audit().pace(&caller).await {
+        if !is_audited && let Err(error) = app.backend.audit.pace(&caller).await {
             return error.into_response();
         }
-        app.backend.audit().record(&caller, entry);
+        app.backend.audit.record(&caller, entry);
     }
     response
 }
@@ -70,7 +70,7 @@ async fn serve(
     let located = locate(endpoint, app, caller, object, may_relay).await;
     // An upload takes effect while it lasts, and may never end.
     if located.is_ok() && endpoint.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin() {
-        app.backend.audit().record(
+        app.backend.audit.record(
             caller,
             audit::entry(endpoint, object, request.uri(), Default::default(), StatusCode::CONTINUE, None),
         );
@@ -119,7 +119,7 @@ fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str)
     }
     // An administrator must be able to free the disk.
     if endpoint.is_audited() && app.origin == Origin::Client && !caller.is_admin() {
-        app.backend.audit().check_writable()?;
+        app.backend.audit.check_writable()?;
     }
     Ok(())
 }
@@ -147,7 +147,7 @@ async fn locate(
     may_relay: bool,
 ) -> Result<(Arc<Caller>, Option<Relay>), ApiError> {
     let mut caller = Arc::clone(caller);
-    let access = app.backend.access();
+    let access = &app.backend.access;
     if caller.kind == CallerKind::Task {
         let manager = (may_relay && endpoint.target == Target::Stacks).then(|| access.manager()).flatten();
         return Ok((caller, manager.map(Relay::to_manager)));
@@ -178,13 +178,13 @@ async fn container_of(endpoint: &Endpoint, app: &App, caller: &Caller, object: &
     } else if let Some(exec) = app.remote_execs.get(object) {
         exec.container.clone()
     } else {
-        let exec = app.backend.inspect_exec(object).await.map_err(|_| missing())?;
+        let exec = app.backend.containers.inspect_exec(object).await.map_err(|_| missing())?;
         if exec.process_config.privileged {
             caller.require(Right::Administer, "a privileged exec")?;
         }
         exec.container_id
     };
-    if app.origin == Origin::Client || app.backend.is_task_container(&container) {
+    if app.origin == Origin::Client || app.backend.remote.is_task_container(&container) {
         Ok(container)
     } else {
         Err(missing())

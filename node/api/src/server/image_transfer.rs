@@ -29,7 +29,7 @@ pub(super) async fn push(
 ) -> HandlerResult {
     let platform = if version.before(46) { String::new() } else { platform(params, "platform")? };
     let request = PushRequest { image: name.to_owned(), tag: params.text("tag").to_owned(), platform, auth };
-    response::progress(app.backend.push_image(request).await?, &app.shutdown).await
+    response::progress(app.backend.image_transfer.push_image(request).await?, &app.shutdown).await
 }
 
 /// A failure after the first bytes, or a shutdown, breaks the connection, so that the client keeps no partial archive.
@@ -38,7 +38,7 @@ pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, par
         return Err(ApiError::invalid_parameter("names is empty: specify the images to save"));
     }
     let platform = if version.before(48) { String::new() } else { platform(params, "platform")? };
-    let chunks = app.backend.save_images(names, &platform).await?;
+    let chunks = app.backend.image_transfer.save_images(names, &platform).await?;
     let chunks = chunks.inspect_err(|error| tracing::error!(%error, "failed to save images"));
     Ok(response::streaming("application/x-tar", chunks, &app.shutdown))
 }
@@ -52,7 +52,7 @@ pub(super) async fn load(
 ) -> HandlerResult {
     let archive = upload(&app, body);
     let platform = if version.before(48) { String::new() } else { platform(&params, "platform")? };
-    let messages = app.backend.load_image(archive, &platform, params.flag_or("quiet", true)).await;
+    let messages = app.backend.image_transfer.load_image(archive, &platform, params.flag_or("quiet", true)).await;
     let messages = stream::iter([messages]).try_flatten();
     let messages = messages.map(|message| Ok(message.unwrap_or_else(|error| ProgressMessage::failure(error.message))));
     response::progress(messages.boxed(), &app.shutdown).await
@@ -68,7 +68,7 @@ pub(super) async fn import(app: &App, params: &Params, body: BoxStream<'static, 
         changes: params.all("changes"),
         platform: text("platform"),
     };
-    response::progress(app.backend.import_image(request, body).await?, &app.shutdown).await
+    response::progress(app.backend.image_transfer.import_image(request, body).await?, &app.shutdown).await
 }
 
 pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> HandlerResult {
@@ -92,7 +92,7 @@ pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> Hand
         let message = format!("invalid repository name: repository name ({term}) should not have a scheme");
         return Err(ApiError::invalid_parameter(message));
     }
-    let mut results = app.backend.search_images(SearchQuery { term, limit, auth }).await?;
+    let mut results = app.backend.image_transfer.search_images(SearchQuery { term, limit, auth }).await?;
     results.retain(|result| {
         result.star_count >= stars
             && is_official.is_none_or(|wanted| wanted == result.is_official)

@@ -25,7 +25,7 @@ pub(super) async fn list(
     }
     let until = until(&filters)?;
     let query = ImageListQuery { all: params.flag("all"), filters, until, shared_size: params.flag("shared-size") };
-    let mut images = app.backend.list_images(query).await?;
+    let mut images = app.backend.images.list_images(query).await?;
     for image in &mut images {
         version_gates::image_summary(version, image);
         if version.before(51) {
@@ -51,7 +51,7 @@ fn until(filters: &Filters) -> Result<Option<Timestamp>, ApiError> {
 async fn check_platform(app: &App, image: &str, params: &Params, key: &str) -> Result<(), ApiError> {
     match image_transfer::platform(params, key)?.as_str() {
         "" => Ok(()),
-        platform => app.backend.check_image_platform(image, platform).await,
+        platform => app.backend.images.check_image_platform(image, platform).await,
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn create(
         platform: params.text("platform").to_owned(),
         auth: auth.unwrap_or_default(),
     };
-    response::progress(app.backend.pull_image(request).await?, &app.shutdown).await
+    response::progress(app.backend.images.pull_image(request).await?, &app.shutdown).await
 }
 
 /// Handles search, save, history, attestations and inspect. Search and save have no endpoints of their own, because those
@@ -96,7 +96,7 @@ pub(super) async fn read(
             if !version.before(48) {
                 check_platform(&app, name, &params, "platform").await?;
             }
-            response::json(&app.backend.image_history(name).await?)
+            response::json(&app.backend.images.image_history(name).await?)
         }
         Some((_, "attestations")) => Err(ApiError::not_implemented(
             "the legacy image store does not support attestations: like it, Shoal stores only the image itself; read \
@@ -106,7 +106,7 @@ pub(super) async fn read(
             if !version.before(49) {
                 check_platform(&app, name, &params, "platform").await?;
             }
-            let mut image = app.backend.inspect_image(name).await?;
+            let mut image = app.backend.images.inspect_image(name).await?;
             version_gates::image_inspect(version, &mut image);
             response::json(&image)
         }
@@ -124,7 +124,7 @@ pub(super) async fn tag_or_push(
     match rest.rsplit_once('/') {
         Some((name, "push")) => image_transfer::push(&app, version, name, &params, auth.unwrap_or_default()).await,
         Some((name, "tag")) => {
-            app.backend.tag_image(name, params.text("repo"), params.text("tag")).await?;
+            app.backend.images.tag_image(name, params.text("repo"), params.text("tag")).await?;
             response::empty(StatusCode::CREATED)
         }
         _ => Err(ApiError::not_found("page not found")),
@@ -141,5 +141,5 @@ pub(super) async fn remove(
         check_platform(&app, &name, &params, "platforms").await?;
     }
     let query = ImageRemoveQuery { force: params.flag("force"), keep_parents: params.flag("noprune") };
-    response::json(&app.backend.remove_image(&name, query).await?)
+    response::json(&app.backend.images.remove_image(&name, query).await?)
 }

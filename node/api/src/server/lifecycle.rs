@@ -27,23 +27,23 @@ pub(super) async fn start(State(app): State<App>, Path(id): Path<String>, params
             "checkpoints are not supported by Shoal: start the container without one",
         ));
     }
-    app.backend.start_container(&id).await?;
+    app.backend.lifecycle.start_container(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn stop(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.stop_container(&id, stop_query(&params)?).await?;
+    app.backend.lifecycle.stop_container(&id, stop_query(&params)?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn restart(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.restart_container(&id, stop_query(&params)?).await?;
+    app.backend.lifecycle.restart_container(&id, stop_query(&params)?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn kill(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let signal = params.text("signal");
-    app.backend.kill_container(&id, if signal.is_empty() { "KILL" } else { signal }).await?;
+    app.backend.lifecycle.kill_container(&id, if signal.is_empty() { "KILL" } else { signal }).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -57,12 +57,12 @@ pub(super) async fn checkpoints(method: axum::http::Method, body: axum::body::Bo
 }
 
 pub(super) async fn pause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.pause_container(&id).await?;
+    app.backend.lifecycle.pause_container(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn unpause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.unpause_container(&id).await?;
+    app.backend.lifecycle.unpause_container(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -72,11 +72,11 @@ pub(super) async fn update(
     request: axum::extract::Request,
 ) -> HandlerResult {
     let update: HostConfig = checked_body::read(fields::CONTAINER_UPDATE, request).await?;
-    response::json(&ContainerUpdateResponse { warnings: app.backend.update_container(&id, update).await? })
+    response::json(&ContainerUpdateResponse { warnings: app.backend.lifecycle.update_container(&id, update).await? })
 }
 
 pub(super) async fn rename(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.rename_container(&id, params.text("name").trim_start_matches('/')).await?;
+    app.backend.lifecycle.rename_container(&id, params.text("name").trim_start_matches('/')).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -87,7 +87,7 @@ pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, param
         ));
     }
     let query = ContainerRemoveQuery { force: params.flag("force"), volumes: params.flag("v") };
-    app.backend.remove_container(&id, query).await?;
+    app.backend.lifecycle.remove_container(&id, query).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn remove_link(
     if !params.flag("link") {
         return Err(ApiError::not_found(format!("No such container: {id}/{alias}")));
     }
-    app.backend.remove_link(&id, &alias).await?;
+    app.backend.lifecycle.remove_link(&id, &alias).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -121,7 +121,7 @@ pub(super) async fn wait(
             )));
         }
     };
-    let waiting = app.backend.wait_container(&id, condition).await?;
+    let waiting = app.backend.lifecycle.wait_container(&id, condition).await?;
     let shutdown = app.shutdown.clone();
     // Other clients may read the output only after their wait, and `docker wait` must not depend on any reader.
     let is_run = condition != WaitCondition::NotRunning && is_cli(&headers);
@@ -158,12 +158,12 @@ fn is_cli(headers: &HeaderMap) -> bool {
 }
 
 async fn start_error(app: &App, id: &str) -> Option<ContainerWaitError> {
-    let message = app.backend.inspect_container(id, false).await.ok()?.state.error;
+    let message = app.backend.containers.inspect_container(id, false).await.ok()?.state.error;
     (!message.is_empty()).then_some(ContainerWaitError { message })
 }
 
 pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.resize_container(&id, params.terminal_size()?).await?;
+    app.backend.lifecycle.resize_container(&id, params.terminal_size()?).await?;
     response::empty(StatusCode::OK)
 }
 
@@ -173,7 +173,7 @@ pub(super) async fn connect(
     request: axum::extract::Request,
 ) -> HandlerResult {
     let request: NetworkConnectRequest = checked_body::read(fields::NETWORK_CONNECT, request).await?;
-    app.backend.connect_network(&network, request).await?;
+    app.backend.lifecycle.connect_network(&network, request).await?;
     response::empty(StatusCode::OK)
 }
 
@@ -182,7 +182,7 @@ pub(super) async fn disconnect(
     Path(network): Path<String>,
     JsonBody(request): JsonBody<NetworkDisconnectRequest>,
 ) -> HandlerResult {
-    app.backend.disconnect_network(&network, request).await?;
+    app.backend.lifecycle.disconnect_network(&network, request).await?;
     response::empty(StatusCode::OK)
 }
 

@@ -9,27 +9,27 @@ use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 
 pub(super) async fn move_container(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    response::json_with(StatusCode::CREATED, &app.backend.move_container(&id, target(&params)?).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.moves.move_container(&id, target(&params)?).await?)
 }
 
 pub(super) async fn move_task(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    response::json_with(StatusCode::CREATED, &app.backend.move_task(&id, target(&params)?).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.moves.move_task(&id, target(&params)?).await?)
 }
 
 pub(super) async fn drain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.drain_with_volumes(&id).await?)
+    response::json(&app.backend.moves.drain_with_volumes(&id).await?)
 }
 
 pub(super) async fn list(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.list_moves().await?)
+    response::json(&app.backend.moves.list_moves().await?)
 }
 
 pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.inspect_move(&id).await?)
+    response::json(&app.backend.moves.inspect_move(&id).await?)
 }
 
 pub(super) async fn cancel(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    response::json(&app.backend.cancel_move(&id, params.flag("force")).await?)
+    response::json(&app.backend.moves.cancel_move(&id, params.flag("force")).await?)
 }
 
 fn target(params: &Params) -> Result<&str, ApiError> {

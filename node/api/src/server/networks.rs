@@ -17,7 +17,7 @@ use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, V
 pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     let filters = params.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
     let caller = Caller::current();
-    let mut networks = app.backend.list_networks(filters).await?;
+    let mut networks = app.backend.networks.list_networks(filters).await?;
     networks.retain_mut(|network| visible::network(&caller, network));
     response::json(&networks)
 }
@@ -25,7 +25,7 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResul
 pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let query = NetworkInspectQuery { verbose: params.flag("verbose"), scope: params.text("scope").to_owned() };
     let caller = Caller::current();
-    let mut network = app.backend.inspect_network(&id, query).await?;
+    let mut network = app.backend.networks.inspect_network(&id, query).await?;
     if !visible::network(&caller, &mut network) {
         caller.require(Right::View, "the networks of a host")?;
     }
@@ -33,25 +33,25 @@ pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, para
 }
 
 pub(super) async fn create(State(app): State<App>, JsonBody(request): JsonBody<NetworkCreateRequest>) -> HandlerResult {
-    response::json_with(StatusCode::CREATED, &app.backend.create_network(request).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.networks.create_network(request).await?)
 }
 
 pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.remove_network(&id).await?;
+    app.backend.networks.remove_network(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn verify(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.verify_networks().await?)
+    response::json(&app.backend.networks.verify_networks().await?)
 }
 
 pub(super) async fn prune(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.prune_networks(params.prune_query(&["label", "label!", "until"])?).await?)
+    response::json(&app.backend.networks.prune_networks(params.prune_query(&["label", "label!", "until"])?).await?)
 }
 
 pub(super) async fn list_volumes(State(app): State<App>, params: Params) -> HandlerResult {
     response::json(&visible::volumes(
-        app.backend.list_volumes(params.filters(&["dangling", "driver", "label", "name"])?).await?,
+        app.backend.volumes.list_volumes(params.filters(&["dangling", "driver", "label", "name"])?).await?,
     ))
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn create_volume(
     State(app): State<App>,
     JsonBody(request): JsonBody<VolumeCreateRequest>,
 ) -> HandlerResult {
-    response::json_with(StatusCode::CREATED, &app.backend.create_volume(request).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.volumes.create_volume(request).await?)
 }
 
 pub(super) async fn update_volume(
@@ -72,12 +72,12 @@ pub(super) async fn update_volume(
     let spec = request
         .spec
         .ok_or_else(|| ApiError::invalid_parameter("Spec is missing: include the volume's spec in the request"))?;
-    app.backend.update_volume(&name, version, spec.availability).await?;
+    app.backend.volumes.update_volume(&name, version, spec.availability).await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn remove_volume(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
-    app.backend.remove_volume(&name, params.flag("force")).await?;
+    app.backend.volumes.remove_volume(&name, params.flag("force")).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -90,11 +90,11 @@ pub(super) async fn inspect_volume(State(app): State<App>, Path(name): Path<Stri
     for (filters, asks_plugins) in [(local, false), (Filters::default(), true)] {
         if asks_plugins
             && Caller::current().is_admin()
-            && let Some(volume) = app.backend.inspect_plugin_volume(&name).await?
+            && let Some(volume) = app.backend.volumes.inspect_plugin_volume(&name).await?
         {
             return response::json(&volume);
         }
-        let listed = visible::volumes(app.backend.list_volumes(filters).await?);
+        let listed = visible::volumes(app.backend.volumes.list_volumes(filters).await?);
         if let Some(volume) = listed.volumes.iter().find(is_match) {
             return response::json(volume);
         }

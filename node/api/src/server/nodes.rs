@@ -13,11 +13,11 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResul
     let filters = params.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
     filters.allow_values("membership", &["accepted", "pending"])?;
     filters.allow_values("role", &["manager", "worker"])?;
-    response::json(&app.backend.list_nodes(filters).await?)
+    response::json(&app.backend.swarm.list_nodes(filters).await?)
 }
 
 pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.inspect_node(&id).await?)
+    response::json(&app.backend.swarm.inspect_node(&id).await?)
 }
 
 pub(super) async fn update(
@@ -26,11 +26,11 @@ pub(super) async fn update(
     params: Params,
     JsonBody(spec): JsonBody<NodeSpec>,
 ) -> HandlerResult {
-    app.backend.update_node(&id, params.object_version("node")?, spec).await?;
+    app.backend.swarm.update_node(&id, params.object_version("node")?, spec).await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.remove_node(&id, params.flag("force")).await?;
+    app.backend.swarm.remove_node(&id, params.flag("force")).await?;
     response::empty(StatusCode::OK)
 }

@@ -33,17 +33,17 @@ pub struct PeerServer {
 impl PeerServer {
     /// `stop` aborts all connections at once. A stream that ended gracefully would look complete to its client.
     #[must_use]
-    pub fn new(backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
+    pub fn new(backend: Arc<Backend>, stop: CancellationToken) -> Self {
         Self::for_origin(Origin::Manager, backend, stop)
     }
 
     /// Like [`Self::new`], but serves only the discovery requests of tasks on workers.
     #[must_use]
-    pub fn for_workers(backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
+    pub fn for_workers(backend: Arc<Backend>, stop: CancellationToken) -> Self {
         Self::for_origin(Origin::Worker, backend, stop)
     }
 
-    fn for_origin(origin: Origin, backend: Arc<dyn Backend>, stop: CancellationToken) -> Self {
+    fn for_origin(origin: Origin, backend: Arc<Backend>, stop: CancellationToken) -> Self {
         let app = App { origin, ..App::new(backend, CancellationToken::new(), stop.clone()) };
         Self { dispatcher: Dispatcher::new(app), origin, stop }
     }

@@ -18,7 +18,7 @@ use crate::types::{AuthConfig, PluginPrivilege};
 pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     let filters = params.filters(&["capability", "enabled"])?;
     let enabled = flag_filter(&filters, "enabled")?;
-    let mut plugins = app.backend.list_plugins().await?;
+    let mut plugins = app.backend.plugins.list_plugins().await?;
     plugins.retain(|plugin| {
         let provides = |wanted: &str| plugin.config.interface.capabilities().any(|name| name == wanted);
         enabled.is_none_or(|wanted| wanted == plugin.enabled) && filters.matches("capability", provides)
@@ -33,10 +33,10 @@ pub(super) async fn read(
     RegistryAuth(auth): RegistryAuth,
 ) -> HandlerResult {
     match rest.rsplit_once('/') {
-        None if rest == "privileges" => {
-            response::json(&app.backend.plugin_privileges(params.text("remote"), auth.unwrap_or_default()).await?)
-        }
-        Some((name, "json")) => response::json(&app.backend.inspect_plugin(name).await?),
+        None if rest == "privileges" => response::json(
+            &app.backend.plugins.plugin_privileges(params.text("remote"), auth.unwrap_or_default()).await?,
+        ),
+        Some((name, "json")) => response::json(&app.backend.plugins.inspect_plugin(name).await?),
         _ => Err(ApiError::not_found("page not found")),
     }
 }
@@ -54,24 +54,26 @@ pub(super) async fn change(
     }
     match rest.rsplit_once('/') {
         None if rest == "create" => {
-            app.backend.create_plugin(params.text("name"), upload(&app, request.into_body())).await?;
+            app.backend.plugins.create_plugin(params.text("name"), upload(&app, request.into_body())).await?;
             response::empty(StatusCode::NO_CONTENT)
         }
         None if rest == "pull" => pull(&app, None, &params, auth, request).await,
         Some((name, "upgrade")) => pull(&app, Some(name), &params, auth, request).await,
-        Some((name, "push")) => response::progress(app.backend.push_plugin(name, auth).await?, &app.shutdown).await,
+        Some((name, "push")) => {
+            response::progress(app.backend.plugins.push_plugin(name, auth).await?, &app.shutdown).await
+        }
         Some((name, "set")) => {
             let JsonBody(assignments) = JsonBody::<Option<Vec<String>>>::from_request(request, &()).await?;
-            app.backend.set_plugin(name, assignments.unwrap_or_default()).await?;
+            app.backend.plugins.set_plugin(name, assignments.unwrap_or_default()).await?;
             response::empty(StatusCode::NO_CONTENT)
         }
         Some((name, "enable")) => {
             let seconds = params.number::<u32>("timeout")?.filter(|seconds| *seconds > 0);
-            app.backend.enable_plugin(name, seconds.map(|seconds| Duration::from_secs(seconds.into()))).await?;
+            app.backend.plugins.enable_plugin(name, seconds.map(|seconds| Duration::from_secs(seconds.into()))).await?;
             response::empty(StatusCode::OK)
         }
         Some((name, "disable")) => {
-            app.backend.disable_plugin(name, params.flag("force")).await?;
+            app.backend.plugins.disable_plugin(name, params.flag("force")).await?;
             response::empty(StatusCode::OK)
         }
         _ => Err(ApiError::not_found("page not found")),
@@ -89,13 +91,13 @@ async fn pull(app: &App, upgraded: Option<&str>, params: &Params, auth: AuthConf
         privileges: privileges.unwrap_or_default(),
         auth,
     };
-    let (name, messages) = app.backend.pull_plugin(request).await?;
+    let (name, messages) = app.backend.plugins.pull_plugin(request).await?;
     let mut response = response::progress(messages, &app.shutdown).await?;
     response.headers_mut().insert(HeaderName::from_static("docker-plugin-name"), response::header_value(name));
     Ok(response)
 }
 
 pub(super) async fn remove(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
-    app.backend.remove_plugin(&name, params.flag("force")).await?;
+    app.backend.plugins.remove_plugin(&name, params.flag("force")).await?;
     response::empty(StatusCode::OK)
 }

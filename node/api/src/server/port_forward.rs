@@ -25,6 +25,6 @@ pub(super) async fn connect(
             "forwarding a port needs an upgraded connection: send Connection: Upgrade and Upgrade: tcp",
         ));
     }
-    let connection = app.backend.connect_to_port(&id, port).await?;
+    let connection = app.backend.remote.connect_to_port(&id, port).await?;
     Ok(hijack.tunnel(&app, connection))
 }

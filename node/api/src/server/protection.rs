@@ -20,15 +20,15 @@ fn name(subject: Subject) -> Result<String, ApiError> {
 }
 
 pub(super) async fn list(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.protection().protections(None).await?)
+    response::json(&app.backend.protection.protections(None).await?)
 }
 
 pub(super) async fn inspect(State(app): State<App>, subject: Subject) -> HandlerResult {
-    response::json(&app.backend.protection().protections(Some(&name(subject)?)).await?)
+    response::json(&app.backend.protection.protections(Some(&name(subject)?)).await?)
 }
 
 pub(super) async fn backups(State(app): State<App>, subject: Subject) -> HandlerResult {
-    response::json(&app.backend.protection().stored_backups(&name(subject)?).await?)
+    response::json(&app.backend.protection.stored_backups(&name(subject)?).await?)
 }
 
 pub(super) async fn restore(app: State<App>, subject: Subject, params: Params) -> HandlerResult {
@@ -61,5 +61,5 @@ pub(super) async fn cancel(app: State<App>, subject: Subject) -> HandlerResult {
 }
 
 async fn act(State(app): State<App>, subject: Subject, action: ProtectionAction) -> HandlerResult {
-    response::json_with(StatusCode::ACCEPTED, &app.backend.protection().protect(&name(subject)?, action).await?)
+    response::json_with(StatusCode::ACCEPTED, &app.backend.protection.protect(&name(subject)?, action).await?)
 }

@@ -57,7 +57,7 @@ impl Relay {
     /// Returns `None` if the request is for this node.
     pub(super) async fn find(app: &App, endpoint: &Endpoint, reference: &str) -> Result<Option<Self>, ApiError> {
         Ok(match endpoint.target {
-            Target::Container(action) => app.backend.locate_container(reference).await?.map(|container| {
+            Target::Container(action) => app.backend.remote.locate_container(reference).await?.map(|container| {
                 let path = Some(endpoint.path.replace("{id}", &container.id));
                 let task = container.named_task.filter(|_| action == Exchange::Inspect);
                 let named_task = task.map(|task| (reference.to_owned(), task));

@@ -18,7 +18,7 @@ pub(super) async fn release(
     JsonBody(mut request): JsonBody<ReleaseRequest>,
 ) -> HandlerResult {
     request.services.iter_mut().for_each(|service| version_gates::service_spec(&mut service.spec));
-    response::json(&app.backend.releases().release(&stack, request).await?)
+    response::json(&app.backend.releases.release(&stack, request).await?)
 }
 
 pub(super) async fn roll_back(
@@ -26,11 +26,11 @@ pub(super) async fn roll_back(
     Path(stack): Path<String>,
     JsonBody(request): JsonBody<RollbackRequest>,
 ) -> HandlerResult {
-    response::json(&app.backend.releases().roll_back_stack(&stack, request).await?)
+    response::json(&app.backend.releases.roll_back_stack(&stack, request).await?)
 }
 
 pub(super) async fn list(State(app): State<App>, Path(stack): Path<String>, params: Params) -> HandlerResult {
-    response::json(&app.backend.releases().revisions(&stack, None, params.flag_or("changes", true)).await?)
+    response::json(&app.backend.releases.revisions(&stack, None, params.flag_or("changes", true)).await?)
 }
 
 pub(super) async fn inspect(
@@ -41,13 +41,11 @@ pub(super) async fn inspect(
     let number = number
         .parse()
         .map_err(|_| ApiError::invalid_parameter(format!("invalid revision {number:?}: give its number")))?;
-    response::json(
-        &app.backend.releases().revisions(&stack, Some(number), params.flag_or("changes", true)).await?.pop(),
-    )
+    response::json(&app.backend.releases.revisions(&stack, Some(number), params.flag_or("changes", true)).await?.pop())
 }
 
 pub(super) async fn remove(State(app): State<App>, Path(stack): Path<String>) -> HandlerResult {
-    app.backend.releases().remove_revisions(&stack).await?;
+    app.backend.releases.remove_revisions(&stack).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
@@ -57,7 +55,7 @@ pub(super) async fn run(
     Path(id): Path<String>,
     JsonBody(spec): JsonBody<OneOffSpec>,
 ) -> HandlerResult {
-    let (id, guard) = app.backend.releases().create_one_off(&id, spec).await?;
+    let (id, guard) = app.backend.releases.create_one_off(&id, spec).await?;
     let hold = stream::once(async move {
         let _guard = guard;
         std::future::pending().await
@@ -70,11 +68,11 @@ pub(super) async fn run(
 }
 
 pub(super) async fn start(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.releases().start_one_off(&id).await?;
+    app.backend.releases.start_one_off(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn promote(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.releases().promote(&id, params.number("version")?).await?;
+    app.backend.releases.promote(&id, params.number("version")?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }

@@ -13,11 +13,11 @@ use super::version_gates;
 use crate::types::{ConfigSpec, SecretSpec, UpperIdResponse};
 
 pub(super) async fn list_secrets(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.list_secrets(params.filters(FILTERS)?).await?)
+    response::json(&app.backend.secrets.list_secrets(params.filters(FILTERS)?).await?)
 }
 
 pub(super) async fn inspect_secret(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.inspect_secret(&id).await?)
+    response::json(&app.backend.secrets.inspect_secret(&id).await?)
 }
 
 pub(super) async fn create_secret(
@@ -26,7 +26,7 @@ pub(super) async fn create_secret(
     JsonBody(spec): JsonBody<SecretSpec>,
 ) -> HandlerResult {
     version_gates::templating(version, "secret", spec.templating.as_ref())?;
-    let id = app.backend.create_secret(spec).await?;
+    let id = app.backend.secrets.create_secret(spec).await?;
     response::json_with(StatusCode::CREATED, &UpperIdResponse { id })
 }
 
@@ -36,21 +36,21 @@ pub(super) async fn update_secret(
     params: Params,
     JsonBody(spec): JsonBody<SecretSpec>,
 ) -> HandlerResult {
-    app.backend.update_secret(&id, params.object_version("secret")?, spec).await?;
+    app.backend.secrets.update_secret(&id, params.object_version("secret")?, spec).await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn remove_secret(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.remove_secret(&id).await?;
+    app.backend.secrets.remove_secret(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn list_configs(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.list_configs(params.filters(FILTERS)?).await?)
+    response::json(&app.backend.secrets.list_configs(params.filters(FILTERS)?).await?)
 }
 
 pub(super) async fn inspect_config(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.inspect_config(&id).await?)
+    response::json(&app.backend.secrets.inspect_config(&id).await?)
 }
 
 pub(super) async fn create_config(
@@ -59,7 +59,7 @@ pub(super) async fn create_config(
     JsonBody(spec): JsonBody<ConfigSpec>,
 ) -> HandlerResult {
     version_gates::templating(version, "config", spec.templating.as_ref())?;
-    let id = app.backend.create_config(spec).await?;
+    let id = app.backend.secrets.create_config(spec).await?;
     response::json_with(StatusCode::CREATED, &UpperIdResponse { id })
 }
 
@@ -69,12 +69,12 @@ pub(super) async fn update_config(
     params: Params,
     JsonBody(spec): JsonBody<ConfigSpec>,
 ) -> HandlerResult {
-    app.backend.update_config(&id, params.object_version("config")?, spec).await?;
+    app.backend.secrets.update_config(&id, params.object_version("config")?, spec).await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn remove_config(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.remove_config(&id).await?;
+    app.backend.secrets.remove_config(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 

@@ -32,14 +32,14 @@ use crate::{AccessBackend, Caller, CallerKind, Credential, Identity};
 
 /// Serves `backend` on all `listeners` until `shutdown` is cancelled, then drains. Returns within a few seconds of
 /// that.
-pub async fn serve(listeners: Vec<Listener>, backend: Arc<dyn Backend>, shutdown: CancellationToken) {
+pub async fn serve(listeners: Vec<Listener>, backend: Arc<Backend>, shutdown: CancellationToken) {
     serve_with_idle_timeout(listeners, backend, shutdown, IDLE_TIMEOUT).await;
 }
 
 /// Like [`serve`], but closes a connection that sends no request for `idle_timeout`.
 pub async fn serve_with_idle_timeout(
     listeners: Vec<Listener>,
-    backend: Arc<dyn Backend>,
+    backend: Arc<Backend>,
     shutdown: CancellationToken,
     idle_timeout: Duration,
 ) {
@@ -95,7 +95,7 @@ impl Acceptor {
                     self.app.spawn(async move {
                         let _of_address = of_address?;
                         let (socket, caller) =
-                            shutdown.run_until_cancelled(accepted.handshake(backend.access())).await??;
+                            shutdown.run_until_cancelled(accepted.handshake(&*backend.access)).await??;
                         let _of_task =
                             if caller.kind == CallerKind::Task { Some(clients.admit(&caller.name)?) } else { None };
                         Connection {

@@ -24,7 +24,7 @@ pub(super) async fn list(
         filters: params.filters(&["id", "label", "mode", "name", "runtime"])?,
         status: params.flag("status") && !version.before(41),
     };
-    let mut services = app.backend.list_services(query).await?;
+    let mut services = app.backend.services.list_services(query).await?;
     services.iter_mut().for_each(|service| version_gates::service(version, service));
     response::json(&services)
 }
@@ -38,7 +38,7 @@ pub(super) async fn create(
     version_gates::service_spec(&mut spec);
     reject_undecodable(&app, &spec, errors).await?;
     let query = ServiceCreateQuery { registry_auth, resolve_image: version.before(30) };
-    response::json_with(StatusCode::CREATED, &app.backend.create_service(spec, query).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.services.create_service(spec, query).await?)
 }
 
 pub(super) async fn inspect(
@@ -47,17 +47,17 @@ pub(super) async fn inspect(
     Path(id): Path<String>,
     params: Params,
 ) -> HandlerResult {
-    let mut service = app.backend.inspect_service(&id, params.flag("insertDefaults")).await?;
+    let mut service = app.backend.services.inspect_service(&id, params.flag("insertDefaults")).await?;
     version_gates::service(version, &mut service);
     response::json(&service)
 }
 
 pub(super) async fn explain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.explain_service(&id).await?)
+    response::json(&app.backend.services.explain_service(&id).await?)
 }
 
 pub(super) async fn endpoints(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.service_endpoints(&id).await?)
+    response::json(&app.backend.services.service_endpoints(&id).await?)
 }
 
 pub(super) async fn update(
@@ -77,11 +77,11 @@ pub(super) async fn update(
         keep_secrets: params.text("rollback") == "keep-secrets",
         resolve_image: version.before(30),
     };
-    response::json(&app.backend.update_service(&id, spec, query).await?)
+    response::json(&app.backend.services.update_service(&id, spec, query).await?)
 }
 
 pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    let warnings = app.backend.remove_service(&id).await?;
+    let warnings = app.backend.services.remove_service(&id).await?;
     if warnings.is_empty() {
         return response::empty(StatusCode::OK);
     }
@@ -96,7 +96,7 @@ pub(super) async fn logs(
     params: Params,
 ) -> HandlerResult {
     let (query, line_format) = logs::parse_params(&params)?;
-    let feed = app.backend.service_logs(&id, query).await?;
+    let feed = app.backend.services.service_logs(&id, query).await?;
     Ok(logs::stream(feed, line_format, version, &app.shutdown))
 }
 
@@ -105,7 +105,7 @@ async fn reject_undecodable(app: &App, rest: &ServiceSpec, mut errors: Vec<Strin
     if errors.is_empty() {
         return Ok(());
     }
-    errors.extend(app.backend.service_problems(rest.clone()).await);
+    errors.extend(app.backend.services.service_problems(rest.clone()).await);
     Err(ApiError::invalid_parameter(errors.join("; ")))
 }
 

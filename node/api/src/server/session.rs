@@ -83,7 +83,7 @@ impl Session {
             ended = copy_output => ended,
             () = input.copy_until_detach() => {
                 if let Some(target) = &self.target {
-                    app.backend.report_detach(target);
+                    app.backend.lifecycle.report_detach(target);
                 }
                 Ok(())
             }

@@ -15,7 +15,7 @@ use crate::query::{SwarmUpdateQuery, TokenRotation};
 use crate::types::{InitRequest, JoinRequest, SwarmSpec, UnlockRequest};
 
 pub(super) async fn inspect(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.inspect_swarm().await?)
+    response::json(&app.backend.swarm.inspect_swarm().await?)
 }
 
 pub(super) async fn init(
@@ -24,16 +24,16 @@ pub(super) async fn init(
     JsonBody(mut request): JsonBody<InitRequest>,
 ) -> HandlerResult {
     version_gates::init_request(version, &mut request);
-    response::json(&app.backend.init_swarm(request).await?)
+    response::json(&app.backend.swarm.init_swarm(request).await?)
 }
 
 pub(super) async fn join(State(app): State<App>, JsonBody(request): JsonBody<JoinRequest>) -> HandlerResult {
-    app.backend.join_swarm(request).await?;
+    app.backend.swarm.join_swarm(request).await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn leave(State(app): State<App>, params: Params) -> HandlerResult {
-    app.backend.leave_swarm(params.flag("force")).await?;
+    app.backend.swarm.leave_swarm(params.flag("force")).await?;
     response::empty(StatusCode::OK)
 }
 
@@ -50,16 +50,16 @@ pub(super) async fn update(
             unlock_key: rotation(&params, "rotateManagerUnlockKey")?,
         },
     };
-    app.backend.update_swarm(query, spec).await?;
+    app.backend.swarm.update_swarm(query, spec).await?;
     response::empty(StatusCode::OK)
 }
 
 pub(super) async fn unlock_key(State(app): State<App>) -> HandlerResult {
-    response::json(&UnlockRequest { unlock_key: app.backend.unlock_key().await? })
+    response::json(&UnlockRequest { unlock_key: app.backend.swarm.unlock_key().await? })
 }
 
 pub(super) async fn unlock(State(app): State<App>, JsonBody(request): JsonBody<UnlockRequest>) -> HandlerResult {
-    app.backend.unlock_swarm(request.unlock_key).await?;
+    app.backend.swarm.unlock_swarm(request.unlock_key).await?;
     response::empty(StatusCode::OK)
 }
 

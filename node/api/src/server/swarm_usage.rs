@@ -8,11 +8,11 @@ use super::response::{self, HandlerResult};
 use crate::swarm_usage::TaskStatsQuery;
 
 pub(super) async fn swarm_stats(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.swarm_stats(references(&params, "node"), tasks(&params)).await?)
+    response::json(&app.backend.swarm_usage.swarm_stats(references(&params, "node"), tasks(&params)).await?)
 }
 
 pub(super) async fn node_stats(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.node_stats(tasks(&params)).await?)
+    response::json(&app.backend.swarm_usage.node_stats(tasks(&params)).await?)
 }
 
 fn tasks(params: &Params) -> TaskStatsQuery {

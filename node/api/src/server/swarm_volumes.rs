@@ -18,7 +18,7 @@ pub(super) async fn swarm_volumes(State(app): State<App>, params: Params) -> Han
     filters.allow_values("dangling", &["true", "1", "false", "0"])?;
     let nodes = references(&params, "node");
     let has_all_nodes = nodes.is_empty();
-    let mut list = app.backend.swarm_volumes(nodes, params.flag("size")).await?;
+    let mut list = app.backend.swarm_usage.swarm_volumes(nodes, params.flag("size")).await?;
     let caller = Caller::current();
     if !caller.rights.has(Right::View, None) {
         for node in &mut list.nodes {
@@ -29,7 +29,7 @@ pub(super) async fn swarm_volumes(State(app): State<App>, params: Params) -> Han
         }
     }
     if params.flag("records") {
-        match app.backend.volume_records().await {
+        match app.backend.swarm_usage.volume_records().await {
             Ok(records) => {
                 add_records(&mut list.nodes, records, has_all_nodes);
                 list.has_records = true;
@@ -45,11 +45,11 @@ pub(super) async fn swarm_volumes(State(app): State<App>, params: Params) -> Han
 }
 
 pub(super) async fn node_volumes(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.node_volumes(params.flag("size")).await?)
+    response::json(&app.backend.swarm_usage.node_volumes(params.flag("size")).await?)
 }
 
 pub(super) async fn list_records(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.volume_records().await?)
+    response::json(&app.backend.swarm_usage.volume_records().await?)
 }
 
 pub(super) async fn forget(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
@@ -57,7 +57,7 @@ pub(super) async fn forget(State(app): State<App>, Path(name): Path<String>, par
         "" => {
             Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the copy's node"))
         }
-        node => response::json(&app.backend.forget_volume(&name, node).await?),
+        node => response::json(&app.backend.swarm_usage.forget_volume(&name, node).await?),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::types::{AuthConfig, LocalNodeState, UserCredentials};
 use crate::{Caller, CallerKind};
 
 pub(super) async fn ping(State(app): State<App>) -> Response {
-    let swarm = swarm_header(app.backend.swarm_membership());
+    let swarm = swarm_header(app.backend.system.swarm_membership());
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
@@ -27,7 +27,7 @@ pub(super) async fn ping(State(app): State<App>) -> Response {
 }
 
 async fn managers_header(app: &App) -> Option<String> {
-    let access = app.backend.access();
+    let access = &app.backend.access;
     match Caller::current().kind {
         CallerKind::User { .. } => Some(access.user_addresses().await?.join(",")),
         CallerKind::Anonymous { .. } => access.user_addresses().await.map(|_| String::new()),
@@ -36,7 +36,7 @@ async fn managers_header(app: &App) -> Option<String> {
 }
 
 pub(super) async fn version(State(app): State<App>) -> HandlerResult {
-    let mut found = app.backend.version().await?;
+    let mut found = app.backend.system.version().await?;
     let (max, min) = (version::MAX.to_string(), version::MIN.to_string());
     for engine in found.components.iter_mut().filter(|component| component.name == "Engine") {
         engine.details.insert("ApiVersion".into(), max.clone());
@@ -48,7 +48,7 @@ pub(super) async fn version(State(app): State<App>) -> HandlerResult {
 }
 
 pub(super) async fn info(State(app): State<App>) -> HandlerResult {
-    let mut info = app.backend.info().await?;
+    let mut info = app.backend.system.info().await?;
     if !Caller::current().is_admin() {
         // These may name other stacks' objects, or hold credentials.
         info.warnings = None;
@@ -60,16 +60,16 @@ pub(super) async fn info(State(app): State<App>) -> HandlerResult {
 }
 
 pub(super) async fn doctor(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.doctor().await?)
+    response::json(&app.backend.system.doctor().await?)
 }
 
 pub(super) async fn shut_down_host(State(app): State<App>) -> HandlerResult {
-    app.backend.shut_down_host().await?;
+    app.backend.system.shut_down_host().await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn authenticate(State(app): State<App>, JsonBody(auth): JsonBody<AuthConfig>) -> HandlerResult {
-    response::json(&app.backend.authenticate(auth).await?)
+    response::json(&app.backend.system.authenticate(auth).await?)
 }
 
 /// Returns the value of the `Swarm` header, which includes the role only for an active node.

@@ -19,9 +19,9 @@ pub(super) async fn list(State(app): State<App>, params: Params, headers: Header
     // The Docker CLI uses this filter only while it waits for a service that it has changed.
     let is_waiting = is_docker_cli(&headers) && filters.contains("_up-to-date");
     let service = filters.values("service").next().map(str::to_owned);
-    let tasks = app.backend.list_tasks(filters).await?;
+    let tasks = app.backend.services.list_tasks(filters).await?;
     if is_waiting && let Some(id) = service {
-        check_not_rolled_back(&app.backend.inspect_service(&id, false).await?, &tasks)?;
+        check_not_rolled_back(&app.backend.services.inspect_service(&id, false).await?, &tasks)?;
     }
     response::json(&tasks)
 }
@@ -43,11 +43,11 @@ fn check_not_rolled_back(service: &Service, up_to_date: &[Task]) -> Result<(), A
 }
 
 pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.inspect_task(&id).await?)
+    response::json(&app.backend.services.inspect_task(&id).await?)
 }
 
 pub(super) async fn explain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.explain_task(&id).await?)
+    response::json(&app.backend.services.explain_task(&id).await?)
 }
 
 pub(super) async fn logs(
@@ -57,6 +57,6 @@ pub(super) async fn logs(
     params: Params,
 ) -> HandlerResult {
     let (query, line_format) = logs::parse_params(&params)?;
-    let feed = app.backend.task_logs(&id, query).await?;
+    let feed = app.backend.services.task_logs(&id, query).await?;
     Ok(logs::stream(feed, line_format, version, &app.shutdown))
 }

@@ -17,7 +17,7 @@ use crate::usage::{BuildCachePruneQuery, DiskUsageQuery};
 /// Without `stream`, returns one sample, which includes the previous CPU reading unless `one-shot` is set. Otherwise
 /// streams samples until the container is removed.
 pub(super) async fn stats(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    let first = app.backend.container_stats(&id).await?;
+    let first = app.backend.usage.container_stats(&id).await?;
     let is_running = !first.read.is_zero();
     if !params.flag_or("stream", true) {
         let sample = if is_running && !params.flag("one-shot") { next_stats(&app, &first).await? } else { first };
@@ -36,12 +36,12 @@ pub(super) async fn stats(State(app): State<App>, Path(id): Path<String>, params
 
 async fn next_stats(app: &App, last: &ContainerStats) -> Result<ContainerStats, ApiError> {
     tokio::time::sleep(STATS_INTERVAL).await;
-    let now = app.backend.container_stats(&last.id).await?;
+    let now = app.backend.usage.container_stats(&last.id).await?;
     Ok(ContainerStats { preread: last.read, precpu_stats: last.cpu_stats.clone(), ..now })
 }
 
 pub(super) async fn top(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    response::json(&app.backend.list_processes(&id, params.text("ps_args")).await?)
+    response::json(&app.backend.usage.list_processes(&id, params.text("ps_args")).await?)
 }
 
 /// From API 1.42, `type` selects what to measure.
@@ -57,19 +57,19 @@ pub(super) async fn disk_usage(
     }
     let [images, containers, volumes, build_cache] =
         TYPES.map(|name| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name));
-    let mut usage = app.backend.disk_usage(DiskUsageQuery { images, containers, volumes, build_cache }).await?;
+    let mut usage = app.backend.usage.disk_usage(DiskUsageQuery { images, containers, volumes, build_cache }).await?;
     usage.images.iter_mut().flatten().for_each(|image| version_gates::image_summary(version, image));
     response::json(&usage)
 }
 
 pub(super) async fn prune_containers(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.prune_containers(params.prune_query(&["label", "label!", "until"])?).await?)
+    response::json(&app.backend.usage.prune_containers(params.prune_query(&["label", "label!", "until"])?).await?)
 }
 
 pub(super) async fn prune_images(State(app): State<App>, params: Params) -> HandlerResult {
     let query = params.prune_query(&["dangling", "label", "label!", "until"])?;
     query.filters.allow_values("dangling", &["true", "false", "1", "0"])?;
-    response::json(&app.backend.prune_images(query).await?)
+    response::json(&app.backend.usage.prune_images(query).await?)
 }
 
 /// Before API 1.42, this prunes all unused volumes. Later clients must set the `all` filter for that.
@@ -81,7 +81,7 @@ pub(super) async fn prune_volumes(
     let query = params.prune_query(&["all", "label", "label!"])?;
     query.filters.allow_values("all", &["true", "false", "1", "0"])?;
     let all = version.before(42) || query.filters.values("all").any(|value| matches!(value, "true" | "1"));
-    response::json(&app.backend.prune_volumes(query, all).await?)
+    response::json(&app.backend.usage.prune_volumes(query, all).await?)
 }
 
 /// `unused-for` is an older name for the filter `until`, and `keep-storage` for `reserved-space`.
@@ -115,5 +115,5 @@ pub(super) async fn prune_build_cache(State(app): State<App>, params: Params) ->
     if filters.contains("label") {
         return response::json(&BuildCachePruneResponse::default());
     }
-    response::json(&app.backend.prune_build_cache(query).await?)
+    response::json(&app.backend.usage.prune_build_cache(query).await?)
 }

@@ -19,11 +19,11 @@ pub(super) async fn whoami() -> HandlerResult {
 }
 
 pub(super) async fn sign_in(State(app): State<App>, JsonBody(request): JsonBody<LoginRequest>) -> HandlerResult {
-    response::json(&app.backend.users().sign_in(request).await?)
+    response::json(&app.backend.users.sign_in(request).await?)
 }
 
 pub(super) async fn list(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.users().list_users().await?)
+    response::json(&app.backend.users.list_users().await?)
 }
 
 fn lifetime(params: &Params) -> Result<Option<Duration>, ApiError> {
@@ -32,11 +32,11 @@ fn lifetime(params: &Params) -> Result<Option<Duration>, ApiError> {
 
 pub(super) async fn create(State(app): State<App>, params: Params, JsonBody(user): JsonBody<User>) -> HandlerResult {
     note_rights(&user.rights);
-    response::json_with(StatusCode::CREATED, &app.backend.users().create_user(user, lifetime(&params)?).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.users.create_user(user, lifetime(&params)?).await?)
 }
 
 pub(super) async fn renew(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
-    response::json(&app.backend.users().renew_user(name, lifetime(&params)?).await?)
+    response::json(&app.backend.users.renew_user(name, lifetime(&params)?).await?)
 }
 
 pub(super) async fn remove(State(app): State<App>, Path(name): Path<String>) -> HandlerResult {
@@ -71,12 +71,12 @@ fn note_rights(rights: &Rights) {
 }
 
 async fn change(app: &App, name: String, change: UserChange) -> HandlerResult {
-    app.backend.users().change_user(name, change).await?;
+    app.backend.users.change_user(name, change).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn allowances(State(app): State<App>, Path(stack): Path<String>) -> HandlerResult {
-    response::json(&app.backend.users().allowances(&stack).await?)
+    response::json(&app.backend.users.allowances(&stack).await?)
 }
 
 pub(super) async fn allow(
@@ -100,6 +100,6 @@ async fn change_allowances(app: &App, stack: String, given: Allowances, adds: bo
         entry.fields =
             given.iter().flat_map(|(kind, values)| values.iter().map(move |value| format!("{kind}={value}"))).collect()
     });
-    app.backend.users().change_allowances(stack, given, adds).await?;
+    app.backend.users.change_allowances(stack, given, adds).await?;
     response::empty(StatusCode::NO_CONTENT)
 }

@@ -37,7 +37,7 @@ async fn idle_connections_time_out_but_a_silent_stream_does_not() {
     let fake = Fake::new();
     tokio::spawn(serve_with_idle_timeout(
         vec![listener],
-        fake.clone(),
+        fake.backend(),
         CancellationToken::new(),
         Duration::from_secs(1),
     ));

@@ -9,8 +9,7 @@ use shoal_api::types::AuthConfig;
 use shoal_image::{Digest, Distribution, ImageError, ImageRecord, Reference};
 use shoal_proto::format::FormatVersion;
 
-use super::registry_auth;
-use crate::backend::Daemon;
+use super::{Images, registry_auth};
 
 /// The digests of the local image that a reference names.
 #[derive(Debug)]
@@ -43,10 +42,10 @@ impl LocalDigests {
     }
 }
 
-impl Daemon {
+impl Images {
     /// Describes the image for a service. Fails with the registry's error if there is no usable local image either.
     pub(super) async fn find_pin(&self, reference: &Reference, auth: AuthConfig) -> Result<Distribution, ImageError> {
-        let found = self.images().distribution(reference, registry_auth(auth)).await;
+        let found = self.worker.images().distribution(reference, registry_auth(auth)).await;
         match self.local_pin(reference, found.as_ref().ok()).await {
             Some(local) => Ok(local),
             None => found,
@@ -54,12 +53,12 @@ impl Daemon {
     }
 
     async fn local_pin(&self, reference: &Reference, found: Option<&Distribution>) -> Option<Distribution> {
-        let image = self.images().resolve_local(reference)?;
+        let image = self.worker.images().resolve_local(reference)?;
         // An image with a manifest was not built here.
         if found.is_some() && (image.manifest.is_some() || reference.digest().is_some()) {
             return None;
         }
-        let (control, local) = (self.control().ok()?, LocalDigests::new(reference, &image));
+        let (control, local) = (self.swarm.control().ok()?, LocalDigests::new(reference, &image));
         // A node that is still joining has not reported its version.
         let mut nodes = control.nodes().await.ok()?.into_iter().map(|view| view.node.description);
         if nodes.any(|node| node.format_version < FormatVersion::V5 && !node.hostname.is_empty()) {
@@ -74,23 +73,23 @@ impl Daemon {
             (None, Some(digest)) => Some(digest),
             (None, None) => local.fallback(&pinned),
         };
-        self.images().local_distribution(digest?).await
+        self.worker.images().local_distribution(digest?).await
     }
 
     /// Returns whether a service's image has a tag and is pinned to an image that is in no registry.
     pub(in crate::backend) async fn is_pinned_locally(&self, image: &str, auth: AuthConfig) -> bool {
         let Ok(reference) = Reference::parse(image) else { return false };
         let (Some(tag), Some(digest)) = (reference.tag(), reference.digest()) else { return false };
-        if let Some(id) = self.images().find_by_digest(digest) {
+        if let Some(id) = self.worker.images().find_by_digest(digest) {
             return id.0 == *digest;
         }
         // This manager lacks the pinned image. That matters only if it has built another one under the tag.
-        let tagged = reference.at_tag(tag).ok().and_then(|tagged| self.images().resolve_local(&tagged));
+        let tagged = reference.at_tag(tag).ok().and_then(|tagged| self.worker.images().resolve_local(&tagged));
         if tagged.is_none_or(|image| !LocalDigests::new(&reference, &image).in_registry.is_empty()) {
             return false;
         }
         // A name without a registry stands for Docker Hub, which an isolated swarm never reaches.
-        let found = self.images().distribution(&reference, registry_auth(auth)).await;
+        let found = self.worker.images().distribution(&reference, registry_auth(auth)).await;
         found.is_err_and(|error| !error.is_unreachable() || reference.registry() == "docker.io")
     }
 }

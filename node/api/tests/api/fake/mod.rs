@@ -20,13 +20,14 @@ mod swarm;
 mod swarm_usage;
 mod system;
 mod usage;
+mod users;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use shoal_api::types::{Config, EventMessage, ExecInspect, Secret, Service, Task, Timestamp};
-use shoal_api::{ApiError, ListenAccess, ListenAddress, LogRecord, RemoteNode, serve};
+use shoal_api::{ApiError, Backend, ListenAccess, ListenAddress, LogRecord, RemoteNode, serve};
 use tokio::sync::{Semaphore, broadcast};
 use tokio_util::sync::CancellationToken;
 
@@ -70,6 +71,36 @@ impl Fake {
             events: broadcast::channel(64).0,
             log_lines: broadcast::channel(64).0,
             leaving: Semaphore::new(0),
+        })
+    }
+
+    /// Returns a backend with this fake as every part.
+    pub(crate) fn backend(self: &Arc<Self>) -> Arc<Backend> {
+        Arc::new(Backend {
+            access: self.clone(),
+            audit: self.clone(),
+            buildkit: self.clone(),
+            builds: self.clone(),
+            containers: self.clone(),
+            files: self.clone(),
+            http_routes: self.clone(),
+            image_transfer: self.clone(),
+            images: self.clone(),
+            lifecycle: self.clone(),
+            moves: self.clone(),
+            networks: self.clone(),
+            plugins: self.clone(),
+            protection: self.clone(),
+            releases: self.clone(),
+            remote: self.clone(),
+            secrets: self.clone(),
+            services: self.clone(),
+            swarm: self.clone(),
+            swarm_usage: self.clone(),
+            system: self.clone(),
+            usage: self.clone(),
+            users: self.clone(),
+            volumes: self.clone(),
         })
     }
 
@@ -146,7 +177,7 @@ impl TestServer {
         let fake = Fake::new();
         let shutdown = CancellationToken::new();
         let listener = ListenAddress::Unix(socket.clone()).bind(&ListenAccess::default()).await.unwrap();
-        let ended = tokio::spawn(serve(vec![listener], fake.clone(), shutdown.clone()));
+        let ended = tokio::spawn(serve(vec![listener], fake.backend(), shutdown.clone()));
         Self { fake, socket, shutdown, ended, directory }
     }
 }

@@ -2,35 +2,9 @@
 
 use async_trait::async_trait;
 use shoal_api::types::{OneOffSpec, ReleaseRequest, Revision, RollbackRequest};
-use shoal_api::{ApiError, BackendParts, ReleaseBackend, RouteBackend, RunGuard};
+use shoal_api::{ApiError, ReleaseBackend, RunGuard};
 
 use super::Fake;
-
-impl BackendParts for Fake {
-    fn access(&self) -> &dyn shoal_api::AccessBackend {
-        self
-    }
-
-    fn audit(&self) -> &dyn shoal_api::AuditBackend {
-        self
-    }
-
-    fn users(&self) -> &dyn shoal_api::UserBackend {
-        unreachable!("the cluster tests cover users")
-    }
-
-    fn protection(&self) -> &dyn shoal_api::ProtectionBackend {
-        self
-    }
-
-    fn http_routes(&self) -> &dyn RouteBackend {
-        self
-    }
-
-    fn releases(&self) -> &dyn ReleaseBackend {
-        self
-    }
-}
 
 #[async_trait]
 impl ReleaseBackend for Fake {

@@ -55,7 +55,7 @@ impl Fake {
 
     /// Returns this fake as a manager sees it.
     pub(crate) fn into_node(self: Arc<Self>) -> Arc<dyn RemoteNode> {
-        Arc::new(FakeNode(PeerServer::new(self, Default::default())))
+        Arc::new(FakeNode(PeerServer::new(self.backend(), Default::default())))
     }
 }
 

@@ -8,7 +8,9 @@ use shoal_api::types::{
     NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus, Platform, Reachability, RestoreQuery, Swarm, SwarmSpec,
     Version, Volume, VolumeCreateRequest, VolumeListResponse,
 };
-use shoal_api::{ApiError, NetworkBackend, NetworkInspectQuery, PruneQuery, SwarmBackend, SwarmUpdateQuery};
+use shoal_api::{
+    ApiError, NetworkBackend, NetworkInspectQuery, PruneQuery, SwarmBackend, SwarmUpdateQuery, VolumeBackend,
+};
 
 use super::{Fake, NODE_ID, no_such, time};
 
@@ -154,7 +156,10 @@ impl NetworkBackend for Fake {
         ));
         Ok(NetworkPruneResponse { networks_deleted: Some(vec!["old".into()]) })
     }
+}
 
+#[async_trait]
+impl VolumeBackend for Fake {
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
         self.record(format!("create_volume({}, {:?})", request.name, request.labels));
         Ok(Volume { name: request.name, driver: "local".into(), scope: "local".into(), ..Volume::default() })
