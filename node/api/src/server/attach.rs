@@ -2,61 +2,51 @@
 
 use std::future::ready;
 
-use axum::Extension;
-use axum::extract::{Path, Request, State};
 use futures_util::{StreamExt as _, stream};
 use time::OffsetDateTime;
 
 use super::app::App;
+use super::call::Call;
 use super::detach_keys::{DETACH_KEYS_HINT, DetachKeys};
 use super::hijack::Hijack;
 use super::params::Params;
 use super::response::{HandlerResult, stopping};
 use super::session::Session;
-use super::version::ApiVersion;
 use super::websocket::WebSocket;
 use crate::error::{ApiError, ErrorKind};
 use crate::lifecycle::{AttachQuery, AttachedContainer};
 use crate::process::{AttachTarget, ExecOutput};
 use crate::query::{LogStreams, LogsQuery};
 
-pub(super) async fn hijacked(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    params: Params,
-    mut hijack: Hijack,
-) -> HandlerResult {
-    let options = AttachOptions::parse(&params)?;
+pub(super) async fn hijacked(app: &App, call: &Call) -> HandlerResult {
+    let mut hijack = Hijack::of(&call.request);
+    let options = AttachOptions::parse(&call.params)?;
     hijack.check_stdin(options.query.stdin)?;
     let logs = options.logs;
-    let (session, running) = options.open(app.clone(), id).await?;
+    let (session, running) = options.open(app.clone(), call.object().to_owned()).await?;
     if !running && !logs {
         hijack.skip_delay();
     }
-    Ok(hijack.respond(&app, session))
+    Ok(hijack.respond(app, session))
 }
 
-pub(super) async fn websocket(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    params: Params,
-    Extension(version): Extension<ApiVersion>,
-    request: Request,
-) -> HandlerResult {
-    let socket = match WebSocket::accept(request) {
+pub(super) async fn websocket(app: &App, call: &Call) -> HandlerResult {
+    let id = call.object();
+    let socket = match WebSocket::accept(call.request.clone()) {
         Ok(socket) => socket,
         Err(error) if error.kind == ErrorKind::Forbidden => return Err(error),
         // As in Docker, a missing container is reported first.
-        Err(error) => return Err(app.backend.containers.inspect_container(&id, false).await.err().unwrap_or(error)),
+        Err(error) => return Err(app.backend.containers.inspect_container(id, false).await.err().unwrap_or(error)),
     };
-    let mut options = AttachOptions::parse(&params)?;
-    if version.before(42) {
+    let mut options = AttachOptions::parse(&call.params)?;
+    if call.version.before(42) {
         (options.query.stdin, options.streams) = (true, LogStreams { stdout: true, stderr: true });
     }
     // A GET is cancelled when its client disconnects, but attaching can create the container's process.
-    let opened = app.spawn(options.open(app.clone(), id)).await.map_err(|error| ApiError::from_source(&error))?;
+    let opened =
+        app.spawn(options.open(app.clone(), id.to_owned())).await.map_err(|error| ApiError::from_source(&error))?;
     let (session, _) = opened.ok_or_else(stopping)??;
-    Ok(socket.respond(&app, session))
+    Ok(socket.respond(app, session))
 }
 
 struct AttachOptions {

@@ -1,10 +1,10 @@
 //! Describes requests for the audit log, and serves that log. No value from a spec enters it.
 
-use axum::extract::State;
 use axum::http::{Method, StatusCode, Uri};
 use serde::Deserialize;
 
 use super::app::App;
+use super::call::Call;
 use super::endpoint::Endpoint;
 use super::params::Params;
 use super::response::{self, HandlerResult};
@@ -113,11 +113,13 @@ fn query(params: &Params) -> Result<AuditQuery, ApiError> {
     })
 }
 
-pub(super) async fn of_swarm(State(app): State<App>, params: Params, uri: Uri) -> HandlerResult {
-    response::json(&app.backend.audit.swarm_entries(query(&params)?, uri.query().unwrap_or_default()).await?)
+pub(super) async fn of_swarm(app: &App, call: &Call) -> HandlerResult {
+    response::json(
+        &app.backend.audit.swarm_entries(query(&call.params)?, call.request.uri().query().unwrap_or_default()).await?,
+    )
 }
 
-pub(super) async fn of_node(State(app): State<App>, params: Params) -> HandlerResult {
-    let query = AuditQuery { with_copies: params.flag("copies"), ..query(&params)? };
+pub(super) async fn of_node(app: &App, call: &Call) -> HandlerResult {
+    let query = AuditQuery { with_copies: call.params.flag("copies"), ..query(&call.params)? };
     response::json(&app.backend.audit.node_entries(query).await?)
 }

@@ -1,7 +1,6 @@
 //! Handlers for swarm backup and restore. A backup is streamed out in chunks, and an upload is read up to a size limit.
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,8 +9,7 @@ use http_body_util::BodyExt as _;
 use shoal_syntax::human::byte_size;
 
 use super::app::App;
-use super::params::Params;
-use super::request_body::JsonBody;
+use super::call::Call;
 use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 use crate::limits::{BACKUP_BYTES_MAX, BACKUP_CHUNK_BYTES};
@@ -20,7 +18,8 @@ use crate::types::{BackupRequest, RestoreQuery};
 /// The value is base64-encoded, like registry credentials.
 const PASSPHRASE: &str = "x-shoal-passphrase";
 
-pub(super) async fn backup(State(app): State<App>, JsonBody(request): JsonBody<BackupRequest>) -> HandlerResult {
+pub(super) async fn backup(app: &App, call: &Call) -> HandlerResult {
+    let request: BackupRequest = call.json()?;
     let file = app.backend.swarm.backup_swarm(request).await?;
     let chunks = futures_util::stream::unfold(file, |mut rest| async move {
         let chunk = rest.split_to(rest.len().min(BACKUP_CHUNK_BYTES));
@@ -29,15 +28,16 @@ pub(super) async fn backup(State(app): State<App>, JsonBody(request): JsonBody<B
     Ok(response::streaming("application/octet-stream", chunks, &app.shutdown))
 }
 
-pub(super) async fn restore(State(app): State<App>, params: Params, headers: HeaderMap, body: Body) -> HandlerResult {
+pub(super) async fn restore(app: &App, call: &Call) -> HandlerResult {
+    let params = &call.params;
     // Read the whole body before rejecting anything, so that the client can finish sending it.
-    let file = read_whole(body).await?;
+    let file = read_whole(call.take_body()).await?;
     let query = RestoreQuery {
         dry_run: params.flag("dry-run"),
         listen_addr: params.text("listen-addr").to_owned(),
         advertise_addr: params.text("advertise-addr").to_owned(),
         data_path_addr: params.text("data-path-addr").to_owned(),
-        passphrase: passphrase(&headers)?,
+        passphrase: passphrase(call.request.headers())?,
     };
     response::json(&app.backend.swarm.restore_swarm(query, file).await?)
 }

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::body::Body;
-use axum::extract::State;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures_util::{StreamExt as _, stream};
@@ -12,6 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::app::App;
+use super::call::Call;
 use super::image_transfer::upload;
 use super::params::Params;
 use super::response::{self, HandlerResult};
@@ -19,13 +18,13 @@ use crate::build::{BuildClient, BuildQuery};
 use crate::error::ApiError;
 use crate::types::{HostConfig, ProgressMessage, decode};
 
-pub(super) async fn cancel(State(app): State<App>, params: Params) -> Result<(), ApiError> {
-    let id = params.text("id");
+pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
+    let id = call.params.text("id");
     if id.is_empty() {
         return Err(ApiError::invalid_parameter("build ID not provided: add the parameter id"));
     }
     app.backend.builds.cancel_build(id);
-    Ok(())
+    response::empty(StatusCode::OK)
 }
 
 #[derive(Deserialize)]
@@ -38,16 +37,16 @@ struct Output {
 
 /// Responds without waiting for the first message. A quiet build has none until it ends, and only a response that has
 /// begun is dropped when the client disconnects.
-pub(super) async fn build(State(app): State<App>, params: Params, headers: HeaderMap, body: Body) -> HandlerResult {
-    let context = upload(&app, body);
-    let messages = app.backend.builds.build_image(query(&params, &headers)?, context).await?;
+pub(super) async fn build(app: &App, call: &Call) -> HandlerResult {
+    let context = upload(app, call.take_body());
+    let messages = app.backend.builds.build_image(query(&call.params, call.request.headers())?, context).await?;
     // Clients take a stream that ends without an error for a success.
     let shutdown = app.shutdown.clone();
     let stopped = stream::once(async move { shutdown.is_cancelled() }).filter_map(|is_stopping| async move {
         is_stopping.then(|| ProgressMessage::failure("the build was cancelled because the daemon is stopping"))
     });
-    let is_buildkit = params.text("version") == "2";
-    let lines = messages.take_until(app.shutdown.cancelled_owned()).chain(stopped).map(move |mut message| {
+    let is_buildkit = call.params.text("version") == "2";
+    let lines = messages.take_until(app.shutdown.clone().cancelled_owned()).chain(stopped).map(move |mut message| {
         // Clients of BuildKit tell the image's ID from other `aux` messages by this name.
         if is_buildkit && message.aux.is_some() && message.id.is_empty() {
             "moby.image.id".clone_into(&mut message.id);

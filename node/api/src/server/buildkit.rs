@@ -1,12 +1,12 @@
 //! Handlers for `POST /grpc` and `POST /session`, which upgrade their connections to HTTP/2 for the backend.
 
-use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use super::app::App;
+use super::call::Call;
 use super::response::HandlerResult;
 use crate::buildkit::BuildSession;
 use crate::error::ApiError;
@@ -14,28 +14,31 @@ use crate::error::ApiError;
 const SESSION_ID: &str = "X-Docker-Expose-Session-Uuid";
 const SESSION_SHARED_KEY: &str = "X-Docker-Expose-Session-Sharedkey";
 
-pub(super) async fn grpc(State(app): State<App>, mut request: Request) -> HandlerResult {
-    let upgrade = take_upgrade(&mut request)?;
-    hand_over(&app, upgrade, None)
+pub(super) async fn grpc(app: &App, call: &Call) -> HandlerResult {
+    let upgrade = take_upgrade(call)?;
+    hand_over(app, upgrade, None)
 }
 
-pub(super) async fn session(State(app): State<App>, mut request: Request) -> HandlerResult {
-    let upgrade = take_upgrade(&mut request)?;
-    let session =
-        BuildSession { id: header_text(&request, SESSION_ID), shared_key: header_text(&request, SESSION_SHARED_KEY) };
+pub(super) async fn session(app: &App, call: &Call) -> HandlerResult {
+    let upgrade = take_upgrade(call)?;
+    let session = BuildSession { id: header_text(call, SESSION_ID), shared_key: header_text(call, SESSION_SHARED_KEY) };
     if session.id.is_empty() {
         return Err(ApiError::invalid_parameter(format!("the session has no ID: send the header {SESSION_ID}")));
     }
-    hand_over(&app, upgrade, Some(session))
+    hand_over(app, upgrade, Some(session))
 }
 
-fn header_text(request: &Request, name: &str) -> String {
-    request.headers().get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).unwrap_or_default()
+fn header_text(call: &Call, name: &str) -> String {
+    call.request
+        .headers()
+        .get(name)
+        .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+        .unwrap_or_default()
 }
 
-fn take_upgrade(request: &mut Request) -> Result<OnUpgrade, ApiError> {
+fn take_upgrade(call: &Call) -> Result<OnUpgrade, ApiError> {
     const FIX: &str = "send Connection: Upgrade and Upgrade: h2c";
-    match (header_text(request, "Upgrade").as_str(), request.extensions_mut().remove()) {
+    match (header_text(call, "Upgrade").as_str(), call.request.extensions().get().cloned()) {
         ("h2c", Some(upgrade)) => Ok(upgrade),
         ("" | "h2c", _) => Err(ApiError::invalid_parameter(format!("no upgrade proto in request: {FIX}"))),
         (other, _) => Err(ApiError::invalid_parameter(format!("protocol {other} not supported: {FIX}"))),

@@ -1,18 +1,15 @@
 //! Handlers that list and inspect this node's containers and return their logs.
 
-use axum::Extension;
-use axum::extract::{Path, State};
-
 use super::app::App;
+use super::call::Call;
 use super::logs;
-use super::params::Params;
 use super::response::{self, HandlerResult};
-use super::version::ApiVersion;
 use super::{version_gates, visible};
 use crate::Caller;
 use crate::query::ContainerListQuery;
 
-pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
+    let params = &call.params;
     // docker-py sends -1 for "no limit".
     let limit = params.number::<i64>("limit")?.and_then(|limit| u64::try_from(limit).ok()).filter(|limit| *limit > 0);
     let query = ContainerListQuery {
@@ -36,36 +33,19 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResul
     response::json(&containers)
 }
 
-pub(super) async fn inspect(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(id): Path<String>,
-    params: Params,
-) -> HandlerResult {
-    let mut container = app.backend.containers.inspect_container(&id, params.flag("size")).await?;
+pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
+    // The name of a link has two parts.
+    let name = call.path.join("/");
+    let mut container = app.backend.containers.inspect_container(&name, call.params.flag("size")).await?;
     visible::container(&mut container);
-    version_gates::container_inspect(version, &mut container);
+    version_gates::container_inspect(call.version, &mut container);
     response::json(&container)
 }
 
-pub(super) async fn inspect_link(
-    app: State<App>,
-    version: Extension<ApiVersion>,
-    Path((id, alias)): Path<(String, String)>,
-    params: Params,
-) -> HandlerResult {
-    inspect(app, version, Path(format!("{id}/{alias}")), params).await
-}
-
-pub(super) async fn logs(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(id): Path<String>,
-    params: Params,
-) -> HandlerResult {
-    let (query, line_format) = logs::parse_params(&params)?;
-    let feed = app.backend.containers.container_logs(&id, query).await?;
-    Ok(logs::stream(feed, line_format, version, &app.shutdown))
+pub(super) async fn logs(app: &App, call: &Call) -> HandlerResult {
+    let (query, line_format) = logs::parse_params(&call.params)?;
+    let feed = app.backend.containers.container_logs(call.object(), query).await?;
+    Ok(logs::stream(feed, line_format, call.version, &app.shutdown))
 }
 
 /// The valid values of the `status` filter.

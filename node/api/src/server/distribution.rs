@@ -3,24 +3,18 @@
 //! Programs use this endpoint to learn whether an image was pushed, so a local image is considered only for a client that is
 //! pinning a service's image: the Docker CLI, which uses the endpoint for nothing else, or one that passes `service=1`.
 
-use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::http::header::USER_AGENT;
 
 use super::app::App;
-use super::params::{Params, RegistryAuth};
+use super::call::Call;
 use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 
-pub(super) async fn inspect(
-    State(app): State<App>,
-    Path(rest): Path<String>,
-    params: Params,
-    headers: HeaderMap,
-    RegistryAuth(auth): RegistryAuth,
-) -> HandlerResult {
-    let name = rest.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
-    let found = if params.flag_or("service", is_docker_cli(&headers)) {
+pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
+    let auth = call.registry_auth();
+    let name = call.object().strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
+    let found = if call.params.flag_or("service", is_docker_cli(call.request.headers())) {
         app.backend.images.resolve_service_image(name, auth.unwrap_or_default()).await?
     } else {
         app.backend.images.inspect_distribution(name, auth.unwrap_or_default()).await?

@@ -1,12 +1,12 @@
 //! A row of the table of endpoints.
 
-use axum::extract::Request;
 use axum::http::Method;
-use axum::response::Response;
 use futures_util::future::BoxFuture;
 use shoal_syntax::access::Right;
 
 use super::app::App;
+use super::call::Call;
+use super::response::HandlerResult;
 
 pub(super) struct Endpoint {
     pub(super) method: Method,
@@ -14,7 +14,7 @@ pub(super) struct Endpoint {
     pub(super) right: Right,
     pub(super) target: Target,
     pub(super) mode: Mode,
-    pub(super) handler: fn(App, Request) -> BoxFuture<'static, Response>,
+    pub(super) handler: for<'a> fn(&'a App, &'a Call) -> BoxFuture<'a, HandlerResult>,
 }
 
 /// The object of a request. This decides where the caller needs the right, and which node serves it.

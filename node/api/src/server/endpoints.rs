@@ -3,7 +3,6 @@
 //! A row has the method, the path without the API version, the right that it needs, its target, the handler, and
 //! optionally a mode. A row without a right or a target does not compile.
 
-use axum::handler::Handler;
 use axum::http::Method;
 use shoal_syntax::access::Right;
 
@@ -22,7 +21,7 @@ macro_rules! endpoints {
             right: Right::$right,
             target: Target::$target$((Exchange::$exchange))?,
             mode: [$(Mode::$mode,)? Mode::Usual][0],
-            handler: |app, request| Handler::call($handler, request, app),
+            handler: |app, call| Box::pin($handler(app, call)),
         }),+];
     };
 }
@@ -161,7 +160,7 @@ endpoints! {
     POST   "/containers/prune" Administer Swarm => usage::prune_containers;
     DELETE "/containers/{id}" Administer Swarm => lifecycle::remove;
     DELETE "/containers/{id}/{alias}" Administer Swarm => lifecycle::remove_link;
-    GET    "/containers/{id}/{alias}/json" Administer Swarm => containers::inspect_link;
+    GET    "/containers/{id}/{alias}/json" Administer Swarm => containers::inspect;
     POST   "/containers/{id}/start" Administer Swarm => lifecycle::start;
     POST   "/containers/{id}/stop" Administer Swarm => lifecycle::stop;
     POST   "/containers/{id}/restart" Administer Swarm => lifecycle::restart;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::{Request, Uri};
 use bytes::Bytes;
 use futures_util::future::Either;
@@ -13,7 +12,7 @@ use time::OffsetDateTime;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
 use super::app::{App, Origin};
-use super::params::Params;
+use super::call::Call;
 use super::relay::body_reader;
 use super::response::{self, HandlerResult};
 use super::{node_client, visible};
@@ -22,10 +21,10 @@ use crate::limits::NODE_RESPONSE_BYTES_MAX;
 use crate::types::{EventMessage, Filters, Timestamp};
 use crate::{Caller, CallerKind, RemoteNode};
 
-pub(super) async fn stream(State(app): State<App>, params: Params, uri: Uri) -> HandlerResult {
-    let filters = params.filters(FILTERS)?;
-    let since = params.time("since")?;
-    let until = params.time("until")?;
+pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
+    let filters = call.params.filters(FILTERS)?;
+    let since = call.params.time("since")?;
+    let until = call.params.time("until")?;
     if let (Some(since), Some(until)) = (since, until)
         && until < since
     {
@@ -46,7 +45,7 @@ pub(super) async fn stream(State(app): State<App>, params: Params, uri: Uri) -> 
         .then(|| app.backend.access.manager())
         .flatten()
     {
-        Some(manager) => manager_lines(manager, uri, until.is_none()).await?,
+        Some(manager) => manager_lines(manager, call.request.uri(), until.is_none()).await?,
         None => futures_util::stream::empty().boxed(),
     };
     let origin = app.origin;
@@ -71,7 +70,7 @@ fn wants_swarm(filters: &Filters) -> bool {
 /// Returns the swarm's events, which a worker does not have. An endless stream that ends is an error, so the client reconnects.
 async fn manager_lines(
     manager: Arc<dyn RemoteNode>,
-    uri: Uri,
+    uri: &Uri,
     is_endless: bool,
 ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
     let request = Request::get(uri).body(Body::empty()).map_err(|error| ApiError::from_source(&error))?;

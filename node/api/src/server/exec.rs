@@ -1,6 +1,5 @@
 //! Handlers for exec: create, start (which hijacks the connection), resize and inspect.
 
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -8,10 +7,9 @@ use futures_util::{StreamExt as _, stream};
 use shoal_syntax::access::Right;
 
 use super::app::App;
+use super::call::Call;
 use super::detach_keys::{DETACH_KEYS_HINT, DetachKeys};
 use super::hijack::Hijack;
-use super::params::Params;
-use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
 use super::session::Session;
 use crate::Caller;
@@ -20,11 +18,8 @@ use crate::process::{AttachTarget, ExecOutput, ExecStarted, ExecStreams};
 
 use crate::types::{ExecCreateRequest, ExecStartRequest, IdResponse};
 
-pub(super) async fn create(
-    State(app): State<App>,
-    Path(container): Path<String>,
-    JsonBody(request): JsonBody<ExecCreateRequest>,
-) -> HandlerResult {
+pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
+    let request: ExecCreateRequest = call.json()?;
     if request.privileged {
         Caller::current().require(Right::Administer, "a privileged exec")?;
     }
@@ -36,27 +31,25 @@ pub(super) async fn create(
         // Docker has status 500 here, and 400 for an attach.
         return Err(ApiError::system(format!("Invalid escape keys ({keys}) provided: {DETACH_KEYS_HINT}")));
     }
-    let id = app.backend.containers.create_exec(&container, request).await?;
+    let id = app.backend.containers.create_exec(call.object(), request).await?;
     response::json_with(StatusCode::CREATED, &IdResponse { id })
 }
 
 /// Request errors get their own HTTP status. Once the process has been attempted, the connection belongs to it, and a
 /// failure to start it is reported as its output.
-pub(super) async fn start(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    hijack: Hijack,
-    JsonBody(request): JsonBody<ExecStartRequest>,
-) -> HandlerResult {
+pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
+    let request: ExecStartRequest = call.json()?;
+    let id = call.object();
+    let hijack = Hijack::of(&call.request);
     let (detach, tty) = (request.detach, request.tty);
     let mut detach_keys = None;
     if !detach {
-        let exec = app.backend.containers.inspect_exec(&id).await?;
+        let exec = app.backend.containers.inspect_exec(id).await?;
         hijack.check_stdin(exec.open_stdin)?;
         detach_keys = DetachKeys::parse(&exec.detach_keys);
     }
-    let started = app.backend.containers.start_exec(&id, request).await?;
-    app.backend.access.track_exec(&id);
+    let started = app.backend.containers.start_exec(id, request).await?;
+    app.backend.access.track_exec(id);
     let streams = match started {
         ExecStarted::Failed(reason) if detach => return Err(ApiError::invalid_parameter(reason)),
         ExecStarted::Failed(reason) => failure_output(&reason),
@@ -64,8 +57,9 @@ pub(super) async fn start(
         ExecStarted::Detached => return response::empty(StatusCode::OK),
     };
     let detach_keys = detach_keys.filter(|_| matches!(streams.output, ExecOutput::Terminal(_)));
-    let (target, history) = (Some(AttachTarget::Exec(id)), stream::empty().boxed());
-    Ok(hijack.respond(&app, Session { target, streams, history, framed: !tty, detach_keys, delivery: None }))
+    let target = Some(AttachTarget::Exec(id.to_owned()));
+    let history = stream::empty().boxed();
+    Ok(hijack.respond(app, Session { target, streams, history, framed: !tty, detach_keys, delivery: None }))
 }
 
 fn failure_output(reason: &str) -> ExecStreams {
@@ -74,14 +68,14 @@ fn failure_output(reason: &str) -> ExecStreams {
     ExecStreams { stdin: None, output, finished: Box::pin(async { Ok(()) }) }
 }
 
-pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    let size = params.terminal_size()?;
-    app.backend.containers.resize_exec(&id, size).await?;
+pub(super) async fn resize(app: &App, call: &Call) -> HandlerResult {
+    let size = call.params.terminal_size()?;
+    app.backend.containers.resize_exec(call.object(), size).await?;
     response::empty(StatusCode::OK)
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    let mut exec = app.backend.containers.inspect_exec(&id).await?;
+pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
+    let mut exec = app.backend.containers.inspect_exec(call.object()).await?;
     // Docker reports the keys as bytes, which Go encodes in base64.
     if let Some(keys) = DetachKeys::parse(&exec.detach_keys).filter(|_| !exec.detach_keys.is_empty()) {
         exec.detach_keys = BASE64_STANDARD.encode(keys.sequence());

@@ -1,7 +1,6 @@
 //! Handlers for a container's files: the archive endpoints, changes, export and commit.
 
 use axum::body::Body;
-use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
@@ -9,54 +8,47 @@ use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
 
 use super::app::App;
+use super::call::Call;
 use super::image_transfer::upload;
 use super::params::Params;
-use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 use crate::files::{CommitRequest, ExtractQuery};
 use crate::types::{ContainerConfig, IdResponse, PathStat};
 
-pub(super) async fn stat(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    with_stat(&app.backend.files.stat_path(&id, path(&params)?).await?, StatusCode::OK.into_response())
+pub(super) async fn stat(app: &App, call: &Call) -> HandlerResult {
+    with_stat(&app.backend.files.stat_path(call.object(), path(&call.params)?).await?, StatusCode::OK.into_response())
 }
 
-pub(super) async fn read(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    let (stat, archive) = app.backend.files.read_archive(&id, path(&params)?).await?;
+pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
+    let (stat, archive) = app.backend.files.read_archive(call.object(), path(&call.params)?).await?;
     with_stat(&stat, tar(archive))
 }
 
-pub(super) async fn extract(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    params: Params,
-    body: Body,
-) -> HandlerResult {
-    let archive = upload(&app, body);
+pub(super) async fn extract(app: &App, call: &Call) -> HandlerResult {
+    let archive = upload(app, call.take_body());
     let query = ExtractQuery {
-        path: path(&params)?.to_owned(),
-        no_overwrite_dir_non_dir: params.flag("noOverwriteDirNonDir"),
-        copy_uid_gid: params.flag("copyUIDGID"),
+        path: path(&call.params)?.to_owned(),
+        no_overwrite_dir_non_dir: call.params.flag("noOverwriteDirNonDir"),
+        copy_uid_gid: call.params.flag("copyUIDGID"),
     };
-    app.backend.files.extract_archive(&id, query, archive).await?;
+    app.backend.files.extract_archive(call.object(), query, archive).await?;
     response::empty(StatusCode::OK)
 }
 
-pub(super) async fn changes(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    let changes = app.backend.files.container_changes(&id).await?;
+pub(super) async fn changes(app: &App, call: &Call) -> HandlerResult {
+    let changes = app.backend.files.container_changes(call.object()).await?;
     // Docker sends `null` for none.
     response::json(&Some(changes).filter(|changes| !changes.is_empty()))
 }
 
-pub(super) async fn export(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    Ok(tar(app.backend.files.export_container(&id).await?))
+pub(super) async fn export(app: &App, call: &Call) -> HandlerResult {
+    Ok(tar(app.backend.files.export_container(call.object()).await?))
 }
 
-pub(super) async fn commit(
-    State(app): State<App>,
-    params: Params,
-    JsonBody(config): JsonBody<Option<ContainerConfig>>,
-) -> HandlerResult {
+pub(super) async fn commit(app: &App, call: &Call) -> HandlerResult {
+    let config: Option<ContainerConfig> = call.json()?;
+    let params = &call.params;
     let request = CommitRequest {
         container: params.text("container").to_owned(),
         repository: params.text("repo").to_owned(),

@@ -6,10 +6,12 @@ use axum::body::Body;
 use axum::extract::{RawPathParams, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use shoal_syntax::access::{DENIED, Right};
 
 use super::app::{App, Origin};
 use super::audit;
+use super::call::Call;
 use super::endpoint::{Endpoint, Mode, Target};
 use super::image_transfer::upload;
 use super::relay::Relay;
@@ -21,7 +23,7 @@ use crate::{ApiError, Caller, CallerKind};
 
 pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathParams, request: Request) -> Response {
     let caller = Caller::current();
-    let object = path.iter().next().map_or("", |(_, value)| value);
+    let object = object_of(&path);
     let uri = request.uri().clone();
     // The node that the client is connected to keeps the record.
     let is_recorded = app.origin == Origin::Client;
@@ -29,7 +31,7 @@ pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathPara
     if is_audited && let Err(error) = app.backend.audit.pace(&caller).await {
         return reject(&app, request, error).into_response();
     }
-    let (result, notes) = with_notes(Box::pin(serve(endpoint, &app, &caller, object, request))).await;
+    let (result, notes) = with_notes(Box::pin(serve(endpoint, &app, &caller, &path, request))).await;
     let response = result.into_response();
     let refusal = response.extensions().get::<ApiError>().and_then(|error| error.message.strip_prefix(DENIED));
     let refusal = refusal.or((response.status() == 403 && !caller.is_admin()).then_some(""));
@@ -43,6 +45,11 @@ pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathPara
     response
 }
 
+/// Returns the first parameter of the path.
+fn object_of(path: &RawPathParams) -> &str {
+    path.iter().next().map_or("", |(_, value)| value)
+}
+
 /// Drains the body, because a client whose body is left unread sees a broken pipe.
 fn reject(app: &App, request: Request, error: ApiError) -> ApiError {
     drop(upload(app, request.into_body()));
@@ -53,17 +60,19 @@ async fn serve(
     endpoint: &Endpoint,
     app: &App,
     caller: &Arc<Caller>,
-    object: &str,
+    path: &RawPathParams,
     mut request: Request,
 ) -> HandlerResult {
+    let object = object_of(path);
     if let Err(error) = check_endpoint(endpoint, app, caller, object) {
         return Err(reject(app, request, error));
     }
+    let mut document = Bytes::new();
     if endpoint.mode != Mode::Streamed {
         let limit = if caller.is_anonymous() { ANONYMOUS_BODY_BYTES_MAX } else { JSON_BODY_BYTES_MAX };
-        let body = read_whole(std::mem::take(request.body_mut()), limit).await?;
-        audit::note_body(endpoint, &body);
-        *request.body_mut() = Body::from(body);
+        document = read_whole(std::mem::take(request.body_mut()), limit).await?;
+        audit::note_body(endpoint, &document);
+        *request.body_mut() = Body::from(document.clone());
     }
     // A GET endpoint also answers HEAD, but only on this node.
     let may_relay = app.origin == Origin::Client && *request.method() == endpoint.method;
@@ -77,7 +86,10 @@ async fn serve(
     }
     match located {
         Ok((caller, Some(relay))) => caller.scope(Box::pin(relay.run(app, request))).await,
-        Ok((caller, None)) => Ok(caller.scope((endpoint.handler)(app.clone(), request)).await),
+        Ok((caller, None)) => {
+            let call = Call::new(request, path.iter().map(|(_, value)| value.to_owned()).collect(), document);
+            caller.scope((endpoint.handler)(app, &call)).await
+        }
         Err(error) => Err(reject(app, request, error)),
     }
 }

@@ -10,9 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::FromRequestParts;
-use axum::http::request::Parts;
-use axum::http::{StatusCode, Version, header};
+use axum::http::{Request, StatusCode, Version, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::FutureExt as _;
 use hyper::upgrade::OnUpgrade;
@@ -37,20 +35,14 @@ pub(super) struct Hijack {
     version: ApiVersion,
 }
 
-impl<S: Sync> FromRequestParts<S> for Hijack {
-    type Rejection = std::convert::Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
-        Ok(Self::take(parts))
-    }
-}
-
 impl Hijack {
-    pub(super) fn take(parts: &mut Parts) -> Self {
+    pub(super) fn of<B>(request: &Request<B>) -> Self {
+        let extensions = request.extensions();
+        let wants_upgrade = request.headers().contains_key(header::UPGRADE);
         Self {
-            upgrade: parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(header::UPGRADE)),
-            header_wait: parts.extensions.remove(),
-            version: parts.extensions.remove().unwrap_or(version::MAX),
+            upgrade: if wants_upgrade { extensions.get().cloned() } else { None },
+            header_wait: extensions.get().copied(),
+            version: extensions.get().copied().unwrap_or(version::MAX),
         }
     }
 
@@ -78,19 +70,17 @@ impl Hijack {
     pub(super) fn respond(self, app: &App, session: Session) -> Response {
         let content_type = if session.framed && !self.version.before(42) { MULTIPLEXED } else { RAW };
         let content_type = (header::CONTENT_TYPE, content_type);
-        let (header_wait, framed) = (self.header_wait, Extension(Framed(session.framed)));
-        let headers_read = async move {
-            if let Some(header_wait) = header_wait {
-                header_wait.wait().await;
-            }
-        };
+        let framed = Extension(Framed(session.framed));
+        let header_wait = self.header_wait;
         let Some(upgrade) = self.upgrade else {
             let (to_client, output) = tokio::io::duplex(EXEC_CHUNK_BYTES);
-            app.spawn(session.run(app.clone(), Box::pin(tokio::io::empty()), Box::pin(to_client), async {}));
+            app.spawn(session.run(app.clone(), Box::pin(tokio::io::empty()), Box::pin(to_client), None));
             let body = async move {
                 // hyper flushes the headers when the body is first pending.
                 tokio::task::yield_now().await;
-                headers_read.await;
+                if let Some(header_wait) = header_wait {
+                    header_wait.wait().await;
+                }
                 ReaderStream::with_capacity(output, EXEC_CHUNK_BYTES)
             };
             let headers = [content_type, (header::CONNECTION, "close")];
@@ -105,7 +95,7 @@ impl Hijack {
                 Ok(upgraded) => split(TokioIo::new(upgraded)),
                 Err(error) => return tracing::debug!(%error, "the client disconnected before the upgrade"),
             };
-            session.run(shared, Box::pin(from_client), Box::pin(to_client), headers_read).await;
+            session.run(shared, Box::pin(from_client), Box::pin(to_client), header_wait).await;
         });
         let headers = [content_type, (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
         (StatusCode::SWITCHING_PROTOCOLS, headers, framed).into_response()
@@ -113,7 +103,7 @@ impl Hijack {
 
     /// Returns a 101 response, and then copies bytes between the client and `server` until both have closed their
     /// writing halves, either fails or disconnects, or the daemon stops.
-    pub(super) fn tunnel(self, app: &App, server: impl UpgradedConnection + 'static) -> Response {
+    pub(super) fn tunnel(self, app: &App, server: Box<dyn UpgradedConnection>) -> Response {
         let copy = async move {
             let (from_client, to_client) = split(TokioIo::new(self.upgrade?.await.ok()?));
             let (from_server, to_server) = split(server);

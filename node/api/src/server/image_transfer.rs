@@ -2,9 +2,7 @@
 
 use std::io;
 
-use axum::Extension;
 use axum::body::Body;
-use axum::extract::State;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -12,6 +10,7 @@ use http_body_util::BodyExt as _;
 use tokio::sync::mpsc;
 
 use super::app::App;
+use super::call::Call;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
@@ -44,15 +43,10 @@ pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, par
 }
 
 /// As in Docker, even an error before the first message is sent in the stream.
-pub(super) async fn load(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    params: Params,
-    body: Body,
-) -> HandlerResult {
-    let archive = upload(&app, body);
-    let platform = if version.before(48) { String::new() } else { platform(&params, "platform")? };
-    let messages = app.backend.image_transfer.load_image(archive, &platform, params.flag_or("quiet", true)).await;
+pub(super) async fn load(app: &App, call: &Call) -> HandlerResult {
+    let archive = upload(app, call.take_body());
+    let platform = if call.version.before(48) { String::new() } else { platform(&call.params, "platform")? };
+    let messages = app.backend.image_transfer.load_image(archive, &platform, call.params.flag_or("quiet", true)).await;
     let messages = stream::iter([messages]).try_flatten();
     let messages = messages.map(|message| Ok(message.unwrap_or_else(|error| ProgressMessage::failure(error.message))));
     response::progress(messages.boxed(), &app.shutdown).await

@@ -1,34 +1,28 @@
 //! Handlers for images. Image names contain slashes, so the operation is taken from the end of the path.
 
-use axum::Extension;
-use axum::body::Body;
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use super::app::App;
-use super::params::{Params, RegistryAuth, parse_time};
+use super::call::Call;
+use super::params::{Params, parse_time};
 use super::response::{self, HandlerResult};
-use super::version::ApiVersion;
 use super::{image_transfer, version_gates};
 use crate::error::ApiError;
 use crate::query::{ImageListQuery, ImageRemoveQuery, PullRequest};
 use crate::types::{Filters, Timestamp};
 
-pub(super) async fn list(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    params: Params,
-) -> HandlerResult {
+pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
+    let params = &call.params;
     let mut filters = params.filters(&["before", "dangling", "label", "reference", "since", "until"])?;
-    if version.before(25) && !filters.contains("reference") && !params.text("filter").is_empty() {
+    if call.version.before(25) && !filters.contains("reference") && !params.text("filter").is_empty() {
         filters.insert("reference", params.text("filter"));
     }
     let until = until(&filters)?;
     let query = ImageListQuery { all: params.flag("all"), filters, until, shared_size: params.flag("shared-size") };
     let mut images = app.backend.images.list_images(query).await?;
     for image in &mut images {
-        version_gates::image_summary(version, image);
-        if version.before(51) {
+        version_gates::image_summary(call.version, image);
+        if call.version.before(51) {
             image.containers = -1;
         }
     }
@@ -56,15 +50,12 @@ async fn check_platform(app: &App, image: &str, params: &Params, key: &str) -> R
 }
 
 /// Handles pull and import.
-pub(super) async fn create(
-    State(app): State<App>,
-    params: Params,
-    RegistryAuth(auth): RegistryAuth,
-    body: Body,
-) -> HandlerResult {
-    let body = image_transfer::upload(&app, body);
+pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
+    let params = &call.params;
+    let auth = call.registry_auth();
+    let body = image_transfer::upload(app, call.take_body());
     if params.text("fromImage").is_empty() && !params.text("fromSrc").is_empty() {
-        return image_transfer::import(&app, &params, body).await;
+        return image_transfer::import(app, params, body).await;
     }
     drop(body);
     if params.text("fromImage").is_empty() {
@@ -81,20 +72,17 @@ pub(super) async fn create(
 
 /// Handles search, save, history, attestations and inspect. Search and save have no endpoints of their own, because those
 /// would hide the images named `search` and `get` from DELETE.
-pub(super) async fn read(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(rest): Path<String>,
-    params: Params,
-    RegistryAuth(auth): RegistryAuth,
-) -> HandlerResult {
+pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
+    let rest = call.object();
+    let params = &call.params;
+    let auth = call.registry_auth();
     match rest.rsplit_once('/') {
-        None if rest == "search" => image_transfer::search(&app, &params, auth.unwrap_or_default()).await,
-        None if rest == "get" => image_transfer::save(&app, version, params.all("names"), &params).await,
-        Some((name, "get")) => image_transfer::save(&app, version, vec![name.to_owned()], &params).await,
+        None if rest == "search" => image_transfer::search(app, params, auth.unwrap_or_default()).await,
+        None if rest == "get" => image_transfer::save(app, call.version, params.all("names"), params).await,
+        Some((name, "get")) => image_transfer::save(app, call.version, vec![name.to_owned()], params).await,
         Some((name, "history")) => {
-            if !version.before(48) {
-                check_platform(&app, name, &params, "platform").await?;
+            if !call.version.before(48) {
+                check_platform(app, name, params, "platform").await?;
             }
             response::json(&app.backend.images.image_history(name).await?)
         }
@@ -103,43 +91,36 @@ pub(super) async fn read(
              them from the registry",
         )),
         Some((name, "json")) => {
-            if !version.before(49) {
-                check_platform(&app, name, &params, "platform").await?;
+            if !call.version.before(49) {
+                check_platform(app, name, params, "platform").await?;
             }
             let mut image = app.backend.images.inspect_image(name).await?;
-            version_gates::image_inspect(version, &mut image);
+            version_gates::image_inspect(call.version, &mut image);
             response::json(&image)
         }
         _ => Err(ApiError::not_found("page not found")),
     }
 }
 
-pub(super) async fn tag_or_push(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(rest): Path<String>,
-    params: Params,
-    RegistryAuth(auth): RegistryAuth,
-) -> HandlerResult {
-    match rest.rsplit_once('/') {
-        Some((name, "push")) => image_transfer::push(&app, version, name, &params, auth.unwrap_or_default()).await,
+pub(super) async fn tag_or_push(app: &App, call: &Call) -> HandlerResult {
+    let auth = call.registry_auth();
+    match call.object().rsplit_once('/') {
+        Some((name, "push")) => {
+            image_transfer::push(app, call.version, name, &call.params, auth.unwrap_or_default()).await
+        }
         Some((name, "tag")) => {
-            app.backend.images.tag_image(name, params.text("repo"), params.text("tag")).await?;
+            app.backend.images.tag_image(name, call.params.text("repo"), call.params.text("tag")).await?;
             response::empty(StatusCode::CREATED)
         }
         _ => Err(ApiError::not_found("page not found")),
     }
 }
 
-pub(super) async fn remove(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(name): Path<String>,
-    params: Params,
-) -> HandlerResult {
-    if !version.before(50) {
-        check_platform(&app, &name, &params, "platforms").await?;
+pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
+    let name = call.object();
+    if !call.version.before(50) {
+        check_platform(app, name, &call.params, "platforms").await?;
     }
-    let query = ImageRemoveQuery { force: params.flag("force"), keep_parents: params.flag("noprune") };
-    response::json(&app.backend.images.remove_image(&name, query).await?)
+    let query = ImageRemoveQuery { force: call.params.flag("force"), keep_parents: call.params.flag("noprune") };
+    response::json(&app.backend.images.remove_image(name, query).await?)
 }

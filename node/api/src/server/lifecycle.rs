@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::app::App;
-use super::checked_body;
+use super::call::Call;
 use super::params::Params;
-use super::request_body::JsonBody;
+use super::request_body::discard;
 use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 use crate::fields;
@@ -21,97 +20,90 @@ use crate::types::{
     NetworkDisconnectRequest,
 };
 
-pub(super) async fn start(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    if !params.text("checkpoint").is_empty() {
+pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
+    if !call.params.text("checkpoint").is_empty() {
         return Err(ApiError::not_implemented(
             "checkpoints are not supported by Shoal: start the container without one",
         ));
     }
-    app.backend.lifecycle.start_container(&id).await?;
+    app.backend.lifecycle.start_container(call.object()).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn stop(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.lifecycle.stop_container(&id, stop_query(&params)?).await?;
+pub(super) async fn stop(app: &App, call: &Call) -> HandlerResult {
+    app.backend.lifecycle.stop_container(call.object(), stop_query(&call.params)?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn restart(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.lifecycle.restart_container(&id, stop_query(&params)?).await?;
+pub(super) async fn restart(app: &App, call: &Call) -> HandlerResult {
+    app.backend.lifecycle.restart_container(call.object(), stop_query(&call.params)?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn kill(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    let signal = params.text("signal");
-    app.backend.lifecycle.kill_container(&id, if signal.is_empty() { "KILL" } else { signal }).await?;
+pub(super) async fn kill(app: &App, call: &Call) -> HandlerResult {
+    let signal = call.params.text("signal");
+    app.backend.lifecycle.kill_container(call.object(), if signal.is_empty() { "KILL" } else { signal }).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 /// Names the endpoint, so that users do not mistake the error for a typo.
-pub(super) async fn checkpoints(method: axum::http::Method, body: axum::body::Body) -> ApiError {
-    super::request_body::discard(body).await;
+pub(super) async fn checkpoints(_: &App, call: &Call) -> HandlerResult {
+    discard(call.take_body()).await;
+    let method = call.request.method();
     let name = if method == "DELETE" { "/{}" } else { "" };
-    ApiError::not_implemented(format!(
+    Err(ApiError::not_implemented(format!(
         "{method} /containers/{{}}/checkpoints{name} is not supported by Shoal: stop the container, and keep its state in a volume"
-    ))
+    )))
 }
 
-pub(super) async fn pause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.lifecycle.pause_container(&id).await?;
+pub(super) async fn pause(app: &App, call: &Call) -> HandlerResult {
+    app.backend.lifecycle.pause_container(call.object()).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn unpause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.lifecycle.unpause_container(&id).await?;
+pub(super) async fn unpause(app: &App, call: &Call) -> HandlerResult {
+    app.backend.lifecycle.unpause_container(call.object()).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn update(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    request: axum::extract::Request,
-) -> HandlerResult {
-    let update: HostConfig = checked_body::read(fields::CONTAINER_UPDATE, request).await?;
-    response::json(&ContainerUpdateResponse { warnings: app.backend.lifecycle.update_container(&id, update).await? })
+pub(super) async fn update(app: &App, call: &Call) -> HandlerResult {
+    let update: HostConfig = call.checked_json(fields::CONTAINER_UPDATE)?;
+    response::json(&ContainerUpdateResponse {
+        warnings: app.backend.lifecycle.update_container(call.object(), update).await?,
+    })
 }
 
-pub(super) async fn rename(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.lifecycle.rename_container(&id, params.text("name").trim_start_matches('/')).await?;
+pub(super) async fn rename(app: &App, call: &Call) -> HandlerResult {
+    app.backend.lifecycle.rename_container(call.object(), call.params.text("name").trim_start_matches('/')).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    if params.flag("link") {
+pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
+    if call.params.flag("link") {
         return Err(ApiError::invalid_parameter(
             "Conflict, cannot remove the default link name of the container: name the link as CONTAINER/ALIAS",
         ));
     }
-    let query = ContainerRemoveQuery { force: params.flag("force"), volumes: params.flag("v") };
-    app.backend.lifecycle.remove_container(&id, query).await?;
+    let query = ContainerRemoveQuery { force: call.params.flag("force"), volumes: call.params.flag("v") };
+    app.backend.lifecycle.remove_container(call.object(), query).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn remove_link(
-    State(app): State<App>,
-    Path((id, alias)): Path<(String, String)>,
-    params: Params,
-) -> HandlerResult {
-    if !params.flag("link") {
+pub(super) async fn remove_link(app: &App, call: &Call) -> HandlerResult {
+    let id = call.object();
+    let alias = call.second_object();
+    if !call.params.flag("link") {
         return Err(ApiError::not_found(format!("No such container: {id}/{alias}")));
     }
-    app.backend.lifecycle.remove_link(&id, &alias).await?;
+    app.backend.lifecycle.remove_link(id, alias).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 /// Sends the response headers immediately, because clients start the container only once they know that the wait is in
 /// place.
-pub(super) async fn wait(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    params: Params,
-    headers: HeaderMap,
-) -> HandlerResult {
-    let condition = match params.text("condition") {
+pub(super) async fn wait(app: &App, call: &Call) -> HandlerResult {
+    let id = call.object();
+    let condition = match call.params.text("condition") {
         "" | "not-running" => WaitCondition::NotRunning,
         "next-exit" => WaitCondition::NextExit,
         "removed" => WaitCondition::Removed,
@@ -121,11 +113,13 @@ pub(super) async fn wait(
             )));
         }
     };
-    let waiting = app.backend.lifecycle.wait_container(&id, condition).await?;
+    let waiting = app.backend.lifecycle.wait_container(id, condition).await?;
     let shutdown = app.shutdown.clone();
     // Other clients may read the output only after their wait, and `docker wait` must not depend on any reader.
-    let is_run = condition != WaitCondition::NotRunning && is_cli(&headers);
-    let delivered = is_run.then(|| app.deliveries.outcome(&id));
+    let is_run = condition != WaitCondition::NotRunning && is_cli(call.request.headers());
+    let delivered = is_run.then(|| app.deliveries.outcome(id));
+    let app = app.clone();
+    let id = id.to_owned();
     let document = async move {
         let delivered = async {
             match delivered {
@@ -162,27 +156,20 @@ async fn start_error(app: &App, id: &str) -> Option<ContainerWaitError> {
     (!message.is_empty()).then_some(ContainerWaitError { message })
 }
 
-pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.lifecycle.resize_container(&id, params.terminal_size()?).await?;
+pub(super) async fn resize(app: &App, call: &Call) -> HandlerResult {
+    app.backend.lifecycle.resize_container(call.object(), call.params.terminal_size()?).await?;
     response::empty(StatusCode::OK)
 }
 
-pub(super) async fn connect(
-    State(app): State<App>,
-    Path(network): Path<String>,
-    request: axum::extract::Request,
-) -> HandlerResult {
-    let request: NetworkConnectRequest = checked_body::read(fields::NETWORK_CONNECT, request).await?;
-    app.backend.lifecycle.connect_network(&network, request).await?;
+pub(super) async fn connect(app: &App, call: &Call) -> HandlerResult {
+    let request: NetworkConnectRequest = call.checked_json(fields::NETWORK_CONNECT)?;
+    app.backend.lifecycle.connect_network(call.object(), request).await?;
     response::empty(StatusCode::OK)
 }
 
-pub(super) async fn disconnect(
-    State(app): State<App>,
-    Path(network): Path<String>,
-    JsonBody(request): JsonBody<NetworkDisconnectRequest>,
-) -> HandlerResult {
-    app.backend.lifecycle.disconnect_network(&network, request).await?;
+pub(super) async fn disconnect(app: &App, call: &Call) -> HandlerResult {
+    let request: NetworkDisconnectRequest = call.json()?;
+    app.backend.lifecycle.disconnect_network(call.object(), request).await?;
     response::empty(StatusCode::OK)
 }
 

@@ -13,7 +13,7 @@ use time::macros::format_description;
 use tokio_util::sync::CancellationToken;
 
 use super::params::Params;
-use super::response;
+use super::response::{self, Chunks};
 use super::stdcopy::{FrameStream, Framed, MULTIPLEXED, RAW, frame, notice};
 use super::version::ApiVersion;
 use crate::backend::{LogFeed, LogRecord};
@@ -69,7 +69,7 @@ pub(super) fn stream(
         let text = line(&record, line_format);
         if tty { text } else { frame(record.stream.into(), &text) }
     });
-    let chunks = if line_format.batched { batches(chunks).left_stream() } else { chunks.right_stream() };
+    let chunks = if line_format.batched { batches(chunks).boxed() } else { chunks.boxed() };
     let content_type = if tty || version.before(42) { RAW } else { MULTIPLEXED };
     ([(header::CONTENT_TYPE, content_type)], Extension(Framed(!tty)), body(chunks, !tty, shutdown)).into_response()
 }
@@ -87,16 +87,17 @@ fn batches(chunks: impl Stream<Item = Result<Bytes, ApiError>>) -> impl Stream<I
 
 /// Ends the logs with a message at the first error or at a shutdown. Without frames, a client cannot tell that message
 /// from a line, so the connection is then broken.
-pub(super) fn body(
-    chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
-    is_framed: bool,
-    shutdown: &CancellationToken,
-) -> Body {
-    response::body(response::until_shutdown(chunks, shutdown).flat_map(move |chunk| {
-        let abort = chunk.as_ref().err().filter(|_| !is_framed).cloned();
-        let message = |error| notice(is_framed, FrameStream::SystemError, &format!("Error grabbing logs: {error}"));
-        futures_util::stream::iter([Ok(chunk.unwrap_or_else(message))].into_iter().chain(abort.map(Err)))
-    }))
+pub(super) fn body(chunks: Chunks, is_framed: bool, shutdown: &CancellationToken) -> Body {
+    response::body(
+        response::until_shutdown(chunks, shutdown)
+            .flat_map(move |chunk| {
+                let abort = chunk.as_ref().err().filter(|_| !is_framed).cloned();
+                let message =
+                    |error| notice(is_framed, FrameStream::SystemError, &format!("Error grabbing logs: {error}"));
+                futures_util::stream::iter([Ok(chunk.unwrap_or_else(message))].into_iter().chain(abort.map(Err)))
+            })
+            .boxed(),
+    )
 }
 
 fn line(record: &LogRecord, line_format: LineFormat) -> Bytes {

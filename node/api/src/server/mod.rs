@@ -11,7 +11,7 @@ mod audit;
 mod backup;
 mod build;
 mod buildkit;
-mod checked_body;
+mod call;
 mod container_create;
 mod containers;
 mod deliveries;

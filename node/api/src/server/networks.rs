@@ -1,12 +1,10 @@
 //! Handlers for networks and volumes.
 
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use shoal_syntax::access::Right;
 
 use super::app::App;
-use super::params::Params;
-use super::request_body::JsonBody;
+use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::visible;
 use crate::Caller;
@@ -14,74 +12,71 @@ use crate::error::ApiError;
 use crate::query::NetworkInspectQuery;
 use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, VolumeUpdateRequest};
 
-pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
-    let filters = params.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
+pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
+    let filters = call.params.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
     let caller = Caller::current();
     let mut networks = app.backend.networks.list_networks(filters).await?;
     networks.retain_mut(|network| visible::network(&caller, network));
     response::json(&networks)
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    let query = NetworkInspectQuery { verbose: params.flag("verbose"), scope: params.text("scope").to_owned() };
+pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
+    let query =
+        NetworkInspectQuery { verbose: call.params.flag("verbose"), scope: call.params.text("scope").to_owned() };
     let caller = Caller::current();
-    let mut network = app.backend.networks.inspect_network(&id, query).await?;
+    let mut network = app.backend.networks.inspect_network(call.object(), query).await?;
     if !visible::network(&caller, &mut network) {
         caller.require(Right::View, "the networks of a host")?;
     }
     response::json(&network)
 }
 
-pub(super) async fn create(State(app): State<App>, JsonBody(request): JsonBody<NetworkCreateRequest>) -> HandlerResult {
+pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
+    let request: NetworkCreateRequest = call.json()?;
     response::json_with(StatusCode::CREATED, &app.backend.networks.create_network(request).await?)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.networks.remove_network(&id).await?;
+pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
+    app.backend.networks.remove_network(call.object()).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn verify(State(app): State<App>) -> HandlerResult {
+pub(super) async fn verify(app: &App, _: &Call) -> HandlerResult {
     response::json(&app.backend.networks.verify_networks().await?)
 }
 
-pub(super) async fn prune(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.networks.prune_networks(params.prune_query(&["label", "label!", "until"])?).await?)
+pub(super) async fn prune(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.networks.prune_networks(call.params.prune_query(&["label", "label!", "until"])?).await?)
 }
 
-pub(super) async fn list_volumes(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn list_volumes(app: &App, call: &Call) -> HandlerResult {
     response::json(&visible::volumes(
-        app.backend.volumes.list_volumes(params.filters(&["dangling", "driver", "label", "name"])?).await?,
+        app.backend.volumes.list_volumes(call.params.filters(&["dangling", "driver", "label", "name"])?).await?,
     ))
 }
 
-pub(super) async fn create_volume(
-    State(app): State<App>,
-    JsonBody(request): JsonBody<VolumeCreateRequest>,
-) -> HandlerResult {
+pub(super) async fn create_volume(app: &App, call: &Call) -> HandlerResult {
+    let request: VolumeCreateRequest = call.json()?;
     response::json_with(StatusCode::CREATED, &app.backend.volumes.create_volume(request).await?)
 }
 
-pub(super) async fn update_volume(
-    State(app): State<App>,
-    Path(name): Path<String>,
-    params: Params,
-    JsonBody(request): JsonBody<VolumeUpdateRequest>,
-) -> HandlerResult {
-    let version = params.object_version("volume")?;
+pub(super) async fn update_volume(app: &App, call: &Call) -> HandlerResult {
+    let request: VolumeUpdateRequest = call.json()?;
+    let version = call.params.object_version("volume")?;
     let spec = request
         .spec
         .ok_or_else(|| ApiError::invalid_parameter("Spec is missing: include the volume's spec in the request"))?;
-    app.backend.volumes.update_volume(&name, version, spec.availability).await?;
+    app.backend.volumes.update_volume(call.object(), version, spec.availability).await?;
     response::empty(StatusCode::OK)
 }
 
-pub(super) async fn remove_volume(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
-    app.backend.volumes.remove_volume(&name, params.flag("force")).await?;
+pub(super) async fn remove_volume(app: &App, call: &Call) -> HandlerResult {
+    app.backend.volumes.remove_volume(call.object(), call.params.flag("force")).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn inspect_volume(State(app): State<App>, Path(name): Path<String>) -> HandlerResult {
+pub(super) async fn inspect_volume(app: &App, call: &Call) -> HandlerResult {
+    let name = call.object();
     let is_match = |it: &&Volume| it.name == name || it.cluster_volume.as_ref().is_some_and(|it| it.id == name);
     // Try local volumes first, because listing them does not need a leader.
     let mut local = Filters::default();
@@ -90,7 +85,7 @@ pub(super) async fn inspect_volume(State(app): State<App>, Path(name): Path<Stri
     for (filters, asks_plugins) in [(local, false), (Filters::default(), true)] {
         if asks_plugins
             && Caller::current().is_admin()
-            && let Some(volume) = app.backend.volumes.inspect_plugin_volume(&name).await?
+            && let Some(volume) = app.backend.volumes.inspect_plugin_volume(name).await?
         {
             return response::json(&volume);
         }

@@ -1,16 +1,13 @@
 //! Parses query parameters the way Docker does.
 
-use std::convert::Infallible;
-
-use axum::extract::{FromRequestParts, Query};
-use axum::http::request::Parts;
+use axum::extract::Query;
 use shoal_syntax::duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::error::ApiError;
 use crate::query::TerminalSize;
-use crate::types::{AuthConfig, Filters, Timestamp};
+use crate::types::{Filters, Timestamp};
 use crate::usage::PruneQuery;
 
 /// A request's query parameters, in order. A name may appear more than once.
@@ -111,27 +108,6 @@ impl Params {
 
     fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for Params {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Self::of(&parts.uri))
-    }
-}
-
-/// The credentials in the `X-Registry-Auth` header, if present.
-#[derive(Debug)]
-pub(super) struct RegistryAuth(pub(super) Option<AuthConfig>);
-
-impl<S: Sync> FromRequestParts<S> for RegistryAuth {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let header = parts.headers.get("x-registry-auth").and_then(|value| value.to_str().ok()).unwrap_or_default();
-        Ok(Self((!header.is_empty()).then(|| AuthConfig::from_header(header))))
     }
 }
 

@@ -2,21 +2,18 @@
 
 use std::time::Duration;
 
-use axum::extract::{FromRequest as _, Path, Request, State};
 use axum::http::{HeaderName, StatusCode};
 
 use super::app::App;
+use super::call::Call;
 use super::image_transfer::{flag_filter, upload};
-use super::params::{Params, RegistryAuth};
-use super::request_body::{JsonBody, read_whole};
 use super::response::{self, HandlerResult};
 use crate::error::ApiError;
-use crate::limits::JSON_BODY_BYTES_MAX;
 use crate::plugins::PluginPullRequest;
-use crate::types::{AuthConfig, PluginPrivilege};
+use crate::types::PluginPrivilege;
 
-pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
-    let filters = params.filters(&["capability", "enabled"])?;
+pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
+    let filters = call.params.filters(&["capability", "enabled"])?;
     let enabled = flag_filter(&filters, "enabled")?;
     let mut plugins = app.backend.plugins.list_plugins().await?;
     plugins.retain(|plugin| {
@@ -26,44 +23,35 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResul
     response::json(&plugins)
 }
 
-pub(super) async fn read(
-    State(app): State<App>,
-    Path(rest): Path<String>,
-    params: Params,
-    RegistryAuth(auth): RegistryAuth,
-) -> HandlerResult {
+pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
+    let rest = call.object();
+    let auth = call.registry_auth();
     match rest.rsplit_once('/') {
         None if rest == "privileges" => response::json(
-            &app.backend.plugins.plugin_privileges(params.text("remote"), auth.unwrap_or_default()).await?,
+            &app.backend.plugins.plugin_privileges(call.params.text("remote"), auth.unwrap_or_default()).await?,
         ),
         Some((name, "json")) => response::json(&app.backend.plugins.inspect_plugin(name).await?),
         _ => Err(ApiError::not_found("page not found")),
     }
 }
 
-pub(super) async fn change(
-    State(app): State<App>,
-    Path(rest): Path<String>,
-    params: Params,
-    RegistryAuth(auth): RegistryAuth,
-    mut request: Request,
-) -> HandlerResult {
-    let auth = auth.unwrap_or_default();
-    if rest != "create" {
-        *request.body_mut() = read_whole(std::mem::take(request.body_mut()), JSON_BODY_BYTES_MAX).await?.into();
+pub(super) async fn change(app: &App, call: &Call) -> HandlerResult {
+    let rest = call.object();
+    let params = &call.params;
+    if rest == "create" {
+        app.backend.plugins.create_plugin(params.text("name"), upload(app, call.take_body())).await?;
+        return response::empty(StatusCode::NO_CONTENT);
     }
+    let call = &call.with_whole_body().await?;
     match rest.rsplit_once('/') {
-        None if rest == "create" => {
-            app.backend.plugins.create_plugin(params.text("name"), upload(&app, request.into_body())).await?;
-            response::empty(StatusCode::NO_CONTENT)
-        }
-        None if rest == "pull" => pull(&app, None, &params, auth, request).await,
-        Some((name, "upgrade")) => pull(&app, Some(name), &params, auth, request).await,
+        None if rest == "pull" => pull(app, None, call).await,
+        Some((name, "upgrade")) => pull(app, Some(name), call).await,
         Some((name, "push")) => {
-            response::progress(app.backend.plugins.push_plugin(name, auth).await?, &app.shutdown).await
+            let messages = app.backend.plugins.push_plugin(name, call.registry_auth().unwrap_or_default()).await?;
+            response::progress(messages, &app.shutdown).await
         }
         Some((name, "set")) => {
-            let JsonBody(assignments) = JsonBody::<Option<Vec<String>>>::from_request(request, &()).await?;
+            let assignments: Option<Vec<String>> = call.json()?;
             app.backend.plugins.set_plugin(name, assignments.unwrap_or_default()).await?;
             response::empty(StatusCode::NO_CONTENT)
         }
@@ -81,15 +69,15 @@ pub(super) async fn change(
 }
 
 /// Installs a plugin, or upgrades `upgraded`.
-async fn pull(app: &App, upgraded: Option<&str>, params: &Params, auth: AuthConfig, request: Request) -> HandlerResult {
+async fn pull(app: &App, upgraded: Option<&str>, call: &Call) -> HandlerResult {
     // Go encodes an empty list as `null`.
-    let JsonBody(privileges) = JsonBody::<Option<Vec<PluginPrivilege>>>::from_request(request, &()).await?;
+    let privileges: Option<Vec<PluginPrivilege>> = call.json()?;
     let request = PluginPullRequest {
-        remote: params.text("remote").to_owned(),
-        name: upgraded.unwrap_or(params.text("name")).to_owned(),
+        remote: call.params.text("remote").to_owned(),
+        name: upgraded.unwrap_or(call.params.text("name")).to_owned(),
         is_upgrade: upgraded.is_some(),
         privileges: privileges.unwrap_or_default(),
-        auth,
+        auth: call.registry_auth().unwrap_or_default(),
     };
     let (name, messages) = app.backend.plugins.pull_plugin(request).await?;
     let mut response = response::progress(messages, &app.shutdown).await?;
@@ -97,7 +85,7 @@ async fn pull(app: &App, upgraded: Option<&str>, params: &Params, auth: AuthConf
     Ok(response)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
-    app.backend.plugins.remove_plugin(&name, params.flag("force")).await?;
+pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
+    app.backend.plugins.remove_plugin(call.object(), call.params.flag("force")).await?;
     response::empty(StatusCode::OK)
 }

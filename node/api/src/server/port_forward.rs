@@ -1,20 +1,14 @@
 //! The handler that turns a connection into a tunnel to a TCP port inside a container.
 
-use axum::extract::{Path, State};
-
 use super::app::App;
+use super::call::Call;
 use super::hijack::Hijack;
-use super::params::Params;
 use super::response::HandlerResult;
 use crate::error::ApiError;
 
-pub(super) async fn connect(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    params: Params,
-    hijack: Hijack,
-) -> HandlerResult {
-    let text = params.text("port");
+pub(super) async fn connect(app: &App, call: &Call) -> HandlerResult {
+    let hijack = Hijack::of(&call.request);
+    let text = call.params.text("port");
     let port = text.parse::<u16>().ok().filter(|port| *port != 0).ok_or_else(|| {
         ApiError::invalid_parameter(format!(
             "invalid port {text:?}: set the parameter port to a number from 1 to 65535"
@@ -25,6 +19,6 @@ pub(super) async fn connect(
             "forwarding a port needs an upgraded connection: send Connection: Upgrade and Upgrade: tcp",
         ));
     }
-    let connection = app.backend.remote.connect_to_port(&id, port).await?;
-    Ok(hijack.tunnel(&app, connection))
+    let connection = app.backend.remote.connect_to_port(call.object(), port).await?;
+    Ok(hijack.tunnel(app, connection))
 }

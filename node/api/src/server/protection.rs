@@ -1,37 +1,34 @@
 //! Handlers for backups and standby copies.
 
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use super::app::App;
-use super::params::Params;
+use super::call::Call;
 use super::response::{self, HandlerResult};
 use crate::{ApiError, ProtectionAction};
 
-/// `None` on the endpoints for the swarm's state.
-type Subject = Option<Path<String>>;
-
-fn name(subject: Subject) -> Result<String, ApiError> {
-    match subject {
-        Some(Path(name)) if name.is_empty() => Err(ApiError::invalid_parameter("the service's name is empty")),
-        Some(Path(name)) => Ok(name),
-        None => Ok(String::new()),
+/// Returns the service in the path, or an empty name on the endpoints for the swarm's state.
+fn subject(call: &Call) -> Result<&str, ApiError> {
+    if !call.path.is_empty() && call.object().is_empty() {
+        return Err(ApiError::invalid_parameter("the service's name is empty"));
     }
+    Ok(call.object())
 }
 
-pub(super) async fn list(State(app): State<App>) -> HandlerResult {
+pub(super) async fn list(app: &App, _: &Call) -> HandlerResult {
     response::json(&app.backend.protection.protections(None).await?)
 }
 
-pub(super) async fn inspect(State(app): State<App>, subject: Subject) -> HandlerResult {
-    response::json(&app.backend.protection.protections(Some(&name(subject)?)).await?)
+pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.protection.protections(Some(subject(call)?)).await?)
 }
 
-pub(super) async fn backups(State(app): State<App>, subject: Subject) -> HandlerResult {
-    response::json(&app.backend.protection.stored_backups(&name(subject)?).await?)
+pub(super) async fn backups(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.protection.stored_backups(subject(call)?).await?)
 }
 
-pub(super) async fn restore(app: State<App>, subject: Subject, params: Params) -> HandlerResult {
+pub(super) async fn restore(app: &App, call: &Call) -> HandlerResult {
+    let params = &call.params;
     let node = Some(params.text("node").to_owned()).filter(|node| !node.is_empty());
     let at = params.time("at")?;
     // For other endpoints, zero means no limit. Here that would restore the latest backup.
@@ -41,25 +38,25 @@ pub(super) async fn restore(app: State<App>, subject: Subject, params: Params) -
             params.text("at")
         )));
     }
-    act(app, subject, ProtectionAction::Restore { at, node }).await
+    act(app, call, ProtectionAction::Restore { at, node }).await
 }
 
-pub(super) async fn failover(app: State<App>, subject: Subject, params: Params) -> HandlerResult {
-    act(app, subject, ProtectionAction::Failover { is_forced: params.flag("force") }).await
+pub(super) async fn failover(app: &App, call: &Call) -> HandlerResult {
+    act(app, call, ProtectionAction::Failover { is_forced: call.params.flag("force") }).await
 }
 
-pub(super) async fn back_up(app: State<App>, subject: Subject) -> HandlerResult {
-    act(app, subject, ProtectionAction::Backup).await
+pub(super) async fn back_up(app: &App, call: &Call) -> HandlerResult {
+    act(app, call, ProtectionAction::Backup).await
 }
 
-pub(super) async fn verify(app: State<App>, subject: Subject) -> HandlerResult {
-    act(app, subject, ProtectionAction::Verify).await
+pub(super) async fn verify(app: &App, call: &Call) -> HandlerResult {
+    act(app, call, ProtectionAction::Verify).await
 }
 
-pub(super) async fn cancel(app: State<App>, subject: Subject) -> HandlerResult {
-    act(app, subject, ProtectionAction::Cancel).await
+pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
+    act(app, call, ProtectionAction::Cancel).await
 }
 
-async fn act(State(app): State<App>, subject: Subject, action: ProtectionAction) -> HandlerResult {
-    response::json_with(StatusCode::ACCEPTED, &app.backend.protection.protect(&name(subject)?, action).await?)
+async fn act(app: &App, call: &Call, action: ProtectionAction) -> HandlerResult {
+    response::json_with(StatusCode::ACCEPTED, &app.backend.protection.protect(subject(call)?, action).await?)
 }

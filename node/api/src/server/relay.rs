@@ -13,7 +13,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
@@ -30,7 +30,7 @@ use super::image_transfer::upload;
 use super::logs;
 use super::node_client::{self, connection_lost};
 use super::remote_execs::RemoteExec;
-use super::response::{self, HandlerResult};
+use super::response::{self, Chunks, HandlerResult};
 use super::session::Session;
 use super::stdcopy::{self, FRAMED_HEADER, FrameStream};
 use super::version::{self, ApiVersion};
@@ -124,7 +124,7 @@ impl Relay {
         let is_error = status >= StatusCode::BAD_REQUEST;
         let mut relayed = match (action, status) {
             (Exchange::PortForward, StatusCode::SWITCHING_PROTOCOLS) => {
-                hijack.tunnel(app, self.upgrade(response).await?)
+                hijack.tunnel(app, Box::new(self.upgrade(response).await?))
             }
             (Exchange::Attach, StatusCode::SWITCHING_PROTOCOLS) => {
                 let (output, stdin) = tokio::io::split(self.upgrade(response).await?);
@@ -151,9 +151,9 @@ impl Relay {
 
     /// Returns the request for the other node, and the client's connection.
     fn rewrite(&self, app: &App, request: Request<Body>) -> Result<(Request<Body>, Hijack), ApiError> {
-        let (mut parts, body) = request.into_parts();
+        let hijack = Hijack::of(&request);
+        let (parts, body) = request.into_parts();
         let version = parts.extensions.get::<ApiVersion>().copied().unwrap_or(version::MAX);
-        let hijack = Hijack::take(&mut parts);
         let body = if self.action == Exchange::Upload { Body::from_stream(upload(app, body)) } else { body };
         let uri = format!(
             "/v{version}{}?{}",
@@ -223,11 +223,7 @@ impl Relay {
 
     /// Returns the node's output, followed by an error if the connection is lost. Frames are passed on only when they
     /// are complete, so that a message can follow at a frame boundary.
-    fn output(
-        &self,
-        reader: ByteReader,
-        is_framed: bool,
-    ) -> impl Stream<Item = Result<Bytes, ApiError>> + Send + use<> {
+    fn output(&self, reader: ByteReader, is_framed: bool) -> Chunks {
         // Both streams end after their first error.
         let chunks = if is_framed {
             FramedRead::with_capacity(reader, stdcopy::frame_codec(), EXEC_CHUNK_BYTES).left_stream()
@@ -235,7 +231,7 @@ impl Relay {
             FramedRead::with_capacity(reader, BytesCodec::new(), EXEC_CHUNK_BYTES).right_stream()
         };
         let node = Arc::clone(&self.node);
-        chunks.map_ok(BytesMut::freeze).map_err(move |_| connection_lost(&*node))
+        chunks.map_ok(BytesMut::freeze).map_err(move |_| connection_lost(&*node)).boxed()
     }
 
     fn report_loss(&self, error: &ApiError, is_framed: bool) -> Bytes {

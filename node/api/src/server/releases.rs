@@ -1,61 +1,49 @@
 //! Handlers for stack revisions, canaries and one-off tasks.
 
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 
 use super::app::App;
-use super::params::Params;
-use super::request_body::JsonBody;
+use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::version_gates;
 use crate::error::ApiError;
 use crate::types::{OneOffSpec, ReleaseRequest, RollbackRequest, UpperIdResponse};
 
-pub(super) async fn release(
-    State(app): State<App>,
-    Path(stack): Path<String>,
-    JsonBody(mut request): JsonBody<ReleaseRequest>,
-) -> HandlerResult {
+pub(super) async fn release(app: &App, call: &Call) -> HandlerResult {
+    let mut request: ReleaseRequest = call.json()?;
     request.services.iter_mut().for_each(|service| version_gates::service_spec(&mut service.spec));
-    response::json(&app.backend.releases.release(&stack, request).await?)
+    response::json(&app.backend.releases.release(call.object(), request).await?)
 }
 
-pub(super) async fn roll_back(
-    State(app): State<App>,
-    Path(stack): Path<String>,
-    JsonBody(request): JsonBody<RollbackRequest>,
-) -> HandlerResult {
-    response::json(&app.backend.releases.roll_back_stack(&stack, request).await?)
+pub(super) async fn roll_back(app: &App, call: &Call) -> HandlerResult {
+    let request: RollbackRequest = call.json()?;
+    response::json(&app.backend.releases.roll_back_stack(call.object(), request).await?)
 }
 
-pub(super) async fn list(State(app): State<App>, Path(stack): Path<String>, params: Params) -> HandlerResult {
-    response::json(&app.backend.releases.revisions(&stack, None, params.flag_or("changes", true)).await?)
+pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.releases.revisions(call.object(), None, call.params.flag_or("changes", true)).await?)
 }
 
-pub(super) async fn inspect(
-    State(app): State<App>,
-    Path((stack, number)): Path<(String, String)>,
-    params: Params,
-) -> HandlerResult {
+pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
+    let number = call.second_object();
     let number = number
         .parse()
         .map_err(|_| ApiError::invalid_parameter(format!("invalid revision {number:?}: give its number")))?;
-    response::json(&app.backend.releases.revisions(&stack, Some(number), params.flag_or("changes", true)).await?.pop())
+    response::json(
+        &app.backend.releases.revisions(call.object(), Some(number), call.params.flag_or("changes", true)).await?.pop(),
+    )
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(stack): Path<String>) -> HandlerResult {
-    app.backend.releases.remove_revisions(&stack).await?;
+pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
+    app.backend.releases.remove_revisions(call.object()).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
 /// The response has one line and stays open. The job is removed when the client disconnects.
-pub(super) async fn run(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    JsonBody(spec): JsonBody<OneOffSpec>,
-) -> HandlerResult {
-    let (id, guard) = app.backend.releases.create_one_off(&id, spec).await?;
+pub(super) async fn run(app: &App, call: &Call) -> HandlerResult {
+    let spec: OneOffSpec = call.json()?;
+    let (id, guard) = app.backend.releases.create_one_off(call.object(), spec).await?;
     let hold = stream::once(async move {
         let _guard = guard;
         std::future::pending().await
@@ -67,12 +55,12 @@ pub(super) async fn run(
     ))
 }
 
-pub(super) async fn start(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    app.backend.releases.start_one_off(&id).await?;
+pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
+    app.backend.releases.start_one_off(call.object()).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn promote(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    app.backend.releases.promote(&id, params.number("version")?).await?;
+pub(super) async fn promote(app: &App, call: &Call) -> HandlerResult {
+    app.backend.releases.promote(call.object(), call.params.number("version")?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }

@@ -1,44 +1,15 @@
 //! JSON request bodies, accepted and rejected the way Docker does.
 
 use axum::body::Body;
-use axum::extract::{FromRequest, Request};
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
-use serde::de::DeserializeOwned;
 use shoal_syntax::human::byte_size;
 
 use super::json_errors::describe;
 use crate::error::ApiError;
-use crate::limits::UNREADABLE_FIELDS_MAX;
-use crate::types::decode_partial;
-
-/// A JSON body of type `T`. An empty body gives `T`'s default, and unknown fields are ignored.
-#[derive(Debug)]
-pub(super) struct JsonBody<T>(pub(super) T);
-
-impl<T: DeserializeOwned + Default, S: Sync> FromRequest<S> for JsonBody<T> {
-    type Rejection = ApiError;
-
-    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        let (parts, body) = request.into_parts();
-        read(parts.headers.get(header::CONTENT_TYPE), body).await.map(Self)
-    }
-}
-
-/// The part of a body that could be decoded, and an error for each field that could not. For handlers that add
-/// validation errors of their own before rejecting the request.
-#[derive(Debug, Default)]
-pub(super) struct PartialBody<T>(pub(super) T, pub(super) Vec<String>);
-
-impl<T: DeserializeOwned + Default, S: Sync> FromRequest<S> for PartialBody<T> {
-    type Rejection = ApiError;
-
-    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        let (parts, body) = request.into_parts();
-        read_partial(parts.headers.get(header::CONTENT_TYPE), body).await
-    }
-}
+use crate::fields::{Schema, refusals};
+use crate::types::DecodeError;
 
 /// Drains and discards a body.
 pub(super) async fn discard(mut body: Body) {
@@ -72,29 +43,26 @@ pub(super) async fn read_whole(mut body: Body, limit: usize) -> Result<Bytes, Ap
     Ok(read.freeze())
 }
 
-/// Decodes a body whose size `guard` has already limited.
-async fn read<T: DeserializeOwned + Default>(
-    content_type: Option<&header::HeaderValue>,
-    body: Body,
-) -> Result<T, ApiError> {
-    let PartialBody(object, errors) = read_partial(content_type, body).await?;
-    if errors.is_empty() { Ok(object) } else { Err(ApiError::invalid_parameter(errors.join("; "))) }
+/// Decodes a document, and returns an error for each field that it has skipped.
+type Decoder<'a> = &'a mut dyn FnMut(&[u8]) -> Result<Vec<DecodeError>, DecodeError>;
+
+/// Passes a body to `decode`, unless it is empty. Returns a message for each field that was skipped.
+pub(super) fn decode_body(headers: &HeaderMap, document: &[u8], decode: Decoder<'_>) -> Result<Vec<String>, ApiError> {
+    if document.is_empty() {
+        return Ok(Vec::new());
+    }
+    check_content_type(headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default())?;
+    match decode(document) {
+        Ok(skipped) => Ok(skipped.iter().map(|error| describe(error, document)).collect()),
+        Err(error) => Err(ApiError::invalid_parameter(describe(&error, document))),
+    }
 }
 
-async fn read_partial<T: DeserializeOwned + Default>(
-    content_type: Option<&header::HeaderValue>,
-    body: Body,
-) -> Result<PartialBody<T>, ApiError> {
-    let document = body.collect().await.map_err(|error| ApiError::invalid_parameter(error.to_string()))?.to_bytes();
-    if document.is_empty() {
-        return Ok(PartialBody::default());
-    }
-    let content_type = content_type.and_then(|value| value.to_str().ok()).unwrap_or_default();
-    check_content_type(content_type)?;
-    let describe = |error| describe(&error, &document);
-    let (object, errors) =
-        decode_partial(&document, UNREADABLE_FIELDS_MAX).map_err(describe).map_err(ApiError::invalid_parameter)?;
-    Ok(PartialBody(object, errors.into_iter().map(describe).collect()))
+/// Fails if a body sets a field that `schema` refuses. This needs the raw document, because the request types omit
+/// those fields. Malformed JSON passes, and is reported when it is decoded.
+pub(super) fn check_fields(schema: Schema, document: &[u8]) -> Result<(), ApiError> {
+    let refused = serde_json::from_slice(document).map(|value| refusals(schema, &value)).unwrap_or_default();
+    if refused.is_empty() { Ok(()) } else { Err(ApiError::invalid_parameter(refused.join("; "))) }
 }
 
 fn check_content_type(content_type: &str) -> Result<(), ApiError> {

@@ -17,6 +17,9 @@ pub(super) const API_VERSION: HeaderName = HeaderName::from_static("api-version"
 
 pub(super) type HandlerResult = Result<Response, ApiError>;
 
+/// The chunks of a streamed response. They are boxed, so that the code that sends them is compiled only once.
+pub(super) type Chunks = BoxStream<'static, Result<Bytes, ApiError>>;
+
 /// Responds with status 200 and a JSON document followed by a newline.
 pub(super) fn json<T: Serialize>(value: &T) -> HandlerResult {
     json_with(StatusCode::OK, value)
@@ -24,12 +27,20 @@ pub(super) fn json<T: Serialize>(value: &T) -> HandlerResult {
 
 /// Like [`json`], with the given status.
 pub(super) fn json_with<T: Serialize>(status: StatusCode, value: &T) -> HandlerResult {
-    Ok((status, [(header::CONTENT_TYPE, APPLICATION_JSON)], json_line(value)?).into_response())
+    json_response(status, serde_json::to_vec(value))
+}
+
+fn json_response(status: StatusCode, document: serde_json::Result<Vec<u8>>) -> HandlerResult {
+    Ok((status, [(header::CONTENT_TYPE, APPLICATION_JSON)], with_newline(document)?).into_response())
 }
 
 /// Serializes `value` as JSON followed by a newline.
 pub(super) fn json_line<T: Serialize>(value: &T) -> Result<Bytes, ApiError> {
-    let mut document = serde_json::to_vec(value).map_err(|error| ApiError::from_source(&error))?;
+    with_newline(serde_json::to_vec(value))
+}
+
+fn with_newline(document: serde_json::Result<Vec<u8>>) -> Result<Bytes, ApiError> {
+    let mut document = document.map_err(|error| ApiError::from_source(&error))?;
     document.push(b'\n');
     Ok(document.into())
 }
@@ -45,16 +56,16 @@ pub(super) fn streaming(
     chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
     shutdown: &CancellationToken,
 ) -> Response {
-    ([(header::CONTENT_TYPE, content_type)], body(until_shutdown(chunks, shutdown))).into_response()
+    ([(header::CONTENT_TYPE, content_type)], body(until_shutdown(chunks.boxed(), shutdown))).into_response()
 }
 
 /// Ends a stream after its first error, and with an error when the daemon shuts down. Clients take any other end for
 /// success.
-pub(super) fn until_shutdown<T, S: Stream<Item = Result<T, ApiError>> + Send + 'static>(
-    items: S,
+pub(super) fn until_shutdown<T: Send + 'static>(
+    items: BoxStream<'static, Result<T, ApiError>>,
     shutdown: &CancellationToken,
-) -> impl Stream<Item = Result<T, ApiError>> + use<T, S> {
-    stream::unfold(Some((items.boxed(), shutdown.clone())), |state| async move {
+) -> BoxStream<'static, Result<T, ApiError>> {
+    stream::unfold(Some((items, shutdown.clone())), |state| async move {
         let (mut items, shutdown) = state?;
         let item = match shutdown.run_until_cancelled(items.next()).await.flatten() {
             Some(item) => item,
@@ -65,6 +76,7 @@ pub(super) fn until_shutdown<T, S: Stream<Item = Result<T, ApiError>> + Send + '
         let state = item.is_ok().then_some((items, shutdown));
         Some((item, state))
     })
+    .boxed()
 }
 
 pub(super) fn stopping() -> ApiError {
@@ -72,7 +84,7 @@ pub(super) fn stopping() -> ApiError {
 }
 
 /// Returns a body that an error ends without its final chunk.
-pub(super) fn body(chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static) -> Body {
+pub(super) fn body(chunks: Chunks) -> Body {
     Body::from_stream(chunks.then(|chunk| async {
         if chunk.is_err() {
             // hyper discards its buffer at an error, and flushes it when the body is pending.
@@ -88,13 +100,13 @@ pub(super) async fn progress(
     shutdown: &CancellationToken,
 ) -> HandlerResult {
     let first = messages.next().await.transpose()?;
-    let chunks = until_shutdown(stream::iter(first.map(Ok)).chain(messages), shutdown).map(|message| {
+    let chunks = until_shutdown(stream::iter(first.map(Ok)).chain(messages).boxed(), shutdown).map(|message| {
         let message = message.unwrap_or_else(|error| ProgressMessage::failure(error.message));
         let mut line = serde_json::to_vec(&message).map_err(|error| ApiError::from_source(&error))?;
         line.extend_from_slice(b"\r\n");
         Ok(Bytes::from(line))
     });
-    Ok(([(header::CONTENT_TYPE, APPLICATION_JSON)], body(chunks)).into_response())
+    Ok(([(header::CONTENT_TYPE, APPLICATION_JSON)], body(chunks.boxed())).into_response())
 }
 
 /// Converts printable ASCII text to a header value.

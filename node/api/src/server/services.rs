@@ -1,87 +1,68 @@
 //! Handlers for services.
 
-use axum::Extension;
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use super::app::App;
+use super::call::Call;
 use super::logs;
-use super::params::{Params, RegistryAuth};
-use super::request_body::PartialBody;
 use super::response::{self, HandlerResult};
-use super::version::ApiVersion;
 use super::version_gates;
 use crate::error::ApiError;
 use crate::query::{RegistryAuthFrom, ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery};
 use crate::types::{ServiceSpec, ServiceUpdateResponse};
 
-pub(super) async fn list(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    params: Params,
-) -> HandlerResult {
+pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let query = ServiceListQuery {
-        filters: params.filters(&["id", "label", "mode", "name", "runtime"])?,
-        status: params.flag("status") && !version.before(41),
+        filters: call.params.filters(&["id", "label", "mode", "name", "runtime"])?,
+        status: call.params.flag("status") && !call.version.before(41),
     };
     let mut services = app.backend.services.list_services(query).await?;
-    services.iter_mut().for_each(|service| version_gates::service(version, service));
+    services.iter_mut().for_each(|service| version_gates::service(call.version, service));
     response::json(&services)
 }
 
-pub(super) async fn create(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    RegistryAuth(registry_auth): RegistryAuth,
-    PartialBody(mut spec, errors): PartialBody<ServiceSpec>,
-) -> HandlerResult {
+pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
+    let (mut spec, errors) = call.partial_json::<ServiceSpec>()?;
+    let registry_auth = call.registry_auth();
     version_gates::service_spec(&mut spec);
-    reject_undecodable(&app, &spec, errors).await?;
-    let query = ServiceCreateQuery { registry_auth, resolve_image: version.before(30) };
+    reject_undecodable(app, &spec, errors).await?;
+    let query = ServiceCreateQuery { registry_auth, resolve_image: call.version.before(30) };
     response::json_with(StatusCode::CREATED, &app.backend.services.create_service(spec, query).await?)
 }
 
-pub(super) async fn inspect(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(id): Path<String>,
-    params: Params,
-) -> HandlerResult {
-    let mut service = app.backend.services.inspect_service(&id, params.flag("insertDefaults")).await?;
-    version_gates::service(version, &mut service);
+pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
+    let mut service = app.backend.services.inspect_service(call.object(), call.params.flag("insertDefaults")).await?;
+    version_gates::service(call.version, &mut service);
     response::json(&service)
 }
 
-pub(super) async fn explain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.services.explain_service(&id).await?)
+pub(super) async fn explain(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.services.explain_service(call.object()).await?)
 }
 
-pub(super) async fn endpoints(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.services.service_endpoints(&id).await?)
+pub(super) async fn endpoints(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.services.service_endpoints(call.object()).await?)
 }
 
-pub(super) async fn update(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(id): Path<String>,
-    (params, RegistryAuth(registry_auth)): (Params, RegistryAuth),
-    PartialBody(mut spec, errors): PartialBody<ServiceSpec>,
-) -> HandlerResult {
+pub(super) async fn update(app: &App, call: &Call) -> HandlerResult {
+    let (mut spec, errors) = call.partial_json::<ServiceSpec>()?;
+    let params = &call.params;
+    let registry_auth = call.registry_auth();
     version_gates::service_spec(&mut spec);
-    reject_undecodable(&app, &spec, errors).await?;
+    reject_undecodable(app, &spec, errors).await?;
     let query = ServiceUpdateQuery {
         version: params.object_version("service")?,
         registry_auth,
         registry_auth_from: registry_auth_from(params.text("registryAuthFrom"))?,
         rollback: rollback(params.text("rollback"))?,
         keep_secrets: params.text("rollback") == "keep-secrets",
-        resolve_image: version.before(30),
+        resolve_image: call.version.before(30),
     };
-    response::json(&app.backend.services.update_service(&id, spec, query).await?)
+    response::json(&app.backend.services.update_service(call.object(), spec, query).await?)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    let warnings = app.backend.services.remove_service(&id).await?;
+pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
+    let warnings = app.backend.services.remove_service(call.object()).await?;
     if warnings.is_empty() {
         return response::empty(StatusCode::OK);
     }
@@ -89,15 +70,10 @@ pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> Ha
     response::json(&ServiceUpdateResponse { warnings })
 }
 
-pub(super) async fn logs(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(id): Path<String>,
-    params: Params,
-) -> HandlerResult {
-    let (query, line_format) = logs::parse_params(&params)?;
-    let feed = app.backend.services.service_logs(&id, query).await?;
-    Ok(logs::stream(feed, line_format, version, &app.shutdown))
+pub(super) async fn logs(app: &App, call: &Call) -> HandlerResult {
+    let (query, line_format) = logs::parse_params(&call.params)?;
+    let feed = app.backend.services.service_logs(call.object(), query).await?;
+    Ok(logs::stream(feed, line_format, call.version, &app.shutdown))
 }
 
 /// Rejects a spec that has undecodable fields, and also reports the validation errors of the remaining fields.

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::app::App;
 use super::deliveries::Delivery;
 use super::detach_keys::DetachKeys;
+use super::header_wait::HeaderWait;
 use super::response::stopping;
 use super::stdcopy::{FrameStream, frame, notice};
 use crate::backend::LogRecord;
@@ -40,13 +41,13 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Runs the session to its end. Output starts when `ready` completes.
+    /// Runs the session to its end. Output starts after `header_wait`.
     pub(super) async fn run(
         self,
         app: App,
         from_client: ByteReader,
         to_client: ByteWriter,
-        ready: impl Future<Output = ()>,
+        header_wait: Option<HeaderWait>,
     ) {
         let ExecStreams { stdin, output, finished } = self.streams;
         let (is_terminal, stdout, stderr) = match output {
@@ -68,7 +69,9 @@ impl Session {
         };
         let copy_output = async {
             let delivery = self.delivery;
-            ready.await;
+            if let Some(header_wait) = header_wait {
+                header_wait.wait().await;
+            }
             output.replay(self.history).await?;
             let Err(error) = output.copy(finished, deadline, &input_ended.unwrap_or_default()).await? else {
                 return Ok(());

@@ -1,64 +1,58 @@
 //! Handlers for the swarm: init, join, leave, inspect, update and unlock.
 
-use axum::Extension;
-use axum::extract::State;
 use axum::http::StatusCode;
 
 use super::app::App;
+use super::call::Call;
 use super::params::Params;
-use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
-use super::version::ApiVersion;
 use super::version_gates;
 use crate::error::ApiError;
 use crate::query::{SwarmUpdateQuery, TokenRotation};
 use crate::types::{InitRequest, JoinRequest, SwarmSpec, UnlockRequest};
 
-pub(super) async fn inspect(State(app): State<App>) -> HandlerResult {
+pub(super) async fn inspect(app: &App, _: &Call) -> HandlerResult {
     response::json(&app.backend.swarm.inspect_swarm().await?)
 }
 
-pub(super) async fn init(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    JsonBody(mut request): JsonBody<InitRequest>,
-) -> HandlerResult {
-    version_gates::init_request(version, &mut request);
+pub(super) async fn init(app: &App, call: &Call) -> HandlerResult {
+    let mut request: InitRequest = call.json()?;
+    version_gates::init_request(call.version, &mut request);
     response::json(&app.backend.swarm.init_swarm(request).await?)
 }
 
-pub(super) async fn join(State(app): State<App>, JsonBody(request): JsonBody<JoinRequest>) -> HandlerResult {
+pub(super) async fn join(app: &App, call: &Call) -> HandlerResult {
+    let request: JoinRequest = call.json()?;
     app.backend.swarm.join_swarm(request).await?;
     response::empty(StatusCode::OK)
 }
 
-pub(super) async fn leave(State(app): State<App>, params: Params) -> HandlerResult {
-    app.backend.swarm.leave_swarm(params.flag("force")).await?;
+pub(super) async fn leave(app: &App, call: &Call) -> HandlerResult {
+    app.backend.swarm.leave_swarm(call.params.flag("force")).await?;
     response::empty(StatusCode::OK)
 }
 
-pub(super) async fn update(
-    State(app): State<App>,
-    params: Params,
-    JsonBody(spec): JsonBody<SwarmSpec>,
-) -> HandlerResult {
+pub(super) async fn update(app: &App, call: &Call) -> HandlerResult {
+    let spec: SwarmSpec = call.json()?;
+    let params = &call.params;
     let query = SwarmUpdateQuery {
         version: params.object_version("swarm")?,
         rotate: TokenRotation {
-            worker_token: rotation(&params, "rotateWorkerToken")?,
-            manager_token: rotation(&params, "rotateManagerToken")?,
-            unlock_key: rotation(&params, "rotateManagerUnlockKey")?,
+            worker_token: rotation(params, "rotateWorkerToken")?,
+            manager_token: rotation(params, "rotateManagerToken")?,
+            unlock_key: rotation(params, "rotateManagerUnlockKey")?,
         },
     };
     app.backend.swarm.update_swarm(query, spec).await?;
     response::empty(StatusCode::OK)
 }
 
-pub(super) async fn unlock_key(State(app): State<App>) -> HandlerResult {
+pub(super) async fn unlock_key(app: &App, _: &Call) -> HandlerResult {
     response::json(&UnlockRequest { unlock_key: app.backend.swarm.unlock_key().await? })
 }
 
-pub(super) async fn unlock(State(app): State<App>, JsonBody(request): JsonBody<UnlockRequest>) -> HandlerResult {
+pub(super) async fn unlock(app: &App, call: &Call) -> HandlerResult {
+    let request: UnlockRequest = call.json()?;
     app.backend.swarm.unlock_swarm(request.unlock_key).await?;
     response::empty(StatusCode::OK)
 }

@@ -1,18 +1,17 @@
 //! Handlers for the resource usage of all nodes of a swarm.
 
-use axum::extract::State;
-
 use super::app::App;
+use super::call::Call;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use crate::swarm_usage::TaskStatsQuery;
 
-pub(super) async fn swarm_stats(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.swarm_usage.swarm_stats(references(&params, "node"), tasks(&params)).await?)
+pub(super) async fn swarm_stats(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.swarm_usage.swarm_stats(references(&call.params, "node"), tasks(&call.params)).await?)
 }
 
-pub(super) async fn node_stats(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.swarm_usage.node_stats(tasks(&params)).await?)
+pub(super) async fn node_stats(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.swarm_usage.node_stats(tasks(&call.params)).await?)
 }
 
 fn tasks(params: &Params) -> TaskStatsQuery {

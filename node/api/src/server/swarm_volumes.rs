@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Path, State};
 use shoal_syntax::access::Right;
 
 use super::app::App;
-use super::params::Params;
+use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::swarm_usage::references;
 use crate::Caller;
 use crate::error::ApiError;
 use crate::types::{Filters, NodeVolume, NodeVolumes, VolumeRecord};
 
-pub(super) async fn swarm_volumes(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn swarm_volumes(app: &App, call: &Call) -> HandlerResult {
+    let params = &call.params;
     let filters = params.filters(&["dangling", "driver", "label", "name", "node"])?;
     filters.allow_values("dangling", &["true", "1", "false", "0"])?;
-    let nodes = references(&params, "node");
+    let nodes = references(params, "node");
     let has_all_nodes = nodes.is_empty();
     let mut list = app.backend.swarm_usage.swarm_volumes(nodes, params.flag("size")).await?;
     let caller = Caller::current();
@@ -44,20 +44,21 @@ pub(super) async fn swarm_volumes(State(app): State<App>, params: Params) -> Han
     response::json(&list)
 }
 
-pub(super) async fn node_volumes(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.swarm_usage.node_volumes(params.flag("size")).await?)
+pub(super) async fn node_volumes(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.swarm_usage.node_volumes(call.params.flag("size")).await?)
 }
 
-pub(super) async fn list_records(State(app): State<App>) -> HandlerResult {
+pub(super) async fn list_records(app: &App, _: &Call) -> HandlerResult {
     response::json(&app.backend.swarm_usage.volume_records().await?)
 }
 
-pub(super) async fn forget(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
-    match params.text("node") {
+pub(super) async fn forget(app: &App, call: &Call) -> HandlerResult {
+    let name = call.object();
+    match call.params.text("node") {
         "" => {
             Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the copy's node"))
         }
-        node => response::json(&app.backend.swarm_usage.forget_volume(&name, node).await?),
+        node => response::json(&app.backend.swarm_usage.forget_volume(name, node).await?),
     }
 }
 

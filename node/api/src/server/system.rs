@@ -1,18 +1,17 @@
 //! Handlers for the daemon itself: ping, version, info, registry login, host checks and shutdown.
 
-use axum::extract::State;
 use axum::http::{HeaderName, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 
 use super::app::App;
-use super::request_body::JsonBody;
+use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::version;
 use crate::backend::SwarmMembership;
 use crate::types::{AuthConfig, LocalNodeState, UserCredentials};
 use crate::{Caller, CallerKind};
 
-pub(super) async fn ping(State(app): State<App>) -> Response {
+pub(super) async fn ping(app: &App, _: &Call) -> HandlerResult {
     let swarm = swarm_header(app.backend.system.swarm_membership());
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
@@ -22,8 +21,8 @@ pub(super) async fn ping(State(app): State<App>) -> Response {
         (HeaderName::from_static("builder-version"), "1"),
         (HeaderName::from_static("swarm"), swarm),
     ];
-    let managers = managers_header(&app).await.map(|value| [(UserCredentials::MANAGERS_HEADER, value)]);
-    (headers, managers, "OK").into_response()
+    let managers = managers_header(app).await.map(|value| [(UserCredentials::MANAGERS_HEADER, value)]);
+    Ok((headers, managers, "OK").into_response())
 }
 
 async fn managers_header(app: &App) -> Option<String> {
@@ -35,7 +34,7 @@ async fn managers_header(app: &App) -> Option<String> {
     }
 }
 
-pub(super) async fn version(State(app): State<App>) -> HandlerResult {
+pub(super) async fn version(app: &App, _: &Call) -> HandlerResult {
     let mut found = app.backend.system.version().await?;
     let (max, min) = (version::MAX.to_string(), version::MIN.to_string());
     for engine in found.components.iter_mut().filter(|component| component.name == "Engine") {
@@ -47,7 +46,7 @@ pub(super) async fn version(State(app): State<App>) -> HandlerResult {
     response::json(&found)
 }
 
-pub(super) async fn info(State(app): State<App>) -> HandlerResult {
+pub(super) async fn info(app: &App, _: &Call) -> HandlerResult {
     let mut info = app.backend.system.info().await?;
     if !Caller::current().is_admin() {
         // These may name other stacks' objects, or hold credentials.
@@ -59,16 +58,17 @@ pub(super) async fn info(State(app): State<App>) -> HandlerResult {
     response::json(&info)
 }
 
-pub(super) async fn doctor(State(app): State<App>) -> HandlerResult {
+pub(super) async fn doctor(app: &App, _: &Call) -> HandlerResult {
     response::json(&app.backend.system.doctor().await?)
 }
 
-pub(super) async fn shut_down_host(State(app): State<App>) -> HandlerResult {
+pub(super) async fn shut_down_host(app: &App, _: &Call) -> HandlerResult {
     app.backend.system.shut_down_host().await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn authenticate(State(app): State<App>, JsonBody(auth): JsonBody<AuthConfig>) -> HandlerResult {
+pub(super) async fn authenticate(app: &App, call: &Call) -> HandlerResult {
+    let auth: AuthConfig = call.json()?;
     response::json(&app.backend.system.authenticate(auth).await?)
 }
 

@@ -1,23 +1,18 @@
 //! Handlers for tasks.
 
-use axum::Extension;
-use axum::extract::{Path, State};
-use axum::http::HeaderMap;
-
 use super::app::App;
+use super::call::Call;
 use super::distribution::is_docker_cli;
 use super::logs;
-use super::params::Params;
 use super::response::{self, HandlerResult};
-use super::version::ApiVersion;
 use crate::ApiError;
 use crate::types::{Service, Task, TaskState, UpdateState};
 
-pub(super) async fn list(State(app): State<App>, params: Params, headers: HeaderMap) -> HandlerResult {
+pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let known = ["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
-    let filters = params.filters(&known)?;
+    let filters = call.params.filters(&known)?;
     // The Docker CLI uses this filter only while it waits for a service that it has changed.
-    let is_waiting = is_docker_cli(&headers) && filters.contains("_up-to-date");
+    let is_waiting = is_docker_cli(call.request.headers()) && filters.contains("_up-to-date");
     let service = filters.values("service").next().map(str::to_owned);
     let tasks = app.backend.services.list_tasks(filters).await?;
     if is_waiting && let Some(id) = service {
@@ -42,21 +37,16 @@ fn check_not_rolled_back(service: &Service, up_to_date: &[Task]) -> Result<(), A
     Ok(())
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.services.inspect_task(&id).await?)
+pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.services.inspect_task(call.object()).await?)
 }
 
-pub(super) async fn explain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.services.explain_task(&id).await?)
+pub(super) async fn explain(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.services.explain_task(call.object()).await?)
 }
 
-pub(super) async fn logs(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    Path(id): Path<String>,
-    params: Params,
-) -> HandlerResult {
-    let (query, line_format) = logs::parse_params(&params)?;
-    let feed = app.backend.services.task_logs(&id, query).await?;
-    Ok(logs::stream(feed, line_format, version, &app.shutdown))
+pub(super) async fn logs(app: &App, call: &Call) -> HandlerResult {
+    let (query, line_format) = logs::parse_params(&call.params)?;
+    let feed = app.backend.services.task_logs(call.object(), query).await?;
+    Ok(logs::stream(feed, line_format, call.version, &app.shutdown))
 }

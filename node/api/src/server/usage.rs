@@ -1,13 +1,11 @@
 //! Handlers for container stats, process lists, disk usage and pruning.
 
-use axum::Extension;
-use axum::extract::{Path, State};
 use futures_util::{StreamExt as _, stream};
 
 use super::app::App;
-use super::params::{Params, parse_time};
+use super::call::Call;
+use super::params::parse_time;
 use super::response::{self, HandlerResult};
-use super::version::ApiVersion;
 use super::version_gates;
 use crate::error::{ApiError, ErrorKind};
 use crate::limits::STATS_INTERVAL;
@@ -16,16 +14,16 @@ use crate::usage::{BuildCachePruneQuery, DiskUsageQuery};
 
 /// Without `stream`, returns one sample, which includes the previous CPU reading unless `one-shot` is set. Otherwise
 /// streams samples until the container is removed.
-pub(super) async fn stats(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    let first = app.backend.usage.container_stats(&id).await?;
+pub(super) async fn stats(app: &App, call: &Call) -> HandlerResult {
+    let first = app.backend.usage.container_stats(call.object()).await?;
     let is_running = !first.read.is_zero();
-    if !params.flag_or("stream", true) {
-        let sample = if is_running && !params.flag("one-shot") { next_stats(&app, &first).await? } else { first };
+    if !call.params.flag_or("stream", true) {
+        let sample = if is_running && !call.params.flag("one-shot") { next_stats(app, &first).await? } else { first };
         return response::json(&sample);
     }
     let shutdown = app.shutdown.clone();
     let now = response::json_line(&first);
-    let later = stream::try_unfold((app, first), |(app, last)| async move {
+    let later = stream::try_unfold((app.clone(), first), |(app, last)| async move {
         match next_stats(&app, &last).await {
             Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
             next => next.and_then(|next| Ok(Some((response::json_line(&next)?, (app, next))))),
@@ -40,54 +38,46 @@ async fn next_stats(app: &App, last: &ContainerStats) -> Result<ContainerStats, 
     Ok(ContainerStats { preread: last.read, precpu_stats: last.cpu_stats.clone(), ..now })
 }
 
-pub(super) async fn top(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    response::json(&app.backend.usage.list_processes(&id, params.text("ps_args")).await?)
+pub(super) async fn top(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.usage.list_processes(call.object(), call.params.text("ps_args")).await?)
 }
 
 /// From API 1.42, `type` selects what to measure.
-pub(super) async fn disk_usage(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    params: Params,
-) -> HandlerResult {
+pub(super) async fn disk_usage(app: &App, call: &Call) -> HandlerResult {
     const TYPES: [&str; 4] = ["image", "container", "volume", "build-cache"];
-    let wanted = if version.before(42) { Vec::new() } else { params.all("type") };
+    let wanted = if call.version.before(42) { Vec::new() } else { call.params.all("type") };
     if let Some(unknown) = wanted.iter().find(|name| !TYPES.contains(&name.as_str())) {
         return Err(ApiError::invalid_parameter(format!("unknown object type: {unknown}: use {}", TYPES.join(", "))));
     }
     let [images, containers, volumes, build_cache] =
         TYPES.map(|name| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name));
     let mut usage = app.backend.usage.disk_usage(DiskUsageQuery { images, containers, volumes, build_cache }).await?;
-    usage.images.iter_mut().flatten().for_each(|image| version_gates::image_summary(version, image));
+    usage.images.iter_mut().flatten().for_each(|image| version_gates::image_summary(call.version, image));
     response::json(&usage)
 }
 
-pub(super) async fn prune_containers(State(app): State<App>, params: Params) -> HandlerResult {
-    response::json(&app.backend.usage.prune_containers(params.prune_query(&["label", "label!", "until"])?).await?)
+pub(super) async fn prune_containers(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.usage.prune_containers(call.params.prune_query(&["label", "label!", "until"])?).await?)
 }
 
-pub(super) async fn prune_images(State(app): State<App>, params: Params) -> HandlerResult {
-    let query = params.prune_query(&["dangling", "label", "label!", "until"])?;
+pub(super) async fn prune_images(app: &App, call: &Call) -> HandlerResult {
+    let query = call.params.prune_query(&["dangling", "label", "label!", "until"])?;
     query.filters.allow_values("dangling", &["true", "false", "1", "0"])?;
     response::json(&app.backend.usage.prune_images(query).await?)
 }
 
 /// Before API 1.42, this prunes all unused volumes. Later clients must set the `all` filter for that.
-pub(super) async fn prune_volumes(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    params: Params,
-) -> HandlerResult {
-    let query = params.prune_query(&["all", "label", "label!"])?;
+pub(super) async fn prune_volumes(app: &App, call: &Call) -> HandlerResult {
+    let query = call.params.prune_query(&["all", "label", "label!"])?;
     query.filters.allow_values("all", &["true", "false", "1", "0"])?;
-    let all = version.before(42) || query.filters.values("all").any(|value| matches!(value, "true" | "1"));
+    let all = call.version.before(42) || query.filters.values("all").any(|value| matches!(value, "true" | "1"));
     response::json(&app.backend.usage.prune_volumes(query, all).await?)
 }
 
 /// `unused-for` is an older name for the filter `until`, and `keep-storage` for `reserved-space`.
-pub(super) async fn prune_build_cache(State(app): State<App>, params: Params) -> HandlerResult {
+pub(super) async fn prune_build_cache(app: &App, call: &Call) -> HandlerResult {
     const FIELDS: [&str; 7] = ["description", "id", "inuse", "parent", "private", "shared", "type"];
-    let filters = params.filters(&[FIELDS.as_slice(), &["label", "label!", "until", "unused-for"]].concat())?;
+    let filters = call.params.filters(&[FIELDS.as_slice(), &["label", "label!", "until", "unused-for"]].concat())?;
     if filters.contains("until") && filters.contains("unused-for") {
         return Err(ApiError::invalid_parameter(r#"conflicting filters: "until" and "unused-for": use only until"#));
     }
@@ -101,10 +91,10 @@ pub(super) async fn prune_build_cache(State(app): State<App>, params: Params) ->
             ))
         })
     });
-    let bytes = |name| params.number::<u64>(name).map(Option::unwrap_or_default);
+    let bytes = |name| call.params.number::<u64>(name).map(Option::unwrap_or_default);
     let fields = FIELDS.into_iter().filter(|key| filters.contains(key));
     let query = BuildCachePruneQuery {
-        all: params.flag("all"),
+        all: call.params.flag("all"),
         until: until.transpose()?,
         filters: fields.map(|key| (key.to_owned(), filters.values(key).collect())).collect(),
         reserved_space: bytes("reserved-space")?.max(bytes("keep-storage")?),

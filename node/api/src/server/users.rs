@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use shoal_syntax::access::{Allowances, Rights};
 
 use super::app::App;
+use super::call::Call;
 use super::params::Params;
-use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
 use crate::types::{LoginRequest, User};
 use crate::{ApiError, Caller, UserChange};
 
-pub(super) async fn whoami() -> HandlerResult {
+pub(super) async fn whoami(_: &App, _: &Call) -> HandlerResult {
     let caller = Caller::current();
     response::json(&User { name: caller.name.clone(), rights: caller.rights.clone(), ..User::default() })
 }
 
-pub(super) async fn sign_in(State(app): State<App>, JsonBody(request): JsonBody<LoginRequest>) -> HandlerResult {
+pub(super) async fn sign_in(app: &App, call: &Call) -> HandlerResult {
+    let request: LoginRequest = call.json()?;
     response::json(&app.backend.users.sign_in(request).await?)
 }
 
-pub(super) async fn list(State(app): State<App>) -> HandlerResult {
+pub(super) async fn list(app: &App, _: &Call) -> HandlerResult {
     response::json(&app.backend.users.list_users().await?)
 }
 
@@ -30,39 +30,37 @@ fn lifetime(params: &Params) -> Result<Option<Duration>, ApiError> {
     Ok(params.number("lifetime")?.map(Duration::from_secs))
 }
 
-pub(super) async fn create(State(app): State<App>, params: Params, JsonBody(user): JsonBody<User>) -> HandlerResult {
+pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
+    let user: User = call.json()?;
     note_rights(&user.rights);
-    response::json_with(StatusCode::CREATED, &app.backend.users.create_user(user, lifetime(&params)?).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.users.create_user(user, lifetime(&call.params)?).await?)
 }
 
-pub(super) async fn renew(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
-    response::json(&app.backend.users.renew_user(name, lifetime(&params)?).await?)
+pub(super) async fn renew(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.users.renew_user(call.object().to_owned(), lifetime(&call.params)?).await?)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(name): Path<String>) -> HandlerResult {
-    change(&app, name, UserChange::Remove).await
+pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
+    change(app, call.object(), UserChange::Remove).await
 }
 
-pub(super) async fn grant(
-    State(app): State<App>,
-    Path(name): Path<String>,
-    JsonBody(rights): JsonBody<Rights>,
-) -> HandlerResult {
+pub(super) async fn grant(app: &App, call: &Call) -> HandlerResult {
+    let rights: Rights = call.json()?;
     if rights == Rights::default() {
         return Err(ApiError::invalid_parameter("nothing to grant: set Roles or Build"));
     }
     note_rights(&rights);
-    change(&app, name, UserChange::Grant(rights)).await
+    change(app, call.object(), UserChange::Grant(rights)).await
 }
 
-pub(super) async fn revoke(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
-    let scopes = params.all("scope");
-    let build = params.flag("build");
+pub(super) async fn revoke(app: &App, call: &Call) -> HandlerResult {
+    let scopes = call.params.all("scope");
+    let build = call.params.flag("build");
     if scopes.is_empty() && !build {
         return Err(ApiError::invalid_parameter("nothing to revoke: set scope or build"));
     }
     note_rights(&Rights { build, ..Rights::default() });
-    change(&app, name, UserChange::Revoke { scopes, build }).await
+    change(app, call.object(), UserChange::Revoke { scopes, build }).await
 }
 
 fn note_rights(rights: &Rights) {
@@ -70,36 +68,30 @@ fn note_rights(rights: &Rights) {
     Caller::note(|entry| entry.fields = roles.chain(rights.build.then(|| "build".to_owned())).collect());
 }
 
-async fn change(app: &App, name: String, change: UserChange) -> HandlerResult {
-    app.backend.users.change_user(name, change).await?;
+async fn change(app: &App, name: &str, change: UserChange) -> HandlerResult {
+    app.backend.users.change_user(name.to_owned(), change).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn allowances(State(app): State<App>, Path(stack): Path<String>) -> HandlerResult {
-    response::json(&app.backend.users.allowances(&stack).await?)
+pub(super) async fn allowances(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.users.allowances(call.object()).await?)
 }
 
-pub(super) async fn allow(
-    State(app): State<App>,
-    Path(stack): Path<String>,
-    JsonBody(given): JsonBody<Allowances>,
-) -> HandlerResult {
-    change_allowances(&app, stack, given, true).await
+pub(super) async fn allow(app: &App, call: &Call) -> HandlerResult {
+    let given: Allowances = call.json()?;
+    change_allowances(app, call.object(), given, true).await
 }
 
-pub(super) async fn disallow(
-    State(app): State<App>,
-    Path(stack): Path<String>,
-    JsonBody(given): JsonBody<Allowances>,
-) -> HandlerResult {
-    change_allowances(&app, stack, given, false).await
+pub(super) async fn disallow(app: &App, call: &Call) -> HandlerResult {
+    let given: Allowances = call.json()?;
+    change_allowances(app, call.object(), given, false).await
 }
 
-async fn change_allowances(app: &App, stack: String, given: Allowances, adds: bool) -> HandlerResult {
+async fn change_allowances(app: &App, stack: &str, given: Allowances, adds: bool) -> HandlerResult {
     Caller::note(|entry| {
         entry.fields =
             given.iter().flat_map(|(kind, values)| values.iter().map(move |value| format!("{kind}={value}"))).collect()
     });
-    app.backend.users.change_allowances(stack, given, adds).await?;
+    app.backend.users.change_allowances(stack.to_owned(), given, adds).await?;
     response::empty(StatusCode::NO_CONTENT)
 }

@@ -4,8 +4,7 @@
 //! Browsers let any page open a WebSocket to any host, so a request from another origin is refused.
 
 use axum::body::Body;
-use axum::extract::Request;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::{OnUpgrade, Upgraded};
@@ -29,7 +28,7 @@ pub(super) struct WebSocket {
 }
 
 impl WebSocket {
-    pub(super) fn accept(mut request: Request) -> Result<Self, ApiError> {
+    pub(super) fn accept(mut request: Request<()>) -> Result<Self, ApiError> {
         check_origin(request.headers())?;
         let response = create_response_with_body(&request, Body::empty)
             .map_err(|error| ApiError::invalid_parameter(format!("invalid WebSocket handshake: {error}")))?;
@@ -47,7 +46,7 @@ impl WebSocket {
             let (near, far) = tokio::io::duplex(EXEC_CHUNK_BYTES);
             let (from_client, to_client) = tokio::io::split(far);
             let session = Session { framed: false, ..session };
-            let run = session.run(shared, Box::pin(from_client), Box::pin(to_client), async {});
+            let run = session.run(shared, Box::pin(from_client), Box::pin(to_client), None);
             tokio::join!(run, relay(upgraded, near));
         });
         self.response
