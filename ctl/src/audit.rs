@@ -84,7 +84,7 @@ fn row(entry: &AuditEntry) -> Row {
         ("Node", &entry.node),
         ("Action", &entry.action),
         ("Object", &entry.object),
-        ("Result", &entry.result),
+        ("Result", entry.result.as_str()),
         ("Fields", &fields),
         ("Detail", &entry.detail),
         ("Summary", summary.trim_start_matches("; ").trim_end_matches("; ")),

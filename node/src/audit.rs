@@ -12,19 +12,23 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use shoal_api::types::{AuditEntry, AuditLog};
+use shoal_api::types::{AuditEntry, AuditLog, AuditResult};
 use shoal_api::{AuditQuery, Caller};
 
 use crate::archive::{Archive, History};
 use crate::limits::{
-    ANONYMOUS_PACE, AUDIT_ENTRY_BYTES, AUDIT_FILE_BYTES, AUDIT_PACE, AUDIT_TEXT_BYTES, PACE_WAIT_MAX, PACED_CALLERS_MAX,
+    ANONYMOUS_PACE, AUDIT_ENTRY_BYTES, AUDIT_FILE_BYTES, AUDIT_PACE, AUDIT_TEXT_BYTES, PACE_WAIT_MAX,
+    PACED_CALLERS_MAX, Pace,
 };
 
-const FILES: [&str; 4] = ["anonymous.log", "failures.log", "administrators.log", "users.log"];
+const ANONYMOUS: &str = "anonymous.log";
+const FAILURES: &str = "failures.log";
+const ADMINISTRATORS: &str = "administrators.log";
+const USERS: &str = "users.log";
 
 /// The files for the other managers' entries. Anonymous requests are not copied, because anyone can cause them.
 const COPIES: [(&str, &str); 3] =
-    [("failures.log", "failures.copy"), ("administrators.log", "administrators.copy"), ("users.log", "users.copy")];
+    [(FAILURES, "failures.copy"), (ADMINISTRATORS, "administrators.copy"), (USERS, "users.copy")];
 
 /// An entry for the other managers.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,6 +38,7 @@ pub(crate) struct EntryCopy {
     entry: AuditEntry,
 }
 
+/// The files of the audit log, and the rate limits of the callers.
 #[derive(Debug)]
 pub(crate) struct AuditFiles {
     directory: PathBuf,
@@ -51,7 +56,7 @@ impl AuditFiles {
 
     /// Returns how long the caller's request must wait, or `None` if that is too long.
     pub(crate) fn turn(&mut self, caller: &Caller, now: Instant) -> Option<Duration> {
-        let (key, (interval, burst)) = if caller.is_anonymous() {
+        let (key, Pace { interval, burst }) = if caller.is_anonymous() {
             (format!("({})", caller.address), ANONYMOUS_PACE)
         } else {
             (caller.name.clone(), AUDIT_PACE)
@@ -71,22 +76,15 @@ impl AuditFiles {
         })
     }
 
+    /// Writes an entry. Returns it if the other managers should get a copy.
     pub(crate) fn append(&mut self, caller: &Caller, mut entry: AuditEntry) -> Option<EntryCopy> {
         shorten(&mut entry);
         // A long entry counts as several.
         if let Some(rested_at) = self.rested_at.get_mut(&caller.name) {
-            *rested_at +=
-                AUDIT_PACE.0 * (serde_json::to_vec(&entry).map_or(0, |line| line.len()) / AUDIT_ENTRY_BYTES) as u32;
+            let length = serde_json::to_vec(&entry).map_or(0, |line| line.len());
+            *rested_at += AUDIT_PACE.interval * (length / AUDIT_ENTRY_BYTES) as u32;
         }
-        let index = [
-            caller.is_anonymous() && entry.result != "ok",
-            entry.status >= 400 && !caller.is_admin(),
-            caller.is_admin(),
-        ]
-        .iter()
-        .take_while(|is_it| !**is_it)
-        .count();
-        let file = FILES[index];
+        let file = file_for(caller, &entry);
         self.failure = self.write(file, &entry).err().map(|error| error.to_string());
         if let Some(error) = &self.failure {
             tracing::warn!(error, ?entry, "failed to write to the audit log");
@@ -94,6 +92,7 @@ impl AuditFiles {
         COPIES.iter().any(|(original, _)| *original == file).then(|| EntryCopy { file: file.to_owned(), entry })
     }
 
+    /// Writes another manager's entry.
     pub(crate) fn append_copy(&mut self, copy: &EntryCopy) -> io::Result<()> {
         let (_, file) = COPIES.iter().find(|(original, _)| *original == copy.file).ok_or(io::ErrorKind::InvalidData)?;
         self.write(file, &copy.entry)
@@ -101,24 +100,37 @@ impl AuditFiles {
 
     /// After a failure the file is opened again, which ends a partial line.
     fn write(&mut self, file: &'static str, entry: &AuditEntry) -> io::Result<()> {
-        let mut archive = self.open.remove(file).map_or_else(
-            || {
+        let mut archive = match self.open.remove(file) {
+            Some(archive) => archive,
+            None => {
                 DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
-                Archive::open(&self.directory.join(file), AUDIT_FILE_BYTES)
-            },
-            Ok,
-        )?;
+                Archive::open(&self.directory.join(file), AUDIT_FILE_BYTES)?
+            }
+        };
         archive.append(&[entry])?;
         self.open.insert(file, archive);
         Ok(())
     }
 
+    /// Opens the files for [`search`].
     pub(crate) fn histories(&self, with_copies: bool) -> io::Result<Vec<History>> {
-        let mut files = FILES.to_vec();
+        let mut files = vec![ANONYMOUS, FAILURES, ADMINISTRATORS, USERS];
         if with_copies {
             files.extend(COPIES.map(|(_, copy)| copy));
         }
         files.iter().map(|name| History::of(&self.directory.join(name))).collect()
+    }
+}
+
+fn file_for(caller: &Caller, entry: &AuditEntry) -> &'static str {
+    if caller.is_anonymous() && entry.result != AuditResult::Ok {
+        ANONYMOUS
+    } else if caller.is_admin() {
+        ADMINISTRATORS
+    } else if entry.status >= 400 {
+        FAILURES
+    } else {
+        USERS
     }
 }
 
@@ -141,7 +153,7 @@ pub(crate) fn search(histories: Vec<History>, query: &AuditQuery) -> AuditLog {
         (user.is_empty() || entry.user == *user)
             && entry.object.contains(object)
             && entry.action.contains(action)
-            && entry.result.contains(result)
+            && result.is_none_or(|result| entry.result == result)
             && since.is_none_or(|since| entry.time >= since)
             && until.is_none_or(|until| entry.time <= until)
     };
@@ -159,6 +171,7 @@ pub(crate) fn search(histories: Vec<History>, query: &AuditQuery) -> AuditLog {
     log
 }
 
+/// Adds entries to a log in the order of their times, and keeps the latest `limit`.
 pub(crate) fn merge(log: &mut AuditLog, entries: impl IntoIterator<Item = AuditEntry>, limit: usize) {
     log.entries.extend(entries);
     log.entries.sort_by_key(|entry| entry.time);

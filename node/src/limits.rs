@@ -187,14 +187,22 @@ pub(crate) const AUDIT_FILE_BYTES: u64 = 16 << 20;
 /// The longest text in an audit entry, and the total length of its field names. A longer one is cut, with a mark.
 pub(crate) const AUDIT_TEXT_BYTES: usize = 1024;
 
-/// The time between the recorded requests of one user or task, and how many may come at once.
-pub(crate) const AUDIT_PACE: (Duration, u32) = (Duration::from_millis(100), 1000);
+/// A rate limit.
+pub(crate) struct Pace {
+    /// The time between requests.
+    pub(crate) interval: Duration,
+    /// How many requests may come at once.
+    pub(crate) burst: u32,
+}
+
+/// The rate of the recorded requests of one user or task.
+pub(crate) const AUDIT_PACE: Pace = Pace { interval: Duration::from_millis(100), burst: 1000 };
 
 /// Each further part of this size in an entry counts as another request.
 pub(crate) const AUDIT_ENTRY_BYTES: usize = 512;
 
 /// The pace of one address without a valid certificate, which bounds its failed sign-ins.
-pub(crate) const ANONYMOUS_PACE: (Duration, u32) = (Duration::from_secs(1), 30);
+pub(crate) const ANONYMOUS_PACE: Pace = Pace { interval: Duration::from_secs(1), burst: 30 };
 
 /// A request that would have to wait longer for its turn fails.
 pub(crate) const PACE_WAIT_MAX: Duration = Duration::from_secs(3);

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_syntax::access::{Allowances, Right, Rights};
 
-use crate::types::{AuditEntry, AuditLog, LoginRequest, Timestamp, User, UserCredentials};
+use crate::types::{AuditEntry, AuditLog, AuditResult, LoginRequest, Timestamp, User, UserCredentials};
 use crate::{ApiError, Caller, RemoteNode};
 
 /// The credentials of a new connection. Certificates are verified, and in DER.
@@ -24,6 +24,7 @@ pub enum Credential {
     User(Option<Vec<u8>>),
 }
 
+/// The caller on a connection.
 pub struct Identity {
     pub caller: Caller,
     /// Resolves when the connection must be closed.
@@ -36,6 +37,7 @@ impl fmt::Debug for Identity {
     }
 }
 
+/// Identifies callers, and checks their rights for containers.
 #[async_trait]
 pub trait AccessBackend: Send + Sync + 'static {
     async fn identify(&self, credential: Credential) -> Identity;
@@ -56,6 +58,7 @@ pub trait AccessBackend: Send + Sync + 'static {
     fn manager(&self) -> Option<Arc<dyn RemoteNode>>;
 }
 
+/// A change to an existing user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UserChange {
     Remove,
@@ -63,6 +66,7 @@ pub enum UserChange {
     Revoke { scopes: Vec<String>, build: bool },
 }
 
+/// Users, their certificates, and the allowances of stacks.
 #[async_trait]
 pub trait UserBackend: Send + Sync + 'static {
     async fn list_users(&self) -> Result<Vec<User>, ApiError>;
@@ -75,7 +79,7 @@ pub trait UserBackend: Send + Sync + 'static {
     async fn change_allowances(&self, stack: String, allowances: Allowances, adds: bool) -> Result<(), ApiError>;
 }
 
-/// Empty fields match everything.
+/// Selects entries of the audit log. Empty fields match everything.
 #[derive(Debug, Clone, Default)]
 pub struct AuditQuery {
     pub user: String,
@@ -83,7 +87,7 @@ pub struct AuditQuery {
     pub object: String,
     /// Part of the action.
     pub action: String,
-    pub result: String,
+    pub result: Option<AuditResult>,
     pub since: Option<Timestamp>,
     pub until: Option<Timestamp>,
     pub limit: usize,
@@ -91,6 +95,7 @@ pub struct AuditQuery {
     pub with_copies: bool,
 }
 
+/// Writes this node's audit log, and reads those of all nodes.
 #[async_trait]
 pub trait AuditBackend: Send + Sync + 'static {
     /// Waits until the caller may cause another entry. Fails if it is far above its rate.

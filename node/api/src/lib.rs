@@ -93,7 +93,7 @@ pub use query::{
 #[cfg(feature = "server")]
 pub use releases::{ReleaseBackend, RunGuard};
 #[cfg(feature = "server")]
-pub use remote::{RemoteBackend, RemoteContainer, RemoteNode};
+pub use remote::{NodeError, RemoteBackend, RemoteContainer, RemoteNode};
 #[cfg(feature = "server")]
 pub use server::{
     ListenAccess, ListenAddress, ListenError, Listener, PeerServer, ServerTls, TlsError, TlsFiles, endpoint_table,

@@ -42,3 +42,17 @@ pub trait RemoteNode: std::fmt::Debug + Send + Sync + 'static {
     /// Reading must fail, rather than reach EOF, if the node goes away.
     async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError>;
 }
+
+/// Why a node did not return a document.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NodeError {
+    /// The node is down, unreachable or late, or its response is invalid. The message names the node.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Another node answered with an error. Both texts are escaped.
+    #[error("node {node} returned an error: {message}")]
+    Failed { node: String, message: String },
+    /// This node failed to produce its own document.
+    #[error(transparent)]
+    Local(ApiError),
+}

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use async_trait::async_trait;
-use shoal_api::types::{AuditEntry, AuditLog};
+use shoal_api::types::{AuditEntry, AuditLog, AuditResult};
 use shoal_api::{ApiError, AuditBackend, AuditQuery, Caller};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::Node;
@@ -45,7 +45,7 @@ impl Audit {
         let mut log = AuditLog::default();
         // In groups, which bounds the memory.
         for group in nodes.chunks(NODES_ASKED_AT_ONCE) {
-            for (node, result) in self.nodes.ask(group.to_vec(), path, local, NODE_AUDIT_TIMEOUT).await {
+            for (node, result) in self.nodes.ask(group.to_vec(), &path, &local, NODE_AUDIT_TIMEOUT).await {
                 let name = node.description.hostname;
                 match result {
                     Ok(mut own) => {
@@ -63,7 +63,7 @@ impl Audit {
                     Err(error) if node.manager.is_some() => {
                         log.errors.push(format!("{error}; those that it has copied to other managers are shown"))
                     }
-                    Err(error) => log.errors.push(error),
+                    Err(error) => log.errors.push(error.to_string()),
                 }
             }
         }
@@ -74,7 +74,7 @@ impl Audit {
     async fn removed_nodes(&self, managers: &[Node], query: &AuditQuery) -> Option<String> {
         let removals = AuditQuery {
             action: "DELETE /nodes/".to_owned(),
-            result: "ok".to_owned(),
+            result: Some(AuditResult::Ok),
             limit: REMOVED_NODES_NAMED,
             ..AuditQuery::default()
         };

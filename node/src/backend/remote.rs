@@ -8,9 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _};
 use serde::de::DeserializeOwned;
-use shoal_api::{ApiError, Caller, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection, types};
+use shoal_api::{ApiError, Caller, NodeError, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection, types};
 use shoal_engine::{ContainerError, Owner};
 use shoal_manager::Tables;
 use shoal_peer::{PausableStream, PeerError, Peers, Stream};
@@ -130,34 +130,55 @@ impl NodeQueries {
     /// Gets a JSON document from each node, or calls `local` for this one. The results are sorted by hostname.
     pub(super) async fn ask<'a, T: DeserializeOwned + Send>(
         &self,
-        nodes: Vec<Node>,
-        path: impl Fn(NodeId) -> String + Sync,
-        local: impl Fn(NodeId) -> BoxFuture<'a, Result<T, ApiError>> + Sync,
+        mut nodes: Vec<Node>,
+        path: &(dyn Fn(NodeId) -> String + Sync),
+        local: &(dyn Fn(NodeId) -> BoxFuture<'a, Result<T, ApiError>> + Sync),
         timeout: Duration,
-    ) -> Vec<(Node, Result<T, String>)> {
+    ) -> Vec<(Node, Result<T, NodeError>)> {
+        sort_by_hostname(&mut nodes);
         let own = self.swarm.view().node;
-        let deadline = Instant::now() + timeout;
-        let path = &path;
-        let local = &local;
-        let ask = |node: Node| async move {
-            let hostname = &node.description.hostname;
-            let response = if Some(node.id) == own {
-                timeout_at(deadline, local(node.id)).await
-            } else if node.status.state == NodeState::Down {
-                Ok(Err(ApiError::unavailable(format!("node {hostname} is down"))))
-            } else {
-                timeout_at(deadline, shoal_api::get_from_node(&PeerNode::new(&self.peers, &node), &path(node.id))).await
+        let mut responses: Vec<Option<Result<T, NodeError>>> = nodes.iter().map(|_| None).collect();
+        let mut queries = Vec::new();
+        for (node, response) in nodes.iter().zip(&mut responses) {
+            let query = async move {
+                *response = Some(if Some(node.id) == own {
+                    local(node.id).await.map_err(NodeError::Local)
+                } else if node.status.state == NodeState::Down {
+                    Err(NodeError::Unavailable(format!("node {} is down", node.description.hostname)))
+                } else {
+                    shoal_api::get_from_node(&PeerNode::new(&self.peers, node), &path(node.id)).await
+                });
             };
-            let result = match response {
-                Ok(result) => result.map_err(|error| error.to_string()),
-                Err(_) => Err(format!("node {hostname} did not respond within {} s", timeout.as_secs())),
-            };
-            (node, result)
-        };
-        let mut results: Vec<_> = stream::iter(nodes).map(ask).buffer_unordered(NODES_ASKED_AT_ONCE).collect().await;
-        results.sort_by_cached_key(|(node, _)| (node.description.hostname.clone(), node.id));
+            queries.push(query.boxed());
+        }
+        run_until(Instant::now() + timeout, queries).await;
+        let mut results = Vec::new();
+        for (node, response) in nodes.into_iter().zip(responses) {
+            let result = response.unwrap_or_else(|| Err(too_late(&node, timeout)));
+            results.push((node, result));
+        }
         results
     }
+}
+
+fn sort_by_hostname(nodes: &mut [Node]) {
+    nodes.sort_unstable_by(|a, b| (&a.description.hostname, a.id).cmp(&(&b.description.hostname, b.id)));
+}
+
+/// Runs a bounded number of queries at a time, and abandons those that have not finished at the deadline.
+async fn run_until(deadline: Instant, queries: Vec<BoxFuture<'_, ()>>) {
+    let mut running = FuturesUnordered::new();
+    for query in queries {
+        if running.len() == NODES_ASKED_AT_ONCE {
+            running.next().await;
+        }
+        running.push(timeout_at(deadline, query));
+    }
+    while running.next().await.is_some() {}
+}
+
+fn too_late(node: &Node, timeout: Duration) -> NodeError {
+    NodeError::Unavailable(format!("node {} did not respond within {} s", node.description.hostname, timeout.as_secs()))
 }
 
 /// A reference that can name a task's container on another node.

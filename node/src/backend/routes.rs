@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
-use shoal_api::{ApiError, Caller, RouteBackend};
+use shoal_api::{ApiError, Caller, NodeError, RouteBackend};
 use shoal_manager::access::may_see_named;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
 use shoal_manager::{Tables, certificates};
@@ -29,17 +29,10 @@ impl RouteBackend for Routes {
         let tables = self.tables().await?;
         let mut list = convert::route_list(&tables, &Caller::current().rights, host, path);
         if asks_nodes {
-            let results = self
-                .nodes
-                .ask(
-                    serving_nodes(&tables),
-                    |_| "/shoal/node/traffic".to_owned(),
-                    |_| self.node_traffic(),
-                    NODE_STATS_TIMEOUT,
-                )
-                .await;
-            for (node, result) in results {
-                list.nodes.push(proxy_node(node, &result));
+            let path = |_| "/shoal/node/traffic".to_owned();
+            let local = |_| self.node_traffic();
+            for (node, result) in self.nodes.ask(serving_nodes(&tables), &path, &local, NODE_STATS_TIMEOUT).await {
+                list.nodes.push(proxy_node(node, result.as_ref().err()));
                 convert::add_traffic(&mut list, &result.unwrap_or_default());
             }
             convert::judge_traffic(&mut list);
@@ -81,42 +74,41 @@ impl RouteBackend for Routes {
     async fn access_logs(&self, request: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError> {
         let AccessLogRequest { filter, tail, after } = &request;
         let tables = self.tables().await?;
-        let is_name = filter.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
-        let is_routed = |host: &str| tables.host_services(host).next().is_some();
-        let is_known = is_routed(filter)
-            || Route::wildcard_of(filter).is_some_and(|host| is_routed(&host))
-            || tables.routed_services().any(|(service, _)| service.spec.name == *filter);
+        // The filter goes into a URL without escaping.
+        let is_well_formed = filter.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
         // A client that follows the log outlasts a route that is removed and added again.
-        if !is_name || (!is_known && !filter.is_empty() && after.is_empty()) {
+        let is_following = !after.is_empty();
+        let may_match = filter.is_empty() || is_following || names_a_route(&tables, filter);
+        if !is_well_formed || !may_match {
             return Err(ApiError::not_found(format!(
                 "no route has the host or service {filter:?}: `shoal route ls` lists them"
             )));
         }
         let nodes = serving_nodes(&tables);
         let share = ACCESS_LOG_ENTRIES_MAX / nodes.len().max(1);
-        let range = |node: NodeId| {
-            after.get(&node.to_string()).map_or((0, tail.unwrap_or(share).min(share)), |cursor| (*cursor, share))
+        let range = |node: NodeId| match after.get(&node.to_string()) {
+            Some(cursor) => LogRange { after: *cursor, tail: share },
+            None => LogRange { after: 0, tail: tail.unwrap_or(share).min(share) },
         };
         let path = |node| {
-            let (after, tail) = range(node);
+            let LogRange { after, tail } = range(node);
             format!("/shoal/node/access-log?filter={filter}&after={after}&tail={tail}")
         };
         let local = |node| {
-            let (after, tail) = range(node);
+            let LogRange { after, tail } = range(node);
             self.node_access_log(filter, after, tail)
         };
-        let results = self.nodes.ask(nodes, path, local, NODE_STATS_TIMEOUT).await;
         let caller = Caller::current();
-        Ok(results
-            .into_iter()
-            .map(|(node, mut result)| {
-                if let Ok(log) = &mut result {
-                    log.entries.retain(|entry| may_see_named(&tables, &caller.rights, Right::Logs, &entry.service));
-                }
-                let node = proxy_node(node, &result);
-                ProxyNode { log: result.ok(), ..node }
-            })
-            .collect())
+        let mut logs = Vec::new();
+        for (node, result) in self.nodes.ask(nodes, &path, &local, NODE_STATS_TIMEOUT).await {
+            let mut node = proxy_node(node, result.as_ref().err());
+            if let Ok(mut log) = result {
+                log.entries.retain(|entry| may_see_named(&tables, &caller.rights, Right::Logs, &entry.service));
+                node.log = Some(log);
+            }
+            logs.push(node);
+        }
+        Ok(logs)
     }
 
     async fn node_traffic(&self) -> Result<NodeTraffic, ApiError> {
@@ -142,6 +134,21 @@ impl Routes {
     }
 }
 
+/// The part of a node's access log that is asked for: the last `tail` entries after the cursor `after`.
+struct LogRange {
+    after: u64,
+    tail: usize,
+}
+
+/// Returns whether `name` is a host that a route serves, or a service that has a route.
+fn names_a_route(tables: &Tables, name: &str) -> bool {
+    let is_routed = |host: &str| tables.host_services(host).next().is_some();
+    is_routed(name)
+        || Route::wildcard_of(name).is_some_and(|wildcard| is_routed(&wildcard))
+        || tables.routed_services().any(|(service, _)| service.spec.name == name)
+}
+
+/// Returns the nodes that should run a proxy. None does until a service has a route.
 fn serving_nodes(tables: &Tables) -> Vec<Node> {
     if tables.routed_services().next().is_none() {
         return Vec::new();
@@ -150,23 +157,30 @@ fn serving_nodes(tables: &Tables) -> Vec<Node> {
     tables.nodes().filter(|node| is_selected(&settings, node)).map(|node| Node::clone(node)).collect()
 }
 
-fn proxy_node<T>(node: Node, result: &Result<T, String>) -> ProxyNode {
-    let hostname = node.description.hostname;
-    let error = match result {
-        Ok(_) => "",
-        Err(_) if node.description.format_version < PROXY_VERSION => "its version of shoald has no proxy: upgrade it",
-        Err(error) => error.strip_prefix(&format!("node {hostname} returned an error: ")).unwrap_or(error),
+/// Describes a node's proxy, without its log. `error` is why the node did not answer.
+fn proxy_node(node: Node, error: Option<&NodeError>) -> ProxyNode {
+    let is_too_old = node.description.format_version < PROXY_VERSION;
+    let error = match error {
+        None => String::new(),
+        Some(_) if is_too_old => "its version of shoald has no proxy: upgrade it".to_owned(),
+        // Clients show the node's name beside the error.
+        Some(NodeError::Failed { message, node: _ }) => message.clone(),
+        Some(error @ (NodeError::Unavailable(_) | NodeError::Local(_))) => error.to_string(),
     };
     ProxyNode {
         node_id: node.id.to_string(),
-        hostname,
+        hostname: node.description.hostname,
         address: node.status.address,
-        error: error.to_owned(),
+        error,
         log: None,
     }
 }
 
+/// Returns whether `filter` is empty, or names the entry's service, its host or the wildcard that covers that host.
 fn is_wanted(entry: &LogEntry, filter: &str) -> bool {
     let host = entry.url.split('/').nth(2).unwrap_or_default();
-    ["", host, &entry.service].contains(&filter) || Route::wildcard_of(host).is_some_and(|wildcard| wildcard == filter)
+    filter.is_empty()
+        || filter == entry.service
+        || filter == host
+        || Route::wildcard_of(host).is_some_and(|wildcard| wildcard == filter)
 }

@@ -50,11 +50,11 @@ impl SwarmUsageBackend for SwarmUsage {
         }
         let path = format!("/shoal/node/stats?service={}&tasks={}", tasks.services.join(","), tasks.listed);
         let results =
-            self.nodes.ask(nodes, |_| path.clone(), |_| self.node_stats(tasks.clone()), NODE_STATS_TIMEOUT).await;
+            self.nodes.ask(nodes, &|_| path.clone(), &|_| self.node_stats(tasks.clone()), NODE_STATS_TIMEOUT).await;
         let nodes = results.into_iter().map(|(node, result)| NodeStats {
             node_id: node.id.to_string(),
             hostname: node.description.hostname,
-            ..result.unwrap_or_else(|error| NodeStats { error, ..NodeStats::default() })
+            ..result.unwrap_or_else(|error| NodeStats { error: error.to_string(), ..NodeStats::default() })
         });
         let mut nodes: Vec<NodeStats> = nodes.collect();
         if tasks.listed && !Caller::current().rights.has(Right::View, None) {
@@ -105,11 +105,11 @@ impl SwarmUsageBackend for SwarmUsage {
         let nodes = select_nodes(&self.nodes.swarm.control()?, &nodes).await?;
         let path = format!("/shoal/node/volumes?size={measure}");
         let timeout = if measure { NODE_VOLUMES_TIMEOUT + VOLUME_SIZES_TIMEOUT } else { NODE_VOLUMES_TIMEOUT };
-        let results = self.nodes.ask(nodes, |_| path.clone(), |_| self.node_volumes(measure), timeout).await;
+        let results = self.nodes.ask(nodes, &|_| path.clone(), &|_| self.node_volumes(measure), timeout).await;
         let nodes = results.into_iter().map(|(node, result)| NodeVolumes {
             node_id: node.id.to_string(),
             hostname: node.description.hostname,
-            ..result.unwrap_or_else(|error| NodeVolumes { error, ..NodeVolumes::default() })
+            ..result.unwrap_or_else(|error| NodeVolumes { error: error.to_string(), ..NodeVolumes::default() })
         });
         Ok(SwarmVolumes { nodes: nodes.collect(), ..SwarmVolumes::default() })
     }

@@ -13,94 +13,111 @@ use super::params::Params;
 use super::response::{HandlerResult, stopping};
 use super::session::Session;
 use super::websocket::WebSocket;
+use crate::backend::LogRecord;
 use crate::error::{ApiError, ErrorKind};
 use crate::lifecycle::{AttachQuery, AttachedContainer};
 use crate::process::{AttachTarget, ExecOutput};
 use crate::query::{LogStreams, LogsQuery};
 
+/// Attaches over the request's own connection.
 pub(super) async fn hijacked(app: &App, call: &Call) -> HandlerResult {
     let mut hijack = Hijack::of(&call.request);
     let options = AttachOptions::parse(&call.params)?;
     hijack.check_stdin(options.query.stdin)?;
-    let logs = options.logs;
-    let (session, running) = options.open(app.clone(), call.object().to_owned()).await?;
-    if !running && !logs {
+    let sends_log = options.sends_log;
+    let Attachment { session, is_running } = attach(app.clone(), call.object().to_owned(), options).await?;
+    if !is_running && !sends_log {
         hijack.skip_delay();
     }
     Ok(hijack.respond(app, session))
 }
 
+/// Attaches over a WebSocket. Before API 1.42, that always carries all three streams.
 pub(super) async fn websocket(app: &App, call: &Call) -> HandlerResult {
-    let id = call.object();
     let socket = match WebSocket::accept(call.request.clone()) {
         Ok(socket) => socket,
         Err(error) if error.kind == ErrorKind::Forbidden => return Err(error),
-        // As in Docker, a missing container is reported first.
-        Err(error) => return Err(app.backend.containers.inspect_container(id, false).await.err().unwrap_or(error)),
+        Err(error) => {
+            // As in Docker, a missing container is reported first.
+            app.backend.containers.inspect_container(call.object(), false).await?;
+            return Err(error);
+        }
     };
     let mut options = AttachOptions::parse(&call.params)?;
     if call.version.before(42) {
-        (options.query.stdin, options.streams) = (true, LogStreams { stdout: true, stderr: true });
+        options.query.stdin = true;
+        options.streams = LogStreams { stdout: true, stderr: true };
     }
     // A GET is cancelled when its client disconnects, but attaching can create the container's process.
-    let opened =
-        app.spawn(options.open(app.clone(), id.to_owned())).await.map_err(|error| ApiError::from_source(&error))?;
-    let (session, _) = opened.ok_or_else(stopping)??;
-    Ok(socket.respond(app, session))
+    match app.spawn(attach(app.clone(), call.object().to_owned(), options)).await {
+        Ok(Some(attached)) => Ok(socket.respond(app, attached?.session)),
+        Ok(None) => Err(stopping()),
+        Err(error) => Err(ApiError::from_source(&error)),
+    }
 }
 
+/// The query parameters of an attach.
 struct AttachOptions {
     query: AttachQuery,
     streams: LogStreams,
-    /// Send the container's log first.
-    logs: bool,
+    /// The container's log is sent before its new output.
+    sends_log: bool,
     detach_keys: DetachKeys,
 }
 
 impl AttachOptions {
     fn parse(params: &Params) -> Result<Self, ApiError> {
-        let (logs, keys) = (params.flag("logs"), params.text("detachKeys"));
+        let keys = params.text("detachKeys");
         let detach_keys = DetachKeys::parse(keys).ok_or_else(|| {
             let keys = keys.escape_debug();
             ApiError::invalid_parameter(format!("Invalid detach keys ({keys}) provided: {DETACH_KEYS_HINT}"))
         })?;
+        let sends_log = params.flag("logs");
         // Docker sends nothing if both parameters are absent. Clients of earlier Shoal releases expect the stream.
-        let query = AttachQuery { stdin: params.flag("stdin"), stream: params.flag_or("stream", !logs) };
+        let query = AttachQuery { stdin: params.flag("stdin"), stream: params.flag_or("stream", !sends_log) };
         let streams = LogStreams { stdout: params.flag("stdout"), stderr: params.flag("stderr") };
-        Ok(Self { query, streams, logs, detach_keys })
+        Ok(Self { query, streams, sends_log, detach_keys })
     }
+}
 
-    /// Also returns whether the container is running.
-    async fn open(self, app: App, reference: String) -> Result<(Session, bool), ApiError> {
-        // The log is opened first, so that a failure leaves nothing behind. It is read only after the attach.
-        let log = if self.logs {
-            let query = LogsQuery { streams: self.streams, ..LogsQuery::default() };
-            app.backend.containers.container_logs(&reference, query).await?.records
-        } else {
-            stream::empty().boxed()
-        };
-        let AttachedContainer { id, tty, running, mut streams } =
-            app.backend.lifecycle.attach_container(&reference, self.query).await?;
+/// A session with a container, which has yet to get the client's connection.
+struct Attachment {
+    session: Session,
+    is_running: bool,
+}
+
+async fn attach(app: App, reference: String, options: AttachOptions) -> Result<Attachment, ApiError> {
+    // The log is opened first, so that a failure leaves nothing behind. It is read only after the attach.
+    let mut history = stream::empty().boxed();
+    if options.sends_log {
+        let query = LogsQuery { streams: options.streams, ..LogsQuery::default() };
+        history = app.backend.containers.container_logs(&reference, query).await?.records;
+    }
+    let AttachedContainer { id, tty, running, mut streams } =
+        app.backend.lifecycle.attach_container(&reference, options.query).await?;
+    streams.output = select_output(streams.output, options.streams);
+    let mut delivery = None;
+    if options.query.stream {
         // Later lines arrive on the attached streams.
-        let attached_at = self.query.stream.then(OffsetDateTime::now_utc);
-        let history = log.take_while(move |record| {
-            ready(
-                record.as_ref().ok().zip(attached_at).is_none_or(|(record, attached_at)| record.time.0 <= attached_at),
-            )
-        });
-        streams.output = match streams.output {
-            ExecOutput::Terminal(terminal) if self.streams.stdout => ExecOutput::Terminal(terminal),
-            ExecOutput::Terminal(_) => ExecOutput::Pipes { stdout: None, stderr: None },
-            ExecOutput::Pipes { stdout, stderr } => ExecOutput::Pipes {
-                stdout: stdout.filter(|_| self.streams.stdout),
-                stderr: stderr.filter(|_| self.streams.stderr),
-            },
-        };
-        let delivery = self.query.stream.then(|| app.deliveries.begin(&id));
-        let (target, detach_keys) = (AttachTarget::Container(id), tty.then_some(self.detach_keys));
-        Ok((
-            Session { target: Some(target), streams, history: history.boxed(), framed: !tty, detach_keys, delivery },
-            running,
-        ))
+        let attached_at = OffsetDateTime::now_utc();
+        let is_later = move |record: &LogRecord| record.time.0 > attached_at;
+        history = history.take_while(move |record| ready(!record.as_ref().is_ok_and(is_later))).boxed();
+        delivery = Some(app.deliveries.begin(&id));
+    }
+    let target = Some(AttachTarget::Container(id));
+    let detach_keys = tty.then_some(options.detach_keys);
+    let session = Session { target, streams, history, framed: !tty, detach_keys, delivery };
+    Ok(Attachment { session, is_running: running })
+}
+
+/// Drops the streams that the client has not asked for. A terminal counts as stdout.
+fn select_output(output: ExecOutput, wanted: LogStreams) -> ExecOutput {
+    match output {
+        ExecOutput::Terminal(terminal) if wanted.stdout => ExecOutput::Terminal(terminal),
+        ExecOutput::Terminal(_) => ExecOutput::Pipes { stdout: None, stderr: None },
+        ExecOutput::Pipes { stdout, stderr } => ExecOutput::Pipes {
+            stdout: if wanted.stdout { stdout } else { None },
+            stderr: if wanted.stderr { stderr } else { None },
+        },
     }
 }

@@ -1,7 +1,10 @@
 //! Describes requests for the audit log, and serves that log. No value from a spec enters it.
 
 use axum::http::{Method, StatusCode, Uri};
+use axum::response::Response;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use shoal_syntax::access::DENIED;
 
 use super::app::App;
 use super::call::Call;
@@ -9,92 +12,133 @@ use super::endpoint::Endpoint;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use crate::limits::{AUDIT_ENTRIES, AUDIT_ENTRIES_MAX, UNREADABLE_FIELDS_MAX};
-use crate::types::{AuditEntry, ExecCreateRequest, OneOffSpec, decode_partial};
+use crate::types::{AuditEntry, AuditResult, ExecCreateRequest, OneOffSpec, decode_partial};
 use crate::{ApiError, AuditQuery, Caller};
 
 /// The query parameters that say what a request does, and that hold no credentials.
 const RECORDED_PARAMETERS: [&str; 10] =
     ["path", "port", "node", "at", "force", "rollback", "signal", "scope", "repo", "tag"];
 
-/// Notes the name of a new object, or a command. That is decoded as its handler does, so no body can hide it.
+/// The query parameters that name the object of a request whose path does not.
+const OBJECT_PARAMETERS: [&str; 4] = ["name", "fromImage", "t", "container"];
+
+/// Notes what a request's body says about it: the command that it runs, or the name of the object that it creates.
+/// The body is decoded as its handler decodes it, so that no spelling can hide them.
 pub(super) fn note_body(endpoint: &Endpoint, body: &[u8]) {
-    #[derive(Default, Deserialize)]
-    #[serde(rename_all = "PascalCase", default)]
-    struct Named {
-        name: String,
+    if endpoint.method != Method::POST {
+        return;
     }
-    fn decode<T: serde::de::DeserializeOwned + Default>(body: &[u8]) -> T {
-        decode_partial(body, UNREADABLE_FIELDS_MAX).map(|(value, _)| value).unwrap_or_default()
+    match endpoint.path {
+        "/containers/{id}/exec" => {
+            let exec: ExecCreateRequest = decode(body);
+            note_command(&exec.cmd, &[("Privileged", exec.privileged), ("User", !exec.user.is_empty())]);
+        }
+        "/shoal/services/{id}/run" => {
+            let run: OneOffSpec = decode(body);
+            let options =
+                [("Privileged", run.privileged), ("User", !run.user.is_empty()), ("Image", !run.image.is_empty())];
+            note_command(&run.args, &options);
+        }
+        // A container's name is in the query.
+        "/containers/create" => {}
+        path if path.ends_with("/create") || path == "/shoal/users" => {
+            Caller::note(|entry| entry.object = decode::<NamedObject>(body).name);
+        }
+        _ => {}
     }
-    let verb = if endpoint.method == Method::POST { endpoint.path.rsplit('/').next() } else { None };
-    let (command, privileged, user, image) = match verb {
-        Some("exec") => {
-            let ExecCreateRequest { cmd, privileged, user, .. } = decode(body);
-            (cmd, privileged, user, String::new())
-        }
-        Some("run") => {
-            let OneOffSpec { args, privileged, user, image, .. } = decode(body);
-            (args, privileged, user, image)
-        }
-        Some("create" | "users") if endpoint.path != "/containers/create" => {
-            return Caller::note(|entry| entry.object = decode::<Named>(body).name);
-        }
-        _ => return,
-    };
+}
+
+/// The part of a create request that names the new object.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct NamedObject {
+    name: String,
+}
+
+/// The handler reports a body that cannot be decoded.
+fn decode<T: DeserializeOwned + Default>(body: &[u8]) -> T {
+    decode_partial(body, UNREADABLE_FIELDS_MAX).map(|(value, _)| value).unwrap_or_default()
+}
+
+/// Notes a command, and the names of those of its `options` that are set.
+fn note_command(command: &[String], options: &[(&str, bool)]) {
     Caller::note(|entry| {
         entry.detail = command.join(" ");
-        let options = [("Privileged", privileged), ("User", !user.is_empty()), ("Image", !image.is_empty())];
         entry.fields = options.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (*name).to_owned()).collect();
     });
 }
 
+/// What became of a request.
+pub(super) struct Outcome<'a> {
+    status: StatusCode,
+    result: AuditResult,
+    /// Why the request was refused. Empty if it was not, or if no reason is known.
+    refusal: &'a str,
+}
+
+impl<'a> Outcome<'a> {
+    /// An upload that has begun.
+    pub(super) const STARTED: Self = Self { status: StatusCode::CONTINUE, result: AuditResult::Started, refusal: "" };
+
+    /// Judges the response that `caller` gets. Status 403 is a refusal, except for an administrator, who lacks no right.
+    pub(super) fn of(response: &'a Response, caller: &Caller) -> Self {
+        let status = response.status();
+        let denial = response.extensions().get::<ApiError>().and_then(|error| error.message.strip_prefix(DENIED));
+        let is_forbidden = status == StatusCode::FORBIDDEN && !caller.is_admin();
+        let result = if denial.is_some() || is_forbidden {
+            AuditResult::Refused
+        } else if status >= StatusCode::BAD_REQUEST {
+            AuditResult::Failed
+        } else {
+            AuditResult::Ok
+        };
+        Self { status, result, refusal: denial.unwrap_or_default() }
+    }
+
+    pub(super) fn is_refusal(&self) -> bool {
+        self.result == AuditResult::Refused
+    }
+}
+
+/// Returns the audit entry of a request. `object` is from its path, and `notes` has what its handler has noted.
 pub(super) fn entry(
     endpoint: &Endpoint,
     object: &str,
     uri: &Uri,
     notes: AuditEntry,
-    status: StatusCode,
-    refusal: Option<&str>,
+    outcome: &Outcome<'_>,
 ) -> AuditEntry {
     let params = Params::of(uri);
-    let objects = [&notes.object, object]
-        .into_iter()
-        .chain(["name", "fromImage", "t", "container"].map(|name| params.text(name)));
-    let object = objects.into_iter().find(|text| !text.is_empty()).unwrap_or_default().to_owned();
-    let given = RECORDED_PARAMETERS
-        .iter()
-        .filter(|name| !params.text(name).is_empty())
-        .map(|name| format!("{name}={}", params.all(name).join(",")));
-    let details: Vec<String> = [notes.detail]
-        .into_iter()
-        .chain(given)
-        .chain(refusal.map(str::to_owned))
-        .filter(|text| !text.is_empty())
-        .collect();
-    let result = match refusal {
-        Some(_) => "refused",
-        None if status >= StatusCode::BAD_REQUEST => "failed",
-        None if status == StatusCode::CONTINUE => "started",
-        None => "ok",
-    };
+    let mut names = vec![notes.object.as_str(), object];
+    names.extend(OBJECT_PARAMETERS.map(|name| params.text(name)));
+    let object = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default().to_owned();
+
+    let mut details = vec![notes.detail];
+    for name in RECORDED_PARAMETERS {
+        if !params.text(name).is_empty() {
+            details.push(format!("{name}={}", params.all(name).join(",")));
+        }
+    }
+    details.push(outcome.refusal.to_owned());
+    details.retain(|detail| !detail.is_empty());
+
     AuditEntry {
         action: endpoint.action(),
         object,
         detail: details.join("; "),
-        result: result.to_owned(),
-        status: status.as_u16(),
+        result: outcome.result,
+        status: outcome.status.as_u16(),
         ..notes
     }
 }
 
 fn query(params: &Params) -> Result<AuditQuery, ApiError> {
-    let [user, object, action, result] =
-        ["user", "object", "action", "result"].map(|name| params.text(name).to_owned());
-    if !matches!(result.as_str(), "" | "ok" | "started" | "failed" | "refused") {
-        return Err(ApiError::invalid_parameter(format!(
-            "invalid result {result:?}: use ok, started, failed or refused"
-        )));
-    }
+    let result = match params.text("result") {
+        "" => None,
+        text => Some(AuditResult::parse(text).ok_or_else(|| {
+            ApiError::invalid_parameter(format!("invalid result {text:?}: use ok, started, failed or refused"))
+        })?),
+    };
     let limit = params.number("limit")?.unwrap_or(AUDIT_ENTRIES);
     if !(1..=AUDIT_ENTRIES_MAX).contains(&limit) {
         return Err(ApiError::invalid_parameter(format!(
@@ -102,9 +146,9 @@ fn query(params: &Params) -> Result<AuditQuery, ApiError> {
         )));
     }
     Ok(AuditQuery {
-        user,
-        object,
-        action,
+        user: params.text("user").to_owned(),
+        object: params.text("object").to_owned(),
+        action: params.text("action").to_owned(),
         result,
         since: params.time("since")?,
         until: params.time("until")?,
@@ -113,12 +157,14 @@ fn query(params: &Params) -> Result<AuditQuery, ApiError> {
     })
 }
 
+/// Returns the merged logs of all nodes.
 pub(super) async fn of_swarm(app: &App, call: &Call) -> HandlerResult {
     response::json(
         &app.backend.audit.swarm_entries(query(&call.params)?, call.request.uri().query().unwrap_or_default()).await?,
     )
 }
 
+/// Returns this node's log.
 pub(super) async fn of_node(app: &App, call: &Call) -> HandlerResult {
     let query = AuditQuery { with_copies: call.params.flag("copies"), ..query(&call.params)? };
     response::json(&app.backend.audit.node_entries(query).await?)

@@ -8,6 +8,7 @@ use super::app::App;
 use super::call::Call;
 use super::response::HandlerResult;
 
+/// A method and a path of the API, with its permission and its handler.
 pub(super) struct Endpoint {
     pub(super) method: Method,
     pub(super) path: &'static str,
@@ -54,6 +55,7 @@ pub(super) enum Exchange {
     PortForward,
 }
 
+/// How an endpoint's requests are read and recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     Usual,
@@ -68,10 +70,12 @@ pub(super) enum Mode {
 }
 
 impl Endpoint {
+    /// Returns whether every request is recorded, and not only refused ones.
     pub(super) fn is_audited(&self) -> bool {
         self.mode == Mode::Audited || (self.mode != Mode::Quiet && !self.method.is_safe())
     }
 
+    /// Returns the name of the endpoint in messages and in the audit log.
     pub(super) fn action(&self) -> String {
         format!("{} {}", self.method, self.path)
     }

@@ -41,10 +41,9 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
         Some(until) => Either::Right(live_until(feed.live, until)),
     };
     let caller = Caller::current();
-    let of_manager = match (caller.kind == CallerKind::Task && wants_swarm(&filters))
-        .then(|| app.backend.access.manager())
-        .flatten()
-    {
+    let needs_manager = caller.kind == CallerKind::Task && wants_swarm(&filters);
+    let manager = if needs_manager { app.backend.access.manager() } else { None };
+    let of_manager = match manager {
         Some(manager) => manager_lines(manager, call.request.uri(), until.is_none()).await?,
         None => futures_util::stream::empty().boxed(),
     };

@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{RawPathParams, Request};
-use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use shoal_syntax::access::{DENIED, Right};
 
 use super::app::{App, Origin};
-use super::audit;
+use super::audit::{self, Outcome};
 use super::call::Call;
 use super::endpoint::{Endpoint, Mode, Target};
 use super::image_transfer::upload;
@@ -19,8 +18,10 @@ use super::request_body::read_whole;
 use super::response::HandlerResult;
 use crate::caller::with_notes;
 use crate::limits::{ANONYMOUS_BODY_BYTES_MAX, JSON_BODY_BYTES_MAX};
+use crate::types::AuditEntry;
 use crate::{ApiError, Caller, CallerKind};
 
+/// Handles a request for `endpoint`. It is recorded if the endpoint is audited, or if it is refused.
 pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathParams, request: Request) -> Response {
     let caller = Caller::current();
     let object = object_of(&path);
@@ -33,10 +34,9 @@ pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathPara
     }
     let (result, notes) = with_notes(Box::pin(serve(endpoint, &app, &caller, &path, request))).await;
     let response = result.into_response();
-    let refusal = response.extensions().get::<ApiError>().and_then(|error| error.message.strip_prefix(DENIED));
-    let refusal = refusal.or((response.status() == 403 && !caller.is_admin()).then_some(""));
-    if is_audited || (is_recorded && refusal.is_some()) {
-        let entry = audit::entry(endpoint, object, &uri, notes, response.status(), refusal);
+    let outcome = Outcome::of(&response, &caller);
+    if is_audited || (is_recorded && outcome.is_refusal()) {
+        let entry = audit::entry(endpoint, object, &uri, notes, &outcome);
         if !is_audited && let Err(error) = app.backend.audit.pace(&caller).await {
             return error.into_response();
         }
@@ -78,11 +78,10 @@ async fn serve(
     let may_relay = app.origin == Origin::Client && *request.method() == endpoint.method;
     let located = locate(endpoint, app, caller, object, may_relay).await;
     // An upload takes effect while it lasts, and may never end.
-    if located.is_ok() && endpoint.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin() {
-        app.backend.audit.record(
-            caller,
-            audit::entry(endpoint, object, request.uri(), Default::default(), StatusCode::CONTINUE, None),
-        );
+    let is_upload_of_user = endpoint.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin();
+    if located.is_ok() && is_upload_of_user {
+        let entry = audit::entry(endpoint, object, request.uri(), AuditEntry::default(), &Outcome::STARTED);
+        app.backend.audit.record(caller, entry);
     }
     match located {
         Ok((caller, Some(relay))) => caller.scope(Box::pin(relay.run(app, request))).await,
@@ -161,7 +160,8 @@ async fn locate(
     let mut caller = Arc::clone(caller);
     let access = &app.backend.access;
     if caller.kind == CallerKind::Task {
-        let manager = (may_relay && endpoint.target == Target::Stacks).then(|| access.manager()).flatten();
+        // A worker does not have the swarm's objects.
+        let manager = if may_relay && endpoint.target == Target::Stacks { access.manager() } else { None };
         return Ok((caller, manager.map(Relay::to_manager)));
     }
     if !matches!(endpoint.target, Target::Container(_) | Target::Exec(_)) {
@@ -172,9 +172,8 @@ async fn locate(
         caller = Arc::new(access.admit_to_container(&container, endpoint.right).await?);
     }
     let relay = if may_relay { Relay::find(app, endpoint, object).await? } else { None };
-    if let (None, Right::Exec, CallerKind::Admitted { stack, volumes, user: _ }) =
-        (&relay, endpoint.right, &caller.kind)
-    {
+    let enters_local_container = relay.is_none() && endpoint.right == Right::Exec;
+    if enters_local_container && let CallerKind::Admitted { stack, volumes, user: _ } = &caller.kind {
         access.check_volumes(&container, stack, volumes)?;
     }
     Ok((caller, relay))

@@ -12,22 +12,31 @@ use serde::de::DeserializeOwned;
 use crate::Caller;
 use crate::error::ApiError;
 use crate::limits::NODE_RESPONSE_BYTES_MAX;
-use crate::remote::RemoteNode;
+use crate::remote::{NodeError, RemoteNode};
 use crate::types::ErrorResponse;
 
 /// Fetches a JSON document from one of the endpoints that a node serves to managers.
 ///
 /// # Errors
-/// Fails if the node is unreachable, refuses, or sends something else. The message names the node.
-pub async fn get_from_node<T: DeserializeOwned>(node: &dyn RemoteNode, path_and_query: &str) -> Result<T, ApiError> {
-    let request = Request::get(path_and_query).body(Body::empty()).map_err(|error| ApiError::from_source(&error))?;
-    let (head, body) = send(node, request).await?.into_parts();
-    let document = read_whole(node, body).await?;
+/// Fails if the node is unreachable, refuses, or sends something else.
+pub async fn get_from_node<T: DeserializeOwned>(node: &dyn RemoteNode, path_and_query: &str) -> Result<T, NodeError> {
+    decode(node, &get_document(node, path_and_query).await?).map_err(unavailable)
+}
+
+async fn get_document(node: &dyn RemoteNode, path_and_query: &str) -> Result<Bytes, NodeError> {
+    let request = Request::get(path_and_query).body(Body::empty());
+    let request = request.map_err(|error| unavailable(ApiError::from_source(&error)))?;
+    let (head, body) = send(node, request).await.map_err(unavailable)?.into_parts();
+    let document = read_whole(node, body).await.map_err(unavailable)?;
     if head.status.is_success() {
-        return decode(node, &document);
+        return Ok(document);
     }
-    let ErrorResponse { message } = decode(node, &document)?;
-    Err(ApiError::unavailable(format!("node {} returned an error: {}", node.name(), message.escape_debug())))
+    let response: ErrorResponse = decode(node, &document).map_err(unavailable)?;
+    Err(NodeError::Failed { node: node.name().to_owned(), message: response.message.escape_debug().to_string() })
+}
+
+fn unavailable(error: ApiError) -> NodeError {
+    NodeError::Unavailable(error.message)
 }
 
 const CALLER_HEADER: &str = "shoal-caller";

@@ -64,9 +64,44 @@ pub struct AuditEntry {
     pub fields: Vec<String>,
     /// The command of an exec, the path of a copy, or the reason for a refusal.
     pub detail: String,
-    /// `ok`, `failed` or `refused`. A user's upload first gets an entry with `started`.
-    pub result: String,
+    pub result: AuditResult,
     pub status: u16,
+}
+
+/// What became of a request in the audit log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AuditResult {
+    Ok,
+    /// A user's upload has begun. It gets another entry when it ends.
+    Started,
+    Failed,
+    /// The caller lacks the right.
+    Refused,
+    /// Not set, or a result that only a later release knows.
+    #[default]
+    #[serde(rename = "", other)]
+    Unknown,
+}
+
+impl AuditResult {
+    /// Returns the serialized name.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Started => "started",
+            Self::Failed => "failed",
+            Self::Refused => "refused",
+            Self::Unknown => "",
+        }
+    }
+
+    /// Returns the known result with this name.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::Ok, Self::Started, Self::Failed, Self::Refused].into_iter().find(|result| result.as_str() == name)
+    }
 }
 
 /// The response of `GET /shoal/audit`.

@@ -50,7 +50,7 @@ mod usage;
 mod volume;
 mod volume_records;
 
-pub use access::{AuditEntry, AuditLog, LoginRequest, User, UserCredentials};
+pub use access::{AuditEntry, AuditLog, AuditResult, LoginRequest, User, UserCredentials};
 pub use auth::{AuthConfig, AuthStatus};
 pub use backup::{BackupRequest, BackupSummary, RestoreQuery};
 pub use base64_bytes::Base64Bytes;

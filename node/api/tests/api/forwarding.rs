@@ -112,7 +112,7 @@ async fn a_node_serves_only_listed_routes_and_the_containers_of_tasks() {
     let exec = create_exec(&manager.socket, "true", false).await;
     let node = Arc::clone(&other).into_node();
     other.set_other_node(Fake::new().into_node());
-    let refusal = async |path: &str| get_from_node::<Value>(&*node, path).await.err().map(|error| error.message);
+    let refusal = async |path: &str| get_from_node::<Value>(&*node, path).await.err().map(|error| error.to_string());
     let (container, exec) = (format!("/containers/{CONTAINER_ID}/json"), format!("/exec/{exec}/json"));
     assert_eq!([refusal(&container).await, refusal(&exec).await], [None, None]);
     for path in ["/secrets", "/containers/json", &format!("{container}/../export"), "/v1.44//swarm/unlockkey"] {
