@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{
     self, AuthConfig, DistributionInspect, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary,
@@ -147,9 +148,15 @@ pub(super) fn with_progress<F>(start: impl FnOnce(mpsc::Sender<image::Progress>)
 where
     F: Future<Output = Result<Vec<ProgressMessage>, ImageError>> + Send + 'static,
 {
+    let (progress, updates) = mpsc::channel(PROGRESS_MESSAGES);
+    relay_progress(Box::pin(start(progress)), updates)
+}
+
+fn relay_progress(
+    work: BoxFuture<'static, Result<Vec<ProgressMessage>, ImageError>>,
+    mut updates: mpsc::Receiver<image::Progress>,
+) -> Messages {
     let (out, messages) = mpsc::channel(PROGRESS_MESSAGES);
-    let (progress, mut updates) = mpsc::channel(PROGRESS_MESSAGES);
-    let work = start(progress);
     // Sending cannot fail, because the receiver and this future are dropped together.
     let relay = async move {
         let forward = async {

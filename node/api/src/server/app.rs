@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -51,7 +53,12 @@ impl App {
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
-    ) -> tokio::task::JoinHandle<Option<T>> {
+    ) -> JoinHandle<Option<T>> {
+        self.spawn_boxed(Box::pin(work))
+    }
+
+    /// Is compiled once for each type of result, instead of once for each future.
+    fn spawn_boxed<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> JoinHandle<Option<T>> {
         let abort = self.abort.clone();
         let work = Caller::current().scope(work);
         self.tasks.spawn(async move { abort.run_until_cancelled(work).await })
