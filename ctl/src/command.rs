@@ -342,7 +342,7 @@ fn docker_argument(argument: clap::Arg) -> clap::Arg {
 /// Makes a boolean flag that can be given alone, or with `=true`, `=false` or any other value that Go's `ParseBool`
 /// accepts.
 fn as_switch(argument: clap::Arg) -> clap::Arg {
-    let to_bool = |word: String| matches!(word.as_str(), "1" | "t" | "T" | "true" | "TRUE" | "True");
+    let to_bool = |word: String| shoal_syntax::boolean::parse(&word) == Some(true);
     argument
         .action(ArgAction::Set)
         .num_args(0..=1)
@@ -350,10 +350,8 @@ fn as_switch(argument: clap::Arg) -> clap::Arg {
         .default_missing_value("true")
         .value_name("bool")
         .hide_possible_values(true)
-        .value_parser(PossibleValuesParser::new(BOOLEANS).map(to_bool))
+        .value_parser(PossibleValuesParser::new(shoal_syntax::boolean::SPELLINGS).map(to_bool))
 }
-
-const BOOLEANS: [&str; 12] = ["true", "false", "1", "0", "t", "f", "T", "F", "TRUE", "FALSE", "True", "False"];
 
 #[cfg(test)]
 mod tests {

@@ -13,4 +13,3 @@ mod tokens;
 
 pub(crate) use backup::{RestoreFlags, restore};
 pub(crate) use command::SwarmCommand;
-pub(crate) use settings::WAIT_FOR_VOLUMES_LABEL;

@@ -48,15 +48,15 @@ mod verification;
 mod volume;
 mod volume_record;
 
-pub use access::{AccessRequest, Actor, ActorKind, CONFINED, Confinement, StackPolicy, User, UserKey, UserPort};
+pub use access::{AccessRequest, Actor, ActorKind, Confinement, StackPolicy, User, UserKey, UserPort};
 pub use assignment::{
     AssignmentDiff, AssignmentSet, AttachmentDiff, Drained, HostAttachment, NetworkAssignment, NetworkService,
     NetworkTask, PeerEndpoints, Revision, RouteCheck, SecretOrConfigAssignment, ServiceBackend, ServiceEndpoints,
     ServiceSet, TaskAssignment, TaskReport,
 };
 pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment};
-pub use autoscale::{AUTOSCALE, AutoscaleSettings, Scale};
-pub use canary::{CANARY, Canary, CanaryDeadlines, CanaryStage, Share};
+pub use autoscale::{AutoscaleSettings, Scale};
+pub use canary::{Canary, CanaryDeadlines, CanaryStage, Share};
 pub use certificate::{AcmeOrder, Certificate, CertificateSubject, Issued, SelfTest};
 pub use cidr::{Cidr, CidrError, address_tail};
 pub use cluster::{
@@ -93,7 +93,7 @@ pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,
     ImageSource, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX,
 };
-pub use lease::{AT_MOST_ONE, FAILOVER_AFTER, LEASE, LEASE_EXPIRY};
+pub use lease::{LEASE, LEASE_EXPIRY};
 pub use load_report::{CanaryCounts, FaultCounts, LoadReport, RequestCounts, RequestFault};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
 pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogConfig, LogFormat, SyslogHeader};
@@ -106,8 +106,8 @@ pub use network::{
     PerHost, ProbedHost,
 };
 pub use node::{
-    Availability, Departure, HostRoute, ManagerStatus, NODE_GRACE_PERIOD, Node, NodeCertificate, NodeDescription,
-    NodePressure, NodeSpec, NodeState, NodeStatus, Platform, Plugin, Reachability, Role,
+    Availability, Departure, HostRoute, ManagerStatus, Node, NodeCertificate, NodeDescription, NodePressure, NodeSpec,
+    NodeState, NodeStatus, Platform, Plugin, Reachability, Role,
 };
 pub use peers::{PeerTable, Peers};
 pub use protection::{
@@ -115,10 +115,10 @@ pub use protection::{
     Switch, SwitchCause, SwitchStage,
 };
 pub use release::{
-    Condition, DEPENDS_ON, EntryStage, ONE_OFF_OF, OneOff, PRE_START, Release, ReleaseFailure, ReleasePolicy,
-    ReleaseTarget, RevisionEntry, RevisionOrigin, RevisionState, RevisionView, STACK_LABEL, StackRevision, StackSpecs,
+    Condition, EntryStage, OneOff, Release, ReleaseFailure, ReleasePolicy, ReleaseTarget, RevisionEntry,
+    RevisionOrigin, RevisionState, RevisionView, STACK_LABEL, StackRevision, StackSpecs,
 };
-pub use route::{PRIVATE_DOMAINS, ProxySettings, ROUTE, Route, RouteSpec, normalize_path};
+pub use route::{PRIVATE_DOMAINS, ProxySettings, Route, RouteSpec, normalize_path};
 pub use route_table::{
     CanaryRoute, HostRecord, RouteBackend, RouteDiff, RouteKey, RouteRecord, RouteTable, ServiceRecord,
 };
@@ -131,6 +131,10 @@ pub use service::{
     PortConfig, PortProtocol, Preference, PublishMode, ResourceLimits, ResourceReservations, Resources,
     RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, TaskSpec, UpdateCause, UpdateConfig,
     UpdateOrder, UpdateState, UpdateStatus, VirtualIp,
+};
+pub use shoal_syntax::label::{
+    AT_MOST_ONE, AUTOSCALE, CANARY, CONFINED, DEPENDS_ON, FAILOVER_AFTER, NODE_GRACE_PERIOD, ONE_OFF_OF, PRE_START,
+    REBALANCE, RESCHEDULE_AFTER, ROUTE, SCHEDULE, SCHEDULE_CONCURRENCY, SCHEDULE_MISSED, WAIT_FOR_VOLUMES,
 };
 pub use shoal_syntax::reason::{ErrorCode, TaskReason, UpdateReason};
 pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskStatus};
@@ -145,5 +149,5 @@ pub use volume::{
 };
 pub use volume_record::{
     DataIdentities, DataIdentity, REPORTED_VOLUMES_MAX, RecordedVolume, VolumeFault, VolumeRecord, VolumeRecordView,
-    VolumeReport, VolumeStorage, VolumeUser, WAIT_FOR_VOLUMES, WaitForVolumes,
+    VolumeReport, VolumeStorage, VolumeUser, WaitForVolumes,
 };

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use shoal_engine::{ContainerRecord, ContainerSpec, MountPoint};
 use shoal_proto::model::{BindOptions, Confinement, Mount, MountKind, STACK_LABEL, VolumeReport};
-use shoal_syntax::host_access::API;
+use shoal_syntax::label::API;
 use shoal_volume::{VolumeError, Volumes};
 
 /// Returns the path of the socket that serves discovery to tasks.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 use shoal_api::types::{MountType, OneOffSpec, Resources, ServiceSpec, UpdateConfig, UpdateOrder};
+use shoal_syntax::label::{self, AT_MOST_ONE, DEVICES};
 
 use super::container::command_args;
 use super::container_file::ContainerFile;
@@ -93,7 +94,7 @@ fn flag(value: &Value) -> Option<bool> {
 pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, stack: &str) {
     let prefix = format!("{stack}_");
     for (other, condition) in all.get(name).into_iter().flatten() {
-        let label = spec.labels.entry("shoal.depends-on".to_owned()).or_default();
+        let label = spec.labels.entry(label::DEPENDS_ON.to_owned()).or_default();
         if !label.is_empty() {
             label.push(',');
         }
@@ -128,17 +129,14 @@ pub(super) fn set_update_order(spec: &mut ServiceSpec, has_order: bool, has_roll
     let mut mounts = task.container_spec.iter().flat_map(|container| &container.mounts);
     let is_exclusive = mounts
         .any(|mount| !mount.read_only && !mount.source.is_empty() && mount.kind != Some(MountType::Image))
-        || task
-            .container_spec
-            .iter()
-            .any(|container| container.labels.contains_key(shoal_syntax::host_access::DEVICES))
+        || task.container_spec.iter().any(|container| container.labels.contains_key(DEVICES))
         || task.networks.iter().any(|network| network.target == "host")
         || task
             .resources
             .iter()
             .flat_map(|resources| &resources.reservations)
             .any(|reserved| *reserved != Resources::default())
-        || spec.labels.contains_key("shoal.at-most-one");
+        || spec.labels.contains_key(AT_MOST_ONE);
     let default = || UpdateConfig { parallelism: 1, ..UpdateConfig::default() };
     if !has_order && !is_exclusive && spec.mode.replicated.is_some() {
         spec.update_config.get_or_insert_with(default).order = UpdateOrder::StartFirst;

@@ -49,11 +49,8 @@ pub(crate) fn required<'a>(field: &str, value: Option<&'a str>) -> Result<&'a st
 
 /// Parses a boolean value. A key without a value is true.
 pub(crate) fn boolean(key: &str, value: Option<&str>) -> Result<bool, CsvError> {
-    match value {
-        None | Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
-        Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
-        Some(other) => Err(invalid_value(key, other, "write true or false")),
-    }
+    let Some(text) = value else { return Ok(true) };
+    shoal_syntax::boolean::parse(text).ok_or_else(|| invalid_value(key, text, "write true or false"))
 }
 
 pub(crate) fn invalid_value(key: &str, value: &str, expected: &'static str) -> CsvError {

@@ -4,11 +4,11 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 use shoal_api::types::{Node, Service, StringMap, Swarm, VolumeRecord};
+use shoal_syntax::label::WAIT_FOR_VOLUMES;
 
 use super::volumes::{describe, fetch_records};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::{agrees, note, print_line};
-use crate::swarm::WAIT_FOR_VOLUMES_LABEL;
 use crate::transport::Client;
 
 const ACTION: &str = "remove the node";
@@ -73,7 +73,7 @@ async fn warn(client: &Client, name: &str, records: &[VolumeRecord]) -> Result<(
 }
 
 fn always_waits(service: &StringMap, swarm: &StringMap) -> bool {
-    let setting = service.get(WAIT_FOR_VOLUMES_LABEL).or_else(|| swarm.get(WAIT_FOR_VOLUMES_LABEL));
+    let setting = service.get(WAIT_FOR_VOLUMES).or_else(|| swarm.get(WAIT_FOR_VOLUMES));
     setting.is_some_and(|value| value == "always")
 }
 

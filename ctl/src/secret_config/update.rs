@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shoal_api::types::{Secret, SecretSpec, Service};
+use shoal_syntax::label::SCHEDULE;
 
 use super::change::content;
 use crate::error::{EXIT_SUCCESS, Error};
@@ -48,7 +49,7 @@ pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
         }
         let name = service.spec.name;
         let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
-        if is_job && !service.spec.labels.contains_key("shoal.schedule") {
+        if is_job && !service.spec.labels.contains_key(SCHEDULE) {
             note(&format!("Job {name} keeps the old content, because an update would run it again."));
             continue;
         }

@@ -2,7 +2,8 @@
 //! the keys of stack files become container labels.
 
 use shoal_api::types::{ServiceSpec, StringMap, SystemInfo};
-use shoal_syntax::host_access::{self, DEVICES, Device, HostAccess, HostAccessError, PRIVILEGED, SHM_SIZE};
+use shoal_syntax::host_access::{self, Device, HostAccess, HostAccessError};
+use shoal_syntax::label::{DEVICES, PRIVILEGED, SHM_SIZE};
 
 use crate::error::{Error, FlagError};
 use crate::flags::quantity::Bytes;

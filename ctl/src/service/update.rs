@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
+use shoal_syntax::label::AUTOSCALE;
 
 use super::api::{Credentials, UpdateOptions, fetch, send};
 use super::create::credential_spec;
@@ -77,10 +78,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
         args.check_rollback_only(&spec)?;
     }
     args.apply(&mut spec)?;
-    if service.autoscale.is_some()
-        && spec.labels.contains_key("shoal.autoscale")
-        && args.shared.scale.replicas.is_some()
-    {
+    if service.autoscale.is_some() && spec.labels.contains_key(AUTOSCALE) && args.shared.scale.replicas.is_some() {
         return Err(FlagError::Autoscaled(spec.name).into());
     }
     check_host_access(client, std::slice::from_ref(&spec)).await?;

@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
+use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
 use super::request::{read_data, with_values};
@@ -111,10 +112,8 @@ impl ImageFlags {
             }
             if !pre_start.is_empty() {
                 let digest = Sha256::digest(serde_json::json!(pre_start).to_string());
-                spec.labels.insert(
-                    "shoal.pre-start".to_owned(),
-                    digest[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
-                );
+                spec.labels
+                    .insert(PRE_START.to_owned(), digest[..8].iter().map(|byte| format!("{byte:02x}")).collect());
             }
         }
         Ok(())

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use shoal_api::types::{NetworkResource, ReleaseRequest, Secret, Service};
+use shoal_syntax::label::ONE_OFF_OF;
 
 use crate::compose::STACK_LABEL;
 use crate::error::Error;
@@ -37,9 +38,9 @@ impl StackObjects {
         let is_wanted = |name: &String| {
             request.keep.contains(name) || request.services.iter().any(|service| service.spec.name == *name)
         };
-        self.services.iter().filter(move |service| {
-            !is_wanted(&service.spec.name) && !service.spec.labels.contains_key("shoal.one-off-of")
-        })
+        self.services
+            .iter()
+            .filter(move |service| !is_wanted(&service.spec.name) && !service.spec.labels.contains_key(ONE_OFF_OF))
     }
 
     pub(super) fn is_empty(&self) -> bool {

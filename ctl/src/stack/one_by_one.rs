@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{ReleaseRequest, ReleaseService, Secret, ServiceCreateResponse, UpperIdResponse};
+use shoal_syntax::label::DEPENDS_ON;
 
 use super::members::StackObjects;
 use super::remove::remove_services;
@@ -27,7 +28,7 @@ pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &Sta
     let secrets = apply(client, Kind::Secret, &request).await?;
     let configs = apply(client, Kind::Config, &request).await?;
     for ReleaseService { mut spec, registry_auth: auth, .. } in request.services {
-        if spec.labels.remove("shoal.depends-on").is_some() {
+        if spec.labels.remove(DEPENDS_ON).is_some() {
             note(&format!("Ignoring depends_on of {}: the stack is sent one service at a time", spec.name));
         }
         let container = spec.task_template.container_spec.get_or_insert_default();

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use shoal_api::types::{MountType, Node, ServiceSpec};
+use shoal_syntax::label::{self, Value};
 
 use super::deploy::DeployFlags;
 use super::files::{Reader, Variables};
@@ -16,7 +17,6 @@ use crate::limits::SPEC_BYTES_MAX;
 use crate::output::console::note;
 use crate::transport::Client;
 
-const SECRET_LABELS: [&str; 3] = ["shoal.backup.secret", "shoal.route.basic-auth", "shoal.route.certificate"];
 const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 #[derive(Args, Debug)]
@@ -75,7 +75,8 @@ fn remove_unused_data(stack: &mut Stack) {
             configs.extend(container.configs.iter().map(|used| used.config_name.clone()));
         }
         // A label may omit the stack's prefix.
-        for name in SECRET_LABELS.iter().filter_map(|key| spec.labels.get(*key)) {
+        let secret_labels = label::all().filter(|row| matches!(row.value, Value::Secret(_)));
+        for name in secret_labels.filter_map(|row| spec.labels.get(row.key)) {
             secrets.extend([name.clone(), format!("{}_{name}", stack.name)]);
         }
     }

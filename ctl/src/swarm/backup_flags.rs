@@ -1,6 +1,7 @@
 //! The flags of `shoal swarm update` for scheduled backups of the swarm's state. Each sets a label of the swarm.
 
 use clap::Args;
+use shoal_syntax::label;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Backups of the swarm's state (an empty value removes the setting)")]
@@ -28,13 +29,13 @@ pub(super) struct BackupFlags {
 impl BackupFlags {
     pub(super) fn into_labels(self) -> impl Iterator<Item = (String, String)> {
         let all = [
-            ("to", self.to),
-            ("secret", self.secret),
-            ("schedule", self.schedule),
-            ("verify-schedule", self.verify_schedule),
-            ("timezone", self.timezone),
-            ("keep", self.keep),
+            (label::BACKUP_TO, self.to),
+            (label::BACKUP_SECRET, self.secret),
+            (label::BACKUP_SCHEDULE, self.schedule),
+            (label::VERIFY_SCHEDULE, self.verify_schedule),
+            (label::BACKUP_TIMEZONE, self.timezone),
+            (label::BACKUP_KEEP, self.keep),
         ];
-        all.into_iter().filter_map(|(key, value)| Some((format!("shoal.backup.{key}"), value?)))
+        all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)))
     }
 }

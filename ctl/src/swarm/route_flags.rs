@@ -1,6 +1,7 @@
 //! The flags of `shoal swarm update` for HTTP routes. Each sets a label of the swarm, which the leader validates.
 
 use clap::Args;
+use shoal_syntax::label;
 
 use crate::error::Error;
 use crate::input;
@@ -44,15 +45,15 @@ impl RouteFlags {
             *file = input::read_text(file.as_ref(), SPEC_BYTES_MAX)?;
         }
         let all = [
-            ("acme.email", self.acme_email),
-            ("acme.directory", self.acme_directory),
-            ("acme.ca", self.acme_ca),
-            ("proxy.http-port", self.proxy_http_port),
-            ("proxy.https-port", self.proxy_https_port),
-            ("proxy.nodes", self.proxy_nodes.map(|list| list.join(","))),
-            ("proxy.trusted", self.proxy_trusted.map(|list| list.join(","))),
-            ("proxy.protocol", self.proxy_protocol),
+            (label::ACME_EMAIL, self.acme_email),
+            (label::ACME_DIRECTORY, self.acme_directory),
+            (label::ACME_CA, self.acme_ca),
+            (label::PROXY_HTTP_PORT, self.proxy_http_port),
+            (label::PROXY_HTTPS_PORT, self.proxy_https_port),
+            (label::PROXY_NODES, self.proxy_nodes.map(|list| list.join(","))),
+            (label::PROXY_TRUSTED, self.proxy_trusted.map(|list| list.join(","))),
+            (label::PROXY_PROTOCOL, self.proxy_protocol),
         ];
-        Ok(all.into_iter().filter_map(|(key, value)| Some((format!("shoal.{key}"), value?))).collect())
+        Ok(all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
     }
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::SwarmSpec;
+use shoal_syntax::label::{NODE_GRACE_PERIOD, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES};
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup_flags::BackupFlags;
@@ -85,7 +86,8 @@ impl SettingsFlags {
             spec.raft.keep_old_snapshots = Some(count);
         }
         if let Some(period) = self.node_grace_period {
-            spec.labels.insert(NODE_GRACE_PERIOD_LABEL.to_owned(), Nanoseconds(period.0).to_string());
+            // It is a label because the Docker CLI preserves labels, but not unknown fields, when it updates a swarm.
+            spec.labels.insert(NODE_GRACE_PERIOD.to_owned(), Nanoseconds(period.0).to_string());
         }
         if let Some(entries) = self.snapshot_interval {
             spec.raft.snapshot_interval = entries;
@@ -94,7 +96,7 @@ impl SettingsFlags {
             spec.orchestration.task_history_retention_limit = Some(limit);
         }
         if let Some(setting) = &self.wait_for_volumes {
-            spec.labels.insert(WAIT_FOR_VOLUMES_LABEL.to_owned(), setting.clone());
+            spec.labels.insert(WAIT_FOR_VOLUMES.to_owned(), setting.clone());
         }
     }
 }
@@ -110,8 +112,8 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(locked);
     let mut flag_labels = args.routes.into_labels()?;
     flag_labels.extend(args.backups.into_labels());
-    flag_labels.extend(args.user_port.map(|port| ("shoal.users.port".to_owned(), port)));
-    flag_labels.extend(args.user_names.map(|names| ("shoal.users.names".to_owned(), names)));
+    flag_labels.extend(args.user_port.map(|port| (USERS_PORT.to_owned(), port)));
+    flag_labels.extend(args.user_names.map(|names| (USERS_NAMES.to_owned(), names)));
     let has_labels = !args.label_add.is_empty() || !args.label_rm.is_empty() || !flag_labels.is_empty();
     for (key, value) in flag_labels {
         if value.is_empty() {
@@ -157,12 +159,6 @@ pub(super) async fn send(client: &Client, version: u64, spec: &SwarmSpec, rotati
     call.query("rotateManagerUnlockKey", rotation.unlock_key.to_string()).json(spec).done().await
 }
 
-/// This setting is a label because the Docker CLI preserves labels, but not unknown fields, when it updates a swarm.
-const NODE_GRACE_PERIOD_LABEL: &str = "shoal.node-grace-period";
-
-/// A label of a service, or of the swarm as the default.
-pub(crate) const WAIT_FOR_VOLUMES_LABEL: &str = "shoal.wait-for-volumes";
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -174,7 +170,7 @@ mod tests {
             let flags = SettingsFlags { node_grace_period: Some(given.parse().unwrap()), ..SettingsFlags::default() };
             flags.apply(&mut spec);
             assert!(flags.given());
-            assert_eq!([&spec.labels[NODE_GRACE_PERIOD_LABEL], &spec.labels["team"]], [stored, "a"]);
+            assert_eq!([&spec.labels[NODE_GRACE_PERIOD], &spec.labels["team"]], [stored, "a"]);
         }
     }
 }

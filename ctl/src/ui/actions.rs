@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use shoal_api::types::{
     Node, NodeAvailability, NodeSpec, PlanRequest, ReleaseOptions, Revision, RollbackRequest, Service, ServiceSpec,
 };
+use shoal_syntax::label::CANARY;
 use shoal_syntax::reference::is_reference;
 
 use super::api::{App, checked_id};
@@ -191,7 +192,7 @@ impl Change {
                 // The daemon plans an update, so give it the pace of the rollback, and no canary.
                 if *rollback {
                     planned.update_config.clone_from(&spec.rollback_config);
-                    planned.labels.remove("shoal.canary");
+                    planned.labels.remove(CANARY);
                 }
             }
             Self::Node { current, spec } if spec.availability == NodeAvailability::Drain => {

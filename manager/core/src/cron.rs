@@ -21,8 +21,6 @@ use shoal_proto::model::Timestamp;
 use crate::limits::{CLOCK_CHANGES_MAX, RUNS_FOLDED_MAX};
 use expression::Expression;
 
-pub(crate) use labels::parse_duration;
-pub use labels::{CONCURRENCY, HISTORY, MISSED, SCHEDULE, TIMEZONE};
 pub(crate) use status::{format_duration, schedule_status};
 
 /// When a job runs, and what happens to runs that cannot start on time.
@@ -122,11 +120,13 @@ fn minute_after(local: DateTime) -> Option<DateTime> {
 mod tests {
     use shoal_proto::model::Labels;
 
+    use shoal_syntax::label::{SCHEDULE, SCHEDULE_TIMEZONE};
+
     use super::*;
 
     /// Returns the next `count` runs after a given time.
     fn runs(expression: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
-        let pairs = [(SCHEDULE, expression), (TIMEZONE, zone)];
+        let pairs = [(SCHEDULE, expression), (SCHEDULE_TIMEZONE, zone)];
         let labels: Labels = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let schedule = Schedule::from_labels(&labels).unwrap().unwrap();
         let mut last = Timestamp(i64::try_from(after.parse::<Instant>().unwrap().as_nanosecond()).unwrap());

@@ -49,7 +49,7 @@ mod versions;
 mod volumes;
 
 pub use address_book::AddressBook;
-pub use admission::{WATCH_IMAGE, check_node_description, watch_interval};
+pub use admission::{check_node_description, watch_interval};
 pub use config::{PlaneConfig, RestoreError, Restored};
 pub use control::{removal_reply, removal_target_exists};
 pub use control_plane::ControlPlane;

@@ -225,7 +225,8 @@ pub const LISTENING_GAP_MAX: Duration = Duration::from_secs(1);
 /// The shortest effective heartbeat period. A zero period would mark every node down.
 pub const HEARTBEAT_MIN: Duration = Duration::from_millis(100);
 
-/// How long a node may be down before its tasks are orphaned and their addresses released.
+/// How long a node may be down before its tasks are orphaned and their addresses released. It is also the maximum of
+/// the label `shoal.node-grace-period`.
 pub const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// How long a replacement waits for the previous task beyond that task's stop grace period. It covers connection
@@ -483,9 +484,6 @@ pub const RUNS_AT_ONCE: usize = 20;
 /// The maximum missed runs skipped in one pass. A longer outage takes several passes.
 pub const MISSED_RUNS_PER_PASS: usize = 1000;
 
-/// The minimum interval between registry polls for a service that follows its image tag.
-pub const IMAGE_WATCH_MIN: Duration = Duration::from_secs(10);
-
 /// The maximum cluster volumes in a swarm. The full list must fit in one response.
 pub const VOLUMES_MAX: usize = 10_000;
 
@@ -504,6 +502,3 @@ pub const ADDRESSES_PER_PORT: usize = 2;
 /// The number of nodes named in a message about format versions. The rest are counted, so that the message stays
 /// readable.
 pub const OUTDATED_NODES_NAMED: usize = 10;
-
-/// The longest duration in a label. It is the longest that any release has accepted, and cannot overflow a deadline.
-pub(crate) const LABEL_DURATION_MAX: Duration = Duration::from_hours(24 * u32::MAX as u64);

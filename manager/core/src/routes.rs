@@ -11,9 +11,9 @@ use shoal_proto::model::{
     CertificateSubject, Issued, Labels, Node, PRIVATE_DOMAINS, ProxySettings, STACK_LABEL, SecretOrConfig,
     SecretOrConfigKind, ServiceSpec,
 };
+use shoal_syntax::label::{ACME_CA, ACME_DIRECTORY, ACME_EMAIL, VERSION_OF};
 
 use crate::constraint::satisfies_all;
-use crate::labels::VERSION_OF;
 use crate::store::Tables;
 
 pub use leaf::Leaf;
@@ -36,8 +36,8 @@ impl<'a> AcmeSettings<'a> {
     }
 
     pub(crate) fn from_labels(labels: &'a Labels) -> Option<Self> {
-        let [email, directory, roots] = ["shoal.acme.email", "shoal.acme.directory", "shoal.acme.ca"]
-            .map(|key| labels.get(key).map(String::as_str));
+        let [email, directory, roots] =
+            [ACME_EMAIL, ACME_DIRECTORY, ACME_CA].map(|key| labels.get(key).map(String::as_str));
         email.or(directory)?;
         Some(Self {
             email: email.unwrap_or_default(),

@@ -13,7 +13,7 @@ use shoal_manager::users::Holder;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Confinement, STACK_LABEL, container_id};
 use shoal_syntax::access::{DENIED, Right, Rights};
-use shoal_syntax::host_access::API;
+use shoal_syntax::label::API;
 use shoal_worker::{WorkerHandle, check_container};
 use tokio::sync::watch;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use shoal_api::PeerServer;
 use shoal_peer::{Caller, Handler, PausableStream, Stream};
 use shoal_proto::model::{NodeId, TaskState};
-use shoal_syntax::host_access::API;
+use shoal_syntax::label::API;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use shoal_syntax::access::{Allowances, OidcTrust, Rights};
+use shoal_syntax::label::{self, CONFINED, LabelError};
 
 use super::{Issued, Labels, Meta, STACK_LABEL, StackPolicyId, Timestamp, UserId};
 
@@ -89,9 +90,6 @@ pub enum AccessRequest {
     },
 }
 
-/// The service label that the leader sets on a deployer's specs: `true`, and the allowed volumes, separated by commas.
-pub const CONFINED: &str = "shoal.confined";
-
 /// The part of a deployer's limits that only a node can check, because the managers do not know its volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confinement {
@@ -122,29 +120,15 @@ pub struct UserPort {
 }
 
 impl UserPort {
-    pub const PORT: &str = "shoal.users.port";
-    const NAMES: &str = "shoal.users.names";
-
-    /// # Errors
-    /// Fails with a message for the user if a label is invalid.
-    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, String> {
-        let Some(text) = labels.get(Self::PORT) else { return Ok(None) };
-        let port = text.parse().ok().filter(|port| *port > 0);
-        let port = port.ok_or_else(|| format!("label {}: invalid port {text:?}: use one such as 2376", Self::PORT))?;
-        let names: Vec<String> = labels
-            .get(Self::NAMES)
-            .iter()
-            .flat_map(|list| list.split(','))
-            .map(|name| name.trim().to_owned())
-            .collect();
+    /// Returns `None` if the swarm has no such port.
+    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
+        let Some(port) = label::port(labels, label::USERS_PORT)? else { return Ok(None) };
+        let names = label::entries(labels, label::USERS_NAMES);
         let is_part =
             |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
         match names.iter().find(|name| name.parse::<IpAddr>().is_err() && !name.split('.').all(is_part)) {
-            Some(name) => Err(format!(
-                "label {}: invalid name {name:?}: use a host name or an IP address, without a port",
-                Self::NAMES
-            )),
-            None => Ok(Some(Self { port, names })),
+            Some(name) => Err(LabelError::malformed(label::USERS_NAMES, name)),
+            None => Ok(Some(Self { port, names: names.into_iter().map(str::to_owned).collect() })),
         }
     }
 }

@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_syntax::duration;
+use shoal_syntax::label::{self, AUTOSCALE, AUTOSCALE_CPU, AUTOSCALE_IDLE, AUTOSCALE_REQUESTS, LabelError};
 
 use super::{Labels, NodeId};
-
-pub const AUTOSCALE: &str = "shoal.autoscale";
 
 const IDLE_DEFAULT: Duration = Duration::from_secs(300);
 
 /// The target of a service that can sleep and names none.
 const REQUESTS_DEFAULT: f64 = 50.0;
 
-/// It is kept outside the spec, so that a deploy does not reset it and a change does not conflict with a client's update.
+/// The replica count that the autoscaler has chosen. It is kept outside the spec, so that a deploy does not reset it
+/// and a change does not conflict with a client's update.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scale {
     pub replicas: u64,
@@ -25,6 +24,7 @@ pub struct Scale {
     pub last_slot: Option<u64>,
 }
 
+/// A service's autoscaling labels.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct AutoscaleSettings {
     pub min: u64,
@@ -39,32 +39,29 @@ pub struct AutoscaleSettings {
 
 impl AutoscaleSettings {
     /// Returns `None` if the service has no range.
-    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, String> {
+    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
         let range = |text: &str| {
             let (min, max) = text.split_once('-')?;
             let min: u64 = min.trim().parse().ok()?;
             let max: u64 = max.trim().parse().ok()?;
             (min <= max && max > 0).then_some((min, max))
         };
-        let Some((min, max)) = parse(labels, "", range, "the minimum and a maximum of at least 1, such as 2-20")?
-        else {
+        let Some((min, max)) = label::trimmed(labels, AUTOSCALE, range)? else {
             return Ok(None);
         };
         let target = |text: &str| text.parse().ok().filter(|number| (0.001..=1e6).contains(number));
-        let time = |text: &str| duration::parse_with_days(text).ok().filter(|time| time.as_secs() > 0);
         let mut settings = Self {
             min,
             max,
-            cpu: parse(labels, ".cpu", target, "the cores per task, such as 0.5")?,
-            requests: parse(labels, ".requests", target, "the concurrent requests per task, such as 50")?,
-            idle: parse(labels, ".idle", time, "a duration of at least 1s, such as 10m")?,
+            cpu: label::trimmed(labels, AUTOSCALE_CPU, target)?,
+            requests: label::trimmed(labels, AUTOSCALE_REQUESTS, target)?,
+            idle: label::duration(labels, AUTOSCALE_IDLE)?,
         };
         settings.idle = (min == 0).then_some(settings.idle.unwrap_or(IDLE_DEFAULT));
         if settings.cpu.is_none() && settings.requests.is_none() && min < max {
             if min > 0 {
-                return Err(format!(
-                    "label {AUTOSCALE}={min}-{max} needs a target: add {AUTOSCALE}.cpu or {AUTOSCALE}.requests"
-                ));
+                let problem = format!("{min}-{max} needs a target: add {AUTOSCALE_CPU} or {AUTOSCALE_REQUESTS}");
+                return Err(LabelError::new(AUTOSCALE, &problem));
             }
             settings.requests = Some(REQUESTS_DEFAULT);
         }
@@ -75,15 +72,4 @@ impl AutoscaleSettings {
     pub fn needs_proxy(&self) -> bool {
         self.requests.is_some() || self.idle.is_some()
     }
-}
-
-fn parse<T>(
-    labels: &Labels,
-    suffix: &str,
-    read: impl Fn(&str) -> Option<T>,
-    expected: &str,
-) -> Result<Option<T>, String> {
-    let key = [AUTOSCALE, suffix].concat();
-    let Some(value) = labels.get(&key) else { return Ok(None) };
-    read(value.trim()).map(Some).ok_or_else(|| format!("label {key}: invalid value {value:?}: use {expected}"))
 }

@@ -5,11 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_syntax::duration;
+use shoal_syntax::label::{self, CANARY, LabelError, PROMOTE_AFTER, ROLLBACK_AFTER};
 
 use super::{Labels, Version};
-
-pub const CANARY: &str = "shoal.canary";
 
 /// When a comparison ends without a verdict. By default, it never does.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -20,24 +18,17 @@ pub struct CanaryDeadlines {
 }
 
 impl CanaryDeadlines {
-    pub const PROMOTE_AFTER: &str = "shoal.canary.promote-after";
-    pub const ROLLBACK_AFTER: &str = "shoal.canary.rollback-after";
-
-    pub fn from_labels(labels: &Labels) -> Result<Self, String> {
-        let parse = |key: &str| {
-            let Some(value) = labels.get(key) else { return Ok(None) };
-            match duration::parse_with_days(value.trim()) {
-                Ok(time) if time.as_secs() > 0 => Ok(Some(time)),
-                _ => Err(format!("label {key}: invalid value {value:?}: use a duration of at least 1s, such as 5m")),
-            }
-        };
-        Ok(Self { promote_after: parse(Self::PROMOTE_AFTER)?, rollback_after: parse(Self::ROLLBACK_AFTER)? })
+    /// Reads the deadlines from a service's labels.
+    pub fn from_labels(labels: &Labels) -> Result<Self, LabelError> {
+        let promote_after = label::duration(labels, PROMOTE_AFTER)?;
+        let rollback_after = label::duration(labels, ROLLBACK_AFTER)?;
+        Ok(Self { promote_after, rollback_after })
     }
 
     /// Returns the first of their labels that is set.
     #[must_use]
     pub fn label(labels: &Labels) -> Option<&'static str> {
-        [Self::PROMOTE_AFTER, Self::ROLLBACK_AFTER].into_iter().find(|key| labels.contains_key(*key))
+        [PROMOTE_AFTER, ROLLBACK_AFTER].into_iter().find(|key| labels.contains_key(*key))
     }
 }
 
@@ -82,16 +73,12 @@ impl Share {
     pub const ALL: Self = Self(10_000);
 
     /// Returns `None` if the service has no canary label.
-    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, String> {
-        let Some(value) = labels.get(CANARY) else { return Ok(None) };
-        match value.trim().strip_suffix('%').and_then(|number| number.trim_end().parse::<f64>().ok()) {
-            Some(percent) if percent == 0.0 || (0.01..=99.0).contains(&percent) => {
-                Ok(Some(Self((percent * 100.0).round() as u32)))
-            }
-            _ => Err(format!(
-                "label {CANARY}: invalid value {value:?}: use a share from 0.01% to 99%, such as 10%, or 0% for blue-green"
-            )),
-        }
+    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
+        label::trimmed(labels, CANARY, |text| {
+            let percent: f64 = text.strip_suffix('%')?.trim_end().parse().ok()?;
+            let is_in_range = percent == 0.0 || (0.01..=99.0).contains(&percent);
+            is_in_range.then_some(Self((percent * 100.0).round() as u32))
+        })
     }
 
     #[must_use]

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::label::{SNAPSHOT_BINDS, SNAPSHOT_SKIP};
 
 use super::{Activity, Confinement, DataIdentities, DataJobId, MoveProgress, NodeId, Sensitive, TaskId, Timestamp};
 
@@ -162,9 +163,6 @@ pub struct SnapshotOptions {
 }
 
 impl SnapshotOptions {
-    /// The label that holds `skipped`.
-    pub const SKIP: &str = "shoal.snapshot.skip";
-
     /// Returns a warning if any of these targets of writable mounts, which no snapshot holds, is not skipped.
     #[must_use]
     pub fn left_out_warning(skipped: &[String], mut targets: Vec<&str>) -> Option<String> {
@@ -172,9 +170,8 @@ impl SnapshotOptions {
         (!targets.is_empty()).then(|| {
             format!(
                 "snapshots leave out {}: mount a named local volume there, list a bind mount in the label \
-                 shoal.snapshot.binds, or list what needs no copy in {}",
-                targets.join(", "),
-                Self::SKIP
+                 {SNAPSHOT_BINDS}, or list what needs no copy in {SNAPSHOT_SKIP}",
+                targets.join(", ")
             )
         })
     }

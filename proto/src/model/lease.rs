@@ -6,13 +6,9 @@
 
 use std::time::Duration;
 
+use shoal_syntax::label::{AT_MOST_ONE, FAILOVER_AFTER};
+
 use super::{Labels, ServiceSpec, Task};
-
-/// Setting this label to `true` makes a service at-most-one.
-pub const AT_MOST_ONE: &str = "shoal.at-most-one";
-
-/// A service with this label fails over to its standby copy by itself, so its tasks need the lease too.
-pub const FAILOVER_AFTER: &str = "shoal.standby.failover-after";
 
 /// How long tasks may keep running, by the worker's clock, counted from when it requested the last granted renewal.
 pub const LEASE: Duration = Duration::from_secs(10);
@@ -28,7 +24,7 @@ impl ServiceSpec {
         has_at_most_one_label(&self.labels)
     }
 
-    /// Returns whether the service's tasks run under a lease.
+    /// Returns whether the service's tasks run under a lease. An automatic failover to a standby copy needs one too.
     #[must_use]
     pub fn is_leased(&self) -> bool {
         self.is_at_most_one() || self.labels.contains_key(FAILOVER_AFTER)

@@ -10,9 +10,6 @@ use super::{
 };
 use crate::format::FormatVersion;
 
-/// The swarm label that sets how long a node keeps its tasks while only its daemon is away, such as `60s`.
-pub const NODE_GRACE_PERIOD: &str = "shoal.node-grace-period";
-
 /// A node in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {

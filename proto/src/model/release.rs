@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::label::{self, DEPENDS_ON, LabelError, ONE_OFF_OF};
 
 use super::{
     Meta, NetworkSpec, RevisionEntryId, RevisionId, SecretOrConfigKind, SecretOrConfigSpec, ServiceId, ServiceSpec,
@@ -15,12 +16,6 @@ use super::{
 
 /// Names the stack that an object belongs to.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
-/// Lists the services that must be ready before a deploy starts or replaces this one's tasks.
-pub const DEPENDS_ON: &str = "shoal.depends-on";
-/// Marks a job that runs one command with the settings of the service that the label names.
-pub const ONE_OFF_OF: &str = "shoal.one-off-of";
-/// A digest of a service's `pre_start` steps, so that a change of those is a change of the service.
-pub const PRE_START: &str = "shoal.pre-start";
 
 /// One change of a stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,26 +200,19 @@ impl ServiceSpec {
     }
 
     /// Parses `shoal.depends-on`. In a stack, a name gets the stack's prefix unless it has it.
-    ///
-    /// # Errors
-    /// Fails with a message for the user.
-    pub fn dependencies(&self) -> Result<Vec<(String, Condition)>, String> {
-        let Some(list) = self.labels.get(DEPENDS_ON) else { return Ok(Vec::new()) };
-        let prefix = self.stack().map(|stack| format!("{stack}_")).unwrap_or_default();
-        let parse = |item: &str| {
-            let (name, condition) = item.split_once(':').unwrap_or((item, "started"));
+    pub fn dependencies(&self) -> Result<Vec<(String, Condition)>, LabelError> {
+        let parse = |entry: &str| {
+            let (name, condition) = entry.split_once(':').unwrap_or((entry, "started"));
+            let is_name = !name.is_empty() && !name.contains(' ');
             let condition = match condition.strip_prefix("service_").unwrap_or(condition) {
-                _ if name.is_empty() || name.contains(' ') => None,
-                "started" => Some(Condition::Started),
-                "healthy" => Some(Condition::Healthy),
-                "completed" | "completed_successfully" => Some(Condition::Completed),
-                _ => None,
+                "started" if is_name => Condition::Started,
+                "healthy" if is_name => Condition::Healthy,
+                "completed" | "completed_successfully" if is_name => Condition::Completed,
+                _ => return Err(LabelError::malformed(DEPENDS_ON, entry)),
             };
-            let invalid = || {
-                format!("label {DEPENDS_ON}: invalid entry {item:?}: use SERVICE, SERVICE:healthy or SERVICE:completed")
-            };
-            Ok((format!("{prefix}{}", name.strip_prefix(&prefix).unwrap_or(name)), condition.ok_or_else(invalid)?))
+            let prefix = self.stack().map(|stack| format!("{stack}_")).unwrap_or_default();
+            Ok((format!("{prefix}{}", name.strip_prefix(&prefix).unwrap_or(name)), condition))
         };
-        list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
+        label::entries(&self.labels, DEPENDS_ON).into_iter().filter(|entry| !entry.is_empty()).map(parse).collect()
     }
 }

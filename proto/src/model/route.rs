@@ -6,11 +6,9 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::label::{self, LabelError, ROUTE};
 
 use super::{Cidr, Labels};
-
-/// Lists a service's routes. The labels below it set their options.
-pub const ROUTE: &str = "shoal.route";
 
 /// No public CA signs names in these domains.
 pub const PRIVATE_DOMAINS: [&str; 8] =
@@ -62,11 +60,13 @@ impl Route {
         let rest = plain.or(text.strip_prefix("https://")).unwrap_or(text);
         let (address, port) = rest
             .rsplit_once(':')
-            .and_then(|(address, port)| Some((address, port_number(port).ok()?)))
+            .and_then(|(address, port)| Some((address, port.parse().ok().filter(|port| *port > 0)?)))
             .ok_or("write HOST[/PATH]:PORT, with the port on which the tasks listen")?;
         let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
         let host = host.trim_end_matches('.').to_ascii_lowercase();
-        check_host(host.strip_prefix("*.").unwrap_or(&host))?;
+        if !is_host(host.strip_prefix("*.").unwrap_or(&host)) {
+            return Err("a host name has only letters, digits, hyphens and dots; write other names in Punycode");
+        }
         if plain.is_none() && host != "localhost" && (!host.contains('.') || host.parse::<Ipv4Addr>().is_ok()) {
             return Err(
                 "a certificate needs a name in a domain, such as shop.internal; or put http:// before the host",
@@ -105,54 +105,43 @@ impl RouteSpec {
             .filter(|(key, _)| key.strip_prefix(ROUTE).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')))
     }
 
-    /// # Errors
-    /// Fails with a message for the user. An unknown option is an error, because it may be a misspelled restriction.
-    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, String> {
-        let Some(routes) = labels.get(ROUTE) else { return Ok(None) };
-        let mut spec = Self::default();
+    /// Returns `None` if the service has no route. An unknown option is an error, because it may be a misspelled
+    /// restriction.
+    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
+        if !labels.contains_key(ROUTE) {
+            return Ok(None);
+        }
+        let mut routes = Vec::new();
         let mut seen = BTreeSet::new();
-        for text in items(routes).map_err(|fix| invalid(ROUTE, routes, fix))? {
-            let route = Route::parse(text).map_err(|fix| invalid(ROUTE, text, fix))?;
+        for text in label::list(labels, ROUTE)? {
+            let route = Route::parse(text).map_err(|fix| LabelError::invalid(ROUTE, text, fix))?;
             if !seen.insert((route.host.clone(), route.path.clone())) {
-                return Err(invalid(ROUTE, text, "list each host and path once"));
+                return Err(LabelError::invalid(ROUTE, text, "list each host and path once"));
             }
-            spec.routes.push(route);
+            routes.push(route);
         }
-        for (key, value) in Self::labels(labels) {
-            spec.set(&key[ROUTE.len()..], value).map_err(|fix| invalid(key, value, fix))?;
-        }
+        let spec = Self {
+            routes,
+            strip_prefix: label::boolean(labels, label::ROUTE_STRIP_PREFIX)?.unwrap_or(false),
+            redirect: label::exact(labels, label::ROUTE_REDIRECT, |host| {
+                is_host(host).then(|| host.to_ascii_lowercase())
+            })?,
+            basic_auth: labels.get(label::ROUTE_BASIC_AUTH).cloned(),
+            certificate: labels.get(label::ROUTE_CERTIFICATE).cloned(),
+            allow: subnets(labels, label::ROUTE_ALLOW)?,
+            max_body: label::size(labels, label::ROUTE_MAX_BODY)?,
+            sticky: label::boolean(labels, label::ROUTE_STICKY)?.unwrap_or(false),
+            h2c: label::boolean(labels, label::ROUTE_H2C)?.unwrap_or(false),
+        };
+        // Last, so that a stored unknown option, which admission excuses, does not hide a new invalid value.
+        label::check_known(labels, "shoal.route.")?;
         if spec.certificate.is_none()
             && let Some(route) = spec.routes.iter().find(|route| route.is_tls && route.host.starts_with('*'))
         {
-            return Err(invalid(
-                ROUTE,
-                &route.host,
-                "a wildcard needs your own certificate: name its secret in shoal.route.certificate",
-            ));
+            let fix = "a wildcard needs your own certificate: name its secret in shoal.route.certificate";
+            return Err(LabelError::invalid(ROUTE, &route.host, fix));
         }
         Ok(Some(spec))
-    }
-
-    fn set(&mut self, option: &str, value: &str) -> Result<(), &'static str> {
-        match option {
-            "" => {}
-            ".allow" => self.allow = subnets(value)?,
-            ".basic-auth" => self.basic_auth = Some(value.to_owned()),
-            ".certificate" => self.certificate = Some(value.to_owned()),
-            ".h2c" => self.h2c = switch(value)?,
-            ".max-body" => {
-                self.max_body = Some(shoal_syntax::size::parse(value).map_err(|_| "use a size such as 10M")?)
-            }
-            ".redirect" => self.redirect = Some(check_host(value).map(|()| value.to_ascii_lowercase())?),
-            ".sticky" => self.sticky = switch(value)?,
-            ".strip-prefix" => self.strip_prefix = switch(value)?,
-            _ => {
-                return Err(
-                    "the options of a route are allow, basic-auth, certificate, h2c, max-body, redirect, sticky and strip-prefix",
-                );
-            }
-        }
-        Ok(())
     }
 }
 
@@ -165,34 +154,26 @@ impl Default for ProxySettings {
 impl ProxySettings {
     pub const PREFIX: &str = "shoal.proxy.";
 
-    /// # Errors
-    /// Fails with a message for the user.
-    pub fn from_labels(labels: &Labels) -> Result<Self, String> {
-        let mut settings = Self::default();
-        for (key, value) in labels {
-            if let Some(option) = key.strip_prefix(Self::PREFIX) {
-                settings.set(option, value).map_err(|fix| invalid(key, value, fix))?;
-            }
-        }
+    /// Reads the settings from the swarm's labels.
+    pub fn from_labels(labels: &Labels) -> Result<Self, LabelError> {
+        label::check_known(labels, Self::PREFIX)?;
+        let default = Self::default();
+        let settings = Self {
+            http_port: label::port(labels, label::PROXY_HTTP_PORT)?.unwrap_or(default.http_port),
+            https_port: label::port(labels, label::PROXY_HTTPS_PORT)?.unwrap_or(default.https_port),
+            nodes: label::list(labels, label::PROXY_NODES)?.into_iter().map(str::to_owned).collect(),
+            trusted: subnets(labels, label::PROXY_TRUSTED)?,
+            proxy_protocol: label::boolean(labels, label::PROXY_PROTOCOL)?.unwrap_or(false),
+        };
         if settings.http_port == settings.https_port {
-            return Err(format!("HTTP and HTTPS both have the port {}: change one of them", settings.http_port));
+            let problem = format!("HTTP and HTTPS both have the port {}: change one of them", settings.http_port);
+            return Err(LabelError::new(label::PROXY_HTTPS_PORT, &problem));
         }
         if settings.proxy_protocol && settings.trusted.is_empty() {
-            return Err("the PROXY protocol needs the load balancers' addresses: set --proxy-trusted".to_owned());
+            let problem = "the PROXY protocol needs the load balancers' addresses: set --proxy-trusted";
+            return Err(LabelError::new(label::PROXY_PROTOCOL, problem));
         }
         Ok(settings)
-    }
-
-    fn set(&mut self, option: &str, value: &str) -> Result<(), &'static str> {
-        match option {
-            "http-port" => self.http_port = port_number(value)?,
-            "https-port" => self.https_port = port_number(value)?,
-            "nodes" => self.nodes = items(value)?.into_iter().map(str::to_owned).collect(),
-            "protocol" => self.proxy_protocol = switch(value)?,
-            "trusted" => self.trusted = subnets(value)?,
-            _ => return Err("the proxy's settings are http-port, https-port, nodes, protocol and trusted"),
-        }
-        Ok(())
     }
 
     #[must_use]
@@ -244,44 +225,21 @@ fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-fn check_host(host: &str) -> Result<(), &'static str> {
+fn is_host(host: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.trim_matches('-') == label
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
-    if host.len() <= 253 && host.split('.').all(is_label) {
-        Ok(())
-    } else {
-        Err("a host name has only letters, digits, hyphens and dots; write an international name in Punycode")
-    }
+    host.len() <= 253 && host.split('.').all(is_label)
 }
 
-fn items(list: &str) -> Result<Vec<&str>, &'static str> {
-    let items: Vec<&str> = list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
-    if items.is_empty() { Err("list at least one entry, or remove the label") } else { Ok(items) }
-}
-
-fn subnets(list: &str) -> Result<Vec<Cidr>, &'static str> {
+fn subnets(labels: &Labels, key: &str) -> Result<Vec<Cidr>, LabelError> {
     let parse = |text: &str| {
-        text.parse()
-            .map(Cidr::host)
-            .or_else(|_| text.parse())
-            .map_err(|_| "list addresses or subnets, such as 10.0.0.0/8,fd00::1")
+        let subnet = text.parse().map(Cidr::host).or_else(|_| text.parse());
+        subnet.map_err(|_| LabelError::invalid(key, text, "list addresses or subnets, such as 10.0.0.0/8,fd00::1"))
     };
-    items(list)?.into_iter().map(parse).collect()
-}
-
-fn switch(text: &str) -> Result<bool, &'static str> {
-    text.parse().map_err(|_| "use true or false")
-}
-
-fn port_number(text: &str) -> Result<u16, &'static str> {
-    text.parse().ok().filter(|port| *port > 0).ok_or("use a port from 1 to 65535")
-}
-
-fn invalid(label: &str, value: &str, fix: &str) -> String {
-    format!("invalid label {}={value:?}: {fix}", label.escape_debug())
+    label::list(labels, key)?.into_iter().map(parse).collect()
 }
 
 #[cfg(test)]
@@ -290,7 +248,7 @@ mod tests {
 
     fn parse(routes: &str, options: &[(&str, &str)]) -> Result<RouteSpec, String> {
         let labels = options.iter().map(|(key, value)| (format!("{ROUTE}.{key}"), (*value).to_owned()));
-        RouteSpec::from_labels(&labels.chain([(ROUTE.to_owned(), routes.to_owned())]).collect()).map(Option::unwrap)
+        Ok(RouteSpec::from_labels(&labels.chain([(ROUTE.to_owned(), routes.to_owned())]).collect())?.unwrap())
     }
 
     #[test]

@@ -6,11 +6,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::label::{self, LabelError};
 
 use super::{Labels, Meta, NodeId, ServiceId, Timestamp, VolumeRecordId};
-
-/// The label, on a service or on the swarm as the default, that holds a [`WaitForVolumes`].
-pub const WAIT_FOR_VOLUMES: &str = "shoal.wait-for-volumes";
 
 /// When a task may start on a node that does not have its local volumes. Later variants are stricter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,17 +23,13 @@ pub enum WaitForVolumes {
 
 impl WaitForVolumes {
     /// Returns the setting among the labels, if there is one.
-    ///
-    /// # Errors
-    /// Returns a message for the user if the value is invalid.
-    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, String> {
-        match labels.get(WAIT_FOR_VOLUMES).map(String::as_str) {
-            None => Ok(None),
-            Some("false") => Ok(Some(Self::No)),
-            Some("true") => Ok(Some(Self::UntilNodeRemoved)),
-            Some("always") => Ok(Some(Self::Always)),
-            Some(value) => Err(format!("label {WAIT_FOR_VOLUMES}: invalid value '{value}': use true, false or always")),
-        }
+    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
+        label::exact(labels, label::WAIT_FOR_VOLUMES, |text| match text {
+            "false" => Some(Self::No),
+            "true" => Some(Self::UntilNodeRemoved),
+            "always" => Some(Self::Always),
+            _ => None,
+        })
     }
 }
 

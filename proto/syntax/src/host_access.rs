@@ -6,16 +6,8 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use crate::label::{self, API, DEVICES, LabelError, PRIVILEGED, SHM_SIZE};
 use crate::size;
-
-/// `true` or `false`.
-pub const PRIVILEGED: &str = "shoal.privileged";
-/// A comma-separated list of [`Device`]s.
-pub const DEVICES: &str = "shoal.devices";
-/// A number of bytes, optionally with the unit `k`, `m`, `g` or `t`.
-pub const SHM_SIZE: &str = "shoal.shm-size";
-/// `read-only`, for a socket that serves discovery.
-pub const API: &str = "shoal.api";
 
 /// What a service's container labels ask of the host. The default asks for nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,10 +31,6 @@ pub enum Device {
 /// A value is malformed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HostAccessError {
-    #[error("invalid value {0:?}: use true or false")]
-    Boolean(String),
-    #[error("invalid value {0:?}: use read-only")]
-    Api(String),
     #[error(
         "invalid device specification: {0:?}: write HOST_PATH[:CONTAINER_PATH][:rwm] with absolute paths and no comma, \
          or a CDI name such as nvidia.com/gpu=0"
@@ -54,37 +42,19 @@ pub enum HostAccessError {
     Size(String),
 }
 
-/// A label has a malformed value.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("container label {label}: {cause}")]
-pub struct LabelError {
-    label: &'static str,
-    cause: HostAccessError,
-}
-
 impl HostAccess {
     /// Parses the labels of a service's container spec. Never pass an image's labels.
     ///
     /// # Errors
     /// Fails if a label has a malformed value.
     pub fn from_labels(labels: &BTreeMap<String, String>) -> Result<Self, LabelError> {
-        fn read<T: Default>(
-            labels: &BTreeMap<String, String>,
-            label: &'static str,
-            parse: fn(&str) -> Result<T, HostAccessError>,
-        ) -> Result<T, LabelError> {
-            labels
-                .get(label)
-                .map_or_else(|| Ok(T::default()), |text| parse(text.trim()))
-                .map_err(|cause| LabelError { label, cause })
-        }
+        let error = |key, cause: HostAccessError| LabelError::new(key, &cause.to_string());
+        let text = |key, default| labels.get(key).map_or(default, |text| text.trim());
         Ok(Self {
-            privileged: read(labels, PRIVILEGED, boolean)?,
-            devices: read(labels, DEVICES, devices)?,
-            shm_size: read(labels, SHM_SIZE, size)?,
-            has_api: read(labels, API, |text| {
-                (text == "read-only").then_some(true).ok_or_else(|| HostAccessError::Api(text.to_owned()))
-            })?,
+            privileged: label::trimmed(labels, PRIVILEGED, |text| text.parse().ok())?.unwrap_or(false),
+            devices: devices(text(DEVICES, "")).map_err(|cause| error(DEVICES, cause))?,
+            shm_size: size(text(SHM_SIZE, "0")).map_err(|cause| error(SHM_SIZE, cause))?,
+            has_api: label::trimmed(labels, API, |text| (text == "read-only").then_some(()))?.is_some(),
         })
     }
 
@@ -158,10 +128,6 @@ fn is_cdi_name(text: &str) -> bool {
     let parts = text.split_once('=').and_then(|(kind, name)| Some((kind.split_once('/')?, name)));
     parts
         .is_some_and(|((vendor, class), name)| is_word(vendor, "_-.") && is_word(class, "_-.") && is_word(name, "_-.:"))
-}
-
-fn boolean(text: &str) -> Result<bool, HostAccessError> {
-    text.parse().map_err(|_| HostAccessError::Boolean(text.to_owned()))
 }
 
 /// Parses the value of [`DEVICES`].

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod boolean;
 pub mod dockerignore;
 pub mod duration;
 pub mod go_json;
@@ -12,6 +13,7 @@ pub mod hex;
 pub mod host_access;
 pub mod human;
 pub mod json_keys;
+pub mod label;
 pub mod reason;
 pub mod reference;
 pub mod size;

@@ -29,7 +29,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("worker/image", &["shoal-syntax"]),
-    ("worker/network", &["shoal-proto"]),
+    ("worker/network", &["shoal-proto", "shoal-syntax"]),
     ("worker/peer", &["shoal-proto"]),
     ("worker/plugin", &["shoal-syntax"]),
     ("worker/proxy", &["shoal-proto"]),

@@ -5,7 +5,8 @@
 
 use shoal_engine::{ContainerError, ContainerSpec, DeviceMapping, DeviceRequest, MemoryFile, Sandbox};
 use shoal_proto::model::{self, ContainerKey, Id, LogDriver, Task, TaskId};
-use shoal_syntax::host_access::{Device, HostAccess, LabelError};
+use shoal_syntax::host_access::{Device, HostAccess};
+use shoal_syntax::label::LabelError;
 use shoal_worker_core::ContainerFile;
 
 use super::traits::CreateRequest;

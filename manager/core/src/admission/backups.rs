@@ -5,12 +5,13 @@ use std::path::Path;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, FAILOVER_AFTER, Labels, MountKind, SecretOrConfig, Service, ServiceMode, ServiceSpec,
-    SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes,
+    WAIT_FOR_VOLUMES, WaitForVolumes,
 };
+use shoal_syntax::label::{BACKUP_TO, SNAPSHOT_BINDS, SNAPSHOT_SKIP, STANDBY};
 
 use super::Problems;
 use crate::backups::credentials;
-use crate::labels::backups::{BACKUP_TO, BINDS, STANDBY, Settings, are_same, bind_source, is_requested};
+use crate::labels::backups::{Settings, are_same, bind_source, is_requested};
 use crate::limits::{PROTECTED_SLOTS_MAX, SNAPSHOT_TREES_MAX};
 use crate::names::display_name;
 use crate::predicates::is_live;
@@ -62,14 +63,14 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
         match mounts.iter().find_map(|mount| bind_source(mount, listed)) {
             Some(source) => sources.push(source),
             None => problems.add(format!(
-                "label {BINDS}: the service has no bind mount {listed:?}: give its path in the container"
+                "label {SNAPSHOT_BINDS}: the service has no bind mount {listed:?}: give its path in the container"
             )),
         }
     }
     for inner in
         sources.iter().filter(|inner| sources.iter().filter(|outer| Path::new(inner).starts_with(outer)).count() > 1)
     {
-        problems.add(format!("label {BINDS}: {inner:?} is part of another listed mount: list only that one"));
+        problems.add(format!("label {SNAPSHOT_BINDS}: {inner:?} is part of another listed mount: list only that one"));
     }
     for mount in mounts {
         if let MountKind::Volume { source, .. } = &mount.kind {
@@ -85,15 +86,16 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
         local_mounts(&spec.task).any(|mount| mount.is_writable && Path::new(mount.target) == Path::new(path))
     };
     for path in settings.skipped.iter().filter(is_written) {
-        let label = SnapshotOptions::SKIP;
-        problems.add(format!("label {label}: a snapshot always holds the named volume at {path:?}: remove that path"));
+        problems.add(format!(
+            "label {SNAPSHOT_SKIP}: a snapshot always holds the named volume at {path:?}: remove that path"
+        ));
     }
     let written: Vec<_> = local_mounts(&spec.task).filter(|mount| mount.is_writable).collect();
     for device in written.iter().filter_map(|mount| mount.device).filter(|device| device.starts_with("/dev/")) {
         problems.add(format!("label {label}: a snapshot cannot hold the block device {device}: mount it on the host, and bind a directory in it"));
     }
     problems.add_if(written.is_empty() && settings.binds.is_empty(), || {
-        format!("label {label}: the service writes to no named local volume: mount one, or list bind mounts in {BINDS}")
+        format!("label {label}: the service writes to no named local volume: mount one, or list bind mounts in {SNAPSHOT_BINDS}")
     });
     problems.add_if(sources.len() > SNAPSHOT_TREES_MAX, || {
         format!("label {label}: a snapshot can hold at most {SNAPSHOT_TREES_MAX} mounts")
@@ -111,7 +113,7 @@ fn check_labels(
         Ok(settings) => settings,
         Err(problem) => {
             // An earlier release stored any label.
-            problems.add_if(!stored.is_some_and(|stored| are_same(stored, labels)), || problem);
+            problems.add_if(!stored.is_some_and(|stored| are_same(stored, labels)), || problem.into());
             return None;
         }
     };

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{ControlError, RouteSpec, SecretOrConfig, ServiceSpec, Timestamp};
+use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
-use crate::labels::VERSION_OF;
 use crate::limits::CERTIFICATE_CLOCK_SKEW;
 use crate::routes::{CertificateSource, Leaf, certificate_source, fitting_version, secret};
 use crate::store::Tables;

@@ -4,6 +4,7 @@ use shoal_proto::model::{
     ClusterSpec, ControlError, ControlErrorKind, LogConfig, NODE_GRACE_PERIOD, ProxySettings, UserPort,
     WAIT_FOR_VOLUMES, WaitForVolumes,
 };
+use shoal_syntax::label;
 
 use super::Problems;
 use super::backups::check_swarm_backups;
@@ -12,7 +13,6 @@ use super::routes::check_proxy_settings;
 use super::stored_labels::are_same;
 use crate::labels::ACME_PREFIX;
 use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
-use crate::reconcile::liveness::parse_grace_period;
 use crate::store::Tables;
 
 /// Checks only the groups of labels that change, because an earlier release stored any value.
@@ -34,7 +34,7 @@ pub(crate) fn check_cluster_update(
         check_swarm_backups(tables, &spec.labels)?;
     }
     if is_changed(&"shoal.users.") {
-        UserPort::from_labels(&spec.labels).map_err(|text| ControlError::new(ControlErrorKind::Invalid, text))?;
+        UserPort::from_labels(&spec.labels).map_err(|error| ControlError::new(ControlErrorKind::Invalid, error))?;
     }
     Ok(())
 }
@@ -56,7 +56,7 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
             "Dispatcher.HeartbeatPeriod {period:?} is too short: use at least {HEARTBEAT_MIN:?}, or 0 for the default"
         )
     });
-    if let Err(problem) = parse_grace_period(&spec.labels) {
+    if let Err(problem) = label::duration(&spec.labels, NODE_GRACE_PERIOD) {
         problems.add(problem);
     }
     if let Err(problem) = WaitForVolumes::from_labels(&spec.labels) {

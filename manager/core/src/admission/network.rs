@@ -4,6 +4,7 @@ use shoal_proto::model::{
     AddressFamilies, Cidr, ControlError, ControlErrorKind, LocalDriver, Network, NetworkDriver, NetworkSpec, NodeState,
     PerHost, ServiceSpec, TaskState,
 };
+use shoal_syntax::boolean;
 
 use super::Problems;
 use super::subnets::{check_subnets, choose_subnets, has_family};
@@ -19,7 +20,7 @@ const OPTION_VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// Bridge options that restrict access, which an overlay network cannot enforce. Each is listed with its
 /// non-restricting values.
 const BRIDGE_RESTRICTIONS: [(&str, &[&str]); 2] = [
-    ("com.docker.network.bridge.enable_icc", &["1", "t", "T", "true", "TRUE", "True"]),
+    ("com.docker.network.bridge.enable_icc", &boolean::TRUE),
     ("com.docker.network.bridge.host_binding_ipv4", &["0.0.0.0"]),
 ];
 

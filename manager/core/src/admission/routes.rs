@@ -4,6 +4,7 @@ use shoal_proto::model::{
     ControlError, Labels, NetworkDriver, PortProtocol, ProxySettings, RevisionState, Route, RouteSpec, SecretOrConfig,
     SecretOrConfigSpec, Service, ServiceSpec,
 };
+use shoal_syntax::label::{self, ACME_CA, ACME_DIRECTORY, ACME_EMAIL, LabelError};
 use shoal_syntax::text;
 
 use super::Problems;
@@ -192,32 +193,24 @@ pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(
         Err(problem) => problems.add(problem),
         Ok(new) => {
             for error in new.nodes.iter().filter_map(|text| Constraint::parse(text).err()) {
-                problems.add(format!("invalid label shoal.proxy.nodes: {error}"));
+                problems.add(LabelError::new(label::PROXY_NODES, &error.to_string()));
             }
             if new.ports() != settings(tables).ports() && tables.routed_services().next().is_some() {
                 check_ports_free(tables, &new, None, &mut problems);
             }
         }
     }
+    problems.0.extend(label::check_known(labels, ACME_PREFIX).err().map(String::from));
     for (key, value) in labels {
         let is_word = value.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
-        let (is_valid, fix) = match key.strip_prefix(ACME_PREFIX) {
-            None => continue,
-            Some("email") => {
-                (is_word && value.trim_matches('@').contains('@'), "give one address, such as ops@example.com")
-            }
-            Some("directory") => {
-                (is_word && value.starts_with("https://"), "give the https:// URL of an ACME directory")
-            }
-            Some("ca") => (
-                value.contains("-----BEGIN CERTIFICATE-----") && !value.contains("PRIVATE KEY"),
-                "give only certificates, in PEM",
-            ),
-            Some(_) => (false, "the ACME settings are email, directory and ca"),
+        let is_valid = match key.as_str() {
+            ACME_EMAIL => is_word && value.trim_matches('@').contains('@'),
+            ACME_DIRECTORY => is_word && value.starts_with("https://"),
+            ACME_CA => value.contains("-----BEGIN CERTIFICATE-----") && !value.contains("PRIVATE KEY"),
+            _ => continue,
         };
-        problems.add_if(!is_valid, || {
-            format!("invalid label {}={:?}: {fix}", key.escape_debug(), value.lines().next().unwrap_or_default())
-        });
+        // Only the first line, because the rest may be a private key.
+        problems.add_if(!is_valid, || LabelError::malformed(key, value.lines().next().unwrap_or_default()).into());
     }
     problems.into_result()
 }

@@ -6,13 +6,13 @@ use shoal_proto::model::{
 };
 use shoal_proto::template::{Scope, Template, TemplateError};
 use shoal_syntax::human::byte_size;
+use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
 use super::backups::backup_users;
 use super::certificates::is_served;
 use super::routes::{check_new_content, secret_users};
 use crate::backups::credentials;
-use crate::labels::VERSION_OF;
 use crate::limits::{
     CONFIG_BYTES, DRIVER_NAME_LENGTH, SECRET_AND_CONFIG_TOTAL_BYTES, SECRET_BYTES, SECRET_OR_CONFIG_NAME_LENGTH,
 };

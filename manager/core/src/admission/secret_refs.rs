@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use shoal_proto::model::{
     ContainerSpec, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
 };
+use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
-use crate::labels::VERSION_OF;
 use crate::limits::{SECRET_OR_CONFIG_MODE_MAX, SECRETS_AND_CONFIGS_PER_TASK};
 use crate::store::Tables;
 

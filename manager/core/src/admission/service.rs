@@ -6,20 +6,19 @@ use shoal_proto::model::{
     AT_MOST_ONE, ControlError, ControlErrorKind, EndpointOptions, NetworkDriver, PublishMode, Service, ServiceId,
     ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
+use shoal_syntax::label::{RESCHEDULE_AFTER, SCHEDULE};
 
 use super::Problems;
 use super::control_characters::check_control_characters;
-use super::image_watch::watch_interval;
+use super::image_watch::check_watched_tag;
 use super::name::check_service_name;
 use super::ports::{check_conflicts, check_endpoint, check_reserved_ports, without_ingress_ports};
 use super::secret_refs::check_secret_and_config_refs;
 use super::stored_labels::check_later_labels;
 use super::task::check_task;
 use super::templates::check_templates;
-use crate::cron::{SCHEDULE, Schedule};
+use crate::cron::Schedule;
 use crate::limits::{OVERLAYS_MAX, REPLICAS_MAX};
-use crate::reconcile::scheduler::REBALANCE;
-use crate::reconcile::unreachable::{RESCHEDULE_AFTER, reschedule_delay};
 use crate::store::Tables;
 
 /// Validates `spec` as an update of `existing`, or as a new service if that is `None`.
@@ -35,9 +34,8 @@ pub(crate) fn check_service(
     check_mode(&spec.mode, &mut problems);
     check_schedule(spec, &mut problems);
     check_at_most_one(spec, &mut problems);
-    check_rebalance(spec, &mut problems);
     check_reschedule_after(spec, &mut problems);
-    watch_interval(spec).err().into_iter().for_each(|problem| problems.add(problem));
+    problems.0.extend(check_watched_tag(spec).err().map(String::from));
     check_update("update", &spec.update, &mut problems);
     check_update("rollback", &spec.rollback, &mut problems);
     check_endpoint(&spec.endpoint, &mut problems);
@@ -108,33 +106,14 @@ fn check_schedule(spec: &ServiceSpec, problems: &mut Problems) {
     }
 }
 
-fn check_rebalance(spec: &ServiceSpec, problems: &mut Problems) {
-    if let Some(value) = spec.labels.get(REBALANCE) {
-        problems.add_if(!is_boolean(value), || invalid_boolean_message(REBALANCE, value));
-    }
-}
-
 fn check_reschedule_after(spec: &ServiceSpec, problems: &mut Problems) {
-    if let Err(problem) = reschedule_delay(&spec.labels) {
-        problems.add(problem);
-    }
     let is_supported = matches!(spec.mode, ServiceMode::Replicated { .. }) && !spec.is_at_most_one();
     problems.add_if(spec.labels.contains_key(RESCHEDULE_AFTER) && !is_supported, || {
         format!("label {RESCHEDULE_AFTER} applies only to replicated services that are not at-most-one")
     });
 }
 
-fn is_boolean(value: &str) -> bool {
-    matches!(value, "true" | "false")
-}
-
-fn invalid_boolean_message(label: &str, value: &str) -> String {
-    format!("label {label}: invalid value '{value}': use true or false")
-}
-
 fn check_at_most_one(spec: &ServiceSpec, problems: &mut Problems) {
-    let Some(value) = spec.labels.get(AT_MOST_ONE) else { return };
-    problems.add_if(!is_boolean(value), || invalid_boolean_message(AT_MOST_ONE, value));
     if !spec.is_at_most_one() {
         return;
     }

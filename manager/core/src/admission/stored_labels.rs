@@ -2,8 +2,8 @@
 //!
 //! Every release stores the `shoal.*` labels that it does not know. A request is refused only for the problems that it adds.
 
-use shoal_proto::model::{Labels, RouteSpec, Service, ServiceSpec, WaitForVolumes};
-use shoal_syntax::host_access::{DEVICES, PRIVILEGED, SHM_SIZE};
+use shoal_proto::model::{Labels, RouteSpec, Service, ServiceSpec};
+use shoal_syntax::label::{self, DEVICES, PRIVILEGED, SHM_SIZE};
 
 use super::Problems;
 use super::backups::check_protection;
@@ -12,7 +12,7 @@ use super::traffic::check_traffic;
 use crate::labels::backups::Settings;
 use crate::store::Tables;
 
-/// Checks the service labels that are newer than the first release.
+/// Checks a service's labels, and reports the problems that its stored spec does not have.
 pub(super) fn check_later_labels(
     tables: &Tables,
     existing: Option<&Service>,
@@ -27,8 +27,8 @@ pub(super) fn check_later_labels(
     // A secret or host that an earlier spec names may be gone by now, so only its own problems are excused.
     if is_earlier_spec(tables, spec) {
         stored.extend(own_problems(spec));
-        stored.extend(RouteSpec::from_labels(&spec.labels).err());
-        stored.extend(Settings::from_labels(&spec.labels).err());
+        stored.extend(RouteSpec::from_labels(&spec.labels).err().map(String::from));
+        stored.extend(Settings::from_labels(&spec.labels).err().map(String::from));
     }
     found.retain(|problem| !stored.contains(problem));
     problems.0.extend(found);
@@ -44,7 +44,9 @@ fn all_problems(tables: &Tables, existing: Option<&Service>, spec: &ServiceSpec)
 /// Returns the problems that depend on no other object.
 fn own_problems(spec: &ServiceSpec) -> Vec<String> {
     let mut problems = Problems::default();
-    problems.0.extend(WaitForVolumes::from_labels(&spec.labels).err());
+    for row in label::SERVICE_LABELS {
+        problems.0.extend(row.check_value(&spec.labels).err().map(String::from));
+    }
     for label in [PRIVILEGED, DEVICES, SHM_SIZE] {
         problems.add_if(spec.labels.contains_key(label), || {
             format!("label {label} applies only to containers: set it with --container-label, or outside deploy in a stack file")
@@ -57,7 +59,7 @@ fn own_problems(spec: &ServiceSpec) -> Vec<String> {
 /// Returns whether the service had these labels and this task in a spec that a rollback can return to.
 pub(crate) fn is_earlier_spec(tables: &Tables, spec: &ServiceSpec) -> bool {
     let is_same =
-        |earlier: &ServiceSpec| are_same(&earlier.labels, &spec.labels, "shoal.") && earlier.task == spec.task;
+        |earlier: &ServiceSpec| are_same(&earlier.labels, &spec.labels, label::PREFIX) && earlier.task == spec.task;
     let revisions = spec.stack().map(|stack| tables.stack_revisions(stack)).unwrap_or_default();
     let mut entries = revisions.iter().filter_map(|revision| tables.entry_named(revision.id, &spec.name));
     tables.service_named(&spec.name).is_some_and(|service| service.previous_spec.as_deref().is_some_and(is_same))

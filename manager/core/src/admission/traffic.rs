@@ -18,7 +18,7 @@ pub(super) fn check_traffic(spec: &ServiceSpec, problems: &mut Problems) {
 /// Returns why the service's canary label cannot have effect.
 pub(crate) fn canary_problem(spec: &ServiceSpec) -> Option<String> {
     if let Err(problem) = Share::from_labels(&spec.labels).transpose()? {
-        return Some(problem);
+        return Some(problem.into());
     }
     if spec.mode.replicas().is_none() {
         return Some(format!("label {CANARY} applies only to replicated services: remove it"));
@@ -32,7 +32,7 @@ pub(crate) fn canary_problem(spec: &ServiceSpec) -> Option<String> {
 fn deadline_problem(spec: &ServiceSpec) -> Option<String> {
     let label = CanaryDeadlines::label(&spec.labels)?;
     match CanaryDeadlines::from_labels(&spec.labels) {
-        Err(problem) => Some(problem),
+        Err(problem) => Some(problem.into()),
         Ok(_) if Share::from_labels(&spec.labels) == Ok(Some(Share::NONE)) => Some(format!(
             "label {label}: with {CANARY}=0%, the decision is by hand: remove the label, or use a share above 0%"
         )),

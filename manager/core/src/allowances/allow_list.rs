@@ -1,31 +1,25 @@
 //! The allow-list for the specs of deployers.
 //!
-//! The patterns are exhaustive on purpose: a new field does not compile until it is listed, and a new `shoal.*` label is
-//! refused. Bind a field to `_` only if no value of it can affect the host or another stack.
+//! The patterns are exhaustive on purpose: a new field does not compile until it is listed, and a `shoal.*` label is
+//! refused unless its row in the table of labels allows it. Bind a field to `_` only if no value of it can affect the
+//! host or another stack.
 
 use shoal_proto::model::{
-    BindOptions, CONFINED, ContainerSpec, DEPENDS_ON, DnsConfig, EndpointSpec, HealthCheck, Labels, LogDriver, Mount,
-    MountKind, MountPropagation, NetworkAttachmentSpec, NetworkDriver, NetworkSpec, Placement, PortConfig, Privileges,
-    ROUTE, Resources, RouteSpec, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef,
-    SecretOrConfigSpec, ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
+    BindOptions, ContainerSpec, DEPENDS_ON, DnsConfig, EndpointSpec, HealthCheck, Labels, LogDriver, Mount, MountKind,
+    MountPropagation, NetworkAttachmentSpec, NetworkDriver, NetworkSpec, Placement, PortConfig, Privileges, ROUTE,
+    Resources, RouteSpec, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec,
+    ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
 };
 use shoal_syntax::access::Allowance;
-use shoal_syntax::host_access::{API, PRIVILEGED, SHM_SIZE};
+use shoal_syntax::label::{
+    self, API, BACKUP_TO, Deployer, Label, Object, PRIVILEGED, SNAPSHOT_BINDS, VERSION_OF, Value,
+};
 
 use super::ownership::{may_name_service, may_take_name, may_use_volume};
 use super::{capability, is_allowed};
-use crate::labels::VERSION_OF;
-use crate::labels::backups::{BACKUP_SECRET, BACKUP_TO, BINDS, Settings, bind_source};
+use crate::labels::backups::{Settings, bind_source};
 use crate::limits::CONFINED_SERVICE_NAME_LENGTH;
 use crate::store::Tables;
-
-/// The service labels that affect only the service, without their prefix.
-const HARMLESS_LABELS: &str = "at-most-one autoscale autoscale.cpu autoscale.idle autoscale.requests \
-    canary backup.command backup.keep backup.schedule backup.timezone backup.verify-schedule one-off-of pre-start \
-    canary.promote-after canary.rollback-after \
-    rebalance reschedule-after route.allow route.h2c route.max-body route.redirect route.sticky route.strip-prefix schedule \
-    schedule.concurrency schedule.history schedule.missed schedule.timezone snapshot.command \
-    snapshot.max-freeze snapshot.skip standby standby.failover-after standby.max-age wait-for-volumes watch-image";
 
 /// The most problems that one refusal lists.
 const PROBLEMS_MAX: usize = 20;
@@ -113,18 +107,16 @@ impl<'a> AllowList<'a> {
 
     /// Admission refuses the values that cannot be parsed.
     fn service_label(&mut self, spec: &ServiceSpec, key: &str, value: &str) {
-        let Some(short) = key.strip_prefix("shoal.") else { return };
+        let names_secret = |row: &Label| matches!(row.value, Value::Secret(_)) && row.deployer != Deployer::Refused;
         match key {
-            // The leader replaces it.
-            CONFINED => {}
             ROUTE => {
                 for route in RouteSpec::from_labels(&spec.labels).ok().flatten().into_iter().flat_map(|it| it.routes) {
                     self.require(Allowance::Host, &route.host);
                 }
             }
-            BINDS => self.replaced_data(spec),
+            SNAPSHOT_BINDS => self.replaced_data(spec),
             BACKUP_TO => self.require(Allowance::Backup, value),
-            BACKUP_SECRET | "shoal.route.basic-auth" | "shoal.route.certificate" => {
+            _ if label::find(key).is_some_and(names_secret) => {
                 // Both, because the second takes over if the first is removed.
                 for name in [&format!("{}_{value}", self.stack), value] {
                     if let Some(secret) = self.tables.secret_or_config_named(SecretOrConfigKind::Secret, name) {
@@ -137,8 +129,7 @@ impl<'a> AllowList<'a> {
                     self.service_identity(&name, &spec.labels);
                 }
             }
-            _ => self
-                .refuse_if(!HARMLESS_LABELS.split(' ').any(|known| known == short), format_args!("the label {key:?}")),
+            _ => self.refuse_if(!is_free(Object::Service, key), format_args!("the label {key:?}")),
         }
     }
 
@@ -189,10 +180,10 @@ let ContainerSpec {
             health_check;
         for (key, value) in labels {
             match (key.as_str(), value.trim()) {
-                (SHM_SIZE, _) | (PRIVILEGED, "false") => {}
+                (PRIVILEGED, "false") => {}
                 (API, value) => self.require(Allowance::Api, value),
                 (STACK_LABEL, _) => self.refuse_if(value != self.stack, "another stack's label on its containers"),
-                _ => self.refuse_if(key.starts_with("shoal."), format_args!("the container label {key:?}")),
+                _ => self.refuse_if(!is_free(Object::Container, key), format_args!("the container label {key:?}")),
             }
         }
         let Privileges { seccomp_unconfined, seccomp_profile, apparmor_unconfined, no_new_privileges: _ } = privileges;
@@ -323,6 +314,13 @@ let ContainerSpec {
                 .for_each(|source| self.require(Allowance::Bind, source));
         }
     }
+}
+
+/// Returns whether a deployer may give the label any value on this kind of object.
+fn is_free(object: Object, key: &str) -> bool {
+    let is_allowed =
+        label::find(key).is_some_and(|row| row.objects.contains(&object) && row.deployer == Deployer::Allowed);
+    is_allowed || !key.starts_with(label::PREFIX)
 }
 
 fn add(list: &mut Vec<String>, text: String) {

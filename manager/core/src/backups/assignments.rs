@@ -8,10 +8,10 @@ use shoal_proto::model::{
     Confinement, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository,
     SnapshotOptions, Tree,
 };
+use shoal_syntax::label::{BACKUP_SECRET, BACKUP_TO};
 
 use super::credentials;
 use super::slot::users_of;
-use crate::labels::backups::{BACKUP_SECRET, BACKUP_TO};
 use crate::store::Tables;
 use crate::volumes::identity::required_identity;
 use crate::volumes::protected::Subject;

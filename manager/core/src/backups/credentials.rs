@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_proto::model::{Labels, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Sensitive};
+use shoal_syntax::label::BACKUP_SECRET;
 
-use crate::labels::backups::BACKUP_SECRET;
 use crate::limits::BACKUP_SECRET_BYTES;
 use crate::store::Tables;
 

@@ -6,11 +6,11 @@ use shoal_proto::model::{
     Activity, ControlError, ControlErrorKind, ControlReply, DataJobReports, DataWork, Id, NodeId, Protection,
     ProtectionRequest, RecoveryPoint, Switch, SwitchCause, SwitchStage, Timestamp,
 };
+use shoal_syntax::label::{BACKUP_TO, STANDBY};
 
 use super::assignments::repository;
 use super::draft::Draft;
 use super::{schedule, standby, switch, view};
-use crate::labels::backups::{BACKUP_TO, STANDBY};
 use crate::limits::DATA_JOBS_MAX;
 use crate::lookup::{find_node, find_service, split_slot};
 use crate::names::truncate_middle;

@@ -9,12 +9,12 @@ use shoal_proto::model::{
     Activity, DataJobSuccess, DataWork, Move, NodeId, NodeState, Protection, RecoveryPoint, Switch, SwitchCause,
     SwitchStage, Task, TaskState, Timestamp, Tree, VolumeRecord,
 };
+use shoal_syntax::label::STANDBY_MAX_AGE;
 
 use super::draft::Draft;
 use super::risk::age;
 use super::slot::{self, uses};
 use super::standby::check_fit;
-use crate::labels::backups::MAX_AGE;
 use crate::limits::PROTECTION_RETRY_MAX;
 use crate::names::{node_name, utc};
 use crate::plan::Step;
@@ -74,7 +74,7 @@ pub(super) fn plan_automatic(subject: &Subject<'_>, object: &Protection, lost_at
     let switch = plan_failover(subject, object, SwitchCause::AutomaticFailover)?;
     if subject.settings.standby.is_some_and(|settings| lost_at.since(switch.point.at) > settings.max_age) {
         return Err(format!(
-            "the copy was {} old when the node was lost, which exceeds {MAX_AGE}",
+            "the copy was {} old when the node was lost, which exceeds {STANDBY_MAX_AGE}",
             age(lost_at, switch.point.at)
         ));
     }

@@ -6,11 +6,12 @@ use shoal_proto::model::{
     Activity, ActivityView, DataJob, DataJobReports, Protection, ProtectionView, Service, Switch, SwitchStage,
     Timestamp,
 };
+use shoal_syntax::label::STANDBY;
 
 use super::assignments::repository;
 use super::risk::age;
 use super::{standby, switch, warnings};
-use crate::labels::backups::{STANDBY, late_after};
+use crate::labels::backups::late_after;
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
 use crate::names::{node_name, utc};
 use crate::store::Tables;

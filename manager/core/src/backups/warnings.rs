@@ -1,10 +1,9 @@
 //! Warns about a spec whose copies do less than the user may expect, and about a change that ends or weakens them.
 
 use shoal_proto::model::{Mount, MountKind, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes};
+use shoal_syntax::label::{BACKUP_KEEP, BACKUP_SCHEDULE};
 
-use crate::labels::backups::{
-    BACKUP_KEEP, BACKUP_SCHEDULE, BackupSettings, MANUAL, Settings, StandbySettings, bind_source,
-};
+use crate::labels::backups::{BackupSettings, MANUAL, Settings, StandbySettings, bind_source};
 use crate::store::mounts::local_mounts;
 
 /// Returns the warnings about the backups and the standby copy that a spec asks for.

@@ -7,9 +7,9 @@ use shoal_proto::model::{
     Availability, ControlError, ControlErrorKind, ControlReply, NodeId, NodeState, Task, TaskState, VolumeFault,
     VolumeRecord, VolumeRecordView, WaitForVolumes,
 };
+use shoal_syntax::label::STANDBY;
 
 use crate::backups::risk;
-use crate::labels::backups::STANDBY;
 use crate::lookup::find_node_strictly;
 use crate::names::truncate_middle;
 use crate::plan::Step;

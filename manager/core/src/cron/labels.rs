@@ -4,130 +4,105 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use shoal_proto::model::{Labels, Timestamp};
-use shoal_syntax::duration::parse_with_days;
+use shoal_syntax::label::{
+    self, LabelError, SCHEDULE, SCHEDULE_CONCURRENCY, SCHEDULE_HISTORY, SCHEDULE_MISSED, SCHEDULE_TIMEZONE,
+};
 
 use super::expression::Expression;
 use super::{Concurrency, Schedule};
-use crate::limits::{LABEL_DURATION_MAX, RUN_IN_TIME, RUNS_KEPT, RUNS_KEPT_MAX};
-
-/// The cron(8) expression that sets when the job runs.
-pub const SCHEDULE: &str = "shoal.schedule";
-/// The time zone of the schedule. The default is UTC.
-pub const TIMEZONE: &str = "shoal.schedule.timezone";
-/// What happens when a run is due while an earlier one is still running: forbid, allow or replace.
-pub const CONCURRENCY: &str = "shoal.schedule.concurrency";
-/// What happens to a run that could not start on time: run, skip, or a duration for how late it may start.
-pub const MISSED: &str = "shoal.schedule.missed";
-/// How many runs are kept, with their tasks and logs.
-pub const HISTORY: &str = "shoal.schedule.history";
-
-const ALL: [&str; 5] = [SCHEDULE, TIMEZONE, CONCURRENCY, MISSED, HISTORY];
+use crate::limits::{RUN_IN_TIME, RUNS_KEPT, RUNS_KEPT_MAX};
 
 impl Schedule {
-    /// Parses the schedule labels. Returns `None` if there are none.
-    ///
-    /// # Errors
-    /// Returns one message per invalid label, each with the value and the fix.
-    pub(crate) fn from_labels(labels: &Labels) -> Result<Option<Self>, Vec<String>> {
-        let mut problems = Vec::new();
-        let schedule_labels = labels.range(SCHEDULE.to_owned()..).take_while(|(key, _)| key.starts_with(SCHEDULE));
-        let schedule_labels =
-            schedule_labels.filter(|(key, _)| *key == SCHEDULE || key[SCHEDULE.len()..].starts_with('.'));
-        for (key, _) in schedule_labels.filter(|(key, _)| !ALL.contains(&key.as_str())) {
-            problems.push(format!("unknown label {key}: use {}", ALL.join(", ")));
-        }
-        let label = |key: &str| labels.get(key).map(|value| value.trim());
-        let Some(text) = label(SCHEDULE) else {
-            if let Some(key) = ALL.iter().find(|key| labels.contains_key(**key)) {
-                problems.push(format!("label {key} requires a schedule: add {SCHEDULE}, such as '{EXAMPLE}'"));
-            }
+    /// Parses a job's schedule labels. Returns `None` if there are none, and an error for each invalid label.
+    pub(crate) fn from_labels(labels: &Labels) -> Result<Option<Self>, Vec<LabelError>> {
+        let mut problems = Vec::from_iter(label::check_known(labels, "shoal.schedule.").err());
+        problems.extend(label::SCHEDULE_LABELS.iter().find_map(|row| row.check_needs(labels).err()));
+        let Some(text) = labels.get(SCHEDULE) else {
             return if problems.is_empty() { Ok(None) } else { Err(problems) };
         };
-        let mut record = |result: Result<(), String>| problems.extend(result.err());
-        let mut schedule = Self {
+        let mut schedule = Self::never();
+        problems.extend(schedule.read_expression(SCHEDULE, text).err());
+        problems.extend(schedule.read_zone(labels, SCHEDULE_TIMEZONE).err());
+        let concurrency = collect(label::trimmed(labels, SCHEDULE_CONCURRENCY, concurrency), &mut problems);
+        schedule.concurrency = concurrency.unwrap_or_default();
+        schedule.start_deadline = collect(label::trimmed(labels, SCHEDULE_MISSED, deadline), &mut problems).flatten();
+        let count = |text: &str| text.parse().ok().filter(|count| (1..=RUNS_KEPT_MAX).contains(count));
+        schedule.history = collect(label::trimmed(labels, SCHEDULE_HISTORY, count), &mut problems).unwrap_or(RUNS_KEPT);
+        if problems.is_empty() { Ok(Some(schedule)) } else { Err(problems) }
+    }
+
+    /// Parses the expression in the label `key`, for the time zone in the label `zone_key`.
+    pub(crate) fn from_label(labels: &Labels, key: &str, zone_key: &str) -> Result<Option<Self>, LabelError> {
+        let Some(text) = labels.get(key) else { return Ok(None) };
+        let mut schedule = Self::never();
+        schedule.read_expression(key, text)?;
+        schedule.read_zone(labels, zone_key)?;
+        Ok(Some(schedule))
+    }
+
+    fn never() -> Self {
+        Self {
             expression: Expression::NEVER,
             zone: TimeZone::UTC,
             zone_name: "UTC".to_owned(),
             concurrency: Concurrency::default(),
             start_deadline: None,
             history: RUNS_KEPT,
-        };
-        record(schedule.read_expression(text));
-        record(label(TIMEZONE).map_or(Ok(()), |zone| schedule.read_zone(zone)));
-        record(label(CONCURRENCY).map_or(Ok(()), |word| schedule.read_concurrency(word)));
-        record(label(MISSED).map_or(Ok(()), |word| schedule.read_missed(word)));
-        record(label(HISTORY).map_or(Ok(()), |count| schedule.read_history(count)));
-        if problems.is_empty() { Ok(Some(schedule)) } else { Err(problems) }
+        }
     }
 
-    fn read_expression(&mut self, text: &str) -> Result<(), String> {
-        let invalid = |reason: String| {
-            format!(
-                "label {SCHEDULE}: '{text}' {reason}: write minute, hour, day, month and weekday, such as '{EXAMPLE}'"
-            )
+    fn read_expression(&mut self, key: &str, text: &str) -> Result<(), LabelError> {
+        let text = text.trim();
+        let invalid = |reason: &str| {
+            let fix = "write minute, hour, day, month and weekday, such as '30 3 * * mon-fri'";
+            LabelError::new(key, &format!("'{text}' {reason}: {fix}"))
         };
-        self.expression = Expression::parse(text).map_err(invalid)?;
+        self.expression = Expression::parse(text).map_err(|reason| invalid(&reason))?;
         // Whether the expression ever matches does not depend on the year or the zone.
         if self.after(Timestamp::default()).is_none() {
-            return Err(invalid("never matches".to_owned()));
+            return Err(invalid("never matches"));
         }
         Ok(())
     }
 
-    fn read_zone(&mut self, name: &str) -> Result<(), String> {
-        self.zone = TimeZone::get(name).map_err(|_| {
-            format!("label {TIMEZONE}: unknown time zone '{name}': use a name such as Europe/Berlin or UTC")
-        })?;
+    fn read_zone(&mut self, labels: &Labels, key: &str) -> Result<(), LabelError> {
+        let Some(name) = labels.get(key).map(|name| name.trim()) else { return Ok(()) };
+        self.zone = TimeZone::get(name).map_err(|_| LabelError::malformed(key, name))?;
         self.zone_name = self.zone.iana_name().unwrap_or(name).to_owned();
         Ok(())
     }
+}
 
-    fn read_concurrency(&mut self, value: &str) -> Result<(), String> {
-        self.concurrency = match value {
-            "forbid" => Concurrency::Forbid,
-            "allow" => Concurrency::Allow,
-            "replace" => Concurrency::Replace,
-            _ => return Err(format!("label {CONCURRENCY}: invalid value '{value}': use forbid, allow or replace")),
-        };
-        Ok(())
-    }
+/// Returns a label's value, or adds its error to `problems`.
+fn collect<T>(value: Result<Option<T>, LabelError>, problems: &mut Vec<LabelError>) -> Option<T> {
+    value.map_err(|error| problems.push(error)).ok().flatten()
+}
 
-    fn read_missed(&mut self, value: &str) -> Result<(), String> {
-        self.start_deadline = match value {
-            "run" => None,
-            "skip" => Some(RUN_IN_TIME),
-            _ => Some(parse_duration(value).ok_or_else(|| {
-                format!(
-                    "label {MISSED}: invalid value '{value}': use run, skip, or how late a run may start, such as 30m or 2h"
-                )
-            })?),
-        };
-        Ok(())
-    }
-
-    fn read_history(&mut self, text: &str) -> Result<(), String> {
-        self.history = text
-            .parse()
-            .ok()
-            .filter(|count| (1..=RUNS_KEPT_MAX).contains(count))
-            .ok_or_else(|| format!("label {HISTORY}: '{text}' is out of range: keep 1 to {RUNS_KEPT_MAX} runs"))?;
-        Ok(())
+fn concurrency(text: &str) -> Option<Concurrency> {
+    match text {
+        "forbid" => Some(Concurrency::Forbid),
+        "allow" => Some(Concurrency::Allow),
+        "replace" => Some(Concurrency::Replace),
+        _ => None,
     }
 }
 
-/// Parses the positive duration in a label, such as `90s`, `1h30m` or `2d`.
-pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    parse_with_days(text).ok().filter(|duration| !duration.is_zero() && *duration <= LABEL_DURATION_MAX)
+/// Parses [`Schedule::start_deadline`].
+fn deadline(text: &str) -> Option<Option<Duration>> {
+    match text {
+        "run" => Some(None),
+        "skip" => Some(Some(RUN_IN_TIME)),
+        _ => label::duration_in(&label::POSITIVE, text).map(Some),
+    }
 }
-
-const EXAMPLE: &str = "30 3 * * mon-fri";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn read(labels: &[(&str, &str)]) -> Result<Option<Schedule>, Vec<String>> {
-        Schedule::from_labels(&labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
+        let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        Schedule::from_labels(&labels).map_err(|errors| errors.into_iter().map(String::from).collect())
     }
 
     #[test]
@@ -137,10 +112,10 @@ mod tests {
         assert_eq!((plain.concurrency, plain.start_deadline, plain.history), (Concurrency::Forbid, None, RUNS_KEPT));
         let full = [
             (SCHEDULE, "0 1 * * *"),
-            (TIMEZONE, "europe/berlin"),
-            (CONCURRENCY, "replace"),
-            (MISSED, "90m"),
-            (HISTORY, "9"),
+            (SCHEDULE_TIMEZONE, "europe/berlin"),
+            (SCHEDULE_CONCURRENCY, "replace"),
+            (SCHEDULE_MISSED, "90m"),
+            (SCHEDULE_HISTORY, "9"),
         ];
         let full = read(&full).unwrap().unwrap();
         assert_eq!(full.format_local(Timestamp::default()), "1970-01-01 01:00 Europe/Berlin");
@@ -153,10 +128,10 @@ mod tests {
         let invalid = [
             (SCHEDULE, "61 * * * *"),
             ("shoal.schedule.tz", "UTC"),
-            (TIMEZONE, "Europe/Bärlin"),
-            (CONCURRENCY, "maybe"),
-            (MISSED, "0h"),
-            (HISTORY, "0"),
+            (SCHEDULE_TIMEZONE, "Europe/Bärlin"),
+            (SCHEDULE_CONCURRENCY, "maybe"),
+            (SCHEDULE_MISSED, "0h"),
+            (SCHEDULE_HISTORY, "0"),
         ];
         let errors = read(&invalid).unwrap_err();
         assert_eq!(errors.len(), invalid.len(), "{errors:#?}");
@@ -167,6 +142,6 @@ mod tests {
             );
         }
         assert!(read(&[(SCHEDULE, "0 0 31 2 *")]).unwrap_err()[0].contains("never matches"));
-        assert!(read(&[(HISTORY, "3")]).unwrap_err()[0].contains("add shoal.schedule"));
+        assert!(read(&[(SCHEDULE_HISTORY, "3")]).unwrap_err()[0].contains("add shoal.schedule"));
     }
 }

@@ -9,12 +9,12 @@ use shoal_proto::model::{
     TaskState, Timestamp, UpdateStatus, WAIT_FOR_VOLUMES, WhatIf,
 };
 use shoal_syntax::human::counted;
+use shoal_syntax::label::SCHEDULE;
 
 use super::failure_analysis::host;
 use super::quorum::Quorum;
 use super::sandbox::{Budget, RunningCounts, Sandbox};
 use crate::control::write;
-use crate::cron::SCHEDULE;
 use crate::explain::{self, status};
 use crate::limits::FORECAST_TASKS_MAX;
 use crate::lookup::find_node;

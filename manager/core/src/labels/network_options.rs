@@ -1,6 +1,7 @@
 //! Parses the driver options of an overlay network.
 
 use shoal_proto::model::NetworkSpec;
+use shoal_syntax::boolean;
 
 pub(crate) const OPTION_ENCRYPTED: &str = "encrypted";
 
@@ -32,9 +33,5 @@ fn parse_yaml_boolean(text: &str) -> Option<bool> {
 
 /// Parses the `encrypted` option with the boolean spellings of Docker and of stack files. An empty value means true.
 pub(crate) fn parse_encrypted_option(text: &str) -> Option<bool> {
-    match text {
-        "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => parse_yaml_boolean(text),
-    }
+    if text.is_empty() { Some(true) } else { boolean::parse(text).or_else(|| parse_yaml_boolean(text)) }
 }

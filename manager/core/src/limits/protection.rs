@@ -17,9 +17,6 @@ pub(crate) const DATA_JOBS_MAX: usize = 32;
 /// The default limit of a freeze. Most clients of a database wait longer than this.
 pub(crate) const FREEZE_DEFAULT: Duration = Duration::from_secs(10);
 
-/// Each snapshot for a standby copy causes two log entries.
-pub(crate) const STANDBY_INTERVAL_MIN: Duration = Duration::from_secs(1);
-
 /// How long a standby's node may be down before another gets a full copy. It covers a reboot.
 pub(crate) const STANDBY_PATIENCE: Duration = Duration::from_mins(2);
 

@@ -8,6 +8,7 @@ use shoal_proto::model::{
     ControlError, ControlReply, Meta, STACK_LABEL, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
     SecretOrConfigSpec, SensitiveBytes, ServiceSpec, Version,
 };
+use shoal_syntax::label::VERSION_OF;
 
 use super::{check_version, unused_id};
 use crate::ObjectKey;
@@ -15,7 +16,6 @@ use crate::admission::{
     SecretOrConfigChange, check_all_certificates, check_secret_or_config, check_secret_or_config_change,
     check_secret_or_config_removal, is_unused_old_version,
 };
-use crate::labels::VERSION_OF;
 use crate::limits::SECRET_OR_CONFIG_NAME_LENGTH;
 use crate::lookup::find_secret_or_config;
 use crate::random::Random;

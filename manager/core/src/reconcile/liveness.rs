@@ -7,10 +7,8 @@
 
 use std::time::Duration;
 
-use shoal_proto::model::{
-    Cluster, Departure, Labels, NODE_GRACE_PERIOD, NodeId, NodeState, NodeStatus, TaskState, Timestamp,
-};
-use shoal_syntax::duration::parse_with_days;
+use shoal_proto::model::{Cluster, Departure, NODE_GRACE_PERIOD, NodeId, NodeState, NodeStatus, TaskState, Timestamp};
+use shoal_syntax::label;
 
 use crate::limits::{HEARTBEAT_MIN, HEARTBEATS_MISSED, NODE_GRACE_DEFAULT, ORPHAN_AFTER};
 use crate::plan::{Plan, Step};
@@ -39,23 +37,12 @@ pub fn heartbeat_timeout(cluster: Option<&Cluster>) -> Duration {
     period.max(HEARTBEAT_MIN) * HEARTBEATS_MISSED
 }
 
-/// Returns the node grace period that a swarm's labels set.
-///
-/// # Errors
-/// Fails if the label is not a duration, or is longer than the time after which a down node's tasks are orphaned.
-pub(crate) fn parse_grace_period(labels: &Labels) -> Result<Duration, String> {
-    let Some(text) = labels.get(NODE_GRACE_PERIOD) else { return Ok(NODE_GRACE_DEFAULT) };
-    parse_with_days(text.trim()).ok().filter(|period| *period <= ORPHAN_AFTER).ok_or_else(|| {
-        format!(
-            "label {NODE_GRACE_PERIOD}: invalid duration '{text}': specify how long a node keeps its tasks while its \
-             daemon is away, such as 60s; at most 24h, or 0s for not at all"
-        )
-    })
-}
-
 /// Returns the swarm's node grace period. An older release may have stored an invalid label, which means the default.
 pub(crate) fn grace_period(tables: &Tables) -> Duration {
-    tables.cluster().and_then(|cluster| parse_grace_period(&cluster.spec.labels).ok()).unwrap_or(NODE_GRACE_DEFAULT)
+    tables
+        .cluster()
+        .and_then(|cluster| label::duration(&cluster.spec.labels, NODE_GRACE_PERIOD).ok()?)
+        .unwrap_or(NODE_GRACE_DEFAULT)
 }
 
 /// Plans the liveness changes for all nodes.

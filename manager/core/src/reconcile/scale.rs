@@ -1,8 +1,9 @@
 //! Keeps a service's stored number of replicas in line with its autoscaling labels.
 
 use shoal_proto::model::{AT_MOST_ONE, AUTOSCALE, AutoscaleSettings, ROUTE, Scale, Service, ServiceMode, ServiceSpec};
+use shoal_syntax::label::BACKUP_COMMAND;
 
-use crate::labels::backups::{BACKUP_COMMAND, is_requested};
+use crate::labels::backups::is_requested;
 use crate::limits::{HIGH_LOAD, REPLICAS_MAX};
 
 /// Gives an update of an autoscaled service the stored `replicas`. Clients send back the current count, or their default.
@@ -43,7 +44,7 @@ pub(crate) fn set(service: &mut Service, replicas: u64, reason: &str) {
 pub(crate) fn autoscale_problem(spec: &ServiceSpec) -> Option<String> {
     let settings = match AutoscaleSettings::from_labels(&spec.labels) {
         Ok(settings) => settings?,
-        Err(problem) => return Some(problem),
+        Err(problem) => return Some(problem.into()),
     };
     let cpu_limit = spec.task.resources.limits.nano_cpus as f64 / 1e9;
     let problem = if spec.mode.replicas().is_none() {

@@ -35,7 +35,7 @@ use volume_affinity::VolumeAffinity;
 pub(crate) use conflicts::{capacity_conflict, exclusive_conflict, fits_after};
 pub(crate) use filter_results::evaluate_filters;
 pub(crate) use move_target::{MoveTargets, rejection};
-pub use rebalance::{REBALANCE, is_rebalance_enabled, rebalance};
+pub use rebalance::{is_rebalance_enabled, rebalance};
 pub(crate) use spread::label_value;
 pub(crate) use volume_affinity::is_pinned_by_data;
 pub(crate) use volumes::chosen_volumes;

@@ -4,17 +4,12 @@
 //! starts elsewhere, either at once or after the delay that the service sets. The original is shut down once the
 //! replacement is running, and is kept if its node returns before the replacement has been assigned.
 
-use std::time::Duration;
-
-use shoal_proto::model::{Availability, Labels, Service, Task, TaskState, Timestamp};
+use shoal_proto::model::{Availability, Service, Task, TaskState, Timestamp};
+use shoal_syntax::label::{self, RESCHEDULE_AFTER};
 
 use super::liveness::grace_period;
-use crate::cron::parse_duration;
 use crate::predicates::{is_disconnected, is_lost, may_overlap, may_start_first};
 use crate::store::Tables;
-
-/// The service label that sets how long an unreachable node keeps its tasks before they are replaced, such as `60s`.
-pub const RESCHEDULE_AFTER: &str = "shoal.reschedule-after";
 
 /// Returns whether the task is assumed to keep running although it is lost, so that it is kept if the node
 /// returns.
@@ -29,7 +24,7 @@ pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Tas
 
 /// Returns when a replacement for a task on an unreachable node should start.
 pub(super) fn replacement_due(tables: &Tables, service: &Service, task: &Task) -> Timestamp {
-    let mut delay = reschedule_delay(&service.spec.labels).unwrap_or_default();
+    let mut delay = label::duration(&service.spec.labels, RESCHEDULE_AFTER).ok().flatten().unwrap_or_default();
     if task.node.is_some_and(|node| is_disconnected(tables, node)) {
         // The task needs the daemon and gets no connections now, but an upgrade must not replace it.
         delay = delay.max(grace_period(tables) / 2);
@@ -40,17 +35,4 @@ pub(super) fn replacement_due(tables: &Tables, service: &Service, task: &Task) -
 /// Returns when the task's node became unreachable.
 pub(super) fn unreachable_since(tables: &Tables, task: &Task) -> Timestamp {
     task.node.and_then(|node| tables.node(node)).map(|node| node.status.since).unwrap_or_default()
-}
-
-/// Returns how long a service waits before it replaces tasks on an unreachable node.
-///
-/// # Errors
-/// Fails if the label is not a duration.
-pub(crate) fn reschedule_delay(labels: &Labels) -> Result<Duration, String> {
-    let Some(text) = labels.get(RESCHEDULE_AFTER) else { return Ok(Duration::ZERO) };
-    parse_duration(text.trim()).ok_or_else(|| {
-        format!(
-            "label {RESCHEDULE_AFTER}: invalid duration '{text}': specify how long an unreachable node keeps its tasks, such as 60s or 5m"
-        )
-    })
 }

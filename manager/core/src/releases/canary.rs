@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Canary, CanaryDeadlines, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Rollback, Service,
-    ServiceId, ServiceSpec, Share, Task, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus,
+    Canary, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Rollback, Service, ServiceId, ServiceSpec,
+    Share, Task, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus,
 };
+use shoal_syntax::label::PROMOTE_AFTER;
 
 use crate::admission::{canary_problem, check_beside_stable};
 use crate::limits::CANARY_TASKS_MAX;
@@ -140,11 +141,10 @@ pub(crate) fn message(service: &Service, evidence: Option<&str>) -> String {
         }
         CanaryStage::Ready => format!("canary at {share}{evidence}"),
         CanaryStage::Inconclusive => {
-            let label = CanaryDeadlines::PROMOTE_AFTER;
-            let wait = if service.spec.labels.contains_key(label) {
+            let wait = if service.spec.labels.contains_key(PROMOTE_AFTER) {
                 "wait".to_owned()
             } else {
-                format!("wait, add the label {label}")
+                format!("wait, add the label {PROMOTE_AFTER}")
             };
             format!("canary at {share}{evidence}: too little traffic to tell; {wait}, or run {decide}")
         }

@@ -9,7 +9,7 @@ use shoal_proto::model::{
     OneOff, ResourceReservations, RestartCondition, RestartPolicy, STACK_LABEL, Service, ServiceId, ServiceMode,
     ServiceSpec, WAIT_FOR_VOLUMES,
 };
-use shoal_syntax::host_access::PRIVILEGED;
+use shoal_syntax::label::PRIVILEGED;
 
 use super::apply;
 use super::canary::UpdateKind;

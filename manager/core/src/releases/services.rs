@@ -6,12 +6,12 @@ use shoal_proto::model::{
     CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
     Meta, Rollback, RouteSpec, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
+use shoal_syntax::label::SCHEDULE;
 
 use super::canary::{self, UpdateKind};
 use crate::ObjectKey;
 use crate::admission::{check_service, check_service_change};
 use crate::allowances::confine_for_author;
-use crate::cron::SCHEDULE;
 use crate::lookup::find_service;
 use crate::objects::{check_version, conflict_diff, not_found, unused_id, with_fields};
 use crate::predicates::baseline;

@@ -9,17 +9,18 @@ mod fields;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AUTOSCALE, AssignmentDiff, CANARY, CONFINED, CanaryDeadlines, ClusterSpec, ContainerSpec, ControlRequest,
-    DEPENDS_ON, DataWork, EndpointOptions, FAILOVER_AFTER, Labels, MountKind, NetworkSpec, NodeSpec, Privileges,
-    Protection, ProxySettings, ROUTE, ReleaseTarget, Resources, Rollback, SecretOrConfigRef, SecretOrConfigSpec,
-    SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec, TmpfsOptions, UserPort, VolumeSpec, WaitForVolumes,
+    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions, Labels, MountKind,
+    NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings, ReleaseTarget, Resources, Rollback,
+    SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec,
+    TmpfsOptions, VolumeSpec, WaitForVolumes,
 };
-use shoal_syntax::host_access::{API, HostAccess};
+use shoal_syntax::host_access::HostAccess;
+use shoal_syntax::label::{self, Label, Object};
 
 use super::{Tables, Write};
 use crate::ObjectKey;
 use crate::labels::ACME_PREFIX;
-use crate::labels::backups::{is_requested, needs_version_12};
+use crate::labels::backups::{is_manual, is_requested};
 use crate::labels::network_options::is_encrypted_by_yaml_boolean;
 
 const V1: FormatVersion = FormatVersion::V1;
@@ -33,70 +34,58 @@ const V10: FormatVersion = FormatVersion::V10;
 const V11: FormatVersion = FormatVersion::V11;
 const V12: FormatVersion = FormatVersion::V12;
 
-fn has_route_settings(labels: &Labels) -> bool {
-    labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(ACME_PREFIX))
+/// Returns the newest version in one column of the table of labels, among the labels that apply to the object.
+fn for_rows(labels: &Labels, object: Object, column: fn(&Label) -> u32) -> FormatVersion {
+    let rows = labels.keys().filter_map(|key| label::find(key)).filter(|row| row.objects.contains(&object));
+    rows.map(column).max().map_or(V1, FormatVersion)
 }
 
-/// Returns whether the request sets matching labels on a service or on the swarm.
-fn has_labels(request: &ControlRequest, of_service: fn(&Labels) -> bool, of_swarm: fn(&Labels) -> bool) -> bool {
-    has_service(request, |spec| of_service(&spec.labels))
-        || matches!(request, ControlRequest::UpdateCluster { spec, .. } if of_swarm(&spec.labels))
+/// Returns the newest of the versions whose condition holds.
+fn newest(cases: &[(bool, FormatVersion)]) -> FormatVersion {
+    cases.iter().filter(|(holds, _)| *holds).map(|(_, version)| *version).fold(V1, Ord::max)
 }
 
-fn has_service(request: &ControlRequest, matches: impl Fn(&ServiceSpec) -> bool) -> bool {
-    match request {
-        ControlRequest::CreateService { spec } | ControlRequest::UpdateService { spec, .. } => matches(spec),
-        ControlRequest::Release { release } | ControlRequest::CheckRelease { release } => match &release.target {
-            ReleaseTarget::Specs(specs) => specs.services.iter().any(|(spec, _)| matches(spec)),
-            ReleaseTarget::Revision(_) => false,
-        },
-
-        _ => false,
-    }
+/// The version that the managers need for a service's labels.
+fn for_service_labels(spec: &ServiceSpec) -> FormatVersion {
+    // An older leader would refuse `manual`, or take `always` for `false`.
+    let always_waits = WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::Always));
+    let for_values = newest(&[(is_manual(&spec.labels), V12), (always_waits, V6)]);
+    let for_container = for_rows(&spec.task.container.labels, Object::Container, |row| row.manager_format);
+    for_rows(&spec.labels, Object::Service, |row| row.manager_format).max(for_container).max(for_values)
 }
 
-/// An older leader would restore the old secrets, ignore the labels, or let the canary wait forever.
-fn request_needs_version_12(request: &ControlRequest) -> bool {
-    let keeps_secrets = match request {
-        ControlRequest::UpdateService { rollback, .. } => *rollback == Rollback::KeepSecrets,
-        ControlRequest::Release { release } | ControlRequest::CheckRelease { release } => release.policy.keeps_secrets,
-        _ => false,
-    };
-    keeps_secrets
-        || has_labels(request, needs_version_12, needs_version_12)
-        || has_service(request, |spec| CanaryDeadlines::label(&spec.labels).is_some())
+/// The version that the managers need for the swarm's labels.
+fn for_swarm_labels(labels: &Labels) -> FormatVersion {
+    // An older leader would ignore the default for waiting, and store a misplaced or misspelled label unchecked.
+    let waits = matches!(WaitForVolumes::from_labels(labels), Ok(Some(_)));
+    let routes = labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(ACME_PREFIX));
+    let for_values = newest(&[(is_manual(labels), V12), (is_requested(labels), V9), (routes, V8), (waits, V6)]);
+    for_rows(labels, Object::Swarm, |row| row.manager_format).max(for_values)
 }
 
 /// The version that the managers need for the writes that a request causes.
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
-        _ if request_needs_version_12(request) => V12,
-        // An older leader would give a canary all traffic, and reset the number of replicas.
+        // An older leader would restore the old secrets.
+        Request::UpdateService { rollback: Rollback::KeepSecrets, .. } => V12,
+        Request::Release { release } | Request::CheckRelease { release } if release.policy.keeps_secrets => V12,
+        Request::Release { release } | Request::CheckRelease { release } => match &release.target {
+            ReleaseTarget::Specs(specs) => {
+                specs.services.iter().map(|(spec, _)| for_service_labels(spec)).fold(V7, Ord::max)
+            }
+            ReleaseTarget::Revision(_) => V7,
+        },
         Request::PromoteService { .. } => V11,
-        _ if has_service(request, |spec| [CANARY, AUTOSCALE].iter().any(|key| spec.labels.contains_key(*key))) => V11,
         // An older leader would treat every client as an administrator.
         Request::Access { .. } => V10,
-        Request::UpdateCluster { spec, .. } if spec.labels.contains_key(UserPort::PORT) => V10,
-        _ if has_service(request, |spec| spec.task.container.labels.contains_key(API)) => V10,
-        // An older leader would neither validate nor act on these labels.
-        _ if has_labels(request, is_requested, is_requested) => V9,
-        _ if has_labels(request, |labels| labels.contains_key(ROUTE), has_route_settings) => V8,
         Request::ListProtections { .. } | Request::Protect { .. } => V9,
         Request::PutCertificate { .. } | Request::RemoveCertificate { .. } => V8,
-        _ if has_labels(request, |labels| labels.contains_key(DEPENDS_ON), |_| false) => V7,
-        // An older leader would ignore the swarm's default for waiting, and take `always` for `false`.
-        Request::UpdateCluster { spec, .. } if matches!(WaitForVolumes::from_labels(&spec.labels), Ok(Some(_))) => V6,
-        Request::CreateService { spec } | Request::UpdateService { spec, .. }
-            if WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::Always)) =>
-        {
-            V6
-        }
-        Request::UpdateCluster { spec, .. } => for_cluster(spec),
+        Request::UpdateCluster { spec, .. } => for_cluster(spec).max(for_swarm_labels(&spec.labels)),
         Request::UpdateNode { spec, .. } => for_node(spec),
         Request::CreateService { spec } | Request::UpdateService { spec, .. } => {
             // An older leader would schedule the tasks on nodes that ignore the labels.
-            for_service(spec).max(for_labels(&spec.task.container))
+            for_service(spec).max(for_labels(&spec.task.container)).max(for_service_labels(spec))
         }
         Request::CreateNetwork { spec } => for_network(spec),
         Request::CreateSecretOrConfig { spec, .. } | Request::UpdateSecretOrConfig { spec, .. } => {
@@ -110,9 +99,7 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
         | Request::ListMoves
         | Request::GetMove { .. } => FormatVersion::V5,
         Request::ListVolumeRecords | Request::ForgetVolume { .. } => V6,
-        Request::Release { .. }
-        | Request::CheckRelease { .. }
-        | Request::ListRevisions { .. }
+        Request::ListRevisions { .. }
         | Request::RunTask { .. }
         | Request::RemoveRevisions { .. }
         | Request::StartTask { .. } => V7,
@@ -216,17 +203,12 @@ pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
 
 /// The version that a worker needs to run a task and to create its networks.
 pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
-    // An older worker would not check its volumes, or give it no socket.
-    if task.service_labels.contains_key(CONFINED) || task.spec.container.labels.contains_key(API) {
-        return V10;
-    }
-    // An older worker would run it without a lease.
-    if task.service_labels.contains_key(FAILOVER_AFTER) {
-        return V9;
-    }
     let spec = &task.spec;
+    let for_service = for_rows(&task.service_labels, Object::Service, |row| row.worker_format);
+    let for_container = for_rows(&spec.container.labels, Object::Container, |row| row.worker_format);
     let mut networks = spec.networks.iter().filter_map(|attachment| tables.resolve_network(&attachment.target));
-    for_task(spec).max(if networks.any(|network| network.spec.configures_each_host()) { V4 } else { V1 })
+    let for_networks = if networks.any(|network| network.spec.configures_each_host()) { V4 } else { V1 };
+    for_task(spec).max(for_service).max(for_container).max(for_networks)
 }
 
 fn for_task_fields(spec: &TaskSpec) -> FormatVersion {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use shoal_proto::model::{
     Canary, CanaryDeadlines, CanaryStage, LoadReport, NodeId, Service, ServiceId, Share, TaskState, Timestamp, Version,
 };
+use shoal_syntax::label::{PROMOTE_AFTER, ROLLBACK_AFTER};
 
 use super::judge::{Judge, Verdict};
 use super::samples::Samples;
@@ -49,11 +50,10 @@ impl Comparison {
         let roll_back = |reason: String| canary::roll_back(tables, service, &reason, None, now);
         match judge.verdict(elapsed) {
             Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.promote_after) && !judge.is_suspect() => {
-                canary::promote(tables, id, &format!(" by {}: {}", CanaryDeadlines::PROMOTE_AFTER, judge.evidence()))
+                canary::promote(tables, id, &format!(" by {PROMOTE_AFTER}: {}", judge.evidence()))
             }
             Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.rollback_after) => {
-                let label = CanaryDeadlines::ROLLBACK_AFTER;
-                roll_back(format!("the canary had no verdict within {label}: {}", judge.evidence()))
+                roll_back(format!("the canary had no verdict within {ROLLBACK_AFTER}: {}", judge.evidence()))
             }
             Verdict::TooLittleTraffic if canary.stage != CanaryStage::Inconclusive => {
                 let mut service = Service::clone(service);

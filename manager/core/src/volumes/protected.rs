@@ -10,10 +10,11 @@ use shoal_proto::model::{
     Labels, Node, NodeDescription, NodeId, NodeState, Protection, Service, Task, TaskState, Tree, VolumeRecord,
     WaitForVolumes,
 };
+use shoal_syntax::label::SNAPSHOT_BINDS;
 
 use super::records;
 use super::waiting::wait_policy;
-use crate::labels::backups::{BINDS, Settings, bind_source};
+use crate::labels::backups::{Settings, bind_source};
 use crate::names::{display_name, node_name};
 use crate::plan::tasks::next_task;
 use crate::predicates::is_live;
@@ -138,7 +139,8 @@ pub(crate) fn is_being_renamed(tables: &Tables, node: NodeId, name: &str) -> boo
 /// Returns the node that has the slot's listed bind mounts, if the task waits for it.
 pub(crate) fn home_of_binds(tables: &Tables, task: &Task) -> Option<NodeId> {
     let object = tables.protection_of(&task.service_name, task.slot)?;
-    let service = tables.service_named(&object.service).filter(|service| service.spec.labels.contains_key(BINDS))?;
+    let service =
+        tables.service_named(&object.service).filter(|service| service.spec.labels.contains_key(SNAPSHOT_BINDS))?;
     let waits = object.switch.is_some() || wait_policy(tables, service, &task.spec) != WaitForVolumes::No;
     if waits { object.home } else { None }
 }

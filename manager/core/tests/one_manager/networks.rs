@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use shoal_manager_core::cron::SCHEDULE;
 use shoal_manager_core::{Input, RequestId, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -12,6 +11,7 @@ use shoal_proto::model::{
     NetworkAttachmentSpec, NetworkDriver, NetworkId, NetworkSpec, NodeDescription, NodeId, PerHost, Role, ServiceMode,
     ServiceSpec, TaskState, TunnelKey,
 };
+use shoal_syntax::label::SCHEDULE;
 
 use super::changes::change;
 use super::host::{Host, SESSION, description, get, node, web};

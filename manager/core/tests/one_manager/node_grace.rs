@@ -179,7 +179,7 @@ fn grace_period_is_validated_and_can_be_disabled() {
     let mut host = swarm();
     for value in ["soon", "60", "-1s", "25h"] {
         let message = set_grace_period(&mut host, value).unwrap_err().message;
-        assert!(message.contains(&format!("{NODE_GRACE_PERIOD}: invalid duration '{value}'")), "{message}");
+        assert!(message.contains(&format!("{NODE_GRACE_PERIOD}: invalid value {value:?}")), "{message}");
     }
     set_grace_period(&mut host, "0s").unwrap();
     deploy(&mut host, web(2));

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_manager_core::reconcile::scheduler::REBALANCE;
 use shoal_manager_core::store::{Slot, SlotKey, occupies};
 use shoal_manager_core::{Change, Difference};
 use shoal_proto::model::{
     AttachmentId, Availability, Cluster, GenericAmount, JobRun, Network, NetworkId, Node, NodeId, NodeState,
-    PortProtocol, PublishMode, Service, ServiceId, ServiceMode, StandaloneAttachment, Task, TaskId, TaskState,
-    Timestamp, UpdateOrder, UpdateState,
+    PortProtocol, PublishMode, REBALANCE, Service, ServiceId, ServiceMode, StandaloneAttachment, Task, TaskId,
+    TaskState, Timestamp, UpdateOrder, UpdateState,
 };
 
 use super::Violation;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_manager_core::cron::CONCURRENCY;
 use shoal_manager_core::store::Slot;
 use shoal_proto::model::{
-    FailureAction, JobRun, RunOutcome, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState,
+    FailureAction, JobRun, RunOutcome, SCHEDULE_CONCURRENCY, Service, ServiceMode, Task, TaskState, Timestamp,
+    UpdateState,
 };
 
 use super::Violation;
@@ -106,7 +106,7 @@ fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> 
             }
         }
     }
-    let allows = after.spec.labels.get(CONCURRENCY).is_some_and(|value| value == "allow");
+    let allows = after.spec.labels.get(SCHEDULE_CONCURRENCY).is_some_and(|value| value == "allow");
     let running = is.runs.iter().filter(|run| run.end.is_none()).count();
     (running > 1 && !allows).then(|| ("runs do not overlap", format!("{running} are running")))
 }

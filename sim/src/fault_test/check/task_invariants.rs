@@ -9,11 +9,10 @@ use std::sync::Arc;
 use shoal_manager_core::Difference;
 use shoal_manager_core::limits::{STOP_GRACE, STOP_WAIT_MARGIN};
 use shoal_manager_core::reconcile::constraint_enforcer::EVICTED;
-use shoal_manager_core::reconcile::scheduler::REBALANCE;
 use shoal_manager_core::store::{Slot, SlotKey, is_active, occupies};
 use shoal_proto::model::{
-    Availability, Node, NodeId, NodeState, ResourceReservations, Service, ServiceId, ServiceMode, Task, TaskId,
-    TaskState, Timestamp, UpdateConfig, UpdateOrder, UpdateState,
+    Availability, Node, NodeId, NodeState, REBALANCE, ResourceReservations, Service, ServiceId, ServiceMode, Task,
+    TaskId, TaskState, Timestamp, UpdateConfig, UpdateOrder, UpdateState,
 };
 
 use super::Violation;

@@ -4,14 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_manager_core::cron::{CONCURRENCY, MISSED, SCHEDULE};
-use shoal_manager_core::reconcile::scheduler::REBALANCE;
-use shoal_manager_core::reconcile::unreachable::RESCHEDULE_AFTER;
 use shoal_proto::model::{
     AT_MOST_ONE, EndpointMode, EndpointSpec, FailureAction, FileTarget, HealthCheck, Labels, NetworkAttachmentSpec,
-    Placement, PortConfig, PortProtocol, PublishMode, ROUTE, ResourceReservations, Resources, RestartPolicy,
-    SecretDriver, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
-    ServiceMode, ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateOrder,
+    Placement, PortConfig, PortProtocol, PublishMode, REBALANCE, RESCHEDULE_AFTER, ROUTE, ResourceReservations,
+    Resources, RestartPolicy, SCHEDULE, SCHEDULE_CONCURRENCY, SCHEDULE_MISSED, SecretDriver, SecretOrConfigId,
+    SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task,
+    TaskSpec, UpdateConfig, UpdateOrder,
 };
 
 use crate::fault_test::Theme;
@@ -226,7 +224,7 @@ fn job(rng: &mut SimRng) -> ServiceMode {
 fn schedule(rng: &mut SimRng) -> Labels {
     let concurrency = ["forbid", "allow", "replace"][rng.index(3)];
     let missed = if rng.chance(300) { "12h" } else { "run" };
-    let pairs = [(SCHEDULE, "@hourly"), (CONCURRENCY, concurrency), (MISSED, missed)];
+    let pairs = [(SCHEDULE, "@hourly"), (SCHEDULE_CONCURRENCY, concurrency), (SCHEDULE_MISSED, missed)];
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 

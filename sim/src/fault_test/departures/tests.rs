@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_manager_core::reconcile::unreachable::RESCHEDULE_AFTER;
 use shoal_manager_core::store::Slot;
-use shoal_proto::model::{NODE_GRACE_PERIOD, NodeState, Task, TaskState, Timestamp};
+use shoal_proto::model::{NODE_GRACE_PERIOD, NodeState, RESCHEDULE_AFTER, Task, TaskState, Timestamp};
 
 use super::super::client::exits_soon;
 use super::super::{FaultMode, FaultTest, WorldConfig};

@@ -230,11 +230,8 @@ fn number_steps(stages: &mut BTreeMap<usize, Stage>) {
     }
 }
 
-/// Parses a Boolean as Go does.
+/// Parses a Boolean as Go does, but in any case.
 fn parse_bool(name: &str, value: &str) -> Result<bool, BuildError> {
-    match value.to_ascii_lowercase().as_str() {
-        "true" | "t" | "1" => Ok(true),
-        "false" | "f" | "0" => Ok(false),
-        _ => Err(BuildError::invalid(format!("invalid value for {name}: {value:?}: use true or false"))),
-    }
+    shoal_syntax::boolean::parse(&value.to_ascii_lowercase())
+        .ok_or_else(|| BuildError::invalid(format!("invalid value for {name}: {value:?}: use true or false")))
 }

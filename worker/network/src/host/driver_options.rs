@@ -57,11 +57,7 @@ impl DriverOptions {
         let mut parsed = Self::default();
         for (key, value) in options {
             let invalid = |remedy: &str| invalid(key, value, remedy);
-            let flag = || match value.as_str() {
-                "true" | "1" | "True" | "TRUE" | "t" | "T" => Ok(true),
-                "false" | "0" | "False" | "FALSE" | "f" | "F" => Ok(false),
-                _ => Err(invalid("use true or false")),
-            };
+            let flag = || shoal_syntax::boolean::parse(value).ok_or_else(|| invalid("use true or false"));
             match key.as_str() {
                 "com.docker.network.bridge.name" => parsed.bridge_name = Some(value.clone()),
                 "com.docker.network.bridge.enable_icc" => parsed.inter_container = flag()?,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use shoal_proto::model::{
     MountKind, Node, NodeId, NodeState, Service, Task, TaskSpec, TaskState, Timestamp, UpdateState,
 };
+use shoal_syntax::label::REBALANCE;
 
 use super::candidate::Candidate;
 use super::filter::first_rejection;
@@ -23,9 +24,6 @@ use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::unreachable::is_presumed_running;
 use crate::store::{Slot, Tables};
 use crate::volumes::records;
-
-/// The label that enables rebalancing when set to `true`, on a service or on the swarm for all services.
-pub const REBALANCE: &str = "shoal.rebalance";
 
 /// Returns whether rebalancing is enabled for the service. The service's label overrides the swarm's.
 #[must_use]

@@ -11,12 +11,12 @@ use shoal_proto::model::{
     Availability, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, Task, TaskState, UpdateOrder,
     VolumeRecord, WaitForVolumes,
 };
+use shoal_syntax::label::STANDBY;
 
 use super::candidate::Candidate;
 use super::filter::{first_rejection, rejections};
 use super::filter_reasons::FilterReason;
 use crate::constraint::satisfies_all;
-use crate::labels::backups::STANDBY;
 use crate::limits::VOLUME_RECORDS_MAX;
 use crate::names::{display_name, node_name, task_name};
 use crate::predicates::{ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_live, is_stopped, may_start_first};

@@ -1,0 +1,15 @@
+//! The `shoal.*` labels: one table that describes them, and the readers of their values.
+//!
+//! The validation of values, the deployers' allow-list, the format versions, the warnings about misspelled labels and
+//! docs/reference/labels.md derive from the table. What a value means is left to the code that uses the label.
+
+mod read;
+mod row;
+mod table;
+
+pub use read::*;
+pub use row::*;
+pub use table::*;
+
+/// Labels with this prefix are reserved for Shoal.
+pub const PREFIX: &str = "shoal.";

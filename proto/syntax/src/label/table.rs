@@ -1,0 +1,208 @@
+//! The table of labels. Each row defines a constant with the key, and its doc comment is the manual's description.
+//!
+//! The columns after the key are those of [`Label`]: objects, who sets it, whether a deployer may, the format versions
+//! of managers/workers, kind of value, and the labels that an option needs. Each group is a section of the manual.
+
+use std::ops::RangeInclusive;
+use std::time;
+
+use super::row::{Deployer::*, Label, Object::*, SetBy::*, Value, Value::*};
+
+/// The longest duration in most labels. It cannot overflow a deadline.
+const LONGEST: time::Duration = time::Duration::from_hours(24 * u32::MAX as u64);
+const SECOND: time::Duration = time::Duration::from_secs(1);
+/// Any duration above zero.
+pub const POSITIVE: RangeInclusive<time::Duration> = time::Duration::from_nanos(1)..=LONGEST;
+const SECONDS: Value = Duration(SECOND..=time::Duration::MAX);
+const TIME_ZONE: Value = Text("a time zone, such as `Europe/Berlin`");
+const COMMAND: Value = Text("a shell command");
+
+macro_rules! table {
+    ($($section:literal $group:ident {$(
+        $(#[doc = $line:literal])+
+        $name:ident = $key:literal, $objects:expr, $set_by:expr, $deployer:expr,
+        $managers:literal / $workers:literal, $value:expr $(, needs $($needs:ident)|+)?;
+    )+})+) => {
+        $($($(#[doc = $line])+ pub const $name: &str = $key;)+)+
+        $(#[doc = concat!("The rows of the section \"", $section, "\".")]
+        pub const $group: &[Label] = &[$(Label {
+            key: $key, objects: &$objects, set_by: $set_by, deployer: $deployer, manager_format: $managers,
+            worker_format: $workers, value: $value, needs: &[$($($needs),+)?],
+            description: concat!($($line),+).trim_ascii(),
+        }),+];)+
+        /// Each group of rows, with the heading of its section.
+        pub const SECTIONS: &[(&str, &[Label])] = &[$(($section, $group)),+];
+    };
+}
+
+table! {
+"Services" SERVICE_LABELS {
+    /// Never runs two tasks, even during a partition. Needs 0 or 1 replicas, and `stop-first` updates and rollbacks.
+    AT_MOST_ONE = "shoal.at-most-one", [Service], User, Allowed, 1/1, Boolean;
+    /// A deploy waits for these services before it starts or replaces tasks. In a stack, names get its prefix.
+    DEPENDS_ON = "shoal.depends-on", [Service], User, Checked, 7/1,
+        List("`SERVICE`, `SERVICE:healthy` or `SERVICE:completed`");
+    /// Moves running tasks to spread them evenly. Default: the swarm's label.
+    REBALANCE = "shoal.rebalance", [Service, Swarm], User, Allowed, 1/1, Boolean;
+    /// Delays replacing the tasks of a node that is down. Only for replicated services that are not at-most-one.
+    RESCHEDULE_AFTER = "shoal.reschedule-after", [Service], User, Allowed, 1/1, Duration(POSITIVE);
+    /// Keeps a task waiting for the node that has its local volumes. Default: the swarm's label, but at least `true`
+    /// if each replica has its own volume.
+    WAIT_FOR_VOLUMES = "shoal.wait-for-volumes", [Service, Swarm], User, Allowed, 1/1,
+        OneOf(&["true", "false", "always"]);
+    /// Polls the registry and rolls out the tag's new digest. The image must not be named by digest alone.
+    WATCH_IMAGE = "shoal.watch-image", [Service], User, Allowed, 1/1, Duration(time::Duration::from_secs(10)..=LONGEST);
+}
+"Containers of a service" CONTAINER_LABELS {
+    /// Gives the tasks a read-only API socket.
+    API = "shoal.api", [Container], User, Checked, 10/10, OneOf(&["read-only"]);
+    /// Adds the devices. Permissions default to `rwm`.
+    DEVICES = "shoal.devices", [Container], User, Refused, 1/1,
+        List("`HOST_PATH[:CONTAINER_PATH][:PERMISSIONS]` and CDI names");
+    /// Makes the tasks privileged.
+    PRIVILEGED = "shoal.privileged", [Container], User, Checked, 1/1, Boolean;
+    /// The size of `/dev/shm`. Default: the daemon's.
+    SHM_SIZE = "shoal.shm-size", [Container], User, Allowed, 1/1, Size;
+}
+"Routes" ROUTE_LABELS {
+    /// Sends those requests to the service.
+    ROUTE = "shoal.route", [Service], User, Checked, 8/1, List("`[http://]HOST[/PATH]:PORT`");
+    /// Other clients get 403.
+    ROUTE_ALLOW = "shoal.route.allow", [Service], User, Allowed, 1/1, List("addresses and subnets"), needs ROUTE;
+    /// Requires one of these users. Tasks do not get the `Authorization` header.
+    ROUTE_BASIC_AUTH = "shoal.route.basic-auth", [Service], User, Checked, 1/1,
+        Secret("the lines of `htpasswd -nB`"), needs ROUTE;
+    /// Serves this certificate instead of obtaining one.
+    ROUTE_CERTIFICATE = "shoal.route.certificate", [Service], User, Checked, 1/1,
+        Secret("a PEM chain and key"), needs ROUTE;
+    /// Speaks HTTP/2 without TLS to the tasks, as gRPC needs.
+    ROUTE_H2C = "shoal.route.h2c", [Service], User, Allowed, 1/1, Boolean, needs ROUTE;
+    /// Larger requests get 413.
+    ROUTE_MAX_BODY = "shoal.route.max-body", [Service], User, Allowed, 1/1, Size, needs ROUTE;
+    /// Redirects the service's other hosts to this one, with status 308.
+    ROUTE_REDIRECT = "shoal.route.redirect", [Service], User, Allowed, 1/1, Text("a host name"), needs ROUTE;
+    /// Keeps a client on one task with a cookie, through any node.
+    ROUTE_STICKY = "shoal.route.sticky", [Service], User, Allowed, 1/1, Boolean, needs ROUTE;
+    /// Removes the route's path, and sends it in `X-Forwarded-Prefix`.
+    ROUTE_STRIP_PREFIX = "shoal.route.strip-prefix", [Service], User, Allowed, 1/1, Boolean, needs ROUTE;
+}
+"Canaries and autoscaling" TRAFFIC_LABELS {
+    /// Tries an update on this share of the requests first.
+    CANARY = "shoal.canary", [Service], User, Allowed, 11/1, Text("`0.01%` to `99%`, or `0%` for blue-green");
+    /// Promotes a canary without a verdict by then, unless it seems worse.
+    PROMOTE_AFTER = "shoal.canary.promote-after", [Service], User, Allowed, 12/1, SECONDS, needs CANARY;
+    /// Rolls back a canary without a verdict by then.
+    ROLLBACK_AFTER = "shoal.canary.rollback-after", [Service], User, Allowed, 12/1, SECONDS, needs CANARY;
+    /// Scales the service by its load. With a minimum of 0, it sleeps while idle.
+    AUTOSCALE = "shoal.autoscale", [Service], User, Allowed, 11/1, Text("a range of replicas, such as `2-20`");
+    /// The target per task.
+    AUTOSCALE_CPU = "shoal.autoscale.cpu", [Service], User, Allowed, 1/1, Text("cores, such as `0.5`"), needs AUTOSCALE;
+    /// The target of concurrent requests per task. Default: 50, if the minimum is 0 and there is no other target.
+    AUTOSCALE_REQUESTS = "shoal.autoscale.requests", [Service], User, Allowed, 1/1,
+        Text("a positive number"), needs AUTOSCALE;
+    /// The idle time until the service sleeps. Default: `5m`.
+    AUTOSCALE_IDLE = "shoal.autoscale.idle", [Service], User, Allowed, 1/1, SECONDS, needs AUTOSCALE;
+}
+"Backups and standby copies" BACKUP_LABELS {
+    /// Turns on backups. Needs the secret.
+    BACKUP_TO = "shoal.backup.to", [Service, Swarm], User, Checked, 9/1,
+        Text("a restic repository"), needs BACKUP_SECRET;
+    /// restic's password and the storage's credentials.
+    BACKUP_SECRET = "shoal.backup.secret", [Service, Swarm], User, Checked, 1/1,
+        Secret("`NAME=VALUE` lines"), needs BACKUP_TO;
+    /// When a backup is made. A missing schedule is reported as a problem.
+    BACKUP_SCHEDULE = "shoal.backup.schedule", [Service, Swarm], User, Allowed, 1/1,
+        Text("a cron expression, or `manual`"), needs BACKUP_TO;
+    /// When the whole repository is read and checked. Default: only on request.
+    VERIFY_SCHEDULE = "shoal.backup.verify-schedule", [Service, Swarm], User, Allowed, 12/1,
+        Text("a cron expression"), needs BACKUP_TO;
+    /// Applies to both expressions. Default: `UTC`.
+    BACKUP_TIMEZONE = "shoal.backup.timezone", [Service, Swarm], User, Allowed, 1/1, TIME_ZONE, needs BACKUP_SCHEDULE;
+    /// After each scheduled backup, removes the scheduled ones that no rule keeps. `7` keeps the last seven, and `30d`
+    /// or `12h` those up to that age. `hourly=N`, `daily=N`, `weekly=N`, `monthly=N` and `yearly=N` keep one for each
+    /// of N periods. Default: keep all.
+    BACKUP_KEEP = "shoal.backup.keep", [Service, Swarm], User, Allowed, 1/1, List("rules"), needs BACKUP_TO;
+    /// Runs in the task, if any, before each backup. Its failure fails the backup.
+    BACKUP_COMMAND = "shoal.backup.command", [Service], User, Allowed, 1/1, COMMAND, needs BACKUP_TO;
+    // There is a minimum because each snapshot causes two log entries.
+    /// Keeps a standby copy, with a snapshot at this interval.
+    STANDBY = "shoal.standby", [Service], User, Allowed, 9/1, Duration(SECOND..=LONGEST);
+    /// Fails over once the node has been unreachable for this long, and its lease has expired.
+    FAILOVER_AFTER = "shoal.standby.failover-after", [Service], User, Allowed, 1/9, Duration(POSITIVE), needs STANDBY;
+    /// The oldest copy that an automatic failover uses, counted to the loss of the node. Default: two intervals + `1m`.
+    STANDBY_MAX_AGE = "shoal.standby.max-age", [Service], User, Allowed, 1/1, Duration(POSITIVE), needs FAILOVER_AFTER;
+    /// The bind mounts that snapshots include, by target or source. They must be directories.
+    SNAPSHOT_BINDS = "shoal.snapshot.binds", [Service], User, Checked, 1/1, List("paths"), needs BACKUP_TO | STANDBY;
+    /// The targets of the other writable mounts that need no copy. An unlisted one is reported as a problem.
+    SNAPSHOT_SKIP = "shoal.snapshot.skip", [Service], User, Allowed, 1/1, List("paths"), needs BACKUP_TO | STANDBY;
+    /// Like `shoal.backup.command`, but also runs before each snapshot for the standby copy.
+    SNAPSHOT_COMMAND = "shoal.snapshot.command", [Service], User, Allowed, 1/1, COMMAND, needs BACKUP_TO | STANDBY;
+    /// How long a snapshot may freeze the containers. Default: `10s`.
+    SNAPSHOT_MAX_FREEZE = "shoal.snapshot.max-freeze", [Service], User, Allowed, 1/1,
+        Duration(time::Duration::from_millis(1)..=LONGEST), needs BACKUP_TO | STANDBY;
+}
+"Cron schedules" SCHEDULE_LABELS {
+    /// When the job runs.
+    SCHEDULE = "shoal.schedule", [Service], User, Allowed, 1/1, Text("a cron expression");
+    /// The zone rules are built in. Default: `UTC`.
+    SCHEDULE_TIMEZONE = "shoal.schedule.timezone", [Service], User, Allowed, 1/1, TIME_ZONE, needs SCHEDULE;
+    /// If the previous run is still going: wait for it (the default), run alongside it (at most 20 runs), or stop it.
+    SCHEDULE_CONCURRENCY = "shoal.schedule.concurrency", [Service], User, Allowed, 1/1,
+        OneOf(&["forbid", "allow", "replace"]), needs SCHEDULE;
+    /// For runs that the previous run or the lack of a leader delayed. `run` (the default) starts one for all of them.
+    /// `skip` drops a run that is ten seconds late. A duration is how late a run may start.
+    SCHEDULE_MISSED = "shoal.schedule.missed", [Service], User, Allowed, 1/1,
+        Text("`run`, `skip`, or a duration such as `2h`"), needs SCHEDULE;
+    /// How many runs to keep, with their tasks and logs. Default: 3.
+    SCHEDULE_HISTORY = "shoal.schedule.history", [Service], User, Allowed, 1/1, Text("1 to 100"), needs SCHEDULE;
+}
+"The swarm" SWARM_LABELS {
+    // The maximum is the time after which the tasks of a node that is down are orphaned.
+    /// How long a node keeps its tasks while only its daemon is away. `shoal.reschedule-after` counts from its end.
+    /// Default: `60s`.
+    NODE_GRACE_PERIOD = "shoal.node-grace-period", [Swarm], User, Refused, 1/1,
+        Duration(time::Duration::ZERO..=time::Duration::from_hours(24));
+    /// Where the managers serve users.
+    USERS_PORT = "shoal.users.port", [Swarm], User, Refused, 10/1, Port;
+    /// More names in that port's certificate. New contexts use the first.
+    USERS_NAMES = "shoal.users.names", [Swarm], User, Refused, 1/1, List("host names and IP addresses, without ports");
+    /// Turns on certificates for routes.
+    ACME_EMAIL = "shoal.acme.email", [Swarm], User, Refused, 8/1, Text("one address, such as `ops@example.com`");
+    /// Selects the CA, and also turns them on. Default: Let's Encrypt.
+    ACME_DIRECTORY = "shoal.acme.directory", [Swarm], User, Refused, 8/1, Text("an `https://` URL");
+    /// More roots for that CA's server.
+    ACME_CA = "shoal.acme.ca", [Swarm], User, Refused, 8/1, Text("only certificates, in PEM");
+    /// Where routes are served without TLS. Default: 80.
+    PROXY_HTTP_PORT = "shoal.proxy.http-port", [Swarm], User, Refused, 8/1, Port;
+    /// Where routes are served with TLS. Default: 443.
+    PROXY_HTTPS_PORT = "shoal.proxy.https-port", [Swarm], User, Refused, 8/1, Port;
+    /// The nodes that serve routes. Default: all.
+    PROXY_NODES = "shoal.proxy.nodes", [Swarm], User, Refused, 8/1, List("constraints");
+    /// The load balancers that may state a client's address.
+    PROXY_TRUSTED = "shoal.proxy.trusted", [Swarm], User, Refused, 8/1, List("addresses and subnets");
+    /// They state it with the PROXY protocol.
+    PROXY_PROTOCOL = "shoal.proxy.protocol", [Swarm], User, Refused, 8/1, Boolean;
+}
+"Labels that Shoal sets" OWN_LABELS {
+    // The leader replaces the value that a deployer sends.
+    /// On a deployer's service, whose tasks can then mount only those and the stack's own volumes. An administrator
+    /// can remove it.
+    CONFINED = "shoal.confined", [Service], Shoal, Allowed, 1/10, Text("`true`, and the allowed volumes");
+    /// On the job of a `pre_start` step or of `service run`. You cannot set it.
+    ONE_OFF_OF = "shoal.one-off-of", [Service], Shoal, Allowed, 1/1, Text("a service's name");
+    /// On a service, so that a change of its `pre_start` steps runs them again.
+    PRE_START = "shoal.pre-start", [Service], Shoal, Allowed, 1/1, Text("a digest");
+    /// On an earlier version of a rotated secret or config. You cannot set or change it.
+    VERSION_OF = "shoal.version-of", [OldVersion], Shoal, Refused, 1/1, Text("its former name");
+}
+}
+
+/// Returns every row.
+pub fn all() -> impl Iterator<Item = &'static Label> {
+    SECTIONS.iter().flat_map(|(_, rows)| *rows)
+}
+
+/// Returns the row with this key.
+pub fn find(key: &str) -> Option<&'static Label> {
+    if key.starts_with(super::PREFIX) { all().find(|row| row.key == key) } else { None }
+}
