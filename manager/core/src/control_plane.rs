@@ -12,14 +12,14 @@ mod route;
 
 use std::collections::BTreeMap;
 
-use shoal_proto::model::{NodeId, RaftConfig, Revision, Timestamp};
+use shoal_proto::model::{RaftConfig, Timestamp};
 
 use crate::leader::{LeaderInit, LeaderState};
 use crate::limits::REACHABLE_ELECTIONS;
 use crate::raft::{Committed, Effect, RaftNode, RestoredNode, Role};
 use crate::random::Random;
 use crate::reconcile::membership::{MemberHealth, MembersView};
-use crate::store::{History, StoreSnapshot, Tables};
+use crate::store::{StoreSnapshot, Tables};
 use crate::{ChangeSet, Input, Leadership, Member, Output, PlaneConfig, RestoreError, Restored, SessionView};
 
 /// The complete decision logic of one manager.
@@ -32,7 +32,6 @@ pub struct ControlPlane {
     clock_ahead: i64,
     raft: RaftNode,
     tables: Tables,
-    history: History,
     leader: Option<LeaderState>,
     /// Why the plane has halted. Once this is set, the Raft node is ahead of the store and must not be driven again.
     halted: Option<String>,
@@ -61,7 +60,6 @@ impl ControlPlane {
             now: Timestamp::default(),
             clock_ahead: 0,
             raft: raft_node,
-            history: History::since(tables.index()),
             tables,
             leader: None,
             halted: None,
@@ -112,13 +110,6 @@ impl ControlPlane {
         &self.tables
     }
 
-    /// Returns the changes after a log index, in order. Returns `None` if some are no longer retained; the caller must
-    /// then reread the store.
-    #[must_use]
-    pub fn changes_after(&self, index: u64) -> Option<Vec<ChangeSet>> {
-        self.history.after(index)
-    }
-
     /// Returns the sorted IDs of the voters, as known to this member. Learners are excluded.
     #[must_use]
     pub fn voters(&self) -> Vec<u64> {
@@ -145,12 +136,6 @@ impl ControlPlane {
     /// Returns the worker sessions. There are none unless this manager is the leader.
     pub fn sessions(&self) -> impl Iterator<Item = SessionView> {
         self.leader.iter().flat_map(|leader_state| leader_state.dispatcher_ref().views())
-    }
-
-    /// Returns the last revision that a worker reported to this leader as applied.
-    #[must_use]
-    pub fn applied_revision(&self, node: NodeId) -> Option<Revision> {
-        self.sessions().find(|view| view.node == node).map(|view| view.applied)
     }
 
     fn settle(&mut self) {
@@ -238,7 +223,7 @@ impl ControlPlane {
             self.outputs.extend(leader_state.take_committed_replies(&self.tables));
         }
         if !changes.is_empty() {
-            self.publish(ChangeSet { index, resynced: false, authors, changes });
+            self.outputs.push(Output::Changed(ChangeSet { index, resynced: false, authors, changes }));
         }
     }
 
@@ -253,12 +238,7 @@ impl ControlPlane {
     fn install(&mut self, index: u64, store_snapshot: StoreSnapshot) {
         self.tables = store_snapshot.into_tables();
         self.tables.advance(index);
-        self.publish(resynced(&self.tables));
-    }
-
-    fn publish(&mut self, set: ChangeSet) {
-        self.history.push(&set);
-        self.outputs.push(Output::Changed(set));
+        self.outputs.push(Output::Changed(resynced(&self.tables)));
     }
 
     /// Creates or drops the leader state to match the Raft role.

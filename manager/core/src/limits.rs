@@ -127,18 +127,6 @@ pub const LOG_BYTES: usize = 8 << 20;
 /// small multiple of the log writes, whatever the swarm's size.
 pub const LOG_SHARE: usize = 4;
 
-/// The number of entries kept for watchers that resume. A watcher that is further behind must resync.
-pub const HISTORY_ENTRIES: usize = 1024;
-
-/// The number of changes kept for watchers that resume.
-pub const HISTORY_CHANGES: usize = 16 * 1024;
-
-/// The maximum secret and config changes within [`HISTORY_CHANGES`]. Each one retains up to a megabyte.
-pub const HISTORY_SECRETS_AND_CONFIGS: usize = 32;
-
-/// The published ports that count as one change within [`HISTORY_CHANGES`], so that port ranges retain about 30 MB.
-pub const PORTS_PER_HISTORY_CHANGE: usize = 16;
-
 /// How many ticks a snapshot created for a follower is kept, in case it must be resent.
 pub const SNAPSHOT_KEPT_TICKS: u32 = 200;
 

@@ -8,7 +8,6 @@
 mod change;
 mod command;
 mod cow_map;
-mod history;
 mod index;
 mod kinds;
 pub(crate) mod mounts;
@@ -34,7 +33,6 @@ mod volumes;
 
 pub use change::{Change, ChangeSet, Difference};
 pub use command::{Command, TaskPatch, TaskRecord, Write};
-pub use history::History;
 pub use index::Addresses;
 pub use kinds::{Object, ObjectId, ObjectKey};
 pub(crate) use node_usage::is_bridged;
