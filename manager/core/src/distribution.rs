@@ -27,7 +27,7 @@ use crate::limits::{DISTRIBUTION_WORK_PER_CALL, IMAGE_PLATFORMS_MAX, IMAGE_REPOR
 use crate::store::Tables;
 use crate::{Change, ObjectKey, Output, SessionId};
 use reachability::Reachability;
-use records::{Image, NodeImages, Nodes, Request};
+use records::{Image, NodeImages, Nodes, Request, RequestState};
 use sources::SourceContext;
 
 /// The distribution of all images in one term.
@@ -52,6 +52,7 @@ pub(crate) struct Distribution {
     stale_plans: BTreeSet<NodeId>,
 }
 
+/// A round of decisions about images.
 #[derive(Debug, Default)]
 struct Pass {
     images: BTreeSet<ImageDigest>,
@@ -60,6 +61,7 @@ struct Pass {
 }
 
 impl Distribution {
+    /// Starts a term with the images that services and revisions use, and waits for the nodes' reports.
     pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
         let is_expected = |node: &&Arc<Node>| {
             matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
@@ -92,7 +94,8 @@ impl Distribution {
     /// Handles a report from the node's current session.
     pub(crate) fn report(&mut self, node: NodeId, report: ImageReport, now: Timestamp) {
         let Some(record) = self.nodes.get_mut(&node).filter(|record| record.session.is_some()) else { return };
-        let is_first = !std::mem::replace(&mut record.has_reported, true);
+        let is_first = !record.has_reported;
+        record.has_reported = true;
         if let Some(held) = report.held {
             self.set_held(node, held);
         }
@@ -112,16 +115,15 @@ impl Distribution {
             Change::RevisionEntry(entry) => self.set_entry(entry.before.as_deref(), entry.after.as_deref()),
             Change::Task(task) => {
                 let nodes = task.before.iter().chain(&task.after).filter_map(|task| task.node);
-                let has_requests = |node: &NodeId| self.nodes.get(node).is_some_and(|it| !it.requests.is_empty());
+                let has_requests = |node: &NodeId| self.nodes.get(node).is_some_and(|node| !node.requests.is_empty());
                 self.stale_tasks.extend(nodes.filter(has_requests));
             }
-            Change::Protection(object) => {
-                let service = object.id(|object| pending.service_named(&object.service)).flatten();
-                self.next_pass
-                    .images
-                    .extend(service.and_then(|it| ImageDigest::of_reference(&it.spec.task.container.image)));
+            Change::Protection(record) => {
+                if let Some(service) = record.id(|record| pending.service_named(&record.service)).flatten() {
+                    self.next_pass.images.extend(ImageDigest::of_reference(&service.spec.task.container.image));
+                }
             }
-            Change::Move(object) => self.stale_tasks.extend(object.id(|object| object.target)),
+            Change::Move(moved) => self.stale_tasks.extend(moved.id(|moved| moved.target)),
             Change::Node(node) => {
                 let Some(id) = node.id(|node| node.id) else { return };
                 match pending.node(id).map(|node| node.status.state) {
@@ -138,7 +140,8 @@ impl Distribution {
     pub(crate) fn step(&mut self, tables: &Tables, now: Timestamp) -> Vec<Output> {
         if self.reports_due.is_some_and(|due| self.unreported.is_empty() || now >= due) {
             self.reports_due = None;
-            self.next_pass.images.extend(self.images.iter().filter(|(_, it)| it.is_in_use()).map(|(id, _)| *id));
+            let in_use = self.images.iter().filter(|(_, image)| image.is_in_use());
+            self.next_pass.images.extend(in_use.map(|(digest, _)| *digest));
         }
         for node in std::mem::take(&mut self.stale_tasks) {
             self.match_tasks(node, tables);
@@ -167,6 +170,17 @@ impl Distribution {
 
     /// Adds to each failure domain the services' images that are in no registry and have no copy outside it.
     pub(crate) fn add_lost_images(&self, survival: &mut Survival, tables: &Tables) {
+        // Without every node's report, an image may seem to have fewer copies than it has.
+        if self.is_settled() {
+            self.add_images_by_domain(survival, tables);
+        }
+        for domain in &mut survival.domains {
+            domain.images.sort_unstable();
+            domain.images.truncate(LOSSES_MAX);
+        }
+    }
+
+    fn add_images_by_domain(&self, survival: &mut Survival, tables: &Tables) {
         let domains = survival.domains.iter().enumerate();
         let domain_of: BTreeMap<NodeId, usize> =
             domains.flat_map(|(index, domain)| domain.hosts.iter().map(move |host| (host.node, index))).collect();
@@ -174,20 +188,21 @@ impl Distribution {
             let digest = ImageDigest::of_reference(reference)?;
             let image = self.images.get(&digest).filter(|image| !image.is_in_registry(digest, &self.nodes))?;
             let mut domains = image.holders.iter().filter_map(|node| domain_of.get(node));
-            domains.next().filter(|first| domains.all(|other| other == *first)).copied()
+            let first = domains.next()?;
+            domains.all(|other| other == first).then_some(*first)
         };
-        // Without every node's report, an image may seem to have fewer copies than it has.
-        for service in tables.services().filter(|_| self.reports_due.is_none()) {
+        for service in tables.services() {
             let reference = &service.spec.task.container.image;
             if let Some(domain) = only_domain(reference).and_then(|index| survival.domains.get_mut(index)) {
                 let name = reference.split('@').next().unwrap_or_default();
                 domain.images.push(format!("{name} of {}", service.spec.name));
             }
         }
-        for domain in &mut survival.domains {
-            domain.images.sort_unstable();
-            domain.images.truncate(LOSSES_MAX);
-        }
+    }
+
+    /// Returns whether the wait for the nodes' first reports is over.
+    fn is_settled(&self) -> bool {
+        self.reports_due.is_none()
     }
 
     fn begin_pass(&mut self, now: Timestamp) {
@@ -196,7 +211,7 @@ impl Distribution {
         if std::mem::take(&mut self.are_unfinished_due) {
             self.pass.images.extend(&self.unfinished);
         }
-        if self.reports_due.is_none() {
+        if self.is_settled() {
             self.pass.new_nodes = std::mem::take(&mut self.next_pass.new_nodes);
         }
     }
@@ -204,28 +219,30 @@ impl Distribution {
     /// Decides everything about one image. Returns the number of nodes visited.
     fn decide(&mut self, digest: ImageDigest, tables: &Tables) -> usize {
         self.unfinished.remove(&digest);
+        let is_settled = self.is_settled();
         let Some(image) = self.images.get_mut(&digest) else { return 1 };
-        let is_settled = self.reports_due.is_none();
         let mut work = 1 + image.holders.len() + image.requesters.len();
         let mut is_short = false;
         if is_settled {
             let choice = spares::choose(digest, image, &self.nodes, tables);
-            (is_short, work) = (choice.is_short, work + choice.work);
+            is_short = choice.is_short;
+            work += choice.work;
             self.stale_plans.extend(image.set_keepers(digest, choice.keepers, &mut self.nodes));
         }
         // Ended transfers free their sources before new ones are chosen.
         let mut granting = image.update_grants(digest, &mut self.nodes);
-        let (nodes, reachability) = (&self.nodes, &self.reachability);
-        let context = SourceContext { digest, image, nodes, tables, reachability, is_settled };
+        let reachability = &self.reachability;
+        let context = SourceContext { digest, image, nodes: &self.nodes, tables, reachability, is_settled };
         for (node, source) in sources::choose(&context) {
-            image.answer(digest, (node, source), &mut self.nodes);
+            image.answer(digest, node, source, &mut self.nodes);
             self.stale_plans.insert(node);
         }
         granting.extend(image.update_grants(digest, &mut self.nodes));
         // Other images may be waiting for the same sources.
         self.are_unfinished_due |= !granting.is_empty();
         self.stale_plans.extend(granting);
-        if is_short || image.requests(digest, &self.nodes).any(|(.., request)| request.source.is_none()) {
+        let has_unanswered = image.requests(digest, &self.nodes).any(|(.., request)| request.source.is_none());
+        if is_short || has_unanswered {
             self.unfinished.insert(digest);
         }
         if image.is_empty() {
@@ -248,22 +265,23 @@ impl Distribution {
 
     fn set_service(&mut self, before: Option<&Service>, after: Option<&Service>) {
         let Some(id) = before.or(after).map(|service| service.id) else { return };
-        let images = [before, after].map(|service| {
-            pinned_images(service.into_iter().flat_map(|it| it.previous_spec.as_deref().into_iter().chain([&it.spec])))
-        });
+        let old_images = before.map(service_images).unwrap_or_default();
+        let new_images = after.map(service_images).unwrap_or_default();
         if before.is_some_and(Service::can_sleep) != after.is_some_and(Service::can_sleep) {
-            self.next_pass.images.extend(images[1].keys());
+            self.next_pass.images.extend(new_images.keys());
         }
-        self.set_user(ObjectKey::Service(id), images);
+        self.set_user(ObjectKey::Service(id), old_images, new_images);
     }
 
     fn set_entry(&mut self, before: Option<&RevisionEntry>, after: Option<&RevisionEntry>) {
         let Some(id) = before.or(after).map(|entry| entry.id) else { return };
-        let images = [before, after].map(|entry| pinned_images(entry.into_iter().flat_map(RevisionEntry::specs)));
-        self.set_user(ObjectKey::RevisionEntry(id), images);
+        let old_images = before.map(|entry| pinned_images(entry.specs())).unwrap_or_default();
+        let new_images = after.map(|entry| pinned_images(entry.specs())).unwrap_or_default();
+        self.set_user(ObjectKey::RevisionEntry(id), old_images, new_images);
     }
 
-    fn set_user(&mut self, id: ObjectKey, [before, after]: [BTreeMap<ImageDigest, &String>; 2]) {
+    /// Replaces the images that a service or a revision entry uses.
+    fn set_user(&mut self, id: ObjectKey, before: References<'_>, after: References<'_>) {
         if before != after {
             for digest in before.into_keys() {
                 self.change_image(digest, |image| image.services.retain(|service, _| *service != id));
@@ -279,9 +297,10 @@ impl Distribution {
         let mut held: BTreeMap<_, _> = held.into_iter().take(REPORTED_IMAGES_MAX).collect();
         held.values_mut().for_each(|image| image.platforms.truncate(IMAGE_PLATFORMS_MAX));
         let before = std::mem::replace(&mut record.held, held);
-        let changed = before.keys().chain(record.held.keys()).filter(|it| before.get(it) != record.held.get(it));
-        let changed: BTreeMap<ImageDigest, bool> = changed.map(|it| (*it, record.held.contains_key(it))).collect();
-        for (digest, holds) in changed {
+        let digests = before.keys().chain(record.held.keys()).copied();
+        let changed: BTreeSet<_> = digests.filter(|digest| before.get(digest) != record.held.get(digest)).collect();
+        for digest in changed {
+            let holds = self.nodes.get(&node).is_some_and(|record| record.held.contains_key(&digest));
             self.change_image(digest, |image| image.set_holder(node, holds));
         }
     }
@@ -299,29 +318,35 @@ impl Distribution {
         let mut changes = Vec::new();
         let is_valid = |(_, request): &(ImageDigest, ImageRequest)| request.failed_peers.len() <= PEER_ATTEMPTS_MAX;
         for (digest, reported) in requests.into_iter().filter(is_valid).take(REPORTED_IMAGES_MAX) {
+            let known = before.remove(&digest);
             // Attempt numbers start again when the node's daemon restarts, and answers in flight end with their session.
-            let known = before.remove(&digest).filter(|_| !is_first);
+            let known = if is_first { None } else { known };
             let has_task = known.as_ref().is_some_and(|known| known.has_task);
             let is_same_attempt = known.as_ref().is_some_and(|known| known.reported.attempt == reported.attempt);
-            let answer = known.and_then(|known| known.source);
-            let (current, ended) = if is_same_attempt { (answer, None) } else { (None, answer) };
-            if let Some(ImageSource::Peer(peer)) = &ended
-                && reported.failed_peers.get(&peer.node) == Some(&PeerFault::Unreachable)
-            {
-                self.reachability.failed(peer.node, now);
+            let mut source = reported.source.clone();
+            let mut state = RequestState::Open;
+            match known.and_then(|known| known.source) {
+                answer if is_same_attempt => source = source.or(answer),
+                Some(ImageSource::Peer(peer))
+                    if reported.failed_peers.get(&peer.node) == Some(&PeerFault::Unreachable) =>
+                {
+                    self.reachability.failed(peer.node, now);
+                }
+                Some(ImageSource::Registry) if reported.skips_registry => state = RequestState::RegistryFailed,
+                Some(_) | None => {}
             }
-            changes.push((digest, true, ended == Some(ImageSource::Registry) && reported.skips_registry));
-            let source = reported.source.clone().or(current);
+            changes.push((digest, state));
             record.requests.insert(digest, Request { reported, source, has_task });
         }
         for (digest, ended) in before {
-            if let Some(ImageSource::Peer(peer)) = ended.source.filter(|_| record.held.contains_key(&digest)) {
+            let has_arrived = record.held.contains_key(&digest);
+            if has_arrived && let Some(ImageSource::Peer(peer)) = ended.source {
                 self.reachability.served(peer.node);
             }
-            changes.push((digest, false, false));
+            changes.push((digest, RequestState::Ended));
         }
-        for (digest, requests, has_registry_failed) in changes {
-            self.change_image(digest, |image| image.set_requester(node, requests, has_registry_failed));
+        for (digest, state) in changes {
+            self.change_image(digest, |image| image.set_requester(node, state));
         }
         self.stale_tasks.insert(node);
         self.stale_plans.insert(node);
@@ -332,11 +357,13 @@ impl Distribution {
         let Some(record) = self.nodes.get_mut(&node).filter(|record| !record.requests.is_empty()) else { return };
         // The target of a move fetches the image before the task is stopped.
         let tasks = tables.node_tasks(node).chain(tables.tasks_moving_to(node));
-        let tasks = tasks.filter(|it| it.desired < TaskState::Shutdown && !it.status.state.is_terminal());
+        let tasks = tasks.filter(|task| task.desired < TaskState::Shutdown && !task.status.state.is_terminal());
         let references: BTreeSet<&String> = tasks.map(|task| &task.spec.container.image).collect();
-        let used: BTreeSet<_> = references.into_iter().filter_map(|it| ImageDigest::of_reference(it)).collect();
+        let used: BTreeSet<_> = references.into_iter().filter_map(|image| ImageDigest::of_reference(image)).collect();
         for (digest, request) in &mut record.requests {
-            if std::mem::replace(&mut request.has_task, used.contains(digest)) != request.has_task {
+            let has_task = used.contains(digest);
+            if has_task != request.has_task {
+                request.has_task = has_task;
                 self.next_pass.images.insert(*digest);
             }
         }
@@ -351,7 +378,7 @@ impl Distribution {
         record.close();
         let kept: Vec<ImageDigest> = record.keep.keys().copied().collect();
         for digest in std::mem::take(&mut record.requests).into_keys().chain(kept) {
-            self.change_image(digest, |image| image.set_requester(node, false, false));
+            self.change_image(digest, |image| image.set_requester(node, RequestState::Ended));
         }
     }
 
@@ -365,7 +392,15 @@ impl Distribution {
     }
 }
 
-fn pinned_images<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> BTreeMap<ImageDigest, &'a String> {
+/// Pinned images, each with the reference by which a spec names it.
+type References<'a> = BTreeMap<ImageDigest, &'a String>;
+
+/// Returns the images that the service uses or would roll back to.
+fn service_images(service: &Service) -> References<'_> {
+    pinned_images(service.previous_spec.as_deref().into_iter().chain([&service.spec]))
+}
+
+fn pinned_images<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> References<'a> {
     let references = specs.map(|spec| &spec.task.container.image);
     references.filter_map(|reference| Some((ImageDigest::of_reference(reference)?, reference))).collect()
 }

@@ -18,12 +18,14 @@ pub(super) struct Reachability {
 }
 
 impl Reachability {
+    /// Records that a peer could not connect to the node. That is ignored for a node that has served an image.
     pub(super) fn failed(&mut self, node: NodeId, now: Timestamp) {
         if !self.reached.contains(&node) {
             self.unreachable.insert(node, now + UNREACHABLE_PEER_MEMORY);
         }
     }
 
+    /// Records that a peer got an image from the node.
     pub(super) fn served(&mut self, node: NodeId) {
         self.unreachable.remove(&node);
         self.reached.insert(node);

@@ -42,7 +42,17 @@ pub(super) struct Request {
     pub(super) has_task: bool,
 }
 
+/// What a node's report says about its request for an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestState {
+    Open,
+    /// The request is still open, after a download from the registry that has just failed.
+    RegistryFailed,
+    Ended,
+}
+
 impl NodeImages {
+    /// Begins a session, in which the node has yet to report.
     pub(super) fn open(&mut self, session: SessionId, description: &NodeDescription) {
         self.close();
         self.session = Some(session);
@@ -51,14 +61,20 @@ impl NodeImages {
         self.platform.clone_from(&description.platform);
     }
 
+    /// Forgets what holds for one session only.
     pub(super) fn close(&mut self) {
-        (self.session, self.has_reported, self.is_keep_decided) = (None, false, false);
+        self.session = None;
+        self.has_reported = false;
+        self.is_keep_decided = false;
         self.sent = ImagePlan::default();
     }
 
     /// Returns the node's plan if it differs from the last one in this session.
     pub(super) fn take_plan(&mut self) -> Option<(SessionId, ImagePlan)> {
-        let session = self.session.filter(|_| self.has_reported)?;
+        if !self.has_reported {
+            return None;
+        }
+        let session = self.session?;
         let answer = |(digest, request): (&ImageDigest, &Request)| {
             Some((*digest, ImageAnswer { attempt: request.reported.attempt, source: request.source.clone()? }))
         };
@@ -67,7 +83,11 @@ impl NodeImages {
             grants: self.grants.clone(),
             keep: self.is_keep_decided.then(|| self.keep.values().cloned().collect()),
         };
-        (std::mem::replace(&mut self.sent, plan) != self.sent).then(|| (session, self.sent.clone()))
+        if plan == self.sent {
+            return None;
+        }
+        self.sent = plan.clone();
+        Some((session, plan))
     }
 }
 
@@ -96,6 +116,7 @@ impl Image {
             && self.transfers.is_empty())
     }
 
+    /// Returns whether the record can be dropped.
     pub(super) fn is_empty(&self) -> bool {
         !self.is_in_use() && self.holders.is_empty()
     }
@@ -106,7 +127,10 @@ impl Image {
         digest: ImageDigest,
         nodes: &'a Nodes,
     ) -> impl Iterator<Item = (NodeId, &'a NodeImages, &'a HeldImage)> {
-        self.holders.iter().filter_map(move |id| nodes.get(id).and_then(|it| Some((*id, it, it.held.get(&digest)?))))
+        self.holders.iter().filter_map(move |id| {
+            let node = nodes.get(id)?;
+            Some((*id, node, node.held.get(&digest)?))
+        })
     }
 
     /// Returns the requests of the nodes that may have the image.
@@ -117,15 +141,18 @@ impl Image {
     ) -> impl Iterator<Item = (NodeId, &'a NodeImages, &'a Request)> {
         self.requesters.iter().filter_map(move |id| {
             let node = nodes.get(id)?;
-            let request = node.requests.get(&digest).filter(|it| it.has_task || self.keepers.contains(id))?;
-            Some((*id, node, request))
+            let request = node.requests.get(&digest)?;
+            let is_entitled = request.has_task || self.keepers.contains(id);
+            is_entitled.then_some((*id, node, request))
         })
     }
 
+    /// Returns whether some holder got the image from a registry.
     pub(super) fn is_in_registry(&self, digest: ImageDigest, nodes: &Nodes) -> bool {
         self.copies(digest, nodes).any(|(.., copy)| copy.in_registry)
     }
 
+    /// Records whether a node has the image. A new holder resets the count of registry failures.
     pub(super) fn set_holder(&mut self, node: NodeId, holds: bool) {
         if !holds {
             self.holders.remove(&node);
@@ -134,9 +161,12 @@ impl Image {
         }
     }
 
-    pub(super) fn set_requester(&mut self, node: NodeId, requests: bool, has_registry_failed: bool) {
-        self.registry_failures = self.registry_failures.saturating_add(u32::from(has_registry_failed));
-        if requests {
+    /// Records the state of a node's request. The end of the last request resets the count of registry failures.
+    pub(super) fn set_requester(&mut self, node: NodeId, state: RequestState) {
+        if state == RequestState::RegistryFailed {
+            self.registry_failures = self.registry_failures.saturating_add(1);
+        }
+        if state != RequestState::Ended {
             self.requesters.insert(node);
         } else if self.requesters.remove(&node) && self.requesters.is_empty() {
             self.registry_failures = 0;
@@ -150,7 +180,8 @@ impl Image {
         self.transfers.retain(|(source, _)| *source != node);
     }
 
-    pub(super) fn answer(&mut self, digest: ImageDigest, (node, source): (NodeId, ImageSource), nodes: &mut Nodes) {
+    /// Records the source that was chosen for a node's request.
+    pub(super) fn answer(&mut self, digest: ImageDigest, node: NodeId, source: ImageSource, nodes: &mut Nodes) {
         if source == ImageSource::Nowhere && self.keepers.contains(&node) {
             self.failed_keepers.insert(node);
         }
@@ -169,9 +200,9 @@ impl Image {
         let affected = &self.keepers | &keepers;
         for id in &affected {
             let Some(node) = nodes.get_mut(id) else { continue };
-            match self.services.values().next().filter(|_| keepers.contains(id)) {
-                Some(reference) => node.keep.insert(digest, reference.clone()),
-                None => node.keep.remove(&digest),
+            match self.services.values().next() {
+                Some(reference) if keepers.contains(id) => node.keep.insert(digest, reference.clone()),
+                Some(_) | None => node.keep.remove(&digest),
             };
         }
         // Either the image has its copies or every candidate has failed, so all candidates start afresh.

@@ -64,7 +64,8 @@ struct RegistryDownloads {
 impl<'a> Chooser<'a> {
     fn new(context: &'a SourceContext<'a>) -> Self {
         let SourceContext { digest, image, nodes, tables, reachability, .. } = *context;
-        let (mut online, mut away) = (BTreeSet::new(), Vec::new());
+        let mut online = BTreeSet::new();
+        let mut away = Vec::new();
         for (id, node, _) in image.copies(digest, nodes).filter(|(_, node, _)| node.address.is_some()) {
             if node.has_reported {
                 online.insert((node.grants.len(), id));
@@ -91,7 +92,8 @@ impl<'a> Chooser<'a> {
             };
             let untried = || self.online.iter().copied().filter(|(_, holder)| is_untried(*holder));
             let promising = untried().find(|(_, holder)| !self.is_probably_unreachable(*holder));
-            if let Some((uploads, holder)) = promising.or_else(|| untried().next().filter(|_| needs_peer)) {
+            let last_resort = || if needs_peer { untried().next() } else { None };
+            if let Some((uploads, holder)) = promising.or_else(last_resort) {
                 return self.use_peer(uploads, holder);
             }
             if needs_peer && self.away.iter().any(|holder| is_untried(*holder)) {
@@ -114,7 +116,10 @@ impl<'a> Chooser<'a> {
     }
 
     fn use_peer(&mut self, uploads: usize, holder: NodeId) -> Option<ImageSource> {
-        let node = self.context.nodes.get(&holder).filter(|_| uploads < UPLOADS_PER_NODE)?;
+        if uploads >= UPLOADS_PER_NODE {
+            return None;
+        }
+        let node = self.context.nodes.get(&holder)?;
         let peer = ImagePeer { node: holder, name: node.name.clone(), address: node.address.clone()? };
         self.online.remove(&(uploads, holder));
         self.online.insert((uploads + 1, holder));
@@ -127,10 +132,12 @@ impl<'a> Chooser<'a> {
     fn use_registry(&mut self, node: &'a NodeImages, is_unlimited: bool) -> Option<ImageSource> {
         let downloads = self.downloads.entry(&node.platform).or_default();
         let limit = 2_usize.saturating_pow(self.context.image.registry_failures.saturating_sub(1));
-        (is_unlimited || downloads.all.saturating_sub(downloads.stalled.min(1)) < limit).then(|| {
-            downloads.all += usize::from(node.address.is_some());
-            ImageSource::Registry
-        })
+        let running = downloads.all.saturating_sub(downloads.stalled.min(1));
+        if running >= limit && !is_unlimited {
+            return None;
+        }
+        downloads.all += usize::from(node.address.is_some());
+        Some(ImageSource::Registry)
     }
 }
 

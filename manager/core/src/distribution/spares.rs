@@ -24,19 +24,21 @@ pub(super) struct Choice {
     pub(super) work: usize,
 }
 
+/// Returns the nodes that must keep the image, for any of the three reasons.
 pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tables) -> Choice {
     let mut choice = choose_spares(digest, image, nodes, tables);
-    // A failover must not wait for a download.
+    let mut can_sleep = false;
     for key in image.services.keys() {
         let ObjectKey::Service(id) = key else { continue };
-        let objects =
-            tables.service(*id).into_iter().flat_map(|service| tables.service_protections(&service.spec.name));
-        let standbys = objects.filter_map(|object| Some(object.standby.as_ref()?.copy.node));
+        let Some(service) = tables.service(*id) else { continue };
+        can_sleep |= service.can_sleep();
+        // A failover must not wait for a download.
+        let records = tables.service_protections(&service.spec.name);
+        let standbys = records.filter_map(|record| Some(record.standby.as_ref()?.copy.node));
         choice.keepers.extend(standbys.filter(|id| nodes.get(id).is_some_and(|node| node.has_reported)));
     }
     // Nor must the request that wakes a service.
-    let can_sleep = |key: &ObjectKey| matches!(key, ObjectKey::Service(id) if tables.service(*id).is_some_and(|service| service.can_sleep()));
-    if image.services.keys().any(can_sleep) {
+    if can_sleep {
         let holders = image.copies(digest, nodes).filter(|(id, node, _)| has_room(image, *id, node));
         choice.keepers.extend(holders.map(|(id, ..)| id));
     }
@@ -53,7 +55,8 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
     }
 
     let rank = |(id, node): (NodeId, &NodeImages)| {
-        let (is_keeper, is_fetching) = (image.keepers.contains(&id), image.requesters.contains(&id));
+        let is_keeper = image.keepers.contains(&id);
+        let is_fetching = image.requesters.contains(&id);
         (image.failed_keepers.contains(&id), !is_keeper, !is_fetching, !is_manager(tables, id), node.keep.len(), id)
     };
     let holders =
