@@ -20,16 +20,19 @@ pub use leaf::Leaf;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
+/// The swarm's settings for obtaining certificates from an ACME CA, such as Let's Encrypt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AcmeSettings<'a> {
+    /// The account's contact address. It may be empty.
     pub email: &'a str,
+    /// The URL of the CA's ACME directory.
     pub directory: &'a str,
     /// The roots that the directory's own certificate may have besides the system's, in PEM.
     pub roots: &'a str,
 }
 
 impl<'a> AcmeSettings<'a> {
-    /// Returns `None` unless the user has turned ACME on, and so agreed to the CA's terms.
+    /// Returns the swarm's settings, or `None` unless the user has turned ACME on, and so agreed to the CA's terms.
     #[must_use]
     pub fn of(tables: &'a Tables) -> Option<Self> {
         Self::from_labels(&tables.cluster()?.spec.labels)
@@ -38,7 +41,10 @@ impl<'a> AcmeSettings<'a> {
     pub(crate) fn from_labels(labels: &'a Labels) -> Option<Self> {
         let [email, directory, roots] =
             [ACME_EMAIL, ACME_DIRECTORY, ACME_CA].map(|key| labels.get(key).map(String::as_str));
-        email.or(directory)?;
+        let is_turned_on = email.is_some() || directory.is_some();
+        if !is_turned_on {
+            return None;
+        }
         Some(Self {
             email: email.unwrap_or_default(),
             directory: directory.unwrap_or(LETS_ENCRYPT),
@@ -46,46 +52,50 @@ impl<'a> AcmeSettings<'a> {
         })
     }
 
+    /// Returns the key under which the store has the ACME account.
     #[must_use]
     pub fn subject(&self) -> CertificateSubject {
         CertificateSubject::Account(self.email.to_owned())
     }
 
+    /// Returns the stored account, if it is registered with this CA.
     #[must_use]
     pub fn account<'t>(&self, tables: &'t Tables) -> Option<&'t Issued> {
-        tables.certificate_of(&self.subject()).filter(|account| account.issuer == self.directory)?.issued.as_ref()
+        let account = tables.certificate_of(&self.subject())?;
+        if account.issuer == self.directory { account.issued.as_ref() } else { None }
     }
 }
 
+/// Where the certificate of a host comes from.
 #[derive(Debug, Clone, Copy)]
 pub enum CertificateSource<'a> {
+    /// The secret that a route names, or `None` if it does not exist.
     Secret(Option<&'a Arc<SecretOrConfig>>),
+    /// The swarm's own CA, for a name that no public CA signs.
     SwarmCa,
+    /// The ACME CA, or `None` if ACME is turned off.
     Acme(Option<AcmeSettings<'a>>),
 }
 
-/// Returns `None` if no route of the host has TLS.
+/// Returns where the host's certificate comes from, or `None` if no route of the host has TLS.
 #[must_use]
 pub fn certificate_source<'a>(tables: &'a Tables, host: &str) -> Option<CertificateSource<'a>> {
-    let with_tls = || tables.host_services(host).filter(|(.., is_tls)| *is_tls);
-    with_tls().next()?;
-    if let Some(found) =
-        with_tls().find_map(|(service, spec, _)| Some(secret(tables, &service.spec, spec.certificate.as_ref()?)))
-    {
-        return Some(CertificateSource::Secret(found));
+    let mut has_tls = false;
+    for (service, routes, is_tls) in tables.host_services(host) {
+        if is_tls && let Some(name) = &routes.certificate {
+            return Some(CertificateSource::Secret(secret(tables, &service.spec, name)));
+        }
+        has_tls |= is_tls;
+    }
+    if !has_tls {
+        return None;
     }
     let acme = AcmeSettings::of(tables);
-    let domain = PRIVATE_DOMAINS
-        .into_iter()
-        .find(|domain| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.')));
-    Some(match domain {
-        // These are the names with which a CA of one's own is tried out.
-        Some("test" | "example") if acme.is_some_and(|acme| acme.directory != LETS_ENCRYPT) => {
-            CertificateSource::Acme(acme)
-        }
-        Some(_) => CertificateSource::SwarmCa,
-        None => CertificateSource::Acme(acme),
-    })
+    let is_in = |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let is_private = PRIVATE_DOMAINS.into_iter().any(is_in);
+    // These are the names with which a CA of one's own is tried out.
+    let is_trial = (is_in("test") || is_in("example")) && acme.is_some_and(|acme| acme.directory != LETS_ENCRYPT);
+    Some(if is_private && !is_trial { CertificateSource::SwarmCa } else { CertificateSource::Acme(acme) })
 }
 
 /// Returns the version of a secret whose certificate is for the host. That is an earlier one while a release changes both
@@ -95,7 +105,8 @@ pub(crate) fn fitting_version<'a>(
     secret: &'a SecretOrConfig,
     host: &str,
 ) -> Option<&'a SecretOrConfig> {
-    let fits = |version: &SecretOrConfig| Leaf::without_key(version.spec.data.reveal()).is_ok_and(|it| it.covers(host));
+    let fits =
+        |version: &SecretOrConfig| Leaf::without_key(version.spec.data.reveal()).is_ok_and(|leaf| leaf.covers(host));
     if fits(secret) {
         return Some(secret);
     }
@@ -114,11 +125,13 @@ pub(crate) fn secret<'a>(tables: &'a Tables, service: &ServiceSpec, name: &str) 
     service.stack().and_then(|stack| named(&format!("{stack}_{name}"))).or_else(|| named(name))
 }
 
+/// Returns the swarm's settings for the proxy, or the defaults if its labels are invalid.
 #[must_use]
 pub fn settings(tables: &Tables) -> ProxySettings {
     tables.cluster().and_then(|cluster| ProxySettings::from_labels(&cluster.spec.labels).ok()).unwrap_or_default()
 }
 
+/// Returns whether the settings choose the node to serve routes.
 #[must_use]
 pub fn is_selected(settings: &ProxySettings, node: &Node) -> bool {
     satisfies_all(&settings.nodes, node)

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, FAILOVER_AFTER, Labels, MountKind, SecretOrConfig, Service, ServiceMode, ServiceSpec,
+    ControlError, FAILOVER_AFTER, Labels, MountKind, Node, SecretOrConfig, Service, ServiceMode, ServiceSpec,
     WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 use shoal_syntax::label::{BACKUP_TO, SNAPSHOT_BINDS, SNAPSHOT_SKIP, STANDBY};
@@ -18,44 +18,47 @@ use crate::predicates::is_live;
 use crate::store::Tables;
 use crate::store::mounts::local_mounts;
 
+/// Checks the labels that ask for backups or a standby copy, against the service's spec and the swarm.
 pub(super) fn check_protection(
     tables: &Tables,
     existing: Option<&Service>,
     spec: &ServiceSpec,
     problems: &mut Problems,
 ) {
-    let Some(settings) = check_labels(tables, existing.map(|it| &it.spec.labels), &spec.labels, problems) else {
-        return;
-    };
+    let stored_labels = existing.map(|service| &service.spec.labels);
+    let Some(settings) = check_labels(tables, stored_labels, &spec.labels, problems) else { return };
     let label = if settings.standby.is_some() { STANDBY } else { BACKUP_TO };
     let ServiceMode::Replicated { replicas } = spec.mode else {
         return problems.add(format!("label {label} applies only to replicated services: remove it"));
     };
-    let others = tables.protections().filter(|object| object.service != spec.name).count() as u64;
-    problems.add_if(others.saturating_add(replicas) > PROTECTED_SLOTS_MAX, || {
+    let other_slots = tables.protections().filter(|record| record.service != spec.name).count() as u64;
+    problems.add_if(other_slots.saturating_add(replicas) > PROTECTED_SLOTS_MAX, || {
         format!("label {label}: at most {PROTECTED_SLOTS_MAX} replicas in a swarm can have backups or a standby copy")
     });
     check_mounts(spec, &settings, label, problems);
-    // The label replaces the task, and the new one could not start there.
-    let tasks = existing.iter().flat_map(|service| tables.service_tasks(service.id)).filter(|task| is_live(task));
-    let mut nodes = tasks.filter_map(|task| tables.node(task.node?));
+    // Adding this label replaces each task, and the new task could not start on a node that is too old for it.
     if spec.labels.contains_key(FAILOVER_AFTER)
-        && let Some(old) = nodes.find(|node| node.description.format_version < FormatVersion::V9)
+        && let Some(node) = existing.and_then(|service| node_without_failover(tables, service))
     {
-        problems.add(format!(
-            "label {FAILOVER_AFTER}: node {} runs an older version of shoald: upgrade it",
-            display_name(old)
-        ));
+        let node = display_name(node);
+        problems.add(format!("label {FAILOVER_AFTER}: node {node} runs an older version of shoald: upgrade it"));
     }
-    if settings.standby.is_some() {
-        problems.add_if(WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::No)), || {
-            format!(
-                "label {STANDBY}: a task with a standby copy always waits for its data: remove {WAIT_FOR_VOLUMES}=false"
-            )
-        });
-    }
+    let never_waits = WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::No));
+    problems.add_if(settings.standby.is_some() && never_waits, || {
+        format!(
+            "label {STANDBY}: a task with a standby copy always waits for its data: remove {WAIT_FOR_VOLUMES}=false"
+        )
+    });
 }
 
+/// Returns a node that has one of the service's tasks, and whose version does not support failovers.
+fn node_without_failover<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Node> {
+    let tasks = tables.service_tasks(service.id).filter(|task| is_live(task));
+    let mut nodes = tasks.filter_map(|task| tables.node(task.node?)).map(AsRef::as_ref);
+    nodes.find(|node: &&Node| node.description.format_version < FormatVersion::V9)
+}
+
+/// Checks that snapshots can hold the service's mounts. `label` is the one that asks for snapshots.
 fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: &mut Problems) {
     let mounts = &spec.task.container.mounts;
     let mut sources = Vec::new();
@@ -67,9 +70,9 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
             )),
         }
     }
-    for inner in
-        sources.iter().filter(|inner| sources.iter().filter(|outer| Path::new(inner).starts_with(outer)).count() > 1)
-    {
+    // Each source also begins with itself.
+    let is_nested = |inner: &str| sources.iter().filter(|outer| Path::new(inner).starts_with(outer)).count() > 1;
+    for inner in sources.iter().filter(|source| is_nested(source)) {
         problems.add(format!("label {SNAPSHOT_BINDS}: {inner:?} is part of another listed mount: list only that one"));
     }
     for mount in mounts {
@@ -77,22 +80,24 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
             sources.push(source);
         }
     }
-    for source in sources.iter().filter(|source| source.contains("{{") && source.contains(".Node")) {
+    let depends_on_node = |source: &str| source.contains("{{") && source.contains(".Node");
+    for source in sources.iter().filter(|source| depends_on_node(source)) {
         problems.add(format!(
             "label {label}: mount {source:?} would have another name on another node: remove .Node from its template"
         ));
     }
-    let is_written = |path: &&String| {
-        local_mounts(&spec.task).any(|mount| mount.is_writable && Path::new(mount.target) == Path::new(path))
-    };
-    for path in settings.skipped.iter().filter(is_written) {
+    let written: Vec<_> = local_mounts(&spec.task).filter(|mount| mount.is_writable).collect();
+    let is_written = |path: &str| written.iter().any(|mount| Path::new(mount.target) == Path::new(path));
+    for path in settings.skipped.iter().filter(|path| is_written(path)) {
         problems.add(format!(
             "label {SNAPSHOT_SKIP}: a snapshot always holds the named volume at {path:?}: remove that path"
         ));
     }
-    let written: Vec<_> = local_mounts(&spec.task).filter(|mount| mount.is_writable).collect();
     for device in written.iter().filter_map(|mount| mount.device).filter(|device| device.starts_with("/dev/")) {
-        problems.add(format!("label {label}: a snapshot cannot hold the block device {device}: mount it on the host, and bind a directory in it"));
+        problems.add(format!(
+            "label {label}: a snapshot cannot hold the block device {device}: mount it on the host, and bind a \
+             directory in it"
+        ));
     }
     problems.add_if(written.is_empty() && settings.binds.is_empty(), || {
         format!("label {label}: the service writes to no named local volume: mount one, or list bind mounts in {SNAPSHOT_BINDS}")
@@ -102,7 +107,8 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
     });
 }
 
-/// Returns the settings, if the labels ask for anything.
+/// Checks the labels of a service or the swarm, and the secret that they name. Returns their settings, if they are
+/// valid and ask for backups or a standby copy.
 fn check_labels(
     tables: &Tables,
     stored: Option<&Labels>,
@@ -112,8 +118,9 @@ fn check_labels(
     let settings = match Settings::from_labels(labels) {
         Ok(settings) => settings,
         Err(problem) => {
-            // An earlier release stored any label.
-            problems.add_if(!stored.is_some_and(|stored| are_same(stored, labels)), || problem.into());
+            // An earlier release stored any label, so only a change is refused.
+            let is_unchanged = stored.is_some_and(|stored| are_same(stored, labels));
+            problems.add_if(!is_unchanged, || problem.into());
             return None;
         }
     };
@@ -127,13 +134,13 @@ fn check_labels(
     is_requested(labels).then_some(settings)
 }
 
+/// Checks the labels that ask for backups of the swarm's own state.
 pub(super) fn check_swarm_backups(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
     let mut problems = Problems::default();
-    if let Some(settings) = check_labels(tables, tables.cluster().map(|it| &it.spec.labels), labels, &mut problems) {
-        problems.add_if(settings.standby.is_some(), || {
-            format!("label {STANDBY} applies only to services: add managers instead")
-        });
-    }
+    let stored_labels = tables.cluster().map(|cluster| &cluster.spec.labels);
+    let settings = check_labels(tables, stored_labels, labels, &mut problems);
+    let wants_standby = settings.is_some_and(|settings| settings.standby.is_some());
+    problems.add_if(wants_standby, || format!("label {STANDBY} applies only to services: add managers instead"));
     problems.into_result()
 }
 
@@ -144,7 +151,7 @@ pub(super) fn backup_users<'a>(
 ) -> impl Iterator<Item = (&'a str, &'a String)> {
     let services = tables.services().map(|service| (service.spec.name.as_str(), &service.spec.labels));
     let all = services.chain(tables.cluster().map(|cluster| ("the swarm", &cluster.spec.labels)));
-    let users =
-        all.filter(|(_, labels)| credentials::secret(tables, labels).is_some_and(|found| found.id == secret.id));
+    let names_secret = |labels: &Labels| credentials::secret(tables, labels).is_some_and(|named| named.id == secret.id);
+    let users = all.filter(move |(_, labels)| names_secret(labels));
     users.filter_map(|(name, labels)| Some((name, labels.get(BACKUP_TO)?)))
 }

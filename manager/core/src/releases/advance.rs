@@ -28,10 +28,12 @@ pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, i
     let tasks: usize = services.map(|service| tables.service_task_count(service.id)).sum();
     let elapsed = pending.now().since(revision.since);
     let mut step = ReleaseStep { pending, random, revision: &revision, entries: &entries, elapsed };
-    match revision.state {
-        RevisionState::Reverting => step.watch_revert(),
-        _ if revision.policy.is_atomic && revision.failure.is_some() => step.revert(),
-        _ => step.apply_and_watch(),
+    if revision.state == RevisionState::Reverting {
+        step.watch_revert();
+    } else if revision.policy.is_atomic && revision.failure.is_some() {
+        step.revert();
+    } else {
+        step.apply_and_watch();
     }
     let periods = tasks / RELEASE_POLL_TASKS + if elapsed > RELEASE_STALLED_AFTER { 10 } else { 1 };
     RELEASE_POLL.saturating_mul(u32::try_from(periods).unwrap_or(u32::MAX))
@@ -84,19 +86,32 @@ impl ReleaseStep<'_> {
         }
         // Those that only wait for others are not the cause.
         let slowest = unready.iter().min_by_key(|(entry, _)| entry.stage == EntryStage::Waiting);
-        match (state, slowest) {
-            (RevisionState::Applying, Some((entry, detail))) => {
-                if let Some(timeout) = policy.timeout.filter(|timeout| self.elapsed >= *timeout) {
-                    self.fail(None, failure(&entry.name, &format!("timed out after {timeout:?}: {detail}")));
-                    if !policy.is_atomic {
-                        self.give_up();
-                    }
-                }
+        let is_applying = state == RevisionState::Applying;
+        if is_applying && let Some((entry, detail)) = slowest {
+            return self.check_timeout(entry, detail);
+        }
+        if !due.is_empty() {
+            return;
+        }
+        if has_failed {
+            self.give_up();
+        } else if is_applying {
+            set_state(self.pending, id, RevisionState::Monitoring);
+        } else {
+            self.monitor();
+        }
+    }
+
+    /// Fails the release if it has waited too long for the entry.
+    fn check_timeout(&mut self, entry: &RevisionEntry, detail: &str) {
+        let policy = self.revision.policy;
+        if let Some(timeout) = policy.timeout
+            && self.elapsed >= timeout
+        {
+            self.fail(None, failure(&entry.name, &format!("timed out after {timeout:?}: {detail}")));
+            if !policy.is_atomic {
+                self.give_up();
             }
-            _ if !due.is_empty() => {}
-            _ if has_failed => self.give_up(),
-            (RevisionState::Applying, None) => set_state(self.pending, id, RevisionState::Monitoring),
-            _ => self.monitor(),
         }
     }
 
@@ -188,15 +203,12 @@ impl ReleaseStep<'_> {
     }
 
     fn watch_revert(&mut self) {
+        let may_wait = self.elapsed < self.revision.policy.timeout.unwrap_or(REVERT_WAIT).min(REVERT_WAIT);
         let mut problems = Vec::new();
         for entry in self.entries {
             match progress::of_entry(self.pending.tables(), self.revision, entry) {
                 Readiness::Ready => {}
-                Readiness::Pending(_)
-                    if self.elapsed < self.revision.policy.timeout.unwrap_or(REVERT_WAIT).min(REVERT_WAIT) =>
-                {
-                    return;
-                }
+                Readiness::Pending(_) if may_wait => return,
                 Readiness::Pending(reason) | Readiness::Failed(ReleaseFailure { reason, .. }) => {
                     problems.push(format!("{} has its earlier spec but is not ready: {reason}", entry.name))
                 }

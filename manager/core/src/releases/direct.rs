@@ -22,6 +22,7 @@ use crate::reconcile::readiness::{Readiness, dependencies, failure};
 use crate::store::{PendingState, Tables};
 use crate::versions::{check_managers, in_use};
 
+/// Creates a service, whose tasks wait until its dependencies are ready.
 pub(crate) fn create(
     pending: &mut PendingState,
     random: &mut Random,
@@ -38,6 +39,7 @@ pub(crate) fn create(
     Ok(reply)
 }
 
+/// Updates a service or rolls it back. Rolling back a canary also reverts the release that started it.
 pub(crate) fn update(
     pending: &mut PendingState,
     random: &mut Random,
@@ -85,6 +87,7 @@ pub(crate) fn update(
     Ok(reply)
 }
 
+/// Removes a service.
 pub(crate) fn remove(
     pending: &mut PendingState,
     random: &mut Random,
@@ -96,7 +99,8 @@ pub(crate) fn remove(
     Ok(ControlReply::ServiceRemoved { warnings: Vec::new() })
 }
 
-/// Checks only the labels that change, because an earlier release stored any value.
+/// Checks the labels for one-off jobs and dependencies. Only those that change are checked, because an earlier release
+/// stored any value.
 pub(super) fn check_labels(
     tables: &Tables,
     before: Option<&ServiceSpec>,
@@ -118,11 +122,8 @@ pub(super) fn check_labels(
 /// and with an older version, the client may have sent back an earlier count.
 fn check_manual_scaling(service: &Service, seen: Version, spec: &ServiceSpec) -> Result<(), ControlError> {
     let Some(settings) = service.autoscale() else { return Ok(()) };
-    let is_deliberate = seen == service.meta.version
-        && spec.stack().is_none()
-        && spec.mode != service.mode()
-        && spec.mode != service.spec.mode;
-    if !is_deliberate || *spec != (ServiceSpec { mode: spec.mode.clone(), ..service.spec.clone() }) {
+    let is_deliberate = seen == service.meta.version && spec.stack().is_none() && spec.mode != service.mode();
+    if !is_deliberate || !changes_only_mode(&service.spec, spec) {
         return Ok(());
     }
     let text = format!(
@@ -132,6 +133,11 @@ fn check_manual_scaling(service: &Service, seen: Version, spec: &ServiceSpec) ->
     Err(ControlError::new(ControlErrorKind::FailedPrecondition, text))
 }
 
+fn changes_only_mode(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    before.mode != after.mode && *after == ServiceSpec { mode: after.mode.clone(), ..before.clone() }
+}
+
+/// Holds the service's tasks back if its dependencies are not ready, and releases them otherwise.
 fn hold(pending: &mut PendingState, service: &Service) {
     let is_held = dependencies(pending.tables(), &service.spec) != Readiness::Ready;
     if is_held != service.is_held {
@@ -139,6 +145,7 @@ fn hold(pending: &mut PendingState, service: &Service) {
     }
 }
 
+/// Adds a change of one service to its stack's history. Changes by one author in quick succession share a revision.
 fn record(pending: &mut PendingState, random: &mut Random, before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) {
     // A service whose stack label changes leaves one stack and joins another.
     if before.zip(after).is_some_and(|(before, after)| before.stack() != after.stack()) {
@@ -185,8 +192,7 @@ fn override_release(
     after: Option<&ServiceSpec>,
 ) {
     if let (Some(before), Some(after)) = (before, after)
-        && before.mode != after.mode
-        && *after == (ServiceSpec { mode: after.mode.clone(), ..before.clone() })
+        && changes_only_mode(before, after)
     {
         if active.policy.is_atomic || !entry.is_applied() {
             pending.change(entry.id, |entry| {

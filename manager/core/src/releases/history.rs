@@ -32,15 +32,16 @@ pub(super) fn next_revision(pending: &PendingState, id: RevisionId, stack: &str)
     }
 }
 
+/// Returns the name of the user whose request is being handled, or an empty string.
 pub(super) fn author(pending: &PendingState) -> &str {
     pending.author.as_ref().map_or("", |author| &author.name)
 }
 
+/// Returns a waiting entry without `pre_start` steps, without storing it.
 pub(super) fn new_entry(
     pending: &PendingState,
     random: &mut Random,
     revision: RevisionId,
-
     before: Option<&ServiceSpec>,
     after: Option<&ServiceSpec>,
 ) -> RevisionEntry {
@@ -56,6 +57,7 @@ pub(super) fn new_entry(
     }
 }
 
+/// Changes a revision's state, and records since when it has it.
 pub(super) fn set_state(pending: &mut PendingState, revision: RevisionId, state: RevisionState) {
     let now = pending.now();
     pending.change(revision, |revision| {

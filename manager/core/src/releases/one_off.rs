@@ -59,6 +59,7 @@ pub(super) fn run_hook(
     Ok(find_service(pending.tables(), &name)?.id)
 }
 
+/// Removes the job of a service's `pre_start` steps, if it has one.
 pub(super) fn remove_hook(pending: &mut PendingState, parent: &str) {
     let name = hook_name(parent);
     if job_named(pending.tables(), &name).is_some() {
@@ -86,6 +87,7 @@ fn job_name(parent: &str, suffix: &str) -> String {
     name.chars().skip(excess).skip_while(|first| !first.is_ascii_alphanumeric()).collect()
 }
 
+/// Returns the spec of a job that runs the command once, with the settings of `parent`.
 pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> ServiceSpec {
     let mut task = parent.task.clone();
     task.restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };

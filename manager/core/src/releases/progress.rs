@@ -50,14 +50,13 @@ fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, sinc
             last_failure(tables, service, since).unwrap_or_else(|| failure(&service.spec.name, &status.message)),
         );
     }
-    if revision.policy.is_atomic
-        && service.canary.is_none()
-        && !tolerates_failures(service)
-        && let Some(failure) = last_failure(tables, service, since)
-// Tasks of the stable version were also created while a canary ran.
-&& failure.task.and_then(|task| tables.task(task)).is_none_or(|task| is_current(tables, service, task))
-    {
-        return Readiness::Failed(failure);
+    let is_any_failure_fatal = revision.policy.is_atomic && service.canary.is_none() && !tolerates_failures(service);
+    if is_any_failure_fatal && let Some(failure) = last_failure(tables, service, since) {
+        // Tasks of the stable version were also created while a canary ran.
+        let task = failure.task.and_then(|task| tables.task(task));
+        if task.is_none_or(|task| is_current(tables, service, task)) {
+            return Readiness::Failed(failure);
+        }
     }
     readiness(tables, service, Condition::Healthy)
 }

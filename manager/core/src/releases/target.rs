@@ -1,12 +1,10 @@
 //! Turns the target of a release into the spec that each of its services should have.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use shoal_proto::model::{
     ControlError, ControlErrorKind, OneOff, Release, ReleaseTarget, RevisionOrigin, RevisionState, STACK_LABEL,
     ServiceSpec, StackRevision, StackSpecs,
 };
+use std::collections::BTreeMap;
 
 use super::services::{preserve_list_order, resolve_network_names};
 use super::view;
@@ -18,6 +16,7 @@ use crate::reconcile::scale::keep_replicas;
 use crate::rotation::{check_not_removed, keep_secrets};
 use crate::store::{PendingState, Tables};
 
+/// What a release should make of its stack.
 pub(super) struct Target {
     pub(super) origin: RevisionOrigin,
     /// `None` removes the service. Those that are not named stay as they are.
@@ -27,7 +26,7 @@ pub(super) struct Target {
     pub(super) actions: Vec<String>,
 }
 
-/// Also writes the networks, secrets and configs, which affects no running task.
+/// Returns the release's target. Also writes its networks, secrets and configs, which affects no running task.
 pub(super) fn resolve(
     pending: &mut PendingState,
     random: &mut Random,
@@ -52,7 +51,9 @@ pub(super) fn resolve(
         }
     };
     for (name, spec) in &mut target.services {
-        spec.iter_mut().for_each(|spec| confine_for_author(pending, spec));
+        if let Some(spec) = spec {
+            confine_for_author(pending, spec);
+        }
         let Some(current) = pending.tables().service_named(name) else { continue };
         if current.spec.stack() != Some(stack) || current.spec.is_one_off() {
             let text = format!(
@@ -132,21 +133,18 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
     };
     let revisions = tables.stack_revisions(stack);
     let is_whole = |revision: &StackRevision| tables.entries_of(revision.id).iter().all(|entry| entry.is_applied());
+    let is_in_effect =
+        |revision: &StackRevision| !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted);
+    let is_good = |revision: &StackRevision| {
+        let was_interrupted = revision.policy.is_atomic && revision.state == RevisionState::Superseded;
+        revision.failure.is_none() && !was_interrupted && is_whole(revision)
+    };
     let chosen = match number {
         Some(number) => view::find(tables, stack, number)?,
         None => {
-            let in_effect = revisions
-                .iter()
-                .rev()
-                .filter(|it| !matches!(it.state, RevisionState::Reverting | RevisionState::Reverted));
-            let is_good = |it: &&Arc<StackRevision>| {
-                it.failure.is_none() && is_whole(it) && !(it.policy.is_atomic && it.state == RevisionState::Superseded)
-            };
-            in_effect
-                .skip(1)
-                .find(is_good)
-                .cloned()
-                .ok_or_else(|| refuse(format!("stack {stack} has no earlier revision to return to")))?
+            let mut earlier = revisions.iter().rev().filter(|revision| is_in_effect(revision)).skip(1);
+            let last_good = earlier.find(|revision| is_good(revision)).cloned();
+            last_good.ok_or_else(|| refuse(format!("stack {stack} has no earlier revision to return to")))?
         }
     };
     if !is_whole(&chosen) {

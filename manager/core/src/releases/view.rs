@@ -11,6 +11,7 @@ use super::progress;
 use crate::reconcile::readiness::Readiness;
 use crate::store::Tables;
 
+/// Returns one revision of a stack, or all. The status of a canary includes the leader's evidence.
 pub(crate) fn list(
     tables: &Tables,
     with_evidence: &dyn Fn(&Service) -> Service,
@@ -22,9 +23,8 @@ pub(crate) fn list(
         None => tables.stack_revisions(stack),
     };
     let mut views: Vec<_> = revisions.iter().map(|revision| of(tables, revision)).collect();
-    for (entry, status) in
-        views.iter_mut().filter(|view| view.revision.state.is_active()).flat_map(|view| &mut view.entries)
-    {
+    let active = views.iter_mut().filter(|view| view.revision.state.is_active());
+    for (entry, status) in active.flat_map(|view| &mut view.entries) {
         if entry.is_applied()
             && let Some(service) = tables.service_named(&entry.name).filter(|service| service.canary.is_some())
             && let Some(update) = with_evidence(service).update_status
@@ -35,23 +35,22 @@ pub(crate) fn list(
     Ok(ControlReply::Revisions(views))
 }
 
+/// Returns the stack's revision with this number.
 pub(super) fn find(tables: &Tables, stack: &str, number: u64) -> Result<Arc<StackRevision>, ControlError> {
     let missing = || {
-        ControlError::new(
-            ControlErrorKind::NotFound,
-            format!("stack {stack} has no revision {number}: see `shoal stack history {stack}`"),
-        )
+        let text = format!("stack {stack} has no revision {number}: see `shoal stack history {stack}`");
+        ControlError::new(ControlErrorKind::NotFound, text)
     };
     tables.stack_revisions(stack).into_iter().find(|revision| revision.number == number).ok_or_else(missing)
 }
 
+/// Describes a revision, with its entries in the order of their dependencies.
 pub(super) fn of(tables: &Tables, revision: &StackRevision) -> RevisionView {
     let with_status = |entry: Arc<RevisionEntry>| (RevisionEntry::clone(&entry), status(tables, revision, &entry));
     let entries: Vec<_> = in_order(tables, revision).into_iter().map(with_status).collect();
     let attachments = entries.iter().flat_map(|(entry, _)| entry.specs()).flat_map(|spec| &spec.task.networks);
-    let networks = attachments
-        .filter_map(|it| Some((it.target.clone(), tables.resolve_network(&it.target)?.spec.name.clone())))
-        .collect();
+    let with_name = |target: &String| Some((target.clone(), tables.resolve_network(target)?.spec.name.clone()));
+    let networks = attachments.filter_map(|attachment| with_name(&attachment.target)).collect();
     RevisionView { revision: revision.clone(), entries, networks, actions: Vec::new(), warnings: Vec::new() }
 }
 
@@ -88,12 +87,8 @@ fn in_order(tables: &Tables, revision: &StackRevision) -> Vec<Arc<RevisionEntry>
         } else if seen.insert(entry.id) {
             let needed = entry.after.as_ref().and_then(|spec| spec.dependencies().ok()).unwrap_or_default();
             open.push((entry, true));
-            open.extend(
-                needed
-                    .iter()
-                    .rev()
-                    .filter_map(|(name, _)| Some((tables.entry_named(revision.id, name)?.clone(), false))),
-            );
+            let needed = needed.iter().rev().filter_map(|(name, _)| tables.entry_named(revision.id, name));
+            open.extend(needed.map(|entry| (Arc::clone(entry), false)));
         }
     }
     sorted

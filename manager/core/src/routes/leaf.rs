@@ -19,6 +19,8 @@ pub struct Leaf {
 }
 
 impl Leaf {
+    /// Parses a chain, and checks that the key in the same PEM belongs to its first certificate.
+    ///
     /// # Errors
     /// Fails with a message for the user unless the PEM has a chain and its key.
     pub fn parse(pem: &[u8]) -> Result<Self, String> {
@@ -32,7 +34,7 @@ impl Leaf {
         }
     }
 
-    /// Skips the check of the key, which is slow.
+    /// Like [`Self::parse`], but skips the check of the key, which is slow.
     pub(crate) fn without_key(pem: &[u8]) -> Result<Self, String> {
         // The parser's errors can quote the file.
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::pem(pem).as_bytes()).collect();
@@ -40,7 +42,7 @@ impl Leaf {
         let (_, parsed) =
             x509_parser::parse_x509_certificate(&der).map_err(|error| format!("invalid certificate: {error}"))?;
         let mut names = Vec::new();
-        for name in parsed.subject_alternative_name().iter().flatten().flat_map(|it| &it.value.general_names) {
+        for name in parsed.subject_alternative_name().iter().flatten().flat_map(|list| &list.value.general_names) {
             if let GeneralName::DNSName(name) = name {
                 names.push(name.escape_debug().to_string());
             }
@@ -51,11 +53,15 @@ impl Leaf {
         Ok(Self { der, names, not_before, not_after })
     }
 
+    /// Returns whether a client would accept the certificate for the host, which may be a wildcard.
     pub(crate) fn covers(&self, host: &str) -> bool {
         let Ok(name) = ServerName::try_from(host.replace('*', "any")) else { return false };
-        ParsedCertificate::try_from(&self.der).is_ok_and(|it| rustls::client::verify_server_name(&it, &name).is_ok())
+        ParsedCertificate::try_from(&self.der)
+            .is_ok_and(|leaf| rustls::client::verify_server_name(&leaf, &name).is_ok())
     }
 
+    /// Returns when the certificate expires.
+    ///
     /// # Errors
     /// Fails with a message for the user if the certificate is for other hosts.
     pub fn expiry_for(&self, host: &str) -> Result<Timestamp, String> {

@@ -20,6 +20,7 @@ use crate::reconcile::{execute, execute_all, scale};
 use crate::releases::canary;
 use crate::store::{Change, PendingState, Slot, Tables};
 
+/// The leader's memory about canaries and autoscaled services.
 #[derive(Debug, Default)]
 pub(crate) struct Controller {
     comparisons: BTreeMap<ServiceId, Comparison>,
@@ -31,6 +32,7 @@ pub(crate) struct Controller {
     scale_at: Timestamp,
 }
 
+/// The evidence about one canary.
 #[derive(Debug)]
 struct Comparison {
     id: Version,
@@ -68,12 +70,14 @@ impl Comparison {
 }
 
 impl Controller {
+    /// Starts a term without evidence or samples.
     pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
         let mut controller = Self::default();
         tables.services().for_each(|service| controller.track(service.id, Some(service), now));
         controller
     }
 
+    /// Follows a committed change of a service, or of a canary's task.
     pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables, now: Timestamp) {
         if let Change::Service(service) = change
             && let Some(id) = service.id(|service| service.id)
@@ -97,7 +101,8 @@ impl Controller {
         let known = self.comparisons.remove(&id);
         let Some(canary) = service.and_then(|service| service.canary.as_ref()) else { return };
         self.changed.insert(id);
-        if canary.stage != CanaryStage::Starting && canary.share != Share::NONE {
+        let gets_traffic = canary.stage != CanaryStage::Starting && canary.share != Share::NONE;
+        if gets_traffic {
             let fresh = || Comparison { id: canary.id, since: now, judge: Judge::new(canary.share) };
             self.comparisons.insert(id, known.filter(|known| known.id == canary.id).unwrap_or_else(fresh));
         }
@@ -129,7 +134,8 @@ impl Controller {
         requested
     }
 
-    /// A node that connects may have had requests that it could not report.
+    /// Postpones the sleep of all services, because a node that connects may have had requests that it could not
+    /// report.
     pub(crate) fn on_session(&mut self, now: Timestamp) {
         self.scalers.values_mut().for_each(|scaler| scaler.on_request(now));
     }
@@ -167,7 +173,8 @@ impl Controller {
             let first = tables.service_tasks(*id).find(|task| is_live(task) && !service.is_canary_slot(task.slot));
             let mut scaled = Service::clone(service);
             scale::set(&mut scaled, replicas, &reason);
-            if let (0, Some(scale), Some(task)) = (replicas, &mut scaled.scale, first) {
+            let falls_asleep = replicas == 0;
+            if falls_asleep && let (Some(scale), Some(task)) = (&mut scaled.scale, first) {
                 scale.last_node = task.node;
                 scale.last_slot = Some(task.slot);
             }
@@ -178,8 +185,9 @@ impl Controller {
     /// Returns the service with the evidence about its canary in the update status.
     pub(crate) fn with_evidence(&self, service: &Service) -> Service {
         let mut shown = service.clone();
-        if let (Some(comparison), Some(_), Some(status)) =
-            (self.comparisons.get(&service.id), &service.canary, &mut shown.update_status)
+        if service.canary.is_some()
+            && let Some(comparison) = self.comparisons.get(&service.id)
+            && let Some(status) = &mut shown.update_status
         {
             status.message = canary::message(service, Some(&comparison.judge.evidence()));
         }

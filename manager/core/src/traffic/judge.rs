@@ -17,15 +17,17 @@ use crate::limits::{
 /// The alternatives: how many times as likely the canary is to have an event.
 const ODDS: [f64; 5] = [1.5, 2.0, 4.0, 10.0, 50.0];
 
+/// What the evidence says about a canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Wait,
     TooLittleTraffic,
     Promote,
-    /// The text completes "the canary ...".
+    /// The canary is worse. The text completes "the canary ...".
     RollBack(&'static str),
 }
 
+/// The likelihood ratio of each alternative in [`ODDS`].
 #[derive(Debug)]
 struct SequentialTest([f64; ODDS.len()]);
 
@@ -53,6 +55,7 @@ struct ErrorBatch {
     distinct: f64,
 }
 
+/// The test for one kind of fault.
 #[derive(Debug)]
 struct FaultTest {
     fault: RequestFault,
@@ -115,14 +118,15 @@ impl FaultTest {
         let CanaryCounts { stable, canary } = total;
         let does_stable_work = stable.requests > 0 && stable.rate(self.fault) < 0.25;
         let failures = canary.faults(self.fault).count;
-        if failures >= FAILURES_AT_START.max(canary.requests) && canary.successes() == 0 && does_stable_work {
+        let has_always_failed = failures >= FAILURES_AT_START.max(canary.requests) && canary.successes() == 0;
+        if has_always_failed && does_stable_work {
             return Some(always);
         }
         (self.test.ratio() > ALARM_RATIO && self.is_worse(total)).then_some(more)
     }
 }
 
-/// Times are measured from the start of the comparison.
+/// The comparison of one canary with the stable version. Times are measured from its start.
 #[derive(Debug)]
 pub struct Judge {
     share: Share,
@@ -134,6 +138,7 @@ pub struct Judge {
 }
 
 impl Judge {
+    /// Starts a comparison with a canary that should get this share of the requests.
     #[must_use]
     pub fn new(share: Share) -> Self {
         Self {
@@ -174,12 +179,14 @@ impl Judge {
         self.latency_due = now + Duration::from_secs(1);
     }
 
-    /// Sticky sessions make it differ from the label's share, which counts as much as 100 requests.
+    /// Returns the fraction of requests that the canary got. Sticky sessions make it differ from the label's share,
+    /// which counts as much as 100 requests.
     fn actual_share(&self) -> f64 {
         let canary = self.total.canary.requests as f64;
         (canary + self.share.percent()) / (canary + self.total.stable.requests as f64 + 100.0)
     }
 
+    /// Returns what the evidence so far allows. A suspect canary needs more requests and more time to be promoted.
     pub fn verdict(&mut self, now: Duration) -> Verdict {
         self.close_fault_batches(now);
         if let Some(fault) = self.faults.iter().find_map(|test| test.alarm(&self.total)) {
@@ -189,7 +196,8 @@ impl Judge {
             return Verdict::RollBack("was slower");
         }
         let (requests, time) = if self.is_suspect() { PROMOTE_SUSPECT_AFTER } else { PROMOTE_AFTER };
-        match self.total.canary.successes() >= requests {
+        let has_enough_requests = self.total.canary.successes() >= requests;
+        match has_enough_requests {
             true if now >= time => Verdict::Promote,
             false if now >= INCONCLUSIVE_AFTER => Verdict::TooLittleTraffic,
             _ => Verdict::Wait,
@@ -201,6 +209,7 @@ impl Judge {
         self.faults.iter().any(|test| test.is_suspect(&self.total)) || self.latency.ratio() > 1.0
     }
 
+    /// Describes the counts of both versions for the user.
     #[must_use]
     pub fn evidence(&self) -> String {
         let CanaryCounts { stable, canary } = self.total;

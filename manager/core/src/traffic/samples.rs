@@ -15,6 +15,7 @@ use crate::routes::{is_selected, settings};
 use crate::store::Tables;
 use crate::store::mounts::has_local_volumes;
 
+/// The concurrent requests that each proxy has reported, and the CPU use of each task.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     proxies: BTreeMap<NodeId, (Timestamp, BTreeMap<ServiceId, u64>)>,
@@ -35,6 +36,7 @@ struct TaskSample {
 }
 
 impl Samples {
+    /// Records a node's report.
     pub(super) fn add(&mut self, tables: &Tables, node: NodeId, mut report: LoadReport, now: Timestamp) {
         if let Some(mut requests) = report.requests {
             requests.retain(|service, _| tables.service(*service).is_some());
@@ -63,6 +65,7 @@ impl Samples {
         self.oldest_report = self.proxies.values().map(|(at, _)| *at).min().unwrap_or_default();
     }
 
+    /// Returns the service's load, and why it must not shrink or sleep.
     pub(super) fn load(
         &self,
         tables: &Tables,
@@ -82,6 +85,7 @@ impl Samples {
         }
     }
 
+    /// Adds up the tasks' CPU use. A task that is starting up counts for no more than the busiest of the others.
     fn cores(&self, running: &[&Task], target: f64, now: Timestamp) -> f64 {
         let mut warm = Vec::new();
         let mut new = Vec::new();
@@ -139,8 +143,11 @@ impl Samples {
                 return Some("no node serves routes".to_owned());
             }
         }
-        settings.cpu?;
-        let unsampled = running.iter().find(|task| !self.tasks.contains_key(&task.id))?;
-        Some(format!("the CPU use of {} is unknown", task_name(unsampled)))
+        if settings.cpu.is_some()
+            && let Some(unsampled) = running.iter().find(|task| !self.tasks.contains_key(&task.id))
+        {
+            return Some(format!("the CPU use of {} is unknown", task_name(unsampled)));
+        }
+        None
     }
 }

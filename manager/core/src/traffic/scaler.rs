@@ -28,6 +28,7 @@ impl Load {
         for_requests.max(settings.cpu.map_or(0.0, |target| self.cores / target))
     }
 
+    /// Describes the load that the settings have a target for.
     pub(super) fn describe(&self, settings: &AutoscaleSettings) -> String {
         let requests = settings
             .requests
@@ -37,6 +38,7 @@ impl Load {
     }
 }
 
+/// The recent load of one service that is awake.
 #[derive(Debug)]
 pub struct Scaler {
     /// The sliding maximum of the replicas that were needed: their numbers fall as the times rise.
@@ -46,12 +48,13 @@ pub struct Scaler {
 }
 
 impl Scaler {
-    /// Nothing is known about the time before `now`, so all replicas count as needed.
+    /// Starts without a history, so all replicas count as needed until `now`.
     #[must_use]
     pub fn new(replicas: u64, now: Timestamp) -> Self {
         Self { needed: [(now, replicas)].into(), high_since: None, active_at: now }
     }
 
+    /// Restarts the idle time after which the service sleeps.
     pub fn on_request(&mut self, now: Timestamp) {
         self.active_at = now;
     }
@@ -80,10 +83,9 @@ impl Scaler {
         }
 
         let relative = tasks / replicas as f64;
-        self.high_since = (relative > HIGH_LOAD).then_some(self.high_since.unwrap_or(now));
-        let must_grow =
-            relative >= SURGE_LOAD || self.high_since.is_some_and(|since| now.since(since) >= SCALE_UP_DELAY);
-        if must_grow && replicas < settings.max {
+        self.high_since = if relative > HIGH_LOAD { self.high_since.or(Some(now)) } else { None };
+        let has_stayed_high = self.high_since.is_some_and(|since| now.since(since) >= SCALE_UP_DELAY);
+        if (relative >= SURGE_LOAD || has_stayed_high) && replicas < settings.max {
             self.high_since = None;
             return Some((within_range(tasks), load.describe(settings)));
         }
