@@ -251,9 +251,14 @@ pub(crate) fn awaits_client(service: &Service) -> bool {
     service.is_held && service.spec.is_one_off()
 }
 
+/// Returns the state of the service's latest update or rollback, if it has had one.
+pub(crate) fn update_state(service: &Service) -> Option<UpdateState> {
+    service.update_status.as_ref().map(|status| status.state)
+}
+
 /// Returns the spec that a new canary would be compared with. That of a paused update has failed.
 pub(crate) fn baseline(service: &Service) -> (&ServiceSpec, Version) {
-    let is_paused = service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Paused);
+    let is_paused = update_state(service) == Some(UpdateState::Paused);
     match (&service.previous_spec, service.previous_spec_version) {
         (Some(spec), Some(version)) if is_paused => (spec, version),
         _ => service.stable_spec(),

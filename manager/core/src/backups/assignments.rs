@@ -14,17 +14,18 @@ use super::credentials;
 use super::slot::users_of;
 use crate::store::Tables;
 use crate::volumes::identity::required_identity;
-use crate::volumes::protected::Subject;
+use crate::volumes::protected::ProtectedSlot;
 
+/// Returns the issued jobs in which a node takes part, as performer or as receiver.
 pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
     let issued = tables.node_data_jobs(node).filter(|(_, job)| job.issued_at.is_some());
-    issued.map(|(object, job)| (job.id, Arc::new(assignment(tables, object, job)))).collect()
+    issued.map(|(record, job)| (job.id, Arc::new(assignment(tables, record, job)))).collect()
 }
 
-fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAssignment {
-    let subject = Subject::new(tables, object);
-    let allowed_tasks = subject.tasks_for_commands(job.node);
-    let Subject { settings, labels, .. } = subject;
+fn assignment(tables: &Tables, record: &Protection, job: &DataJob) -> DataJobAssignment {
+    let slot = ProtectedSlot::new(tables, record);
+    let allowed_tasks = slot.tasks_for_commands(job.node);
+    let ProtectedSlot { settings, labels, .. } = slot;
     let mut commands = Vec::new();
     if matches!(job.work, DataWork::Backup { .. }) {
         commands.extend(settings.backup.and_then(|backup| backup.command));
@@ -33,7 +34,7 @@ fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAss
     let interval = settings.standby.map(|standby| standby.interval).unwrap_or_default();
     let uses_repository = job.work.locks_repository() || matches!(job.work, DataWork::Restore { .. });
     let receiver = job.nodes().nth(1).and_then(|node| tables.node(node));
-    let mut repository = if uses_repository { repository(tables, object).ok() } else { None };
+    let mut repository = if uses_repository { repository(tables, record).ok() } else { None };
     // An older node would apply retention to manual backups, and to those of other swarms.
     let is_old = tables.node(job.node).is_some_and(|node| node.description.format_version < FormatVersion::V12);
     if is_old && let Some(repository) = &mut repository {
@@ -42,8 +43,8 @@ fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAss
     DataJobAssignment {
         job: job.clone(),
         confinement: labels.and_then(Confinement::from_labels),
-        identities: expected_identities(tables, object, job),
-        subject: object.subject(),
+        identities: expected_identities(tables, record, job),
+        subject: record.subject(),
         snapshot: SnapshotOptions {
             commands,
             allowed_tasks,
@@ -57,17 +58,21 @@ fn assignment(tables: &Tables, object: &Protection, job: &DataJob) -> DataJobAss
 }
 
 /// Returns the data that a job may accept as the continuation of a copy.
-fn expected_identities(tables: &Tables, object: &Protection, job: &DataJob) -> DataIdentities {
+fn expected_identities(tables: &Tables, record: &Protection, job: &DataJob) -> DataIdentities {
     let mut expected = DataIdentities::new();
     match job.work {
         DataWork::Sync { .. } | DataWork::Confirm { .. } => {
-            expected.extend(object.standby.iter().flat_map(|standby| standby.point.identities.clone()));
+            if let Some(standby) = &record.standby {
+                expected.clone_from(&standby.point.identities);
+            }
         }
         DataWork::Backup { may_begin_series: false, .. } => {
             // A directory has no volume record.
-            expected.extend(object.backup.iter().flat_map(|point| point.identities.clone()));
-            expected
-                .retain(|name, _| job.trees.iter().any(|it| matches!(it, Tree::Directory { .. }) && it.name() == name));
+            if let Some(point) = &record.backup {
+                expected.clone_from(&point.identities);
+            }
+            let directories = || job.trees.iter().filter(|tree| matches!(tree, Tree::Directory { .. }));
+            expected.retain(|name, _| directories().any(|tree| tree.name() == name));
         }
         DataWork::Backup { .. } => {}
         DataWork::Check
@@ -91,8 +96,8 @@ fn expected_identities(tables: &Tables, object: &Protection, job: &DataJob) -> D
 ///
 /// # Errors
 /// Returns a message for the user if it has none.
-pub fn repository(tables: &Tables, object: &Protection) -> Result<Repository, String> {
-    let Subject { settings, labels, .. } = Subject::new(tables, object);
+pub fn repository(tables: &Tables, record: &Protection) -> Result<Repository, String> {
+    let ProtectedSlot { settings, labels, .. } = ProtectedSlot::new(tables, record);
     let backup = settings
         .backup
         .ok_or_else(|| format!("it has no repository: set the labels {BACKUP_TO} and {BACKUP_SECRET}"))?;

@@ -24,6 +24,7 @@ use crate::store::{Change, PendingState, Tables};
 use crate::versions::in_use;
 use crate::volumes::protected::check_node;
 
+/// The leader's memory about backups and standby copies.
 #[derive(Debug, Default)]
 pub(crate) struct Controller {
     pub(crate) reports: DataJobReports,
@@ -35,12 +36,13 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
+    /// Notes the records that a committed change makes due or missing.
     pub(crate) fn on_change(&mut self, change: &Change) {
         let labels = match change {
-            Change::Service(it) => it.after.as_ref().map(|service| &service.spec.labels),
-            Change::Cluster(it) => it.after.as_ref().map(|cluster| &cluster.spec.labels),
-            Change::Task(it) if it.before.is_none() => it.after.as_ref().map(|task| &task.service_labels),
-            Change::Protection(it) => return self.due.extend(it.id(|object| object.id)),
+            Change::Service(update) => update.after.as_ref().map(|service| &service.spec.labels),
+            Change::Cluster(update) => update.after.as_ref().map(|cluster| &cluster.spec.labels),
+            Change::Task(update) if update.before.is_none() => update.after.as_ref().map(|task| &task.service_labels),
+            Change::Protection(update) => return self.due.extend(update.id(|record| record.id)),
             _ => None,
         };
         if labels.is_some_and(is_requested) {
@@ -50,18 +52,21 @@ impl Controller {
 
     /// Records a node's reports. Those on jobs that it does not perform are ignored.
     pub(crate) fn record(&mut self, tables: &Tables, node: NodeId, mut reports: DataJobReports) {
-        for (object, job) in tables.node_data_jobs(node).filter(|(_, job)| job.node == node && job.issued_at.is_some())
+        for (record, job) in tables.node_data_jobs(node).filter(|(_, job)| job.node == node && job.issued_at.is_some())
         {
             let Some(mut report) = reports.remove(&job.id) else { continue };
             match &mut report.result {
                 Some(Err(error)) => shorten(error),
                 Some(Ok(details)) => {
-                    details.backup.iter_mut().map(|(id, _)| id).chain([&mut details.warning]).for_each(shorten)
+                    shorten(&mut details.warning);
+                    if let Some((id, _)) = &mut details.backup {
+                        shorten(id);
+                    }
                 }
                 None => {}
             }
             self.reports.insert(job.id, report);
-            self.due.insert(object.id);
+            self.due.insert(record.id);
         }
     }
 
@@ -76,9 +81,9 @@ impl Controller {
         }
         if pending.now() >= self.poll_at {
             self.poll_at = pending.now() + PROTECTION_POLL;
-            self.due.extend(pending.tables().protections().map(|object| object.id));
+            self.due.extend(pending.tables().protections().map(|record| record.id));
             let jobs: BTreeSet<DataJobId> =
-                pending.tables().protections().flat_map(|it| &it.jobs).map(|job| job.id).collect();
+                pending.tables().protections().flat_map(|record| &record.jobs).map(|job| job.id).collect();
             self.reports.retain(|id, _| jobs.contains(id));
         }
         for id in std::mem::take(&mut self.due) {
@@ -94,12 +99,8 @@ impl Controller {
             schedule::decide(&mut draft, wall);
             issue_jobs(&mut draft);
             // The service is down meanwhile, so this does not wait for the next poll.
-            if draft
-                .object
-                .switch
-                .as_ref()
-                .is_some_and(|it| matches!(it.stage, SwitchStage::LastSync | SwitchStage::Stopping))
-            {
+            let stage = draft.record.switch.as_ref().map(|switch| switch.stage);
+            if matches!(stage, Some(SwitchStage::LastSync | SwitchStage::Stopping)) {
                 self.due.insert(id);
             }
             let steps = if is_obsolete(&draft) { vec![Step::DeleteProtection { id }] } else { draft.finish() };
@@ -112,17 +113,15 @@ fn shorten(text: &mut String) {
     text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES));
 }
 
-/// Returns false if the log entry is full.
+/// Creates a record for each slot that needs one. Returns false if the log entry is full.
 fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
     let tables = pending.tables();
     let mut slots = BTreeSet::new();
     if tables.cluster().is_some_and(|cluster| is_requested(&cluster.spec.labels)) {
         slots.insert((String::new(), 0));
     }
-    for service in tables
-        .services()
-        .filter(|it| is_requested(&it.spec.labels) && matches!(it.spec.mode, ServiceMode::Replicated { .. }))
-    {
+    let replicated = tables.services().filter(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
+    for service in replicated.filter(|service| is_requested(&service.spec.labels)) {
         let of_tasks = tables.service_tasks(service.id).filter(|task| is_live(task)).map(|task| task.slot);
         // The first slot can be restored before it has a task.
         slots.extend(of_tasks.chain([1]).map(|slot| (service.spec.name.clone(), slot)));
@@ -154,34 +153,40 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
 }
 
 fn is_obsolete(draft: &Draft<'_>) -> bool {
-    let Draft { object, subject, .. } = draft;
-    let exists = object.slot <= 1 || object.home.is_some() || subject.tasks.iter().any(|task| is_live(task));
-    let is_wanted = exists && subject.labels.is_some_and(is_requested);
+    let Draft { record, slot, .. } = draft;
+    let exists = record.slot <= 1 || record.home.is_some() || slot.has_live_task();
+    let is_wanted = exists && slot.labels.is_some_and(is_requested);
     // The record keeps the task waiting for a node that was lost while it had copies.
-    let is_awaited = object.lost_at.is_some() && subject.service.is_some();
-    !is_wanted && !is_awaited && object.jobs.is_empty() && object.switch.is_none() && object.copies().next().is_none()
+    let is_awaited = record.lost_at.is_some() && slot.service.is_some();
+    let is_busy = !record.jobs.is_empty() || record.switch.is_some();
+    !is_wanted && !is_awaited && !is_busy && record.copies().next().is_none()
 }
 
 /// Removes the jobs that have ended or have lost a node, and acts on their results.
 fn end_jobs(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timestamp) {
-    let tables = draft.tables;
-    for job in draft.object.jobs.clone() {
-        let reported = reports.get(&job.id).and_then(|report| report.result.clone());
-        let result = match (reported, job.work.activity()) {
-            (Some(Ok(details)), _) => Ok(details),
-            (_, None) if tables.node(job.node).is_none() => Ok(DataJobSuccess::default()),
-            (_, None) => continue,
-            (Some(Err(error)), Some(_)) => Err(format!("node {}: {error}", node_name(tables, job.node))),
-            (None, Some(_)) => match job.nodes().find_map(|node| check_node(tables, node).err()) {
-                Some(reason) => Err(reason),
-                None => continue,
-            },
-        };
-        if let Some(index) = draft.object.jobs.iter().position(|listed| listed.id == job.id) {
-            draft.object.jobs.remove(index);
+    for job in draft.record.jobs.clone() {
+        let Some(result) = job_result(draft.tables, reports, &job) else { continue };
+        // The result of an earlier job may have withdrawn this one.
+        if let Some(index) = draft.record.jobs.iter().position(|listed| listed.id == job.id) {
+            draft.record.jobs.remove(index);
             on_result(draft, job, result, wall);
         }
     }
+}
+
+/// Returns `None` while the job goes on. One that follows a decision is retried until it succeeds or its node is removed.
+fn job_result(tables: &Tables, reports: &DataJobReports, job: &DataJob) -> Option<Result<DataJobSuccess, String>> {
+    match reports.get(&job.id).and_then(|report| report.result.clone()) {
+        Some(Ok(details)) => Some(Ok(details)),
+        _ if follows_decision(job) => tables.node(job.node).is_none().then(|| Ok(DataJobSuccess::default())),
+        Some(Err(error)) => Some(Err(format!("node {}: {error}", node_name(tables, job.node)))),
+        None => job.nodes().find_map(|node| check_node(tables, node).err()).map(Err),
+    }
+}
+
+/// Returns whether the job carries out what is committed already, such as publishing or deleting a copy.
+fn follows_decision(job: &DataJob) -> bool {
+    job.work.activity().is_none()
 }
 
 fn on_result(draft: &mut Draft<'_>, job: DataJob, result: Result<DataJobSuccess, String>, wall: Timestamp) {
@@ -207,37 +212,40 @@ fn on_result(draft: &mut Draft<'_>, job: DataJob, result: Result<DataJobSuccess,
     }
 }
 
-/// A node gets the jobs that follow a decision one at a time, and a repository has one job at a time that locks it.
+/// Issues the queued jobs whose turn has come.
 fn issue_jobs(draft: &mut Draft<'_>) {
-    for index in 0..draft.object.jobs.len() {
-        let mut earlier = draft.object.jobs[..index].iter();
-        let job = &draft.object.jobs[index];
-        if job.issued_at.is_some() {
-            continue;
-        }
-        let must_wait = if job.work.locks_repository() {
-            earlier.clone().any(|other| other.work.locks_repository()) || is_repository_busy(draft, &job.work)
-        } else if matches!(job.work, DataWork::Restore { .. }) {
-            is_repository_busy(draft, &job.work)
-        } else {
-            job.work.activity().is_none()
-                && earlier.clone().any(|other| other.node == job.node && other.work.activity().is_none())
-        };
-        if must_wait || earlier.any(|other| other.node == job.node && other.work.renames_trees()) {
+    for index in 0..draft.record.jobs.len() {
+        let job = &draft.record.jobs[index];
+        if job.issued_at.is_some() || must_wait(draft, job, &draft.record.jobs[..index]) {
             continue;
         }
         if matches!(job.work, DataWork::Backup { .. }) {
             // The data may have moved while the job was queued.
             let Ok(node) = draft.snapshot_node() else { continue };
-            draft.object.jobs[index].node = node;
+            draft.record.jobs[index].node = node;
         }
-        draft.object.jobs[index].issued_at = Some(draft.now);
+        draft.record.jobs[index].issued_at = Some(draft.now);
+    }
+}
+
+/// Returns whether a job waits for others. A repository has one job at a time that locks it. A node gets the jobs that
+/// follow a decision one at a time, and no later job while it has trees to rename.
+fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
+    let on_same_node = || earlier.iter().filter(|other| other.node == job.node);
+    if on_same_node().any(|other| other.work.renames_trees()) {
+        true
+    } else if job.work.locks_repository() {
+        earlier.iter().any(|other| other.work.locks_repository()) || is_repository_busy(draft, &job.work)
+    } else if matches!(job.work, DataWork::Restore { .. }) {
+        is_repository_busy(draft, &job.work)
+    } else {
+        follows_decision(job) && on_same_node().any(follows_decision)
     }
 }
 
 fn is_repository_busy(draft: &Draft<'_>, work: &DataWork) -> bool {
-    let Some((location, _)) = &draft.object.repository else { return false };
-    let others = users_of(draft.tables, location).filter(|other| other.id != draft.object.id);
-    let mut jobs = others.flat_map(|other| &other.jobs).chain(&draft.object.jobs);
+    let Some((location, _)) = &draft.record.repository else { return false };
+    let others = users_of(draft.tables, location).filter(|other| other.id != draft.record.id);
+    let mut jobs = others.flat_map(|other| &other.jobs).chain(&draft.record.jobs);
     jobs.any(|job| job.issued_at.is_some() && job.work.conflicts_with(work))
 }

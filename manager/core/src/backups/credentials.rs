@@ -35,6 +35,7 @@ pub(crate) fn secret<'a>(tables: &'a Tables, labels: &Labels) -> Option<&'a Arc<
     labels.get(STACK_LABEL).and_then(|stack| named(&format!("{stack}_{name}"))).or_else(|| named(name))
 }
 
+/// Returns restic's environment variables from the secret, if they are enough for the repository at `location`.
 pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
     let parsed = if secret.driver.is_some() {
         Err("it comes from a driver".to_owned())
@@ -56,10 +57,9 @@ fn parse(data: &[u8], location: &str) -> Result<BTreeMap<String, Sensitive>, Str
         }
         let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=').unwrap_or_default();
         let name = name.trim();
-        if name.is_empty()
-            || !name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
-            || line.contains('\r')
-        {
+        let is_valid_name =
+            !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
+        if !is_valid_name || line.contains('\r') {
             return Err(format!("line {number} is not NAME=VALUE, such as RESTIC_PASSWORD=..."));
         }
         if !ALLOWED.split(' ').any(|allowed| allowed == name) {

@@ -15,13 +15,13 @@ use crate::plan::Step;
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
-use crate::volumes::protected::{Subject, check_node};
+use crate::volumes::protected::{ProtectedSlot, check_node, has_tree};
 
 pub(super) struct Draft<'a> {
     pub(super) tables: &'a Tables,
-    pub(super) subject: Subject<'a>,
+    pub(super) slot: ProtectedSlot<'a>,
     pub(super) now: Timestamp,
-    pub(super) object: Protection,
+    pub(super) record: Protection,
     /// The changes to tasks and volume records that go with it.
     pub(super) steps: Vec<Step>,
     random: &'a mut Random,
@@ -30,98 +30,107 @@ pub(super) struct Draft<'a> {
 impl<'a> Draft<'a> {
     pub(super) fn new(pending: &'a PendingState, random: &'a mut Random, id: ProtectionId) -> Option<Self> {
         let tables = pending.tables();
-        let object = Protection::clone(tables.protection(id)?);
-        let subject = Subject::new(tables, &object);
-        let home = subject.home(&object);
-        let mut draft = Self { tables, subject, now: pending.now(), object, steps: Vec::new(), random };
-        if draft.object.home != home {
+        let record = Protection::clone(tables.protection(id)?);
+        let slot = ProtectedSlot::new(tables, &record);
+        let home = slot.home(&record);
+        let mut draft = Self { tables, slot, now: pending.now(), record, steps: Vec::new(), random };
+        if draft.record.home != home {
             draft.set_home(home);
         }
-        draft.object.lost_at = lost_at(tables, &draft.object, draft.now);
+        draft.record.lost_at = lost_at(tables, &draft.record, draft.now);
         Some(draft)
     }
 
     /// Returns the steps that store the record and what goes with it. They must be in one log entry.
     pub(super) fn finish(mut self) -> Vec<Step> {
-        self.steps.insert(0, Step::SetProtection(Box::new(self.object)));
+        self.steps.insert(0, Step::SetProtection(Box::new(self.record)));
         self.steps
     }
 
+    /// Records a new home. What was known about the old one no longer holds.
     pub(super) fn set_home(&mut self, home: Option<NodeId>) {
-        self.object.home = home;
-        self.object.lost_at = None;
-        for activity in [Activity::Standby, Activity::Check] {
-            self.withdraw(activity);
-            self.object.outcomes.remove(&activity);
-        }
+        self.record.home = home;
+        self.record.lost_at = None;
+        self.forget(Activity::Standby);
+        self.forget(Activity::Check);
     }
 
     /// Returns the node on which a snapshot can be taken now.
     pub(super) fn snapshot_node(&self) -> Result<NodeId, String> {
-        let home = self.object.home.ok_or("no task has created its data yet")?;
-        if let Some(switch) = &self.object.switch {
+        let home = self.record.home.ok_or("no task has created its data yet")?;
+        if let Some(switch) = &self.record.switch {
             return Err(format!("a {} is in progress", switch.activity()));
         }
-        if self.subject.move_phase() >= Some(MovePhase::Stopping) {
+        if self.slot.move_phase() >= Some(MovePhase::Stopping) {
             return Err("its volumes are being moved".to_owned());
         }
-        self.subject.check_complete(&self.object)?;
-        self.subject.check_node(home).map(|node| node.id)
+        self.slot.check_complete(&self.record)?;
+        self.slot.check_node(home).map(|node| node.id)
     }
 
+    /// Returns the home if it can be given jobs.
     pub(super) fn usable_home(&self) -> Option<NodeId> {
-        self.object.home.filter(|home| check_node(self.tables, *home).is_ok())
+        self.record.home.filter(|home| check_node(self.tables, *home).is_ok())
     }
 
+    /// Chooses the ID of a new copy on a node.
     pub(super) fn new_copy(&mut self, node: NodeId) -> StagedCopy {
         StagedCopy { id: self.random.id(), node }
     }
 
     /// Queues a job. The controller issues it.
     pub(super) fn add_job(&mut self, node: NodeId, work: DataWork, trees: Vec<Tree>) {
-        self.object.jobs.push(DataJob { id: self.random.id(), node, work, trees, issued_at: None });
+        self.record.jobs.push(DataJob { id: self.random.id(), node, work, trees, issued_at: None });
     }
 
+    /// Removes an activity's jobs, so that their results no longer count.
     pub(super) fn withdraw(&mut self, activity: Activity) {
-        self.object.jobs.retain(|job| job.work.activity() != Some(activity));
+        self.record.jobs.retain(|job| job.work.activity() != Some(activity));
     }
 
+    /// Withdraws an activity's jobs, and drops its last outcome.
+    pub(super) fn forget(&mut self, activity: Activity) {
+        self.withdraw(activity);
+        self.record.outcomes.remove(&activity);
+    }
+
+    /// Deletes a copy: drops it from the record, and queues the job that removes its files.
     pub(super) fn discard(&mut self, copy: StagedCopy) {
-        self.object.standby.take_if(|standby| standby.copy == copy);
-        self.object.next_standby.take_if(|next| *next == copy);
-        self.object.jobs.retain(|job| job.work != DataWork::Sync { to: copy });
+        self.record.standby.take_if(|standby| standby.copy == copy);
+        self.record.next_standby.take_if(|next| *next == copy);
+        self.record.jobs.retain(|job| job.work != DataWork::Sync { to: copy });
         self.add_job(copy.node, DataWork::Discard { copy: copy.id }, Vec::new());
     }
 
     /// Turns the standby copy into volumes that no task uses, because it may be the last copy of its data.
     pub(super) fn release_standby(&mut self) {
-        let Some(Standby { copy, .. }) = self.object.standby.take() else { return };
-        self.withdraw(Activity::Standby);
-        self.object.outcomes.remove(&Activity::Standby);
+        let Some(Standby { copy, .. }) = self.record.standby.take() else { return };
+        self.forget(Activity::Standby);
         self.add_job(copy.node, DataWork::Release { copy: copy.id }, Vec::new());
     }
 
     /// Describes the snapshot that a job has taken.
     pub(super) fn recovery_point(&self, job: DataJob, details: &mut DataJobSuccess) -> RecoveryPoint {
         let mut identities = std::mem::take(&mut details.identities);
-        identities.retain(|name, _| job.trees.iter().any(|tree| tree.name() == name));
+        identities.retain(|name, _| has_tree(&job.trees, name));
         if !can_store(self.tables, FormatVersion::V12) {
             identities.clear();
         }
         RecoveryPoint { at: job.issued_at.unwrap_or_default(), trees: job.trees, identities }
     }
 
+    /// Records a success, which resets the activity's count of failures.
     pub(super) fn succeed(&mut self, activity: Activity, message: String, details: DataJobSuccess) {
-        self.object.outcomes.insert(activity, ActivityOutcome { at: self.now, failures: 0, message, details });
+        self.record.outcomes.insert(activity, ActivityOutcome { at: self.now, failures: 0, message, details });
     }
 
     /// Records a failure. That of a switch ends it, so it must not have been committed.
     pub(super) fn fail(&mut self, activity: Activity, reason: String) {
-        let failures = self.object.outcomes.get(&activity).map_or(0, |outcome| outcome.failures).saturating_add(1);
+        let failures = self.record.outcomes.get(&activity).map_or(0, |outcome| outcome.failures).saturating_add(1);
         let outcome =
             ActivityOutcome { at: self.now, failures, message: truncate_middle(reason), ..Default::default() };
-        self.object.outcomes.insert(activity, outcome);
-        if let Some(switch) = self.object.switch.take_if(|switch| switch.activity() == activity) {
+        self.record.outcomes.insert(activity, outcome);
+        if let Some(switch) = self.record.switch.take_if(|switch| switch.activity() == activity) {
             self.withdraw(activity);
             if switch.cause == SwitchCause::Restore {
                 self.discard(switch.to);
@@ -131,8 +140,9 @@ impl<'a> Draft<'a> {
 
     /// Returns whether an activity is neither running nor waiting after a failure, for at most `longest`.
     pub(super) fn may_begin(&self, activity: Activity, longest: Duration) -> bool {
-        let failed = self.object.outcomes.get(&activity).filter(|outcome| outcome.failures > 0);
-        let retry_at = failed.map(|it| it.at + longest.min(PROTECTION_RETRY * (1 << (it.failures - 1).min(16))));
-        self.object.job(activity).is_none() && retry_at.is_none_or(|at| self.now >= at)
+        let is_backing_off = self.record.outcomes.get(&activity).is_some_and(|last| {
+            last.failures > 0 && self.now < last.at + longest.min(PROTECTION_RETRY * (1 << (last.failures - 1).min(16)))
+        });
+        self.record.job(activity).is_none() && !is_backing_off
     }
 }

@@ -14,26 +14,27 @@ use super::{schedule, standby, switch, view};
 use crate::limits::DATA_JOBS_MAX;
 use crate::lookup::{find_node, find_service, split_slot};
 use crate::names::truncate_middle;
-use crate::predicates::is_live;
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
-use crate::volumes::protected::Subject;
+use crate::volumes::protected::ProtectedSlot;
 
+/// Describes the records that `SERVICE[.SLOT]` names, or all records. An empty reference names the swarm's own state.
 pub(crate) fn list(
     tables: &Tables,
     reports: &DataJobReports,
     reference: Option<&str>,
     now: Timestamp,
 ) -> Result<ControlReply, ControlError> {
-    let objects = match reference {
+    let records = match reference {
         Some(reference) => find(tables, reference)?,
         None => tables.protections().collect(),
     };
-    Ok(ControlReply::Protections(objects.into_iter().map(|object| view::view(tables, reports, object, now)).collect()))
+    Ok(ControlReply::Protections(records.into_iter().map(|record| view::view(tables, reports, record, now)).collect()))
 }
 
-/// A service stands for its slots that have a task, or for all of them if none has.
+/// Returns the records that a reference names. A service stands for its slots that have a task, or for all of them if
+/// none has.
 fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protection>>, ControlError> {
     let missing = |text: String| ControlError::new(ControlErrorKind::NotFound, truncate_middle(text));
     if reference.is_empty() {
@@ -49,22 +50,23 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protectio
         )));
     }
     if let Some(slot) = slot {
-        return Ok(vec![
-            tables.protection_of(name, slot).ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?,
-        ]);
+        let record =
+            tables.protection_of(name, slot).ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?;
+        return Ok(vec![record]);
     }
     let mut active = all.clone();
-    active.retain(|object| Subject::new(tables, object).tasks.iter().any(|task| is_live(task)));
+    active.retain(|record| ProtectedSlot::new(tables, record).has_live_task());
     Ok(if active.is_empty() { all } else { active })
 }
 
+/// Begins the requested work on each slot that `SERVICE[.SLOT]` names, and describes those slots.
 pub(crate) fn apply(
     pending: &mut PendingState,
     random: &mut Random,
     reference: &str,
     request: &ProtectionRequest,
 ) -> Result<ControlReply, ControlError> {
-    let mut objects = find(pending.tables(), reference)?;
+    let mut records = find(pending.tables(), reference)?;
     let verb = match request {
         ProtectionRequest::Backup => "back up",
         ProtectionRequest::Verify => "verify the backups of",
@@ -72,104 +74,100 @@ pub(crate) fn apply(
         ProtectionRequest::Failover { .. } => "fail over",
         ProtectionRequest::Cancel => "cancel the work on",
     };
+    let is_switch = matches!(request, ProtectionRequest::Restore { .. } | ProtectionRequest::Failover { .. });
     if *request == ProtectionRequest::Verify {
         // The slots share one repository.
-        objects.truncate(1);
-    } else if let ([first, _, ..], ProtectionRequest::Restore { .. } | ProtectionRequest::Failover { .. }) =
-        (&objects[..], request)
-    {
+        records.truncate(1);
+    } else if is_switch && let [first, _, ..] = &records[..] {
         let text = format!("service {} has several replicas: name one, such as {}", first.service, first.subject());
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
-    let ids: Vec<_> = objects.iter().map(|object| object.id).collect();
+    let ids: Vec<_> = records.iter().map(|record| record.id).collect();
     let mut steps = Vec::new();
     for id in &ids {
         let Some(mut draft) = Draft::new(pending, random, *id) else { continue };
         schedule::follow_labels(&mut draft);
         if let Err(reason) = begin(&mut draft, request) {
-            let text = truncate_middle(format!("cannot {verb} {}: {reason}", draft.object.subject()));
+            let text = truncate_middle(format!("cannot {verb} {}: {reason}", draft.record.subject()));
             return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
         }
         steps.extend(draft.finish());
     }
     execute_all(pending, random, steps);
-    let objects = ids.iter().filter_map(|id| pending.tables().protection(*id));
+    let records = ids.iter().filter_map(|id| pending.tables().protection(*id));
     Ok(ControlReply::Protections(
-        objects.map(|object| view::view(pending.tables(), &DataJobReports::new(), object, pending.now())).collect(),
+        records.map(|record| view::view(pending.tables(), &DataJobReports::new(), record, pending.now())).collect(),
     ))
 }
 
 fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), String> {
     if *request != ProtectionRequest::Cancel
-        && let Some(switch) = &draft.object.switch
+        && let Some(switch) = &draft.record.switch
     {
         return Err(format!("a {} is in progress: wait for it, or use shoal backup cancel", switch.activity()));
     }
     match request {
         ProtectionRequest::Backup => {
-            repository(draft.tables, &draft.object)?;
+            repository(draft.tables, &draft.record)?;
             let node = draft.snapshot_node()?;
             // A backup that is running lacks the latest writes, so this one follows it.
-            draft.object.jobs.retain(|job| job.issued_at.is_some() || job.work.activity() != Some(Activity::Backup));
-            draft.add_job(
-                node,
-                DataWork::Backup { may_begin_series: true, is_scheduled: false },
-                draft.subject.trees_on(node),
-            );
+            draft.record.jobs.retain(|job| job.issued_at.is_some() || job.work.activity() != Some(Activity::Backup));
+            let work = DataWork::Backup { may_begin_series: true, is_scheduled: false };
+            draft.add_job(node, work, draft.slot.trees_on(node));
         }
-        ProtectionRequest::Verify if draft.object.job(Activity::Verify).is_some() => {}
+        ProtectionRequest::Verify if draft.record.job(Activity::Verify).is_some() => {}
         ProtectionRequest::Verify => {
-            repository(draft.tables, &draft.object)?;
+            repository(draft.tables, &draft.record)?;
             schedule::begin_verification(draft)?;
         }
         ProtectionRequest::Restore { at, node } => begin_restore(draft, *at, node.as_deref())?,
         &ProtectionRequest::Failover { is_forced } => {
-            let planned = switch::plan_failover(&draft.subject, &draft.object, SwitchCause::Failover { is_forced })?;
+            let planned = switch::plan_failover(&draft.slot, &draft.record, SwitchCause::Failover { is_forced })?;
             switch::begin(draft, planned);
         }
         ProtectionRequest::Cancel => {
-            if let Some(switch) = draft.object.switch.as_ref().filter(|switch| switch.stage == SwitchStage::Committed) {
+            if let Some(switch) = draft.record.switch.as_ref().filter(|switch| switch.stage == SwitchStage::Committed) {
                 return Err(format!("its {} is committed", switch.activity()));
             }
             cancel(draft, "cancelled");
-            draft.object.scheduled_until = Timestamp::default();
+            draft.record.scheduled_until = Timestamp::default();
         }
     }
     Ok(())
 }
 
 fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str>) -> Result<(), String> {
-    if draft.object.service.is_empty() {
+    if draft.record.service.is_empty() {
         return Err("use restic dump and shoal swarm restore".to_owned());
     }
-    repository(draft.tables, &draft.object)?;
-    if draft.object.jobs.len() >= DATA_JOBS_MAX {
+    repository(draft.tables, &draft.record)?;
+    if draft.record.jobs.len() >= DATA_JOBS_MAX {
         return Err("too many old copies wait for nodes that are down: remove those nodes".to_owned());
     }
     let node = match (node, draft.usable_home()) {
         (Some(reference), _) => find_node(draft.tables, reference).map_err(|error| error.message)?.id,
         (None, Some(home)) => home,
-        (None, None) => standby::best_node(&draft.subject, draft.object.home.unwrap_or(NodeId::from_random(0)))?.id,
+        (None, None) => standby::best_node(&draft.slot, draft.record.home.unwrap_or(NodeId::from_random(0)))?.id,
     };
     let planned = Switch {
         cause: SwitchCause::Restore,
         stage: SwitchStage::Preparing,
-        from: draft.object.home,
+        from: draft.record.home,
         to: draft.new_copy(node),
-        point: RecoveryPoint { trees: draft.subject.trees(), ..RecoveryPoint::default() },
+        point: RecoveryPoint { trees: draft.slot.trees(), ..RecoveryPoint::default() },
         is_lossless: false,
     };
-    switch::check(&draft.subject, &draft.object, &planned)?;
+    switch::check_can_commit(&draft.slot, &draft.record, &planned)?;
     draft.add_job(node, DataWork::Restore { copy: planned.to.id, at }, planned.point.trees.clone());
     switch::begin(draft, planned);
     Ok(())
 }
 
 fn cancel(draft: &mut Draft<'_>, reason: &str) {
-    if let Some(switch) = draft.object.switch.as_ref().filter(|switch| switch.stage < SwitchStage::Committed) {
+    if let Some(switch) = draft.record.switch.as_ref().filter(|switch| switch.stage < SwitchStage::Committed) {
         draft.fail(switch.activity(), reason.to_owned());
     }
-    while let Some(activity) = draft.object.jobs.iter().find_map(|job| job.work.activity()) {
+    while let Some(activity) = draft.record.jobs.iter().find_map(|job| job.work.activity()) {
         draft.withdraw(activity);
         draft.fail(activity, reason.to_owned());
     }
@@ -177,11 +175,11 @@ fn cancel(draft: &mut Draft<'_>, reason: &str) {
 
 /// Ends the work in progress in a recovered swarm, whose state may be older than the data.
 pub(crate) fn abandon(pending: &mut PendingState) {
-    for id in pending.tables().protections().map(|object| object.id).collect::<Vec<_>>() {
+    for id in pending.tables().protections().map(|record| record.id).collect::<Vec<_>>() {
         let mut random =
             Random::new([id.bits() as u64, (id.bits() >> 64) as u64, pending.index(), pending.now().0 as u64]);
         let Some(mut draft) = Draft::new(pending, &mut random, id) else { continue };
-        if draft.object.service.is_empty() {
+        if draft.record.service.is_empty() {
             // The state was saved by this job.
             draft.withdraw(Activity::Backup);
         }

@@ -7,27 +7,25 @@ use shoal_proto::model::{Activity, NodeId, Protection, RecoveryPoint, Timestamp,
 use super::slot::users_of;
 use crate::names::{node_name, utc};
 use crate::store::Tables;
-use crate::volumes::protected::is_up;
+use crate::volumes::protected::{has_tree, is_up};
 
 /// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
-pub(crate) fn recovery(tables: &Tables, record: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
-    let covers = |point: &RecoveryPoint| point.trees.iter().any(|tree| tree.name() == record.name);
-    let sharing = tables.copy_records(record.node, &record.name).filter(|other| other.is_current);
-    let objects = sharing
-        .filter_map(|other| other.user.as_ref())
-        .filter_map(|user| tables.protection_of(&user.service_name, user.slot));
+pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
+    let covers = |point: &RecoveryPoint| has_tree(&point.trees, &volume.name);
+    let sharing = tables.copy_records(volume.node, &volume.name).filter(|other| other.is_current);
     let mut copies = Vec::new();
-    for object in objects {
-        if let Some(standby) = &object.standby
+    for user in sharing.filter_map(|other| other.user.as_ref()) {
+        let Some(record) = tables.protection_of(&user.service_name, user.slot) else { continue };
+        if let Some(standby) = &record.standby
             && covers(&standby.point)
             && !lost.contains(&standby.copy.node)
             && is_up(tables, standby.copy.node)
         {
             copies.push((standby.point.at, format!("standby on {}", node_name(tables, standby.copy.node))));
         }
-        if let (Some(point), Some((location, _))) = (&object.backup, &object.repository)
+        if let (Some(point), Some((location, _))) = (&record.backup, &record.repository)
             && covers(point)
-            && !has_failed_verification(tables, object)
+            && !has_failed_verification(tables, record)
         {
             let place = if location.starts_with('/') {
                 format!("backup, if {location} outlives the host")
@@ -41,8 +39,8 @@ pub(crate) fn recovery(tables: &Tables, record: &VolumeRecord, lost: &BTreeSet<N
 }
 
 /// Returns whether the slot's repository may be damaged. Any slot that shares it may have verified it.
-pub(super) fn has_failed_verification(tables: &Tables, object: &Protection) -> bool {
-    let Some((location, _)) = &object.repository else { return false };
+pub(super) fn has_failed_verification(tables: &Tables, record: &Protection) -> bool {
+    let Some((location, _)) = &record.repository else { return false };
     let outcomes = users_of(tables, location).filter_map(|user| user.outcomes.get(&Activity::Verify));
     outcomes.max_by_key(|outcome| outcome.at).is_some_and(|outcome| outcome.failures > 0)
 }

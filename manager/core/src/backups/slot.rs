@@ -14,35 +14,37 @@ use crate::names::display_name;
 use crate::predicates::is_live;
 use crate::store::Tables;
 use crate::store::mounts::{local_mounts, volume_name};
-use crate::volumes::protected::{Subject, check_node, is_up};
+use crate::volumes::protected::{ProtectedSlot, check_node, has_tree, is_up};
 use crate::volumes::{advice, records};
 
-impl<'a> Subject<'a> {
+impl<'a> ProtectedSlot<'a> {
     /// Like [`Self::check_complete`], but also fails if the home does not find a volume. Snapshots are still tried then,
     /// because they make the node look again.
-    pub(super) fn check_intact(&self, object: &Protection) -> Result<(), String> {
-        for record in self.next.iter().flat_map(|next| records::needed_by(self.tables, next)) {
-            if let Some(fault) = record.fault {
-                return Err(advice::describe_fault(self.tables, &record, fault));
+    pub(super) fn check_intact(&self, record: &Protection) -> Result<(), String> {
+        for volume in self.needed_volumes() {
+            if let Some(fault) = volume.fault {
+                return Err(advice::describe_fault(self.tables, &volume, fault));
             }
         }
-        self.check_complete(object)
+        self.check_complete(record)
     }
 
     /// Returns the tasks that may be writing to the trees on a node, including those of other slots.
     pub(super) fn writers_on(&self, node: NodeId) -> Vec<&'a Arc<Task>> {
         let trees = self.trees();
         let may_run = |task: &Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
-        self.tables.node_tasks(node).filter(|task| may_run(task) && mounts(self.tables, task, &trees, true)).collect()
+        self.tables
+            .node_tasks(node)
+            .filter(|task| may_run(task) && mounts(self.tables, task, &trees, Access::Write))
+            .collect()
     }
 
     /// Like [`check_node`], and checks that a deployer's labels may act on the slot's tasks there. An older node would not
     /// check who owns a deployer's volumes.
     pub(super) fn check_node(&self, id: NodeId) -> Result<&'a Arc<Node>, String> {
         let node = check_node(self.tables, id)?;
-        if node.description.format_version < FormatVersion::V10
-            && self.labels.is_some_and(|labels| labels.contains_key(CONFINED))
-        {
+        let is_confined = self.labels.is_some_and(|labels| labels.contains_key(CONFINED));
+        if is_confined && node.description.format_version < FormatVersion::V10 {
             return Err(format!("node {} is too old for a deployer's service: upgrade it", display_name(node)));
         }
         if let Some(service) = self.service {
@@ -69,17 +71,14 @@ impl<'a> Subject<'a> {
     /// Checks that the trees can be put on a node other than the home, without replacing the data of another slot.
     pub(super) fn check_names_free(&self, node: &Node, trees: &[Tree]) -> Result<(), String> {
         let mut records = trees.iter().flat_map(|tree| self.tables.copy_records(node.id, tree.name()));
-        if let Some(taken) = records.find(|record| self.is_used_by_other(record)) {
+        if let Some(taken) = records.find(|volume| self.is_used_by_other(volume)) {
             let user = records::user_name(self.tables, taken);
             return Err(format!("{user} has its own volume {} on {}", taken.name, display_name(node)));
         }
         let is_other =
             |task: &Task| self.next.as_ref().is_some_and(|next| (next.service, next.slot) != (task.service, task.slot));
-        match self
-            .tables
-            .node_tasks(node.id)
-            .find(|task| is_live(task) && is_other(task) && uses(self.tables, task, trees))
-        {
+        let mut others = self.tables.node_tasks(node.id).filter(|task| is_live(task) && is_other(task));
+        match others.find(|task| uses(self.tables, task, trees)) {
             Some(task) => Err(format!("task {} uses the same directory on {}", task.name(), display_name(node))),
             None => Ok(()),
         }
@@ -87,47 +86,60 @@ impl<'a> Subject<'a> {
 
     /// Returns the phase of the move that has yet to decide where the data is.
     pub(super) fn move_phase(&self) -> Option<MovePhase> {
-        Some(self.tables.move_holding(self.next.as_ref()?)?.phase).filter(|phase| !phase.is_outcome())
+        let phase = self.tables.move_holding(self.next.as_ref()?)?.phase;
+        if phase.is_outcome() { None } else { Some(phase) }
     }
 }
 
 /// Returns whether an assigned task mounts one of the trees on its node.
 pub(super) fn uses(tables: &Tables, task: &Task, trees: &[Tree]) -> bool {
-    mounts(tables, task, trees, false)
+    mounts(tables, task, trees, Access::Any)
 }
 
-fn mounts(tables: &Tables, task: &Task, trees: &[Tree], must_write: bool) -> bool {
+#[derive(Clone, Copy, PartialEq)]
+enum Access {
+    Any,
+    Write,
+}
+
+fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool {
     let Some(node) = task.node else { return false };
-    let is_tree = |name: String| trees.iter().any(|tree| tree.name() == name);
-    let is_bound = |mount: &Mount| {
+    let counts = |is_writable: bool| is_writable || access == Access::Any;
+    let binds_a_tree = |mount: &Mount| {
         let MountKind::Bind { source, .. } = &mount.kind else { return false };
         let source = volume_name(task, &NodeDescription::default(), source);
         trees.iter().any(|tree| matches!(tree, Tree::Directory { path, .. } if Path::new(&source).starts_with(path)))
     };
     local_mounts(&task.spec)
-        .any(|mount| (mount.is_writable || !must_write) && is_tree(mount.name_on(tables, task, node)))
-        || task.spec.container.mounts.iter().any(|mount| !(mount.read_only && must_write) && is_bound(mount))
+        .any(|mount| counts(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)))
+        || task.spec.container.mounts.iter().any(|mount| counts(!mount.read_only) && binds_a_tree(mount))
 }
 
 /// Returns whether a task must not be sent to its node yet, because the node has to rename its data first.
 pub(crate) fn is_withheld(tables: &Tables, task: &Task) -> bool {
-    let mut jobs = task.node.into_iter().flat_map(|node| tables.node_data_jobs(node));
-    is_live(task)
-        && task.status.state == TaskState::Assigned
-        && jobs.any(|(_, job)| job.work.renames_trees() && uses(tables, task, &job.trees))
+    let Some(node) = task.node else { return false };
+    let is_unstarted = is_live(task) && task.status.state == TaskState::Assigned;
+    is_unstarted
+        && tables.node_data_jobs(node).any(|(_, job)| job.work.renames_trees() && uses(tables, task, &job.trees))
 }
 
+/// Returns whether the task's slot has a standby copy, complete or not.
 pub(crate) fn has_standby(tables: &Tables, task: &Task) -> bool {
-    tables.protection_of(&task.service_name, task.slot).is_some_and(|object| object.copies().next().is_some())
+    tables.protection_of(&task.service_name, task.slot).is_some_and(|record| record.copies().next().is_some())
 }
 
 /// Returns the records of the slots that use a repository.
 pub(super) fn users_of<'a>(tables: &'a Tables, location: &'a str) -> impl Iterator<Item = &'a Arc<Protection>> {
-    tables.protections().filter(move |object| object.repository.as_ref().is_some_and(|(to, _)| to == location))
+    tables.protections().filter(move |record| record.repository.as_ref().is_some_and(|(to, _)| to == location))
+}
+
+/// Returns the record's home if it is down, disconnected or removed.
+pub(super) fn unreachable_home(tables: &Tables, record: &Protection) -> Option<NodeId> {
+    record.home.filter(|home| !is_up(tables, *home))
 }
 
 /// Returns when the home became unreachable, if it is.
-pub(super) fn lost_at(tables: &Tables, object: &Protection, now: Timestamp) -> Option<Timestamp> {
-    let home = object.home.filter(|home| !is_up(tables, *home))?;
-    Some(object.lost_at.unwrap_or_else(|| tables.node(home).map_or(now, |node| node.status.since)))
+pub(super) fn lost_at(tables: &Tables, record: &Protection, now: Timestamp) -> Option<Timestamp> {
+    let home = unreachable_home(tables, record)?;
+    Some(record.lost_at.unwrap_or_else(|| tables.node(home).map_or(now, |node| node.status.since)))
 }

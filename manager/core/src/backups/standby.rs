@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, Availability, DataJob, DataJobSuccess, DataWork, Node, NodeId, RecoveryPoint, StagedCopy, Standby,
+    Activity, Availability, DataJob, DataJobSuccess, DataWork, Node, NodeId, RecoveryPoint, StagedCopy, Standby, Task,
     TaskState, Tree,
 };
 
@@ -17,81 +17,88 @@ use crate::limits::{DATA_JOBS_MAX, PROTECTION_RETRY_MAX, STANDBY_PATIENCE};
 use crate::names::display_name;
 use crate::predicates::is_live;
 use crate::reconcile::scheduler::{label_value, rejection};
-use crate::volumes::protected::{Subject, check_node, is_up};
+use crate::volumes::protected::{ProtectedSlot, check_node, is_up};
 
 /// The node labels that define failure domains, after those of the service's placement preferences. Widest first.
 const DOMAIN_LABELS: [&str; 4] =
     ["node.labels.region", "node.labels.datacenter", "node.labels.zone", "node.labels.rack"];
 
+/// Retires the copies that are no longer wanted, and sends a snapshot if one is due.
 pub(super) fn decide(draft: &mut Draft<'_>) {
-    if draft.object.switch.is_some() {
+    if draft.record.switch.is_some() {
         return;
     }
     retire_unwanted(draft);
-    let (Some(settings), Ok(home)) = (draft.subject.settings.standby, draft.snapshot_node()) else { return };
-    let is_due = match &draft.object.standby {
+    let (Some(settings), Ok(home)) = (draft.slot.settings.standby, draft.snapshot_node()) else { return };
+    let is_starting = |task: &Task| is_live(task) && task.node == Some(home) && task.status.state < TaskState::Running;
+    let is_due = match &draft.record.standby {
         Some(standby) => draft.now >= standby.point.at + settings.interval,
         // The task may have yet to create its volumes.
-        None => !draft
-            .subject
-            .tasks
-            .iter()
-            .any(|task| is_live(task) && task.node == Some(home) && task.status.state < TaskState::Running),
+        None => !draft.slot.tasks.iter().any(|task| is_starting(task)),
     };
     if !is_due || !draft.may_begin(Activity::Standby, PROTECTION_RETRY_MAX.max(settings.interval)) {
         return;
     }
     choose_successor(draft, home);
     let reachable: Vec<StagedCopy> =
-        draft.object.copies().filter(|copy| check_node(draft.tables, copy.node).is_ok()).collect();
+        draft.record.copies().filter(|copy| check_node(draft.tables, copy.node).is_ok()).collect();
     // A successor that keeps failing takes turns with the standby, which would otherwise grow old.
-    let has_failed = draft.object.outcomes.get(&Activity::Standby).is_some_and(|outcome| outcome.failures % 2 == 1);
-    let to = if has_failed { reachable.first() } else { reachable.last() };
+    let is_standbys_turn = draft.record.outcomes.get(&Activity::Standby).is_some_and(|last| last.failures % 2 == 1);
+    let to = if is_standbys_turn { reachable.first() } else { reachable.last() };
     if let Some(&to) = to {
-        draft.add_job(home, DataWork::Sync { to }, draft.subject.trees_on(home));
+        draft.add_job(home, DataWork::Sync { to }, draft.slot.trees_on(home));
     }
 }
 
 fn retire_unwanted(draft: &mut Draft<'_>) {
-    for copy in draft.object.copies().collect::<Vec<_>>() {
-        let is_incomplete = draft.object.next_standby == Some(copy);
-        if draft.tables.node(copy.node).is_none() || (is_incomplete && is_unwanted(draft, copy)) {
+    for copy in draft.record.copies().collect::<Vec<_>>() {
+        let is_incomplete = draft.record.next_standby == Some(copy);
+        let is_node_removed = draft.tables.node(copy.node).is_none();
+        if is_node_removed || (is_incomplete && is_unwanted(draft, copy)) {
             draft.discard(copy);
         }
     }
-    if draft.subject.settings.standby.is_none() {
-        draft.object.outcomes.remove(&Activity::Standby);
+    if draft.slot.settings.standby.is_none() {
+        draft.record.outcomes.remove(&Activity::Standby);
     }
-    let Some(Standby { copy, point }) = draft.object.standby.clone() else { return };
+    let Some(Standby { copy, point }) = draft.record.standby.clone() else { return };
     if is_unwanted(draft, copy) {
-        let home = draft.object.home.and_then(|home| draft.tables.node(home));
-        let is_confirming = draft.object.jobs.iter().any(|job| job.work == DataWork::Confirm { of: copy });
-        match home {
-            _ if is_confirming => {}
-            Some(home) if home.description.format_version >= FormatVersion::V12 && !point.identities.is_empty() => {
-                draft.withdraw(Activity::Standby);
-                draft.add_job(home.id, DataWork::Confirm { of: copy }, point.trees);
-            }
-            Some(_) | None => draft.release_standby(),
-        }
+        confirm_or_release(draft, copy, point);
     } else if is_settled(draft) && is_of_other_data(draft, &point) {
         draft.release_standby();
     }
 }
 
+/// Asks the home whether it has the data of an unwanted copy. If the home cannot tell, the copy becomes volumes.
+fn confirm_or_release(draft: &mut Draft<'_>, copy: StagedCopy, point: RecoveryPoint) {
+    let work = DataWork::Confirm { of: copy };
+    if draft.record.jobs.iter().any(|job| job.work == work) {
+        return;
+    }
+    let can_confirm =
+        |home: &Node| home.description.format_version >= FormatVersion::V12 && !point.identities.is_empty();
+    match draft.record.home.and_then(|home| draft.tables.node(home)) {
+        Some(home) if can_confirm(home) => {
+            draft.withdraw(Activity::Standby);
+            draft.add_job(home.id, work, point.trees);
+        }
+        Some(_) | None => draft.release_standby(),
+    }
+}
+
 /// Returns false while a failover to the copy may yet be needed.
 fn is_settled(draft: &Draft<'_>) -> bool {
-    draft.object.home.is_none_or(|home| is_up(draft.tables, home)) && draft.subject.move_phase().is_none()
+    draft.record.home.is_none_or(|home| is_up(draft.tables, home)) && draft.slot.move_phase().is_none()
 }
 
 fn is_unwanted(draft: &Draft<'_>, copy: StagedCopy) -> bool {
-    is_settled(draft) && (draft.subject.settings.standby.is_none() || draft.object.home == Some(copy.node))
+    is_settled(draft) && (draft.slot.settings.standby.is_none() || draft.record.home == Some(copy.node))
 }
 
 /// Returns whether the slot has gone on without some data of the copy, which the next snapshot would therefore destroy.
 fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
-    let Some(home) = draft.object.home else { return false };
-    let mounted = draft.subject.trees();
+    let Some(home) = draft.record.home else { return false };
+    let mounted = draft.slot.trees();
     point.trees.iter().any(|tree| {
         let Some(copied) = point.identities.get(tree.name()) else { return false };
         let records = || draft.tables.copy_records(home, tree.name());
@@ -105,6 +112,7 @@ fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
     })
 }
 
+/// Handles the home's answer to whether it has the data of an unwanted copy.
 pub(super) fn on_confirmation(draft: &mut Draft<'_>, copy: StagedCopy, is_confirmed: bool) {
     // The label may be back, or the home may be down.
     if !is_unwanted(draft, copy) {
@@ -115,74 +123,75 @@ pub(super) fn on_confirmation(draft: &mut Draft<'_>, copy: StagedCopy, is_confir
 
 /// Begins a new copy if there is none, its node no longer suits, or another node is in a more distant failure domain.
 fn choose_successor(draft: &mut Draft<'_>, home: NodeId) {
-    let Ok(best) = best_node(&draft.subject, home) else { return };
-    let is_good = |copy: &StagedCopy| {
-        let subject = &draft.subject;
-        draft.tables.node(copy.node).is_some_and(|node| {
-            (is_up(draft.tables, node.id) || draft.now < node.status.since + STANDBY_PATIENCE)
-                && node.spec.availability != Availability::Drain
-                && subject.next.iter().all(|next| satisfies_all(&next.spec.placement.constraints, node))
-                && subject.check_names_free(node, &subject.trees()).is_ok()
-                && shared_domains(subject, home, node) <= shared_domains(subject, home, best)
-        })
-    };
-    let good = draft.object.copies().find(is_good);
-    if let Some(next) = draft.object.next_standby
+    let Ok(best) = best_node(&draft.slot, home) else { return };
+    let good = draft.record.copies().find(|copy| can_stay(draft, *copy, home, best));
+    if let Some(next) = draft.record.next_standby
         && good != Some(next)
     {
         draft.discard(next);
     }
-    if good.is_none() && draft.object.jobs.len() < DATA_JOBS_MAX {
-        draft.object.next_standby = Some(draft.new_copy(best.id));
+    if good.is_none() && draft.record.jobs.len() < DATA_JOBS_MAX {
+        draft.record.next_standby = Some(draft.new_copy(best.id));
     }
 }
 
+/// Returns whether a copy's node still suits it, and is as far from the home as the best node.
+fn can_stay(draft: &Draft<'_>, copy: StagedCopy, home: NodeId, best: &Node) -> bool {
+    let slot = &draft.slot;
+    let Some(node) = draft.tables.node(copy.node) else { return false };
+    let is_lost = !is_up(draft.tables, node.id) && draft.now >= node.status.since + STANDBY_PATIENCE;
+    let is_drained = node.spec.availability == Availability::Drain;
+    let is_allowed = slot.next.as_ref().is_none_or(|next| satisfies_all(&next.spec.placement.constraints, node));
+    let is_far_enough = shared_domains(slot, home, node) <= shared_domains(slot, home, best);
+    !is_lost && !is_drained && is_allowed && is_far_enough && slot.check_names_free(node, &slot.trees()).is_ok()
+}
+
 /// Returns the best node for a copy, other than `home`.
-pub(super) fn best_node<'a>(subject: &Subject<'a>, home: NodeId) -> Result<&'a Node, String> {
-    let tables = subject.tables;
-    let trees = subject.trees();
+pub(super) fn best_node<'a>(slot: &ProtectedSlot<'a>, home: NodeId) -> Result<&'a Node, String> {
+    let tables = slot.tables;
+    let trees = slot.trees();
     let mut obstacle = "the swarm has no other node".to_owned();
     let mut suitable = Vec::new();
     for node in tables.nodes().filter(|node| node.id != home) {
-        match check_fit(subject, node).and_then(|()| subject.check_names_free(node, &trees)) {
+        match check_fit(slot, node).and_then(|()| slot.check_names_free(node, &trees)) {
             Ok(()) => suitable.push(&**node),
             Err(reason) => obstacle = reason,
         }
     }
     let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
     if suitable.len() > 1 {
-        for copy in tables.protections().flat_map(|object| object.copies()) {
+        for copy in tables.protections().flat_map(|record| record.copies()) {
             *copies.entry(copy.node).or_default() += 1;
         }
     }
-    let rank =
-        |node: &&Node| (shared_domains(subject, home, node), copies.get(&node.id), tables.node_task_count(node.id));
+    let rank = |node: &&Node| (shared_domains(slot, home, node), copies.get(&node.id), tables.node_task_count(node.id));
     suitable.into_iter().min_by_key(rank).ok_or(obstacle)
 }
 
 /// Checks that the node could run the slot's task now.
-pub(super) fn check_fit(subject: &Subject<'_>, node: &Node) -> Result<(), String> {
-    check_node(subject.tables, node.id)?;
-    match subject.next.as_ref().and_then(|next| rejection(subject.tables, next, node)) {
+pub(super) fn check_fit(slot: &ProtectedSlot<'_>, node: &Node) -> Result<(), String> {
+    check_node(slot.tables, node.id)?;
+    match slot.next.as_ref().and_then(|next| rejection(slot.tables, next, node)) {
         Some(reason) => Err(format!("the task cannot run on {}: {reason}", display_name(node))),
         None => Ok(()),
     }
 }
 
 /// Returns, for each kind of failure domain, whether the node may be in the same one as `home`.
-fn shared_domains(subject: &Subject<'_>, home: NodeId, node: &Node) -> Vec<bool> {
-    let preferences = subject.next.iter().flat_map(|next| &next.spec.placement.preferences);
+fn shared_domains(slot: &ProtectedSlot<'_>, home: NodeId, node: &Node) -> Vec<bool> {
+    let preferences = slot.next.iter().flat_map(|next| &next.spec.placement.preferences);
     let is_shared = |label: &str| {
-        let own = subject.tables.node(home).and_then(|home| label_value(label, home));
+        let own = slot.tables.node(home).and_then(|home| label_value(label, home));
         own.zip(label_value(label, node)).is_none_or(|(own, other)| own == other)
     };
     preferences.map(|preference| preference.spread.as_str()).chain(DOMAIN_LABELS).map(is_shared).collect()
 }
 
+/// Handles a snapshot that has arrived: its copy becomes the standby, and an earlier standby is retired.
 pub(super) fn on_sync(draft: &mut Draft<'_>, job: DataJob, to: StagedCopy, mut details: DataJobSuccess) {
-    draft.object.next_standby.take_if(|next| *next == to);
+    draft.record.next_standby.take_if(|next| *next == to);
     let point = draft.recovery_point(job, &mut details);
-    if let Some(earlier) = draft.object.standby.clone().filter(|earlier| earlier.copy != to) {
+    if let Some(earlier) = draft.record.standby.clone().filter(|earlier| earlier.copy != to) {
         // The sender has compared the identities, unless an earlier release took one of the two snapshots.
         if earlier.point.identities.is_empty() || point.identities.is_empty() {
             draft.release_standby();
@@ -190,6 +199,6 @@ pub(super) fn on_sync(draft: &mut Draft<'_>, job: DataJob, to: StagedCopy, mut d
             draft.discard(earlier.copy);
         }
     }
-    draft.object.standby = Some(Standby { copy: to, point });
+    draft.record.standby = Some(Standby { copy: to, point });
     draft.succeed(Activity::Standby, String::new(), details);
 }

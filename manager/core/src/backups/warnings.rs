@@ -23,7 +23,8 @@ pub fn of_spec(spec: &ServiceSpec) -> Vec<String> {
     warnings.iter().map(|warning| format!("service {}: {warning}", spec.name)).collect()
 }
 
-/// Only the node knows the volumes that the image declares, so each snapshot warns again.
+/// Warns about the writable mounts that snapshots leave out. Only the node knows the volumes that the image declares,
+/// so each snapshot warns again.
 fn left_out(spec: &ServiceSpec, settings: &Settings) -> Option<String> {
     let is_held = |mount: &Mount| {
         local_mounts(&spec.task).any(|local| local.target == mount.target)
@@ -34,6 +35,7 @@ fn left_out(spec: &ServiceSpec, settings: &Settings) -> Option<String> {
     SnapshotOptions::left_out_warning(&settings.skipped, mounts.map(|mount| mount.target.as_str()).collect())
 }
 
+/// Warns about backups without a schedule, unless the user has chosen to make them by hand.
 pub(super) fn no_schedule(settings: &BackupSettings) -> Option<String> {
     (settings.schedule.is_none() && !settings.is_manual).then(|| {
         format!("no backup is scheduled: set the label {BACKUP_SCHEDULE} to a cron expression such as @daily, or to {MANUAL}")

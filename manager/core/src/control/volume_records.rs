@@ -64,7 +64,8 @@ pub(super) fn forget(
 ) -> Result<ControlReply, ControlError> {
     let tables = pending_state.tables();
     let node = find_copy(tables, name, node)?;
-    let (mut steps, mut dropped) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut dropped = Vec::new();
     let mut refusal = None;
     for record in tables.copy_records(node, name) {
         match plan_forget(tables, record) {
@@ -75,7 +76,9 @@ pub(super) fn forget(
             Err(reason) => refusal = Some(reason),
         }
     }
-    if let Some(reason) = refusal.as_ref().filter(|_| dropped.is_empty()) {
+    if dropped.is_empty()
+        && let Some(reason) = &refusal
+    {
         let text = truncate_middle(format!("cannot forget volume {name}: {reason}"));
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     }
@@ -128,8 +131,10 @@ fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
 
 /// Says which copy the slot gets instead of a current one that was forgotten.
 fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
-    let user = dropped.user.as_ref().filter(|user| user.slot > 0 && dropped.is_current && dropped.is_written)?;
-    let task = records::next_task(tables, user, dropped.node).filter(|_| records::is_in_use(tables, dropped))?;
+    if !records::is_service_data(tables, dropped) {
+        return None;
+    }
+    let task = records::next_task(tables, dropped.user.as_ref()?, dropped.node)?;
     let mut copies = records::slot_data(tables, &task);
     copies.retain(|record| record.name == dropped.name);
     copies.extend(records::unused_copies(tables, &task, &dropped.name));

@@ -49,7 +49,7 @@ impl ControlPlane {
         self.raft = raft;
         self.tables = tables;
         self.outputs.push(Output::Persist(persist));
-        self.publish(resynced(&self.tables));
+        self.outputs.push(Output::Changed(resynced(&self.tables)));
         Ok(())
     }
 

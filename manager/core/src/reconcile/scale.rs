@@ -18,11 +18,12 @@ pub(crate) fn keep_replicas(current: &Service, spec: &mut ServiceSpec) {
 
 /// Starts or ends autoscaling after a change of the spec, and applies a new range. The count starts at `running` or above.
 pub(crate) fn follow_spec(service: &mut Service, running: u64) {
-    let (Ok(Some(settings)), None) =
-        (AutoscaleSettings::from_labels(&service.spec.labels), autoscale_problem(&service.spec))
-    else {
-        service.scale = None;
-        return;
+    let settings = match AutoscaleSettings::from_labels(&service.spec.labels) {
+        Ok(Some(settings)) if autoscale_problem(&service.spec).is_none() => settings,
+        Ok(_) | Err(_) => {
+            service.scale = None;
+            return;
+        }
     };
     let replicas = service.spec.mode.replicas().unwrap_or_default().max(running);
     let first = || Scale { replicas, reason: "autoscaling was turned on".to_owned(), ..Scale::default() };
@@ -33,6 +34,7 @@ pub(crate) fn follow_spec(service: &mut Service, running: u64) {
     }
 }
 
+/// Changes the number of replicas of an autoscaled service.
 pub(crate) fn set(service: &mut Service, replicas: u64, reason: &str) {
     if let Some(scale) = &mut service.scale {
         scale.replicas = replicas;

@@ -61,10 +61,12 @@ impl<'a> LocalMount<'a> {
     }
 }
 
+/// Returns the spec's mounts of named local volumes.
 pub(crate) fn local_mounts(spec: &TaskSpec) -> impl Iterator<Item = LocalMount<'_>> {
     spec.container.mounts.iter().filter_map(LocalMount::new)
 }
 
+/// Returns whether the spec mounts a named local volume.
 pub(crate) fn has_local_volumes(spec: &TaskSpec) -> bool {
     local_mounts(spec).next().is_some()
 }

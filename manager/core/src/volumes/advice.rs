@@ -9,13 +9,18 @@ use shoal_proto::model::{
 };
 use shoal_syntax::human::counted;
 
-use super::protected::Subject;
+use super::protected::ProtectedSlot;
 use super::records::{self, host_name, user_name};
 use super::waiting::{chosen_setting, wait_policy};
 use crate::limits::LOSSES_MAX;
 use crate::names::utc;
 use crate::store::Tables;
 use crate::store::mounts::local_mounts;
+
+/// Joins the remedies that apply into one message.
+pub(crate) fn join(remedies: impl IntoIterator<Item = Option<String>>) -> String {
+    remedies.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
 
 /// Returns the command that drops the records of a copy.
 pub(crate) fn forget_command(tables: &Tables, record: &VolumeRecord) -> String {
@@ -47,16 +52,17 @@ pub(crate) fn problem(tables: &Tables, record: &VolumeRecord) -> Option<String> 
         return Some(left_behind(tables, record));
     }
     let fault = record.fault?;
-    let mut remedies = vec!["mount its disk or put its directory back, and the task starts by itself".to_owned()];
-    remedies.extend(record_remedy(tables, record));
+    let repair = "mount its disk or put its directory back, and the task starts by itself".to_owned();
     let outcome = match fault {
         VolumeFault::Missing => "to give up the data",
         VolumeFault::Replaced => "to go on with what is there now",
     };
-    remedies.push(format!("{outcome}: {}", forget_command(tables, record)));
-    Some(format!("{}: {}", describe_fault(tables, record, fault), remedies.join("; ")))
+    let forget = format!("{outcome}: {}", forget_command(tables, record));
+    let remedies = join([Some(repair), record_remedy(tables, record), Some(forget)]);
+    Some(format!("{}: {remedies}", describe_fault(tables, record, fault)))
 }
 
+/// Says that a node no longer finds a copy's data.
 pub(crate) fn describe_fault(tables: &Tables, record: &VolumeRecord, fault: VolumeFault) -> String {
     format!("volume {} of {} on {} {fault}", record.name, user_name(tables, record), location(tables, record))
 }
@@ -72,7 +78,8 @@ pub(crate) fn left_behind(tables: &Tables, record: &VolumeRecord) -> String {
         record.name,
         location(tables, record)
     );
-    if let Some(current) = current.filter(|_| tables.node(record.node).is_some()) {
+    let can_return = tables.node(record.node).is_some();
+    if can_return && let Some(current) = current {
         let host = host_name(tables, current);
         text += &format!("; to return to that data and lose what was written on {host}: ");
         text += &forget_command(tables, current);
@@ -122,11 +129,9 @@ pub(crate) fn creation_warning(tables: &Tables, service: &Service) -> Option<Str
 
 /// Says how a task whose node is lost can start with a copy of its data.
 pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
-    let object = tables.protection_of(&task.service_name, task.slot)?;
-    standby_remedy(tables, task)
-        .into_iter()
-        .chain(restore_remedy(object))
-        .reduce(|first, second| format!("{first}; {second}"))
+    let protection = tables.protection_of(&task.service_name, task.slot)?;
+    let remedies = join([standby_remedy(tables, task), restore_remedy(protection)]);
+    if remedies.is_empty() { None } else { Some(remedies) }
 }
 
 /// Like [`remedy`], for the slot that uses a volume.
@@ -136,16 +141,20 @@ pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<St
 
 /// Like [`remedy`], but only for a standby copy that has a volume or a directory of the task.
 pub(crate) fn standby_remedy(tables: &Tables, task: &Task) -> Option<String> {
-    let object = tables.protection_of(&task.service_name, task.slot)?;
-    let point = &object.standby.as_ref()?.point;
-    let is_relevant = Subject::new(tables, object).trees().iter().any(|tree| point.trees.contains(tree));
+    let protection = tables.protection_of(&task.service_name, task.slot)?;
+    let point = &protection.standby.as_ref()?.point;
+    let is_relevant = ProtectedSlot::new(tables, protection).trees().iter().any(|tree| point.trees.contains(tree));
     is_relevant.then(|| {
-        format!("to start it without the writes since {}: shoal service failover {}", utc(point.at), object.subject())
+        format!(
+            "to start it without the writes since {}: shoal service failover {}",
+            utc(point.at),
+            protection.subject()
+        )
     })
 }
 
 /// Says how to start a slot from a backup, if it has a repository.
-pub(crate) fn restore_remedy(object: &Protection) -> Option<String> {
-    object.repository.as_ref()?;
-    Some(format!("to start it from its last backup: shoal backup restore {}", object.subject()))
+pub(crate) fn restore_remedy(protection: &Protection) -> Option<String> {
+    let has_repository = protection.repository.is_some();
+    has_repository.then(|| format!("to start it from its last backup: shoal backup restore {}", protection.subject()))
 }

@@ -120,7 +120,10 @@ pub(crate) fn for_removal(tables: &Tables, record: &VolumeRecord) -> Vec<Step> {
 
 /// Returns the copy that the slot left last, if the record is its current one.
 pub(crate) fn earlier_copy<'a>(tables: &'a Tables, record: &VolumeRecord) -> Option<&'a Arc<VolumeRecord>> {
-    let user = record.user.as_ref().filter(|_| record.is_current)?;
+    if !record.is_current {
+        return None;
+    }
+    let user = record.user.as_ref()?;
     let of_slot = tables.slot_volume_records(&user.service_name, user.slot);
     of_slot.filter(|other| other.name == record.name && other.is_left_behind()).max_by_key(|other| other.meta.version)
 }

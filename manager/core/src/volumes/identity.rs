@@ -53,8 +53,8 @@ fn is_required(tables: &Tables, record: &VolumeRecord) -> bool {
         has_consented && wait_policy(tables, service, &service.spec.task) == WaitForVolumes::No
     };
     let users = tables.copy_records(record.node, &record.name).filter_map(|other| other.user.as_ref());
-    let mut services = users.filter_map(|user| tables.service_named(&user.service_name)).peekable();
-    services.peek().is_none() || !services.all(|service| accepts_other_data(service))
+    let services: Vec<_> = users.filter_map(|user| tables.service_named(&user.service_name)).collect();
+    services.is_empty() || services.iter().any(|service| !accepts_other_data(service))
 }
 
 /// Returns what a node must know to check its volumes and to keep them from a prune, also without a manager.

@@ -11,6 +11,7 @@ use crate::plan::tasks::new_task;
 use crate::store::mounts::{has_local_volumes, is_mounted};
 use crate::store::{Slot, Tables};
 
+/// A list of volume records.
 pub(crate) type Records = Vec<Arc<VolumeRecord>>;
 
 /// Returns the records of the slot that the task fills. For a global service, those of all nodes.
@@ -22,6 +23,7 @@ pub(crate) fn of_slot(tables: &Tables, task: &Task) -> Records {
     }
 }
 
+/// Returns the records of the copies on a node.
 pub(crate) fn on_node(tables: &Tables, node: NodeId) -> Records {
     if tables.has_volume_records() {
         return tables.node_volume_records(node).cloned().collect();
@@ -31,6 +33,7 @@ pub(crate) fn on_node(tables: &Tables, node: NodeId) -> Records {
     records
 }
 
+/// Returns all records.
 pub(crate) fn all(tables: &Tables) -> Records {
     if tables.has_volume_records() {
         tables.volume_records().cloned().collect()
@@ -42,7 +45,7 @@ pub(crate) fn all(tables: &Tables) -> Records {
 /// Returns the current copies that the task's slot has written, whether or not the task mounts them.
 pub(crate) fn slot_data(tables: &Tables, task: &Task) -> Records {
     let mut records = of_slot(tables, task);
-    records.retain(|record| record.is_current && record.is_written);
+    records.retain(|record| has_data(record));
     records
 }
 
@@ -60,14 +63,13 @@ pub(crate) fn needed_by(tables: &Tables, task: &Task) -> Records {
 /// service that has the volume on some node takes over no other copy.
 pub(crate) fn unused_copies(tables: &Tables, task: &Task, name: &str) -> Records {
     let mut own = tables.named_volume_records_of(name, &task.service_name);
-    if own.any(|record| record.is_current && record.is_written && tables.node(record.node).is_some()) {
+    if own.any(|record| has_data(record) && tables.node(record.node).is_some()) {
         return Vec::new();
     }
-    let is_data = |record: &&Arc<VolumeRecord>| record.is_current && record.is_written;
     let mut nodes = BTreeSet::new();
-    let copies = tables.named_volume_records(name).filter(is_data).filter(|record| nodes.insert(record.node));
+    let copies = tables.named_volume_records(name).filter(|record| has_data(record) && nodes.insert(record.node));
     let is_used = |copy: &VolumeRecord| {
-        tables.copy_records(copy.node, name).filter(is_data).any(|record| is_in_use(tables, record))
+        tables.copy_records(copy.node, name).any(|record| has_data(record) && is_in_use(tables, record))
     };
     copies.filter(|copy| !is_used(copy)).cloned().collect()
 }
@@ -92,6 +94,17 @@ pub(crate) fn tasks_on_copy<'a>(tables: &'a Tables, record: &'a VolumeRecord) ->
     tables.node_tasks(record.node).filter(move |task| is_open(task) && is_mounted(tables, task, record))
 }
 
+/// Returns whether the copy is current, and a task may have written to it.
+fn has_data(record: &VolumeRecord) -> bool {
+    record.is_current && record.is_written
+}
+
+/// Returns whether the record's user is a slot of a replicated service or job.
+pub(crate) fn has_numbered_slot(record: &VolumeRecord) -> bool {
+    record.user.as_ref().is_some_and(|user| user.slot > 0)
+}
+
+/// Returns whether the record belongs to the task's slot.
 pub(crate) fn is_user(record: &VolumeRecord, task: &Task) -> bool {
     let user = record.user.as_ref();
     user.is_some_and(|user| user.slot == task.slot && user.service_name.eq_ignore_ascii_case(&task.service_name))
@@ -100,10 +113,13 @@ pub(crate) fn is_user(record: &VolumeRecord, task: &Task) -> bool {
 /// Returns the data that replicated services and jobs have only on these nodes. A global service's volumes are not
 /// included, because each of its tasks has its own by design.
 pub(crate) fn service_data_on(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Records {
-    let is_numbered = |record: &VolumeRecord| record.user.as_ref().is_some_and(|user| user.slot > 0);
     let records = nodes.iter().flat_map(|node| on_node(tables, *node));
-    let data = records.filter(|record| record.is_current && record.is_written && is_numbered(record));
-    data.filter(|record| is_in_use(tables, record)).collect()
+    records.filter(|record| is_service_data(tables, record)).collect()
+}
+
+/// Returns whether the copy has the current data of a replicated service or job that still mounts it.
+pub(crate) fn is_service_data(tables: &Tables, record: &VolumeRecord) -> bool {
+    has_data(record) && has_numbered_slot(record) && is_in_use(tables, record)
 }
 
 /// Returns the display name of the record's node, also if that has been removed.

@@ -28,8 +28,10 @@ pub(crate) struct ReportedVolumes {
 }
 
 impl ReportedVolumes {
+    /// Replaces a node's report.
     pub(crate) fn record(&mut self, tables: &Tables, node: NodeId, report: VolumeReport) {
-        if !report.is_partial && stored_volumes(&report).next().is_none() && upgrade::can_store_records(tables) {
+        let is_empty = !report.is_partial && !has_stored_volumes(&report);
+        if is_empty && upgrade::can_store_records(tables) {
             self.started_empty.insert(node);
         }
         self.reports.insert(node, report);
@@ -40,6 +42,7 @@ impl ReportedVolumes {
         self.reports.remove(&node);
     }
 
+    /// Returns the nodes that have reported.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.reports.keys().copied()
     }
@@ -50,7 +53,7 @@ impl ReportedVolumes {
 pub(crate) fn is_upgrade_due(tables: &Tables, reported: &ReportedVolumes) -> bool {
     let has_volumes = || {
         tables.services().any(|service| has_local_volumes(&service.spec.task))
-            || reported.reports.values().any(|report| stored_volumes(report).next().is_some())
+            || reported.reports.values().any(has_stored_volumes)
     };
     !tables.has_volume_records() && upgrade::can_store_records(tables) && has_volumes()
 }
@@ -65,7 +68,7 @@ pub(crate) fn decide(tables: &Tables, reported: &ReportedVolumes, node: NodeId) 
     for record in tables.node_volume_records(node.id) {
         plan.steps.extend(follow_report(tables, node, report, record));
     }
-    if !node.has_recorded_volumes && stored_volumes(report).next().is_some() {
+    if !node.has_recorded_volumes && has_stored_volumes(report) {
         if !reported.started_empty.contains(&node.id) {
             let unknown = stored_volumes(report).filter(|name| tables.copy_records(node.id, name).next().is_none());
             let records: Vec<Step> = unknown.map(|name| record_without_user(node, name)).collect();
@@ -106,9 +109,13 @@ fn stored_volumes(report: &VolumeReport) -> impl Iterator<Item = &String> {
     stored.map(|(name, _)| name).filter(|name| name.len() <= LOCAL_VOLUME_NAME_LENGTH)
 }
 
+fn has_stored_volumes(report: &VolumeReport) -> bool {
+    stored_volumes(report).next().is_some()
+}
+
 /// Returns whether the record's node has yet to finish its part in a move of the volume.
 pub(crate) fn is_being_moved(tables: &Tables, record: &VolumeRecord) -> bool {
-    tables.moves().any(|object| object.awaits(record.node) && object.subject.volumes().contains(&record.name))
+    tables.moves().any(|moving| moving.awaits(record.node) && moving.subject.volumes().contains(&record.name))
 }
 
 fn record_without_user(node: &Node, name: &str) -> Step {

@@ -55,8 +55,8 @@ pub(super) fn records_from_tasks(tables: &Tables, slot: SlotKey) -> Vec<Arc<Volu
 
 /// Returns the node to which a move has taken the volume, if the slot's tasks do not show that yet.
 fn moved_to(tables: &Tables, task: &Task, name: &str) -> Option<NodeId> {
-    let object = tables.move_holding(task)?;
-    object.subject.volumes().iter().any(|volume| volume == name).then_some(object.home)
+    let holder = tables.move_holding(task)?;
+    holder.subject.volumes().iter().any(|volume| volume == name).then_some(holder.home)
 }
 
 /// Returns whether the task has local volumes, and has started or may still start.

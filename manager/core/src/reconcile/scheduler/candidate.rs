@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use shoal_proto::model::{Node, NodeId, Task};
+use shoal_proto::model::{Node, NodeId, ServiceId, Task};
 
 use crate::limits::FAILURES_MAX;
 use crate::store::{NodeLoad, Tables, is_bridged};
@@ -31,9 +31,16 @@ impl<'a> Candidate<'a> {
         Self { tables, node, load, service_tasks: 0, failures: 0 }
     }
 
+    /// Creates a candidate with the node's stored load, for one task of the service.
+    pub(super) fn for_service(tables: &'a Tables, node: &'a Node, service: ServiceId) -> Self {
+        let load = Cow::Owned(tables.load(node.id));
+        Self { tables, node, load, service_tasks: tables.active_on(service, node.id), failures: 0 }
+    }
+
     /// Clears the counts for the service being scheduled.
     pub(super) fn reset_service(&mut self) {
-        (self.service_tasks, self.failures) = (0, 0);
+        self.service_tasks = 0;
+        self.failures = 0;
     }
 
     /// Returns whether the node ranks behind nodes that have never run the service.

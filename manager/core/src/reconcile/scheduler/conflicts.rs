@@ -15,9 +15,7 @@ use crate::store::{Tables, occupies};
 /// holder's node.
 pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) -> Option<String> {
     let node = tables.node(holder.node?)?;
-    let load = tables.load(node.id);
-    let mut candidate = Candidate::new(tables, node, Some(&load));
-    candidate.service_tasks = tables.active_on(task.service, node.id);
+    let candidate = Candidate::for_service(tables, node, task.service);
     let holds = |reason: &FilterReason<'_>| match *reason {
         FilterReason::HostPort { protocol, port } => {
             let same = |config: &PortConfig| config.protocol == protocol && config.published_port == port;

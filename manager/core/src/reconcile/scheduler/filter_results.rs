@@ -34,9 +34,7 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
     };
     let bound = task.node.or(data.as_ref().map(|data| data.node.id));
     for node in tables.nodes().filter(|node| bound.is_none_or(|bound| bound == node.id)) {
-        let load = tables.load(node.id);
-        let mut candidate = Candidate::new(tables, node, Some(&load));
-        candidate.service_tasks = tables.active_on(task.service, node.id);
+        let candidate = Candidate::for_service(tables, node, task.service);
         let all = rejections(task, &candidate);
         summary.add(node, all.clone());
         let first = all.clone().next().map(|first| {

@@ -10,9 +10,7 @@ use crate::store::Tables;
 
 /// Returns why the node cannot run the task, or `None` if it can.
 pub(crate) fn rejection(tables: &Tables, task: &Task, node: &Node) -> Option<String> {
-    let load = tables.load(node.id);
-    let mut candidate = Candidate::new(tables, node, Some(&load));
-    candidate.service_tasks = tables.active_on(task.service, node.id);
+    let candidate = Candidate::for_service(tables, node, task.service);
     first_rejection(task, &candidate).map(|reason| reason.detail())
 }
 

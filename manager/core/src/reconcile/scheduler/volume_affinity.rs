@@ -55,10 +55,15 @@ pub(super) struct DataNode<'a> {
 }
 
 impl<'a> VolumeAffinity<'a> {
+    /// Returns where the task may run, or why it must wait.
     pub(super) fn for_task(tables: &'a Tables, task: &Task) -> Self {
-        let Some(service) = tables.service(task.service).filter(|_| task.slot > 0) else { return Self::Anywhere };
-        let held_by = tables.move_holding(task).filter(|object| tables.node(object.home).is_some());
-        let switch = tables.protection_of(&task.service_name, task.slot).and_then(|object| object.switch.as_ref());
+        let Some(service) = tables.service(task.service) else { return Self::Anywhere };
+        let is_global = task.slot == 0;
+        if is_global {
+            return Self::Anywhere;
+        }
+        let held_by = tables.move_holding(task).filter(|holder| tables.node(holder.home).is_some());
+        let switch = tables.protection_of(&task.service_name, task.slot).and_then(|record| record.switch.as_ref());
         if let Some(switch) = switch.filter(|switch| switch.stops_slot()) {
             return *Self::blocked(format!("a {} is replacing its data", switch.activity()), "see shoal backup status");
         }
@@ -67,7 +72,7 @@ impl<'a> VolumeAffinity<'a> {
         }
         let search = Search { tables, service, task, policy: wait_policy(tables, service, &task.spec) };
         let found = match held_by {
-            Some(object) => search.at_home_of(object),
+            Some(holder) => search.at_home_of(holder),
             None => search.find_data(),
         };
         found.and_then(|found| search.check_start(found)).unwrap_or_else(|blocked| *blocked)
@@ -159,10 +164,10 @@ impl<'a> Search<'a, '_> {
 
     /// Returns the copies that the task may take over. Its constraints choose among them.
     fn unused_copies(&self) -> Records {
-        let (tables, task) = (self.tables, self.task);
+        let Self { tables, task, .. } = *self;
         let written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
         let copies =
-            self.awaited(written.flat_map(|it| records::unused_copies(tables, task, &it.name(task))).collect());
+            self.awaited(written.flat_map(|mount| records::unused_copies(tables, task, &mount.name(task))).collect());
         let is_allowed = |copy: &&Arc<VolumeRecord>| {
             tables.node(copy.node).is_none_or(|node| satisfies_all(&task.spec.placement.constraints, node))
         };
@@ -215,7 +220,7 @@ impl<'a> Search<'a, '_> {
 
     /// Returns the slot's other tasks on the node, and those of removed services that mount one of its volumes.
     fn earlier_tasks(&self, node: NodeId) -> impl Iterator<Item = &'a Arc<Task>> {
-        let (tables, task) = (self.tables, self.task);
+        let Self { tables, task, .. } = *self;
         let names: BTreeSet<String> = local_mounts(&task.spec).map(|mount| mount.name_on(tables, task, node)).collect();
         tables.node_tasks(node).filter(move |other| {
             if other.service == task.service {
@@ -226,17 +231,18 @@ impl<'a> Search<'a, '_> {
         })
     }
 
-    fn at_home_of(&self, object: &'a Move) -> Found<'a> {
-        let (tables, task) = (self.tables, self.task);
-        let Some(node) = tables.node(object.home) else { return Ok(None) };
-        let volumes = object.subject.volumes().join(", ");
-        let is_in_use = tables.slot_tasks((task.service, Slot::of(task))).iter().any(|it| !is_stopped(tables, it));
+    fn at_home_of(&self, holder: &'a Move) -> Found<'a> {
+        let Self { tables, task, .. } = *self;
+        let Some(node) = tables.node(holder.home) else { return Ok(None) };
+        let volumes = holder.subject.volumes().join(", ");
+        let is_in_use = tables.slot_tasks((task.service, Slot::of(task))).iter().any(|task| !is_stopped(tables, task));
         let on_home = |reason| format!("its volume {volumes} is on {}, but {reason}", display_name(node));
-        let reason = if object.phase == MovePhase::Stopping || (is_in_use && object.phase < MovePhase::Stopping) {
-            format!("its volume {volumes} is being moved to {}", node_name(tables, object.target))
+        let is_copying = holder.phase == MovePhase::Stopping || (is_in_use && holder.phase < MovePhase::Stopping);
+        let reason = if is_copying {
+            format!("its volume {volumes} is being moved to {}", node_name(tables, holder.target))
         } else if is_in_use {
             on_home("another task of its slot has not stopped")
-        } else if object.phase.is_outcome() && object.awaits(object.home) {
+        } else if holder.phase.is_outcome() && holder.awaits(holder.home) {
             on_home("that node has not cleaned up after a move")
         } else {
             let mut copies = self.awaited(records::needed_by(tables, task));
@@ -245,14 +251,14 @@ impl<'a> Search<'a, '_> {
             }
             copies = records::slot_data(tables, task);
             copies.retain(|copy| copy.node == node.id);
-            return Ok(Some(DataNode { node, is_required: true, is_takeover: false, copies, held_by: Some(object) }));
+            return Ok(Some(DataNode { node, is_required: true, is_takeover: false, copies, held_by: Some(holder) }));
         };
         Err(VolumeAffinity::blocked(reason, SEE_MOVES))
     }
 
     /// Checks that nothing else uses the data, and that the task's volumes can be recorded.
     fn check_start(&self, found: Option<DataNode<'a>>) -> Result<VolumeAffinity<'a>, Box<VolumeAffinity<'a>>> {
-        let (tables, task) = (self.tables, self.task);
+        let Self { tables, task, .. } = *self;
         let has_record = found.as_ref().is_some_and(|found| found.is_required && !found.is_takeover);
         if !has_record && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
             let reason = format!("the swarm has reached its limit of {VOLUME_RECORDS_MAX} volume records");
@@ -273,13 +279,14 @@ impl<'a> Search<'a, '_> {
             let reason = format!("{}, but a move of it has not finished", self.locations(&mounted));
             return Err(VolumeAffinity::blocked(reason, SEE_MOVES));
         }
-        match self.earlier_tasks(found.node.id).find(|earlier| self.must_wait_for(earlier)) {
-            Some(earlier) if accepts_tasks(found.node) && (!is_live(earlier) || self.will_fit(found.node)) => {
+        if let Some(earlier) = self.earlier_tasks(found.node.id).find(|earlier| self.must_wait_for(earlier)) {
+            let is_worth_waiting = accepts_tasks(found.node) && (!is_live(earlier) || self.will_fit(found.node));
+            if is_worth_waiting {
                 let reason = format!("{}: waiting for task {} to stop", self.locations(&mounted), earlier.id);
-                Err(VolumeAffinity::blocked(reason, ""))
+                return Err(VolumeAffinity::blocked(reason, ""));
             }
-            _ => Ok(VolumeAffinity::Node(found)),
         }
+        Ok(VolumeAffinity::Node(found))
     }
 
     /// Returns whether the task must not be assigned to the node on which an earlier one has its volumes.
@@ -298,7 +305,7 @@ impl<'a> Search<'a, '_> {
 
     /// Returns the task that a drain has kept running for its data, if its replacement must not overlap with it.
     fn task_kept_by_drain(&self) -> Option<&'a Arc<Task>> {
-        let (tables, task) = (self.tables, self.task);
+        let Self { tables, task, .. } = *self;
         if task.desired <= TaskState::Ready || may_start_first(self.service, &task.spec) {
             return None;
         }
@@ -312,8 +319,7 @@ impl<'a> Search<'a, '_> {
     }
 
     fn give_up(&self, copies: &Records) -> String {
-        let copy = advice::remedy(self.tables, self.task);
-        copy.into_iter().chain([advice::give_up(self.tables, copies)]).collect::<Vec<_>>().join("; ")
+        advice::join([advice::remedy(self.tables, self.task), Some(advice::give_up(self.tables, copies))])
     }
 
     fn forget_commands(&self, copies: &Records) -> String {
@@ -343,9 +349,7 @@ impl DataNode<'_> {
 
     /// Explains why the task is unassigned, once the node has rejected it.
     pub(super) fn reason(&self, tables: &Tables, task: &Task) -> String {
-        let load = tables.load(self.node.id);
-        let mut candidate = Candidate::new(tables, self.node, Some(&load));
-        candidate.service_tasks = tables.active_on(task.service, self.node.id);
+        let candidate = Candidate::for_service(tables, self.node, task.service);
         let obstacle = match rejections(task, &candidate).find(|reason| !self.overrides(reason)) {
             Some(FilterReason::Down) if is_assumed_lost(self.node) => format!("which is {ASSUMED_LOST}"),
             Some(FilterReason::DaemonAway) => "whose daemon is away".to_owned(),
@@ -369,14 +373,13 @@ impl DataNode<'_> {
         }
         // For a node that is down, the safe remedy has named the copies already.
         let copies = advice::remedy(tables, task).filter(|remedy| !safe.contains(remedy));
-        let remedies = [Some(safe), copies, Some(advice::give_up(tables, &self.copies))];
-        remedies.into_iter().flatten().collect::<Vec<_>>().join("; ")
+        advice::join([Some(safe), copies, Some(advice::give_up(tables, &self.copies))])
     }
 
     /// Says how to start the task with its data. Fixes that involve another node would lose the data.
     pub(super) fn safe_remedy(&self, tables: &Tables, task: &Task) -> String {
-        if let Some(object) = self.running_move() {
-            return format!("move {} is in progress: {SEE_MOVES}", object.id);
+        if let Some(holder) = self.running_move() {
+            return format!("move {} is in progress: {SEE_MOVES}", holder.id);
         }
         let host = display_name(self.node);
         let load = tables.load(self.node.id);
@@ -404,7 +407,7 @@ impl DataNode<'_> {
     }
 
     fn running_move(&self) -> Option<&Move> {
-        self.held_by.filter(|object| !object.phase.is_outcome())
+        self.held_by.filter(|holder| !holder.phase.is_outcome())
     }
 }
 
