@@ -1,5 +1,6 @@
 //! The scheduling filters, in swarm mode's order. Their rejection reasons are in [`super::filter_reasons`].
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Availability, GenericAmount, MountKind, NodeState, Task};
 
 use super::candidate::Candidate;
@@ -111,6 +112,10 @@ fn platform<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<
 }
 
 fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    // No task needs more, and this runs for each pair of task and node.
+    if node.node.description.format_version >= FormatVersion::CURRENT {
+        return None;
+    }
     let required = required::for_placement(node.tables, task);
     (node.node.description.format_version < required).then_some(FilterReason::Outdated { required })
 }
