@@ -7,13 +7,14 @@ use shoal_engine::{ContainerSpec, resource_warnings};
 use shoal_image::{ImageRecord, Platform};
 use shoal_network::EndpointConfig;
 use shoal_runtime::host::HostSupport;
+use shoal_syntax::label::Object;
 
 use super::containers::container_error;
 use super::control::bad_request;
 use super::images::image_error;
 use super::lifecycle::Lifecycle;
 use crate::convert::{self, CreateContext};
-use crate::labels::{self, LabelTarget};
+use crate::labels;
 
 impl Lifecycle {
     pub(super) async fn create_standalone(
@@ -33,7 +34,7 @@ impl Lifecycle {
             legacy: query.legacy,
             cgroup_version: HostSupport::get().cgroup_version,
         };
-        let label_warnings = labels::warnings(&request.config.labels, LabelTarget::StandaloneContainer);
+        let label_warnings = labels::warnings(&request.config.labels, Object::StandaloneContainer);
         let (mut spec, mut warnings) = convert::standalone_spec(name, request, context).map_err(bad_request)?;
         spec.networks = networks;
         self.resolve_links(&mut spec)?;

@@ -13,6 +13,7 @@ use shoal_api::{SwarmMembership, SystemBackend};
 use shoal_plugin::Capability;
 use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeView};
 use shoal_runtime::host::HostSupport;
+use shoal_syntax::label::Object;
 use shoal_worker::WorkerHandle;
 use tokio::runtime::Handle;
 
@@ -22,7 +23,7 @@ use super::plugins::Plugins;
 use crate::doctor::swarm::SwarmDoctor;
 use crate::events::EventBus;
 use crate::host::{HostFacts, file_system_name};
-use crate::labels::{self, LabelTarget};
+use crate::labels;
 use crate::settings::Settings;
 use crate::swarm::{Membership, SwarmHandle};
 use crate::{convert, doctor};
@@ -266,7 +267,7 @@ impl System {
                 info.cluster = Some(convert::cluster_info(&cluster, roots.desired()));
                 info.warnings.extend(shoal_manager::version_skew(&nodes));
                 info.warnings.extend(rotation_warning(&cluster, &nodes));
-                info.warnings.extend(labels::warnings(&cluster.spec.labels, LabelTarget::Swarm));
+                info.warnings.extend(labels::warnings(&cluster.spec.labels, Object::Swarm));
                 info.warnings.extend(nodes.iter().filter_map(node_warning).take(WARNING_NODES_MAX));
                 info.nodes = nodes.len() as u64;
                 info.managers = nodes.iter().filter(|node| node.node.manager.is_some()).count() as u64;

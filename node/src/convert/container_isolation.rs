@@ -72,9 +72,8 @@ fn set_security_option(spec: &mut ContainerSpec, option: &str) -> Result<(), Val
         ValidationError::text(format!("invalid --security-opt {number}: {option:?}: {remedy}"))
     };
     let switch = || match value {
-        None | Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(true),
-        Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),
-        Some(_) => Err(invalid("the value must be true or false")),
+        None => Ok(true),
+        Some(text) => shoal_syntax::boolean::parse(text).ok_or_else(|| invalid("the value must be true or false")),
     };
     let named = |profile: &str| non_empty(profile.to_owned()).filter(|profile| profile != "unconfined");
     match (name, value) {

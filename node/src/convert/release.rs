@@ -9,6 +9,7 @@ use shoal_proto::model::{
     DEPENDS_ON, EntryStage, GivenParts, OneOff, ReleasePolicy, RevisionEntry, RevisionOrigin, RevisionState,
     RevisionView, ServiceSpec,
 };
+use shoal_syntax::label::SCHEDULE;
 
 use super::service::{Defaults, api_service_spec};
 use super::validation::timestamp;
@@ -33,8 +34,7 @@ pub fn one_off(spec: OneOffSpec) -> OneOff {
 pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
     let RevisionView { revision, entries, networks, actions, warnings } = view;
     let ran_job = |entry: &RevisionEntry| {
-        let is_job =
-            entry.after.as_ref().is_some_and(|spec| spec.mode.is_job() && !spec.labels.contains_key("shoal.schedule"));
+        let is_job = entry.after.as_ref().is_some_and(|spec| spec.mode.is_job() && !spec.labels.contains_key(SCHEDULE));
         (is_job && entry.is_applied()) || (!entry.hooks.is_empty() && entry.stage != EntryStage::Waiting)
     };
     let service = |(entry, status): (RevisionEntry, String)| types::RevisionService {

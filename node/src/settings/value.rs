@@ -68,12 +68,8 @@ impl Values {
 
     /// Returns a switch's value, accepting the spellings of Go's `ParseBool`.
     pub(super) fn flag_or(&self, long: &str, default: bool) -> Result<bool, SettingsError> {
-        match self.last(long) {
-            None => Ok(default),
-            Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
-            Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
-            Some(other) => Err(SettingsError::invalid(long, other, "expected true or false")),
-        }
+        let Some(text) = self.last(long) else { return Ok(default) };
+        shoal_syntax::boolean::parse(text).ok_or_else(|| SettingsError::invalid(long, text, "expected true or false"))
     }
 
     /// Parses a command line whose arguments are separated by whitespace.
