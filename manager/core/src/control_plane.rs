@@ -20,7 +20,7 @@ use crate::raft::{Committed, Effect, RaftNode, RestoredNode, Role};
 use crate::random::Random;
 use crate::reconcile::membership::{MemberHealth, MembersView};
 use crate::store::{StoreSnapshot, Tables};
-use crate::{ChangeSet, Input, Leadership, Member, Output, PlaneConfig, RestoreError, Restored, SessionView};
+use crate::{ChangeSet, Input, Leadership, Member, Output, PlaneConfig, RestoreError, Restored};
 
 /// The complete decision logic of one manager.
 #[derive(Debug)]
@@ -125,17 +125,6 @@ impl ControlPlane {
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.leader.is_some()
-    }
-
-    /// Returns the term in which this manager believes that it is the leader.
-    #[must_use]
-    pub fn leader_term(&self) -> Option<u64> {
-        self.leader.as_ref().map(LeaderState::term)
-    }
-
-    /// Returns the worker sessions. There are none unless this manager is the leader.
-    pub fn sessions(&self) -> impl Iterator<Item = SessionView> {
-        self.leader.iter().flat_map(|leader_state| leader_state.dispatcher_ref().views())
     }
 
     fn settle(&mut self) {

@@ -164,8 +164,9 @@ impl Dirty {
         self.schedule |= state.is_none_or(|state| state == TaskState::Pending || state.is_terminal());
         self.allocate |= state.is_none_or(TaskState::is_terminal);
         // A migration may have finished.
-        let service = tables.service(task.service).filter(|_| state.is_some_and(TaskState::is_terminal));
-        self.rebalance |= service.is_some_and(|service| is_rebalance_enabled(tables, service));
+        let has_ended = state.is_some_and(TaskState::is_terminal);
+        self.rebalance |=
+            has_ended && tables.service(task.service).is_some_and(|service| is_rebalance_enabled(tables, service));
     }
 
     fn mark_node(&mut self, difference: &Difference<Node>, tables: &Tables) {

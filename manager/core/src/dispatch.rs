@@ -23,6 +23,7 @@ use shoal_proto::model::{
 };
 
 use crate::output::CloseReason;
+use crate::predicates::update_state;
 use crate::store::{Change, Difference, Tables};
 use crate::{Output, SessionId};
 use assignments::{is_backend, is_starting};
@@ -52,17 +53,6 @@ pub(crate) struct Dispatcher {
     driver_requests: DriverRequests,
     /// The number of data-path verifications requested so far.
     verifications: u64,
-}
-
-/// The state of a worker session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SessionView {
-    pub node: NodeId,
-    pub session: SessionId,
-    /// The last revision sent to the worker.
-    pub sent: Revision,
-    /// The last revision that the worker reports as applied in its kernel.
-    pub applied: Revision,
 }
 
 impl Dispatcher {
@@ -173,17 +163,6 @@ impl Dispatcher {
         self.suspects.contains(&node)
     }
 
-    /// Returns the state of every session.
-    pub(crate) fn views(&self) -> impl Iterator<Item = SessionView> {
-        let view = |(node, session): (&NodeId, &Session)| SessionView {
-            node: *node,
-            session: session.id,
-            sent: session.sent(),
-            applied: session.applied(),
-        };
-        self.sessions.iter().map(view)
-    }
-
     /// Marks what a committed change makes stale, and for which workers. If a node was removed, returns the output that
     /// closes its session.
     pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables) -> Option<Output> {
@@ -278,9 +257,10 @@ impl Dispatcher {
             let state = node.as_ref().map(|node| node.status.state);
             state.filter(|state| matches!(state, NodeState::Down | NodeState::Disconnected))
         };
-        let Some(id) = node.id(|node| node.id).filter(|_| absence(&node.before) != absence(&node.after)) else {
+        if absence(&node.before) == absence(&node.after) {
             return;
-        };
+        }
+        let Some(id) = node.id(|node| node.id) else { return };
         for task in tables.node_tasks(id).filter(|task| is_backend(task) || is_starting(task)) {
             let networks = assignments::task_addresses(task).map(|(network, ..)| (network, task.service));
             self.discovery.stale.services.insert(task.service);
@@ -310,8 +290,7 @@ impl Dispatcher {
         let networks: BTreeSet<NetworkId> =
             versions.into_iter().flatten().flat_map(|service| assignments::networks_of(tables, service)).collect();
         let [before, after] = versions.map(|service| {
-            let route =
-                service.and_then(|it| Some((it.spec.labels.get(ROUTE)?, it.update_status.as_ref().map(|it| it.state))));
+            let route = service.and_then(|service| Some((service.spec.labels.get(ROUTE)?, update_state(service))));
             (service.is_some_and(assignments::needs_task_samples), route)
         });
         if before != after {
@@ -343,8 +322,8 @@ impl Dispatcher {
                 self.mark_stale(node, |stale| stale.tasks.insert(task.id));
             }
         }
-        let [was, is] = versions.map(|task| task.map(|task| assignments::task_addresses(task).collect::<Vec<_>>()));
-        let (was, is) = (was.unwrap_or_default(), is.unwrap_or_default());
+        let addresses = |task: &Task| assignments::task_addresses(task).collect::<Vec<_>>();
+        let [was, is] = versions.map(|task| task.map(addresses).unwrap_or_default());
         if was != is {
             let peers: BTreeSet<(NetworkId, NodeId)> =
                 was.iter().chain(&is).map(|(network, node, _)| (*network, *node)).collect();
@@ -354,14 +333,15 @@ impl Dispatcher {
             }
             self.discovery.stale.peers.extend(&peers);
         }
+        let Some(service) = task.id(|task| task.service) else { return };
         let [was_starting, starts] = versions.map(|task| task.is_some_and(is_starting));
-        if let Some(service) = task.id(|task| task.service).filter(|_| was_starting != starts) {
+        if was_starting != starts {
             self.discovery.stale.names.extend(was.iter().chain(&is).map(|(network, ..)| (*network, service)));
         }
         let backend_ports =
             |task: &Task| is_backend(task).then(|| (task.status.ports.listening, task.status.ports.routed.clone()));
         let [was_backend, is_backend] = versions.map(|task| task.and_then(backend_ports));
-        if let Some(service) = task.id(|task| task.service).filter(|_| was_backend != is_backend) {
+        if was_backend != is_backend {
             let networks: BTreeSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();
             self.is_urgent = true;
             self.discovery.stale.services.insert(service);

@@ -299,10 +299,6 @@ impl LeaderState {
     pub(crate) fn distribute_images(&mut self, tables: &Tables) -> Vec<Output> {
         self.distribution.step(tables, self.now)
     }
-
-    pub(crate) fn dispatcher_ref(&self) -> &Dispatcher {
-        &self.dispatcher
-    }
 }
 
 fn leader_changed_error() -> ControlError {

@@ -53,7 +53,7 @@ pub use admission::{check_node_description, watch_interval};
 pub use config::{PlaneConfig, RestoreError, Restored};
 pub use control::{removal_reply, removal_target_exists};
 pub use control_plane::ControlPlane;
-pub use dispatch::{SessionView, route_backends};
+pub use dispatch::route_backends;
 pub use input::{Input, NewSwarm, RequestId, SessionId, SnapshotOutcome};
 pub use output::{Answer, CloseReason, DriverRequest, Leadership, LogEntry, Output, Persist, Snapshot, SnapshotRecord};
 pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup};

@@ -38,6 +38,7 @@ impl<'a> AcmeSettings<'a> {
         Self::from_labels(&tables.cluster()?.spec.labels)
     }
 
+    /// Like [`Self::of`], for the given labels of the swarm.
     pub(crate) fn from_labels(labels: &'a Labels) -> Option<Self> {
         let [email, directory, roots] =
             [ACME_EMAIL, ACME_DIRECTORY, ACME_CA].map(|key| labels.get(key).map(String::as_str));

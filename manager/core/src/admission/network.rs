@@ -67,7 +67,10 @@ pub(crate) fn admit_network(
 
 /// Rejects a second ingress network, because a swarm has only one routing mesh.
 fn check_ingress_free(tables: &Tables, spec: &NetworkSpec) -> Result<(), ControlError> {
-    let Some(other) = tables.ingress().filter(|_| spec.ingress) else { return Ok(()) };
+    if !spec.ingress {
+        return Ok(());
+    }
+    let Some(other) = tables.ingress() else { return Ok(()) };
     let name = &other.spec.name;
     let text = format!("ingress network ({name}) is already present: remove it first with `network rm {name}`");
     Err(ControlError::new(ControlErrorKind::Conflict, text))

@@ -19,7 +19,10 @@ pub(crate) fn check_node_update(node: &Node, spec: &NodeSpec, members: &MembersV
     });
     problems.into_result()?;
     let demoted = node.spec.role == Role::Manager && spec.role == Role::Worker;
-    let Some(manager) = node.manager.as_ref().filter(|_| demoted) else { return Ok(()) };
+    if !demoted {
+        return Ok(());
+    }
+    let Some(manager) = &node.manager else { return Ok(()) };
     members.can_remove(manager.raft_id).map_err(|error| {
         let remedy = "first promote another node or bring the other managers back online";
         ControlError::new(ControlErrorKind::FailedPrecondition, format!("{error}; {remedy}"))

@@ -17,6 +17,7 @@ use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
 use crate::volumes::protected::{ProtectedSlot, check_node, has_tree};
 
+/// A copy of one record that the decisions of this module change in turn. Nothing is stored before [`Self::finish`].
 pub(super) struct Draft<'a> {
     pub(super) tables: &'a Tables,
     pub(super) slot: ProtectedSlot<'a>,
@@ -28,6 +29,7 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
+    /// Starts from the stored record, with its home brought up to date. Returns `None` if there is no such record.
     pub(super) fn new(pending: &'a PendingState, random: &'a mut Random, id: ProtectionId) -> Option<Self> {
         let tables = pending.tables();
         let record = Protection::clone(tables.protection(id)?);

@@ -141,7 +141,7 @@ pub(super) fn can_serve(task: &Task) -> bool {
 /// Returns the network, node and address of each attachment of an assigned, non-terminal task.
 pub(super) fn task_addresses(task: &Task) -> impl Iterator<Item = (NetworkId, NodeId, IpAddr)> {
     let is_active = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
-    let node = task.node.filter(|_| is_active);
+    let node = if is_active { task.node } else { None };
     task.attachments.iter().filter_map(move |attachment| Some((attachment.network, node?, attachment.address.address)))
 }
 
@@ -261,7 +261,7 @@ fn standalone_names(node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<Str
 /// Builds a node's view of a network. The ingress network is sent only once the node has an address on it.
 pub(super) fn network(tables: &Tables, id: NetworkId, node: &Node) -> Option<NetworkAssignment> {
     let network = tables.network(id)?;
-    let node_address = node.ingress_address.filter(|_| network.spec.ingress);
+    let node_address = if network.spec.ingress { node.ingress_address } else { None };
     if network.spec.ingress && node_address.is_none() {
         return None;
     }

@@ -16,7 +16,8 @@ pub(super) fn node_moves(tables: &Tables, node: NodeId) -> BTreeMap<MoveId, Arc<
 
 fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignment {
     let Move { id, source, target, phase, .. } = *object;
-    let slot = object.subject.slot().filter(|_| node == target && phase == MovePhase::Copying);
+    let is_receiving = node == target && phase == MovePhase::Copying;
+    let slot = if is_receiving { object.subject.slot() } else { None };
     let task = slot.and_then(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot))).pop());
     MoveAssignment {
         id,

@@ -40,7 +40,8 @@ impl SessionSecrets {
         for object in task.into_iter().flat_map(needed) {
             let driver_backed = tables.secret_or_config(object).filter(|object| object.spec.driver.is_some());
             let sent_as = if driver_backed.is_some() { object.for_task(id) } else { object };
-            if let Some(secret) = driver_backed.filter(|_| !previous.contains(&sent_as)) {
+            let is_new = !previous.contains(&sent_as);
+            if is_new && let Some(secret) = driver_backed {
                 driver_requests.begin((node, id), secret);
             }
             wanted.insert(sent_as);

@@ -229,7 +229,7 @@ impl Session {
             self.add_task(flush, (node, id), diff);
         }
         for id in stale.drained {
-            let now = flush.drains.drained(id).filter(|_| self.tasks.contains_key(&id));
+            let now = if self.tasks.contains_key(&id) { flush.drains.drained(id) } else { None };
             if self.drained.get(&id) != now.as_ref() {
                 match now {
                     Some(drained) => self.drained.insert(id, drained),

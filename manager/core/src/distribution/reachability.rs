@@ -37,10 +37,12 @@ impl Reachability {
         self.reached.remove(&node);
     }
 
+    /// Forgets the failures that are too old.
     pub(super) fn expire(&mut self, now: Timestamp) {
         self.unreachable.retain(|_, until| *until > now);
     }
 
+    /// Returns whether a peer has recently failed to connect to the node.
     pub(super) fn is_unreachable(&self, node: NodeId) -> bool {
         self.unreachable.contains_key(&node)
     }

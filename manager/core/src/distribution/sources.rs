@@ -141,6 +141,7 @@ impl<'a> Chooser<'a> {
     }
 }
 
+/// Returns whether the node is a member of the Raft group.
 pub(super) fn is_manager(tables: &Tables, node: NodeId) -> bool {
     tables.node(node).is_some_and(|node| node.manager.is_some())
 }

@@ -60,7 +60,8 @@ impl LeaderState {
         self.pending_state.author = None;
         match written {
             Ok(reply) => {
-                if let Some((service, change)) = awaited.filter(|_| !self.pending_state.is_clean()) {
+                let has_changes = !self.pending_state.is_clean();
+                if has_changes && let Some((service, change)) = awaited {
                     self.reply_when_committed(id, PendingReply::AfterBarrier { service, change });
                     return None;
                 }

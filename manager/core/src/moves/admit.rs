@@ -84,7 +84,7 @@ pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<Ad
     for record in data {
         let Some(user) = record.user.as_ref().filter(|user| user.slot > 0) else { continue };
         let service = tables.service_named(&user.service_name);
-        let next = next_task(tables, service.map_or(user.service, |it| it.id), &user.service_name, user.slot);
+        let next = next_task(tables, service.map_or(user.service, |service| service.id), &user.service_name, user.slot);
         let is_replicated = service.is_none_or(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
         let is_admitted = admitted.iter().any(|other| other.subject.slot() == Some((next.service, next.slot)));
         if !is_replicated || is_admitted || leaving.contains(&record.name) || is_leaving(tables, &record) {
@@ -118,8 +118,8 @@ pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<Ad
 
 /// Returns whether a move that has not been committed yet takes the volume off its node.
 fn is_leaving(tables: &Tables, record: &VolumeRecord) -> bool {
-    let mut moves = tables.moves().filter(|object| object.source == record.node && object.phase < MovePhase::Committed);
-    moves.any(|object| object.subject.volumes().contains(&record.name))
+    let mut moves = tables.moves().filter(|other| other.source == record.node && other.phase < MovePhase::Committed);
+    moves.any(|other| other.subject.volumes().contains(&record.name))
 }
 
 /// Without volume records, only a task on the target shows that the data is there.
@@ -149,7 +149,7 @@ fn task_subject(next: &Task, volumes: Vec<String>) -> MoveSubject {
 }
 
 fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &Node) -> Result<(), String> {
-    for earlier in tables.moves().filter(|object| is_same_subject(&object.subject, subject)) {
+    for earlier in tables.moves().filter(|other| is_same_subject(&other.subject, subject)) {
         check_earlier_move(tables, earlier, [source.id, target.id])?;
     }
     if source.id == target.id {
@@ -191,7 +191,7 @@ fn is_same_subject(one: &MoveSubject, other: &MoveSubject) -> bool {
 }
 
 fn check_count(tables: &Tables, new: usize) -> Result<(), ControlError> {
-    if tables.moves().filter(|object| !object.is_finished()).count() + new <= MOVES_MAX {
+    if tables.moves().filter(|other| !other.is_finished()).count() + new <= MOVES_MAX {
         return Ok(());
     }
     let text =

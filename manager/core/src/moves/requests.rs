@@ -19,6 +19,7 @@ use crate::reconcile::execute;
 use crate::reconcile::move_reports::ReportedMoves;
 use crate::store::{PendingState, Slot, Tables};
 
+/// Starts the move of a standalone container, or of a slot's volumes, to the node `target`.
 pub(crate) fn create(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -41,8 +42,8 @@ pub(crate) fn create(
             admitted
         }
     };
-    let object = insert(pending_state, random, admitted, confinement);
-    Ok(ControlReply::Move(Box::new(view(pending_state.tables(), &ReportedMoves::default(), &object))))
+    let record = insert(pending_state, random, admitted, confinement);
+    Ok(ControlReply::Move(Box::new(view(pending_state.tables(), &ReportedMoves::default(), &record))))
 }
 
 /// Returns the limits that the source node enforces on a deployer's move. They are needed because the slot may have
@@ -69,7 +70,8 @@ pub(crate) fn drain(
     reference: &str,
 ) -> Result<ControlReply, ControlError> {
     let node = find_node(pending_state.tables(), reference)?;
-    let (source, admitted) = (node.id, admit_drain_moves(pending_state.tables(), node)?);
+    let source = node.id;
+    let admitted = admit_drain_moves(pending_state.tables(), node)?;
     pending_state.change(source, |node| node.spec.availability = Availability::Drain);
     for admitted in admitted {
         insert(pending_state, random, admitted, None);
@@ -79,6 +81,7 @@ pub(crate) fn drain(
     Ok(ControlReply::Moves(views))
 }
 
+/// Aborts a move before its commit. After the commit, only `force` returns to the copy on the source.
 pub(crate) fn cancel(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -86,21 +89,25 @@ pub(crate) fn cancel(
     force: bool,
 ) -> Result<ControlReply, ControlError> {
     let tables = pending_state.tables();
-    let mut object = Move::clone(find_move(tables, reference)?);
-    let (id, source, target) = (object.id, node_name(tables, object.source), node_name(tables, object.target));
+    let mut record = Move::clone(find_move(tables, reference)?);
+    let id = record.id;
+    let source = node_name(tables, record.source);
+    let target = node_name(tables, record.target);
     let refuse = |reason: String| {
         Err(ControlError::new(ControlErrorKind::FailedPrecondition, format!("cannot cancel move {id}: {reason}")))
     };
-    match object.phase {
+    match record.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => {
-            (object.phase, object.error) = (MovePhase::Aborted, "cancelled".to_owned());
+            record.phase = MovePhase::Aborted;
+            record.error = "cancelled".to_owned();
         }
-        MovePhase::Committed if tables.node(object.source).is_none() => {
+        MovePhase::Committed if tables.node(record.source).is_none() => {
             return refuse(format!("its source has left the swarm, so {target} has the only copy"));
         }
         MovePhase::Committed if force => {
-            (object.phase, object.home) = (MovePhase::Abandoned, object.source);
-            object.error = format!("cancelled after the commit; {source} is the home again, and {target} keeps a copy");
+            record.phase = MovePhase::Abandoned;
+            record.home = record.source;
+            record.error = format!("cancelled after the commit; {source} is the home again, and {target} keeps a copy");
         }
         MovePhase::Committed => {
             return refuse(format!(
@@ -109,44 +116,45 @@ pub(crate) fn cancel(
         }
         MovePhase::Started | MovePhase::Aborted | MovePhase::Abandoned => return refuse("it has ended".to_owned()),
     }
-    let view = view(tables, &ReportedMoves::default(), &object);
-    execute(pending_state, random, Step::SetMove { object: Box::new(object), with: Vec::new() });
+    let view = view(tables, &ReportedMoves::default(), &record);
+    execute(pending_state, random, Step::SetMove { object: Box::new(record), with: Vec::new() });
     Ok(ControlReply::Move(Box::new(view)))
 }
 
 /// Returns all moves, oldest first.
 pub(crate) fn list(tables: &Tables, reports: &ReportedMoves) -> Vec<MoveView> {
-    let mut views: Vec<MoveView> = tables.moves().map(|object| view(tables, reports, object)).collect();
+    let mut views: Vec<MoveView> = tables.moves().map(|record| view(tables, reports, record)).collect();
     views.sort_by_key(|view| view.object.meta.created_at);
     views
 }
 
+/// Describes one move.
 pub(crate) fn get(tables: &Tables, reports: &ReportedMoves, reference: &str) -> Result<ControlReply, ControlError> {
     Ok(ControlReply::Move(Box::new(view(tables, reports, find_move(tables, reference)?))))
 }
 
-fn view(tables: &Tables, reports: &ReportedMoves, object: &Move) -> MoveView {
-    let reported = |node| reports.get(object.id, node).filter(|_| object.awaits(node))?.error.clone();
-    let obstacle = match object.phase {
+fn view(tables: &Tables, reports: &ReportedMoves, record: &Move) -> MoveView {
+    let reported = |node| if record.awaits(node) { reports.get(record.id, node)?.error.clone() } else { None };
+    let obstacle = match record.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => None,
-        MovePhase::Committed => reported(object.target).or_else(|| start_obstacle(tables, object)),
-        _ => reported(object.source).or_else(|| reported(object.target)),
+        MovePhase::Committed => reported(record.target).or_else(|| start_obstacle(tables, record)),
+        _ => reported(record.source).or_else(|| reported(record.target)),
     };
     MoveView {
-        object: object.clone(),
-        source_name: node_name(tables, object.source),
-        target_name: node_name(tables, object.target),
-        progress: reports.get(object.id, object.target).map(|report| report.progress).unwrap_or_default(),
+        object: record.clone(),
+        source_name: node_name(tables, record.source),
+        target_name: node_name(tables, record.target),
+        progress: reports.get(record.id, record.target).map(|report| report.progress).unwrap_or_default(),
         obstacle: obstacle.unwrap_or_default(),
     }
 }
 
 /// Explains why no task of a committed move is running on the target, if that is more than a matter of time.
-fn start_obstacle(tables: &Tables, object: &Move) -> Option<String> {
-    let (service, slot) = object.subject.slot()?;
+fn start_obstacle(tables: &Tables, record: &Move) -> Option<String> {
+    let (service, slot) = record.subject.slot()?;
     let tasks = tables.slot_tasks((service, Slot::Number(slot)));
-    let mut attempts = tasks.iter().rev().take_while(|task| task.node != Some(object.source));
-    let failed = attempts.find(|task| exited_on_its_own(task) && task.meta.updated_at >= object.meta.updated_at);
+    let mut attempts = tasks.iter().rev().take_while(|task| task.node != Some(record.source));
+    let failed = attempts.find(|task| exited_on_its_own(task) && task.meta.updated_at >= record.meta.updated_at);
     if let Some(task) = failed {
         let reason = if task.status.error.is_empty() { "it exited" } else { &task.status.error };
         return Some(format!("task {} failed: {reason}", task.id));
@@ -168,12 +176,13 @@ fn insert(
 ) -> Move {
     let AdmittedMove { subject, source, target } = admitted;
     let id = unused_id(random, |id: &MoveId| pending_state.tables().move_by_id(*id).is_none());
-    let earlier = pending_state.tables().moves().find(|it| it.holds_slot && it.subject.slot() == subject.slot());
-    if let Some(earlier) = earlier.map(|it| Move::clone(it)) {
+    let earlier =
+        pending_state.tables().moves().find(|other| other.holds_slot && other.subject.slot() == subject.slot());
+    if let Some(earlier) = earlier.map(|earlier| Move::clone(earlier)) {
         pending_state.put(Move { holds_slot: false, ..earlier });
     }
     let now = pending_state.now();
-    let object = Move {
+    let record = Move {
         id,
         meta: Meta { version: pending_state.version(), created_at: now, updated_at: now },
         holds_slot: subject.slot().is_some(),
@@ -188,6 +197,6 @@ fn insert(
         stopped: Vec::new(),
         confinement,
     };
-    pending_state.put(object.clone());
-    object
+    pending_state.put(record.clone());
+    record
 }

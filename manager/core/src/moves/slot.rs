@@ -18,6 +18,7 @@ use crate::volumes::protected::{home_of_binds, is_being_renamed};
 use crate::volumes::waiting::wait_policy;
 use crate::volumes::{advice, records};
 
+/// Returns whether the task waits for the node that has its data, instead of starting without it.
 pub(crate) fn waits_for_data(tables: &Tables, task: &Task) -> bool {
     tables.service(task.service).is_some_and(|service| wait_policy(tables, service, &task.spec) != WaitForVolumes::No)
 }
@@ -26,7 +27,7 @@ pub(crate) fn waits_for_data(tables: &Tables, task: &Task) -> bool {
 /// reads unless other tasks use them too.
 pub(crate) fn volumes_to_move(tables: &Tables, next: &Task, source: &Node) -> Result<Vec<String>, String> {
     let node = display_name(source);
-    if let Some(switch) = tables.protection_of(&next.service_name, next.slot).and_then(|object| object.switch.as_ref())
+    if let Some(switch) = tables.protection_of(&next.service_name, next.slot).and_then(|record| record.switch.as_ref())
     {
         return Err(format!("a {} of it is in progress", switch.activity()));
     }
@@ -108,7 +109,7 @@ fn other_user(tables: &Tables, next: &Task, record: &VolumeRecord) -> Option<Str
     if let Some(task) = records::tasks_on_copy(tables, record).find(is_other) {
         return Some(task.name());
     }
-    let others = tables.copy_records(record.node, &record.name).filter(|it| it.is_current && it.is_written);
+    let others = tables.copy_records(record.node, &record.name).filter(|other| records::has_data(other));
     let expected = others.filter_map(|other| records::next_task(tables, other.user.as_ref()?, other.node));
     let mut tasks = expected.flat_map(|task| tables.slot_tasks((task.service, Slot::of(&task)))).filter(is_other);
     tasks.find(|task| is_live(task) && is_mounted(tables, task, record)).map(|task| task.name())

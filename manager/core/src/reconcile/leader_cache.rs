@@ -29,7 +29,8 @@ impl LeaderCache {
     pub fn observe(&mut self, before: Option<&Task>, after: Option<&Task>, now: Timestamp) {
         let Some(after) = after else { return };
         let failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-        if let Some(node) = after.node.filter(|_| failed(after) && !before.is_some_and(failed)) {
+        let has_just_failed = failed(after) && !before.is_some_and(failed);
+        if has_just_failed && let Some(node) = after.node {
             let failures = self.failures.entry(after.service).or_default();
             failures.push_back(Failure { version: after.spec_version, node, at: now });
             while failures.len() > FAILURES_REMEMBERED

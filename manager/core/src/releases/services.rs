@@ -14,7 +14,7 @@ use crate::admission::{check_service, check_service_change};
 use crate::allowances::confine_for_author;
 use crate::lookup::find_service;
 use crate::objects::{check_version, conflict_diff, not_found, unused_id, with_fields};
-use crate::predicates::baseline;
+use crate::predicates::{baseline, update_state};
 use crate::random::Random;
 use crate::reconcile::allocator::port_allocation_error;
 use crate::reconcile::update::IN_PROGRESS;
@@ -33,6 +33,7 @@ pub(super) fn resolve_network_names(tables: &Tables, spec: &mut ServiceSpec) {
     }
 }
 
+/// Validates and stores a new service, without recording it in its stack's history.
 pub(super) fn create_service(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -64,6 +65,7 @@ pub(super) fn create_service(
     Ok(ControlReply::ServiceCreated { service: id, warnings: Vec::from_iter(warning) })
 }
 
+/// Validates and stores a service's new spec or its rollback, without recording it in its stack's history.
 pub(super) fn update_service(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -146,6 +148,7 @@ fn adds_route_port(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     new.routes.iter().any(|route| old.routes.iter().all(|known| known.port != route.port))
 }
 
+/// Promotes a service's canary at the user's request.
 pub(crate) fn promote_service(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -172,7 +175,7 @@ pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &Conta
     fn keep<T: PartialEq + Clone>(requested: &mut Vec<T>, current: &[T], key: fn(&T) -> &str) {
         // If two entries have the same key, the last one wins.
         let [one, other] =
-            [requested, current].map(|list| list.iter().map(|it| (key(it), it)).collect::<BTreeMap<_, _>>());
+            [requested, current].map(|list| list.iter().map(|item| (key(item), item)).collect::<BTreeMap<_, _>>());
         if requested.len() == current.len() && one == other {
             current.clone_into(requested);
         }
@@ -196,7 +199,7 @@ pub(crate) fn only_scales_or_restarts(tables: &Tables, current: &ServiceSpec, re
 /// Returns whether an update is in progress and `spec` changes only the replica count (and possibly labels).
 fn is_scaling_during_update(service: &Service, spec: &ServiceSpec) -> bool {
     let current = &service.spec;
-    service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating)
+    update_state(service) == Some(UpdateState::Updating)
         && spec.mode != current.mode
         && *current == ServiceSpec { mode: current.mode.clone(), labels: current.labels.clone(), ..spec.clone() }
 }
@@ -221,7 +224,7 @@ fn rerun_job(service: &mut Service, before: &ServiceSpec, version: Version) {
 }
 
 fn needs_acknowledgement(service: &Service) -> bool {
-    let state = service.update_status.as_ref().map(|status| status.state);
+    let state = update_state(service);
     matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
 }
 

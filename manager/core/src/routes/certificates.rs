@@ -29,7 +29,7 @@ pub enum Action {
 /// The work that is due. It changes nothing in the store: the shell talks to the CA, and stores results with requests.
 #[derive(Debug, Default)]
 pub struct Agenda {
-    /// Each with the certificate to start from.
+    /// The actions, each with the certificate to start from.
     pub due: Vec<(Action, Certificate)>,
     /// The certificates that wait after a failed test of their challenge.
     pub to_test: Vec<Certificate>,
@@ -38,6 +38,7 @@ pub struct Agenda {
 }
 
 impl Agenda {
+    /// Returns whether the time has come. If it has not, the agenda wakes then.
     fn is_due(&mut self, at: Timestamp, now: Timestamp) -> bool {
         if at > now {
             self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
@@ -46,6 +47,7 @@ impl Agenda {
     }
 }
 
+/// Returns the certificates to obtain, check, test or remove now, within the CA's limit on orders.
 #[must_use]
 pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
     let mut agenda = Agenda::default();
@@ -74,7 +76,7 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
             agenda.due.push((Action::CheckRenewal, certificate));
         }
     }
-    for certificate in tables.certificates().filter(|it| !wanted.contains_key(&it.subject)) {
+    for certificate in tables.certificates().filter(|certificate| !wanted.contains_key(&certificate.subject)) {
         let expiry = certificate.issued.as_ref().map(|issued| issued.not_after).unwrap_or_default();
         let is_needed = match &certificate.subject {
             CertificateSubject::Host(_) => !agenda.is_due(expiry.max(certificate.meta.updated_at + ORDER_WINDOW), now),
@@ -99,7 +101,8 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
             Some(CertificateSource::Acme(Some(acme))) => (acme.subject(), acme.directory),
             Some(CertificateSource::Secret(_) | CertificateSource::Acme(None)) | None => continue,
         };
-        if tables.certificate_of(&needed).is_some_and(|it| it.issuer == issuer && it.issued.is_some()) {
+        let is_ready = |stored: &Certificate| stored.issuer == issuer && stored.issued.is_some();
+        if tables.certificate_of(&needed).is_some_and(|stored| is_ready(stored)) {
             wanted.insert(CertificateSubject::Host(host.clone()), issuer);
         }
         wanted.insert(needed, issuer);
@@ -107,7 +110,8 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
     wanted
 }
 
-/// After a change of the CA, a host keeps its certificate until it has the new one.
+/// Returns the certificate that an attempt starts from. After a change of the CA, a host keeps its certificate until it
+/// has the new one.
 #[must_use]
 pub fn starting_point(tables: &Tables, subject: &CertificateSubject, issuer: &str) -> Certificate {
     let fresh = Certificate::new(CertificateId::from_random(0), subject.clone(), issuer.to_owned());
@@ -121,6 +125,7 @@ pub fn starting_point(tables: &Tables, subject: &CertificateSubject, issuer: &st
     }
 }
 
+/// Records that an order was placed, which counts against the CA's rate limits.
 pub fn record_order(certificate: &mut Certificate, now: Timestamp) {
     certificate.ordered_at.retain(|at| now.since(*at) < ORDER_WINDOW);
     certificate.ordered_at.push(now);
@@ -182,7 +187,8 @@ fn within_rate_limit(certificate: &Certificate, at: Timestamp) -> Timestamp {
     }
 }
 
-/// Renews after two thirds of the time that is left, unless the CA suggests another.
+/// Records an issued certificate. It is renewed after two thirds of the time that is left, unless the CA suggests
+/// another.
 pub fn record_success(certificate: &mut Certificate, issued: Issued, now: Timestamp) {
     let is_host = matches!(certificate.subject, CertificateSubject::Host(_));
     certificate.renew_at = if is_host { now + issued.not_after.since(now) * 2 / 3 } else { issued.not_after };
@@ -195,6 +201,7 @@ pub fn record_success(certificate: &mut Certificate, issued: Issued, now: Timest
     certificate.error.clear();
 }
 
+/// Why an attempt to obtain a certificate failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failure {
     /// The CA gave no decision, so the order is still open.
@@ -206,6 +213,7 @@ pub enum Failure {
     SelfTest,
 }
 
+/// Records a failed attempt, and chooses the time of the next.
 pub fn record_failure(certificate: &mut Certificate, failure: Failure, error: String, now: Timestamp) {
     let delay = |delays: [u64; 6], count: u32| Duration::from_secs(delays[(count as usize).min(delays.len() - 1)]);
     let outages = std::mem::take(&mut certificate.outages);

@@ -95,7 +95,7 @@ pub(crate) fn tasks_on_copy<'a>(tables: &'a Tables, record: &'a VolumeRecord) ->
 }
 
 /// Returns whether the copy is current, and a task may have written to it.
-fn has_data(record: &VolumeRecord) -> bool {
+pub(crate) fn has_data(record: &VolumeRecord) -> bool {
     record.is_current && record.is_written
 }
 

@@ -40,7 +40,10 @@ pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) ->
 /// Describes the CPU or memory that `task` lacks on the holder's node, if it would fit once `holder` is gone. This is
 /// no reason to stop `holder` first, because capacity may free up soon.
 pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> Option<String> {
-    let node = tables.node(holder.node.filter(|_| occupies(holder))?)?;
+    if !occupies(holder) {
+        return None;
+    }
+    let node = tables.node(holder.node?)?;
     let mut load = tables.load(node.id);
     let lacking = rejections(task, &Candidate::new(tables, node, Some(&load))).find_map(|reason| match reason {
         FilterReason::Cpus { needed, free, .. } => Some(counted(Cpus(needed - free), "CPU")),

@@ -19,7 +19,9 @@ use super::filter::first_rejection;
 use super::spread::{has_spread_label, label_value};
 use crate::limits::{REBALANCE_COOLDOWN, REBALANCED_AT_ONCE};
 use crate::plan::{Plan, Step, backoff};
-use crate::predicates::{accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_live, may_start_first};
+use crate::predicates::{
+    accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_live, may_start_first, update_state,
+};
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::unreachable::is_presumed_running;
 use crate::store::{Slot, Tables};
@@ -82,9 +84,8 @@ fn stable_tasks<'a>(
     now: Timestamp,
 ) -> Result<Vec<&'a Arc<Task>>, Vec<&'a Arc<Task>>> {
     let (mut tasks, mut leaving) = (Vec::new(), Vec::new());
-    let state = service.update_status.as_ref().map(|status| status.state);
     let mut is_stable = !matches!(
-        state,
+        update_state(service),
         Some(UpdateState::Updating | UpdateState::RollbackStarted | UpdateState::Paused | UpdateState::RollbackPaused)
     );
     for (_, slot_tasks) in tables.service_slots(service.id) {
