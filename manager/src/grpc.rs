@@ -24,7 +24,7 @@ use shoal_proto::grpc::control_server::ControlServer;
 use shoal_proto::grpc::dispatcher_server::DispatcherServer;
 use shoal_proto::grpc::logs_server::LogsServer;
 use shoal_proto::grpc::raft_server::RaftServer;
-use shoal_proto::model::{NodeId, Role};
+use shoal_proto::model::{ControlError, NodeId, Role};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -256,7 +256,7 @@ fn mark_removed(mut status: Status) -> Status {
 /// Builds a follower's rejection of a leader-only call.
 fn not_leader(leader: Option<&str>) -> Status {
     let Some(leader) = leader else {
-        return Status::unavailable(crate::handle::NO_LEADER);
+        return Status::unavailable(ControlError::no_leader().message);
     };
     let mut status = Status::failed_precondition(format!(
         "this manager is not the leader; send the request to the leader at {leader}"

@@ -23,7 +23,6 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-pub(crate) use self::attempt::NO_LEADER;
 use self::attempt::{Attempt, RequestFailure, forwarded_attempt, leave_attempt, local_attempt, unavailable};
 use crate::driver::{CommitLatency, Mailbox, Message, PlaneRequest, View};
 use crate::encryption::DataKey;
@@ -261,7 +260,7 @@ impl ManagerHandle {
         if view.is_leader() {
             return self.request_logs_locally(node, wanted).await;
         }
-        let leader = view.leader_address().ok_or_else(|| Status::unavailable(NO_LEADER))?;
+        let leader = view.leader_address().ok_or_else(|| Status::unavailable(ControlError::no_leader().message))?;
         let request = LogsWantedOfNode { node_id: node.to_string(), wanted: Some(wanted) };
         self.0.leader.request_logs(leader, request, LOG_NODE_TIMEOUT).await
     }
@@ -439,7 +438,9 @@ impl ManagerHandle {
                     outcome = attempt(leader, remaining) => outcome,
                     () = changed => Attempt::Lost(unavailable("the leader changed during the request")),
                 },
-                None => Attempt::NotApplied(unavailable(self.view().halted.as_deref().unwrap_or(NO_LEADER))),
+                None => {
+                    Attempt::NotApplied(self.view().halted.as_deref().map_or_else(ControlError::no_leader, unavailable))
+                }
             };
             let error = match outcome {
                 Attempt::Completed(result) => return result.map_err(|refusal| RequestFailure { error: refusal, lost }),

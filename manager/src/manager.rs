@@ -90,7 +90,7 @@ impl Manager {
         let elected = leadership.wait_for(|leadership| matches!(leadership, Leadership::Leader));
         match timeout(REQUEST_TIMEOUT, elected).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(ControlError::new(ControlErrorKind::Unavailable, crate::handle::NO_LEADER).into()),
+            _ => Err(ControlError::no_leader().into()),
         }
     }
 

@@ -7,8 +7,8 @@ use std::fmt;
 
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, Move, MoveId, NetworkAttachment, NodeId, NodeState,
-    Protection, ProtectionId, Publication, ReleaseFailure, RevisionId, Service, ServiceId, TaskId, TaskState,
-    Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord, VolumeRecordId,
+    Protection, ProtectionId, Publication, ReleaseFailure, RevisionId, Service, ServiceId, TaskId, TaskReason,
+    TaskState, Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord, VolumeRecordId,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -48,8 +48,13 @@ pub enum Step {
     /// Records why a task cannot make progress.
     SetError {
         task: TaskId,
-        /// The reason. An empty string clears it.
+        reason: TaskReason,
         error: String,
+    },
+    /// Records that a task has stopped because its volumes are moving.
+    SetMoved {
+        task: TaskId,
+        message: &'static str,
     },
     /// Gives a task its network addresses and moves it to `Pending`.
     Admit {
@@ -240,7 +245,8 @@ impl fmt::Display for Step {
             Step::Create { service, slot, desired, .. } => write!(out, "create {service}.{slot} desired={desired:?}"),
             Step::SetDesired { task, state } => write!(out, "set-desired {task} {state:?}"),
             Step::SetObserved { task, state, message } => write!(out, "set-observed {task} {state:?}: {message}"),
-            Step::SetError { task, error } => write!(out, "set-error {task}: {error}"),
+            Step::SetError { task, error, .. } => write!(out, "set-error {task}: {error}"),
+            Step::SetMoved { task, message } => write!(out, "set-observed {task} Shutdown: {message}"),
             Step::Admit { task, attachments } => {
                 write!(out, "admit {task}")?;
                 attachments.iter().try_for_each(|held| write!(out, " {}", held.address))

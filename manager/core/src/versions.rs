@@ -9,7 +9,7 @@
 //! - The scheduler does not place a task on an older node, and the dispatcher does not send it newer assignments.
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{ControlError, ControlErrorKind, ControlRequest, Node, NodeView};
+use shoal_proto::model::{ControlError, ControlErrorKind, ControlRequest, ErrorCode, Node, NodeView};
 
 use crate::names::{display_name, name_list};
 use crate::store::{Tables, required};
@@ -65,7 +65,9 @@ fn check_supported<'a>(managers: impl Iterator<Item = &'a Node>, required: Forma
         "this change requires format version {required} on every manager: upgrade or demote {}",
         name_list(names)
     );
-    Err(ControlError::new(ControlErrorKind::FailedPrecondition, message))
+    let error = ControlError::new(ControlErrorKind::FailedPrecondition, message);
+    // `stack deploy` can do without this version, which added the revisions of stacks.
+    Err(if required == FormatVersion::V7 { error.with_code(ErrorCode::ReleasesUnsupported) } else { error })
 }
 
 /// Checks that a node which supports version `supported` can read the swarm's Raft log.

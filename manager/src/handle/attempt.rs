@@ -5,10 +5,6 @@ use tonic::{Code, Status};
 
 use crate::leader_client::ForwardError;
 
-/// Docker's message, which its users recognize.
-pub(crate) const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. \
-                                    Make sure more than half of the managers are online.";
-
 /// The outcome of one attempt at a request.
 pub(super) enum Attempt<T> {
     Completed(Result<T, ControlError>),
@@ -36,8 +32,10 @@ pub(super) fn local_attempt<T>(result: Result<T, ControlError>) -> Attempt<T> {
 pub(super) fn forwarded_attempt<T>(result: Result<Result<T, ControlError>, ForwardError>) -> Attempt<T> {
     match result {
         Ok(result) => local_attempt(result),
-        Err(ForwardError::Unreachable(_) | ForwardError::NotLeader(_)) => Attempt::NotApplied(unavailable(NO_LEADER)),
-        Err(ForwardError::Lost { .. }) => Attempt::Lost(unavailable(NO_LEADER)),
+        Err(ForwardError::Unreachable(_) | ForwardError::NotLeader(_)) => {
+            Attempt::NotApplied(ControlError::no_leader())
+        }
+        Err(ForwardError::Lost { .. }) => Attempt::Lost(ControlError::no_leader()),
         Err(error @ ForwardError::Codec(_)) => {
             let text = format!("{error}: the leader runs a different Shoal version");
             Attempt::Completed(Err(ControlError::new(ControlErrorKind::Internal, text)))
@@ -48,9 +46,9 @@ pub(super) fn forwarded_attempt<T>(result: Result<Result<T, ControlError>, Forwa
 pub(super) fn leave_attempt<T>(status: &Status) -> Attempt<T> {
     let error = |kind| ControlError::new(kind, status.message());
     match status.code() {
-        Code::Unavailable | Code::Cancelled | Code::Unknown => Attempt::Lost(unavailable(NO_LEADER)),
+        Code::Unavailable | Code::Cancelled | Code::Unknown => Attempt::Lost(ControlError::no_leader()),
         Code::FailedPrecondition if status.metadata().contains_key(crate::leader_client::LEADER) => {
-            Attempt::NotApplied(unavailable(NO_LEADER))
+            Attempt::NotApplied(ControlError::no_leader())
         }
         Code::FailedPrecondition => Attempt::Completed(Err(error(ControlErrorKind::FailedPrecondition))),
         Code::NotFound => Attempt::Completed(Err(error(ControlErrorKind::NotFound))),

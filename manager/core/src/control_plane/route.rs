@@ -146,9 +146,10 @@ impl ControlPlane {
     }
 
     fn reject_without_leader(&mut self, id: RequestId) {
-        let text = "The swarm does not have a leader. It's possible that too few managers are online. Make sure more \
-                    than half of the managers are online.";
-        let outcome = Err(ControlError::new(ControlErrorKind::Unavailable, self.halted().unwrap_or(text)));
+        let outcome = Err(match self.halted() {
+            Some(reason) => ControlError::new(ControlErrorKind::Unavailable, reason),
+            None => ControlError::no_leader(),
+        });
         self.outputs.push(Output::Reply { id, outcome, index: self.tables.index() });
     }
 }

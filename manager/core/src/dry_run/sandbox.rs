@@ -312,6 +312,7 @@ impl Sandbox {
                 task.status.state = state;
                 task.status.timestamp = now;
                 task.status.error.clear();
+                task.status.stored_reason = None;
             });
             any = true;
         }

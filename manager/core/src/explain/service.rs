@@ -19,7 +19,6 @@ use crate::predicates::{
 };
 use crate::reconcile::readiness::{Readiness, dependencies, has_closed_route};
 use crate::reconcile::scheduler::evaluate_filters;
-use crate::reconcile::update::ROLLED_BACK;
 use crate::store::{Slot, Tables};
 use crate::volumes::advice;
 
@@ -181,7 +180,9 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
             (current + u64::from(is_current(tables, service, task)), all + 1)
         });
         notes.push(format!("{}: {current} of {} up to date", update.text(), counted(all, "task")));
-    } else if let Some(update) = service.update_status.as_ref().filter(|it| it.message.contains(ROLLED_BACK)) {
+    } else if let Some(update) = &service.update_status
+        && update.cause().is_some_and(|cause| cause.reason.is_rollback())
+    {
         notes.push(update.text());
     }
     if is_stuck(tables, service) {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    NodeFilterResult, NodeId, NodeState, RestartCondition, Stage, Task, TaskExplanation, TaskId, TaskState, Timestamp,
-    UpdateState,
+    NodeFilterResult, NodeId, NodeState, RestartCondition, Stage, Task, TaskExplanation, TaskId, TaskState, TaskStatus,
+    Timestamp, UpdateState,
 };
 use shoal_syntax::human::counted;
 
@@ -218,8 +218,8 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
         TaskState::Running => format!("{node} is recreating it after a host restart"),
         TaskState::Assigned => format!("assigned to {node}, which has not accepted it yet"),
         TaskState::Accepted | TaskState::Preparing => {
-            let progress =
-                task.status.message.strip_prefix("preparing: ").map_or_else(String::new, |it| format!(" ({it})"));
+            let progress = task.status.message.strip_prefix(TaskStatus::PROGRESS_PREFIX);
+            let progress = progress.map_or_else(String::new, |progress| format!(" ({progress})"));
             format!(
                 "{node} is preparing it: image {}{progress}, networks, secrets and configs",
                 task.spec.container.image

@@ -5,12 +5,11 @@ use std::net::IpAddr;
 
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, AttachmentSpec, ImageReport, LoadReport, NodeDescription, NodeId, NodePressure,
-    NodeState, PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskId, TaskReport,
-    TaskState, TaskStatus, Timestamp, VolumeReport,
+    NodeState, PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskId, TaskReason,
+    TaskReport, TaskState, TaskStatus, Timestamp, VolumeReport,
 };
 
 use super::{LeaderState, sanitize};
-use crate::reconcile::constraint_enforcer::EVICTED;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::reconcile::scale;
 use crate::{CloseReason, Output, SessionId};
@@ -213,9 +212,11 @@ impl LeaderState {
         if task.status.state == TaskState::Running && is_starting(report.status.state) {
             report.status = restarting(report.status);
         }
-        // The worker does not know why it was asked to stop the task.
-        if task.status.error == EVICTED {
-            EVICTED.clone_into(&mut report.status.error);
+        // Only the managers set reasons. The worker does not know why it was asked to stop the task.
+        report.status.stored_reason = None;
+        if task.status.reason() == Some(TaskReason::Evicted) {
+            report.status.error.clone_from(&task.status.error);
+            report.status.stored_reason = task.status.stored_reason;
         }
         // A worker may report only its own tasks, and the observed state never goes backwards.
         if task.node != Some(node) || !is_status_update(task, &report.status) {

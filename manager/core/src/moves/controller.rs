@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::model::{Availability, Move, MovePhase, NodeId, NodeState, Task, TaskState, Timestamp};
+use shoal_proto::model::{Availability, Move, MovePhase, NodeId, NodeState, Task, TaskReason, TaskState, Timestamp};
 
 use super::slot;
 use crate::limits::{FINISHED_MOVES_KEPT, MOVE_STALL};
@@ -17,9 +17,11 @@ use crate::names::node_name;
 use crate::plan::{Plan, Step};
 use crate::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stopping};
 use crate::reconcile::move_reports::ReportedMoves;
-use crate::reconcile::restart_policy::MOVED;
 use crate::store::{Slot, Tables};
 use crate::volumes::waiting::may_leave_data;
+
+/// The status message of a task that was stopped for a move.
+const MOVED: &str = "stopped to move its volumes";
 
 /// Returns whether the reconciler has to look at the move.
 pub(crate) fn is_open(object: &Move) -> bool {
@@ -198,8 +200,10 @@ impl MoveChange<'_> {
 
     fn label_stopped_tasks(&mut self) {
         let stopped = self.next.stopped.iter().filter_map(|id| self.tables.task(*id));
-        for task in stopped.filter(|task| task.status.state == TaskState::Shutdown && task.status.message != MOVED) {
-            self.steps.push(Step::SetObserved { task: task.id, state: TaskState::Shutdown, message: MOVED });
+        for task in stopped {
+            if task.status.state == TaskState::Shutdown && task.status.reason() != Some(TaskReason::Moved) {
+                self.steps.push(Step::SetMoved { task: task.id, message: MOVED });
+            }
         }
     }
 }

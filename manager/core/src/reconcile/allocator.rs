@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     Endpoint, EndpointMode, Network, NetworkAttachment, NetworkAttachmentSpec, NetworkDriver, NetworkId, PortConfig,
-    PortProtocol, PublishMode, Service, ServiceId, Task, TaskSpec, VirtualIp,
+    PortProtocol, PublishMode, Service, ServiceId, Task, TaskReason, TaskSpec, VirtualIp,
 };
 
 use crate::limits::DYNAMIC_PORTS;
@@ -187,7 +187,7 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
             },
         };
         if *error != task.status.error {
-            plan.push(Step::SetError { task: task.id, error: error.clone() });
+            plan.push(Step::SetError { task: task.id, reason: TaskReason::Address, error: error.clone() });
         }
     }
     plan

@@ -4,7 +4,9 @@
 //! A task that gets a replacement is asked to stop, so that the replacement can wait for its exit. Other tasks are marked
 //! as rejected at once.
 
-use shoal_proto::model::{Availability, GenericResources, Node, ResourceReservations, Service, Task, TaskState};
+use shoal_proto::model::{
+    Availability, GenericResources, Node, ResourceReservations, Service, Task, TaskReason, TaskState,
+};
 
 use super::restart_policy::may_restart;
 use crate::constraint::satisfies_all;
@@ -45,7 +47,7 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
             // Only the worker's report or the expiry of the lease proves that such a task has stopped.
             plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
         } else if is_replaced() {
-            plan.push(Step::SetError { task: task.id, error: EVICTED.to_owned() });
+            plan.push(Step::SetError { task: task.id, reason: TaskReason::Evicted, error: EVICTED.to_owned() });
             plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
             let (slot, run) = (Slot::of(task), task.job_iteration);
             plan.push(Step::Create { service: task.service, slot, run, desired: TaskState::Ready });

@@ -2,7 +2,7 @@
 
 use shoal_proto::model::{
     Cluster, CronState, GenericResources, Meta, Move, NextRootCa, Node, NodeId, NodeState, RootCa, Service, ServiceId,
-    Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version, VolumeRecord,
+    Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp, UpdateReason, UpdateStatus, Version, VolumeRecord,
 };
 
 use super::{scale, scheduler};
@@ -11,7 +11,7 @@ use crate::plan::Step;
 use crate::plan::tasks::new_task;
 use crate::random::Random;
 use crate::rotation::note_returning_secrets;
-use crate::store::{PendingState, Tables};
+use crate::store::PendingState;
 use crate::volumes::changes;
 
 /// Applies steps in order, all in the open log entry.
@@ -35,7 +35,8 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::SetObserved { task, state, message } => {
             pending.change(task, |task| set_observed(task, state, message, now))
         }
-        Step::SetError { task, error } => pending.change(task, |task| task.status.error = error),
+        Step::SetError { task, reason, error } => pending.change(task, |task| set_error(task, reason, error)),
+        Step::SetMoved { task, message } => pending.change(task, |task| set_moved(task, message, now)),
         Step::Admit { task, attachments } => pending.change(task, |task| {
             task.attachments = attachments;
             task.status = TaskStatus::new(TaskState::Pending, "pending task scheduling", now);
@@ -75,10 +76,7 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::SetUpdateStatus { service, status } => {
             pending.change(service, |service| service.update_status = Some(status));
         }
-        Step::RollBack { service, status } => {
-            let status = with_returning_secrets(pending.tables(), service, status);
-            pending.change(service, |service| roll_back(service, status));
-        }
+        Step::RollBack { service, status } => roll_back(pending, service, status),
         Step::Schedule { service, cron_state } => store_cron_state(pending, service, *cron_state),
         Step::SetIngressAddress { node, address } => pending.change(node, |node| node.ingress_address = address),
         Step::AllocateAttachment { node, attachment, allocation } => pending.change(node, |node| {
@@ -104,7 +102,18 @@ fn set_observed(task: &mut Task, state: TaskState, message: &str, now: Timestamp
     // Clients display the error rather than the message, so put the rejection reason there.
     if state == TaskState::Rejected {
         message.clone_into(&mut status.error);
+        status.stored_reason = None;
     }
+}
+
+fn set_error(task: &mut Task, reason: TaskReason, error: String) {
+    task.status.stored_reason = Some(reason);
+    task.status.error = error;
+}
+
+fn set_moved(task: &mut Task, message: &str, now: Timestamp) {
+    set_observed(task, TaskState::Shutdown, message, now);
+    task.status.stored_reason = Some(TaskReason::Moved);
 }
 
 fn set_state(node: &mut Node, state: NodeState, message: &str, now: Timestamp) {
@@ -116,22 +125,24 @@ fn set_state(node: &mut Node, state: NodeState, message: &str, now: Timestamp) {
     message.clone_into(&mut node.status.message);
 }
 
-fn with_returning_secrets(tables: &Tables, service: ServiceId, mut status: UpdateStatus) -> UpdateStatus {
+fn roll_back(pending: &mut PendingState, service: ServiceId, mut status: UpdateStatus) {
+    let tables = pending.tables();
     if let Some(stored) = tables.service(service)
         && let Some(previous) = &stored.previous_spec
     {
         note_returning_secrets(tables, &stored.spec, previous, &mut status.message);
     }
-    status
+    pending.change(service, |service| restore_previous_spec(service, status));
 }
 
-fn roll_back(service: &mut Service, status: UpdateStatus) {
+fn restore_previous_spec(service: &mut Service, status: UpdateStatus) {
     if let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
         let abandoned_image = std::mem::replace(&mut service.spec, *spec).task.container.image;
         service.spec_version = version;
+        let reason = if service.canary.is_some() { UpdateReason::CanaryFailed } else { UpdateReason::Failed };
         service.canary = None;
         scale::follow_spec(service, 0);
-        service.update_status = Some(UpdateStatus { abandoned_image, ..status });
+        service.update_status = Some(UpdateStatus { abandoned_image, ..status.caused_by(reason) });
     }
 }
 

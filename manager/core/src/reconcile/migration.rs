@@ -10,7 +10,9 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Availability, Node, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState};
+use shoal_proto::model::{
+    Availability, Node, NodeStatus, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState,
+};
 
 use super::restart_policy::is_finished;
 use super::scheduler::is_pinned_by_data;
@@ -130,7 +132,7 @@ pub(super) fn drain_status(tables: &Tables, node: &Node) -> Option<String> {
     }
     let remaining: Vec<&Arc<Task>> = tables.node_tasks(node.id).filter(|task| occupies(task)).collect();
     let count = match remaining.len() {
-        0 => return Some("drained".to_owned()),
+        0 => return Some(NodeStatus::DRAINED.to_owned()),
         1 => "draining: 1 task left".to_owned(),
         count => format!("draining: {count} tasks left"),
     };

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskState, Timestamp, Version};
+use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskReason, TaskState, Timestamp, Version};
 
 use super::migration::{Migrations, is_paused, should_migrate};
 use super::restart_policy::may_restart;
@@ -190,7 +190,7 @@ impl SlotView<'_> {
         let node = node.map_or_else(String::new, |node| format!(" on {}", node_name(self.tables, node)));
         let error = format!("at-most-one service: waiting until task {other}{node} is known to have stopped");
         if task.status.state >= TaskState::Assigned && task.status.error != error {
-            plan.push(Step::SetError { task: task.id, error });
+            plan.push(Step::SetError { task: task.id, reason: TaskReason::AtMostOne, error });
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::model::{RestartCondition, Service, Task, TaskState};
+use shoal_proto::model::{RestartCondition, Service, Task, TaskReason, TaskState};
 
 use crate::predicates::{exited_on_its_own, same_spec};
 
@@ -30,7 +30,10 @@ pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task)
     if policy.max_attempts == 0 {
         return true;
     }
-    let counted = tasks.iter().filter(|task| task.desired != TaskState::Remove && task.status.message != MOVED);
+    // A task that was stopped for a move uses up no attempt.
+    let counted = tasks
+        .iter()
+        .filter(|task| task.desired != TaskState::Remove && task.status.reason() != Some(TaskReason::Moved));
     let mut same = counted.filter(|task| same_spec(&task.spec, &ended.spec));
     // The first task is the initial start, not a restart.
     same.next();
@@ -39,6 +42,3 @@ pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task)
     };
     (same.filter(in_window).count() as u64) < policy.max_attempts
 }
-
-/// The status message of a task that was stopped for a move. Such a task uses up no restart attempt.
-pub(crate) const MOVED: &str = "stopped to move its volumes";

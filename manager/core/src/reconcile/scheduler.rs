@@ -21,13 +21,14 @@ mod volumes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{NodeId, Task, Timestamp};
+use shoal_proto::model::{NodeId, Task, TaskReason, Timestamp};
 
 use super::leader_cache::LeaderCache;
 use crate::limits::PLAN_STEPS;
 use crate::names::task_name;
 use crate::plan::{Plan, Step};
 use crate::store::Tables;
+use crate::store::mounts::has_local_volumes;
 
 use node_set::NodeSet;
 use volume_affinity::VolumeAffinity;
@@ -101,7 +102,7 @@ fn confirm<'a>(task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan)
             let message = "scheduler confirmed task can run on preassigned node";
             plan.push(Step::Assign { task: task.id, node, message });
         }
-        Some(Err(error)) => set_error(task, error, plan),
+        Some(Err(why)) => set_error(task, why.reason, &why.error, plan),
     }
 }
 
@@ -116,12 +117,17 @@ fn place_with_data<'a>(
     taken_over: &mut BTreeSet<String>,
     plan: &mut Plan,
 ) -> bool {
+    let wait = |error: &str, plan: &mut Plan| {
+        // A task without volumes is tied to a node by its bind mounts.
+        let reason = if has_local_volumes(&task.spec) { TaskReason::LocalVolume } else { TaskReason::NodeUnavailable };
+        set_error(task, reason, error, plan);
+    };
     let data = match VolumeAffinity::for_task(tables, task) {
         VolumeAffinity::Anywhere => return false,
         VolumeAffinity::Node(data) => data,
         VolumeAffinity::Blocked { reason, remedy } => {
             let error = if remedy.is_empty() { reason } else { with_pointer(&reason, task) };
-            set_error(task, error, plan);
+            wait(&error, plan);
             return true;
         }
     };
@@ -137,7 +143,7 @@ fn place_with_data<'a>(
     }
     if data.is_required {
         let error = format!("{}; {}", data.reason(tables, task), data.safe_remedy(tables, task));
-        set_error(task, with_pointer(&error, task), plan);
+        wait(&with_pointer(&error, task), plan);
     }
     data.is_required
 }
@@ -185,13 +191,14 @@ fn place<'a>(tasks: &[&'a Arc<Task>], node_set: &mut NodeSet<'a>, plan: &mut Pla
         return;
     }
     // Compute the reasons now, after the placements above have taken up capacity.
-    let error = node_set.reasons(first);
-    unplaced.iter().for_each(|task| set_error(task, error.clone(), plan));
+    let why = node_set.reasons(first);
+    unplaced.iter().for_each(|task| set_error(task, why.reason, &why.error, plan));
 }
 
-fn set_error(task: &Task, error: String, plan: &mut Plan) {
+/// Compares only the error, which implies the reason, so that the statuses of an older leader are not all rewritten.
+fn set_error(task: &Task, reason: TaskReason, error: &str, plan: &mut Plan) {
     if task.status.error != error {
-        plan.push(Step::SetError { task: task.id, error });
+        plan.push(Step::SetError { task: task.id, reason, error: error.to_owned() });
     }
 }
 

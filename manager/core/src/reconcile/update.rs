@@ -28,7 +28,7 @@ use crate::store::{Slot, Tables};
 
 use status::StatusWriter;
 
-pub(crate) use status::{IN_PROGRESS, PROMOTED, ROLLED_BACK};
+pub(crate) use status::{IN_PROGRESS, ROLLED_BACK};
 
 /// Returns the nodes whose data path may not yet route the service's connections as the store specifies.
 pub type Lagging<'a> = &'a dyn Fn() -> Vec<NodeId>;

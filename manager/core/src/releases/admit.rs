@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use shoal_proto::codec;
 use shoal_proto::model::{
-    CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, PRE_START, Release, RevisionEntry,
+    CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, ErrorCode, PRE_START, Release, RevisionEntry,
     RevisionOrigin, RevisionState, RevisionView, ServiceSpec, StackRevision, Timestamp, UpdateState,
 };
 
@@ -96,7 +96,7 @@ fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Res
         let text = format!(
             "the release is too large: its changes take {bytes} bytes, and the limit is {REVISION_BYTES}; split the stack"
         );
-        return Err(ControlError::new(ControlErrorKind::Invalid, text));
+        return Err(ControlError::new(ControlErrorKind::Invalid, text).with_code(ErrorCode::TooLarge));
     }
     Ok(admitted)
 }

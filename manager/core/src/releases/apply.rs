@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{
     ControlError, CronState, PortConfig, PublishMode, RevisionId, RevisionOrigin, ServiceSpec, StackRevision,
-    UpdateState, UpdateStatus,
+    UpdateReason, UpdateState, UpdateStatus,
 };
 
 use super::canary::UpdateKind;
@@ -85,7 +85,7 @@ fn write_spec(
         } else if let (Direction::Revert, Some(current)) = (direction, current)
             && service.canary.is_none()
         {
-            let status = UpdateStatus::new(UpdateState::RollbackStarted, message, now);
+            let status = UpdateStatus::new(UpdateState::RollbackStarted, message, now).caused_by(UpdateReason::Failed);
             service.update_status =
                 Some(UpdateStatus { abandoned_image: current.spec.task.container.image.clone(), ..status });
         }

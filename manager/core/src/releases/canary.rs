@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     Canary, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Rollback, Service, ServiceId, ServiceSpec,
-    Share, Task, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus,
+    Share, Task, TaskId, TaskState, Timestamp, UpdateReason, UpdateState, UpdateStatus,
 };
 use shoal_syntax::label::PROMOTE_AFTER;
 
@@ -20,7 +20,7 @@ use crate::predicates::{baseline, is_current, is_live, is_lost};
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::reconcile::readiness::failure;
-use crate::reconcile::update::{PROMOTED, ROLLED_BACK};
+use crate::reconcile::update::ROLLED_BACK;
 use crate::store::{PendingState, Slot, Tables};
 
 /// Whether an update may start a canary. A return to an earlier spec does not.
@@ -172,7 +172,8 @@ pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step>
     let mut promoted = Service::clone(service);
     promoted.canary = None;
     if let Some(status) = &mut promoted.update_status {
-        *status = UpdateStatus::new(UpdateState::Updating, format!("{PROMOTED}{detail}"), status.started_at);
+        *status = UpdateStatus::new(UpdateState::Updating, format!("canary promoted{detail}"), status.started_at)
+            .caused_by(UpdateReason::CanaryPromoted);
     }
     let mut steps = remove_slots(tables, id, removed);
     steps.push(Step::SetService(Box::new(promoted)));

@@ -6,8 +6,8 @@ use std::time::Duration;
 use shoal_manager_core::{Input, RequestId};
 use shoal_proto::model::{
     AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, FailureAction, GivenParts, Mount, MountKind,
-    NodeState, PortConfig, ROUTE, Rollback, ServiceMode, ServiceSpec, Task, TaskFilter, TaskReport, TaskState,
-    TaskStatus, UpdateOrder, UpdateState, VolumeOptions,
+    NodeState, PortConfig, ROUTE, Rollback, ServiceMode, ServiceSpec, Task, TaskFilter, TaskReason, TaskReport,
+    TaskState, TaskStatus, UpdateOrder, UpdateReason, UpdateState, VolumeOptions,
 };
 
 use super::host::{Host, SESSION, get, node, web};
@@ -83,6 +83,7 @@ fn update_with_a_closed_port_is_rolled_back_while_the_old_task_serves() {
     host.advance(Duration::from_secs(6));
     let text = update_text(&mut host);
     assert!(text.starts_with("rollback completed: update rolled back") && text.ends_with(": 81 is closed"), "{text}");
+    assert_eq!(get(&mut host).service.update_status.unwrap().stored_cause.unwrap().reason, UpdateReason::Failed);
     assert_eq!(proxied_ports(&host), [80]);
     let reply = host.request(ControlRequest::ExplainService { reference: "web".to_owned() }).unwrap();
     assert!(format!("{reply:?}").contains("81 is closed"), "{reply:?}");
@@ -248,6 +249,34 @@ fn evicted_task_keeps_the_reason_after_it_stops() {
     host.report(TaskState::Running);
     let evicted = host.plane.tables().tasks().find(|task| task.status.state == TaskState::Shutdown).unwrap();
     assert_eq!(evicted.status.error, "assigned node no longer meets constraints");
+    assert_eq!(evicted.status.stored_reason, Some(TaskReason::Evicted));
+    let pending = host.plane.tables().tasks().find(|task| task.status.state == TaskState::Pending).unwrap();
+    assert_eq!(pending.status.stored_reason, Some(TaskReason::Constraint));
+}
+
+#[test]
+fn pending_task_of_an_older_leader_is_not_rewritten_for_its_reason() {
+    let mut host = Host::swarm();
+    let mut spec = web(1);
+    spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    let mut task = Task::clone(host.plane.tables().tasks().next().unwrap());
+    task.status.stored_reason = None;
+    let id = task.id;
+    let mut host = host.restart_with(|pending| pending.put(task));
+    host.open();
+    host.advance(Duration::from_secs(1));
+    let status = &host.plane.tables().task(id).unwrap().status;
+    assert_eq!((status.stored_reason, status.reason()), (None, Some(TaskReason::Constraint)));
+}
+
+#[test]
+fn worker_cannot_set_a_reason() {
+    let mut host = host_with_running(web(1));
+    let failed = TaskStatus::new(TaskState::Failed, "", host.now);
+    host.report_status(&TaskStatus { stored_reason: Some(TaskReason::Moved), ..failed });
+    let ended = host.plane.tables().tasks().find(|task| task.status.state == TaskState::Failed).unwrap();
+    assert_eq!(ended.status.reason(), None);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{ImagePlan, PeerFault};
+use shoal_proto::model::{ImagePlan, PeerFault, TaskStatus};
 
 use super::WorkerCore;
 use crate::images::{ImageContext, PullNews};
@@ -77,7 +77,7 @@ impl WorkerCore {
             PullNews::Status(status) => {
                 for id in self.images.waiting(pull) {
                     if let Some(machine) = self.tasks.get_mut(&id) {
-                        machine.status.message = format!("preparing: {status}");
+                        machine.status.message = format!("{}{status}", TaskStatus::PROGRESS_PREFIX);
                         self.outbox.changed(id);
                     }
                 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{Node, NodeId, PlacementFilter, Platform, PortProtocol};
+use shoal_proto::model::{Node, NodeId, PlacementFilter, Platform, PortProtocol, TaskReason};
 use shoal_syntax::human::counted;
 
 use super::units::{Cpus, Mebibytes};
@@ -334,27 +334,47 @@ pub(super) fn remedies<'a>(node: &Node, reasons: impl Iterator<Item = FilterReas
 /// The number of details shown per filter. The rest are replaced by "...".
 const DETAILS_SHOWN: usize = 3;
 
-/// Formats swarm mode's `no suitable node (...)` message, most frequent reason first, followed by the details and the
-/// easiest fix.
-impl fmt::Display for RejectionSummary {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.reason())?;
-        match self.remedy().as_str() {
-            "" => Ok(()),
-            remedy => write!(out, "; nearest remedy: {remedy}"),
-        }
-    }
+/// What the status of a task that fits on no node says.
+#[derive(Debug, Clone)]
+pub(super) struct PlacementFailure {
+    /// The filter that rejected the most nodes.
+    pub(super) reason: TaskReason,
+    /// Swarm mode's `no suitable node (...)` message, followed by the details and the easiest fix.
+    pub(super) error: String,
 }
 
 impl RejectionSummary {
+    pub(super) fn failure(&self) -> PlacementFailure {
+        let reason = match self.ranked_filters().first().map(|(_, filter)| filter) {
+            None | Some(PlacementFilter::Ready) => TaskReason::NodeUnavailable,
+            Some(PlacementFilter::Resources) => TaskReason::Resources,
+            Some(PlacementFilter::Plugin) => TaskReason::Plugin,
+            Some(PlacementFilter::Constraint) => TaskReason::Constraint,
+            Some(PlacementFilter::Platform) => TaskReason::Platform,
+            Some(PlacementFilter::HostPort) => TaskReason::HostPort,
+            Some(PlacementFilter::MaxReplicas) => TaskReason::MaxReplicas,
+            Some(PlacementFilter::Volumes) => TaskReason::ClusterVolume,
+        };
+        let error = match self.remedy().as_str() {
+            "" => self.reason(),
+            remedy => format!("{}; nearest remedy: {remedy}", self.reason()),
+        };
+        PlacementFailure { reason, error }
+    }
+
+    /// Returns each filter with the number of nodes that it rejected, highest number first.
+    fn ranked_filters(&self) -> Vec<(usize, PlacementFilter)> {
+        let mut filters: Vec<_> = self.counts.iter().map(|(filter, counts)| (counts.values().sum(), *filter)).collect();
+        filters.sort_unstable_by_key(|(count, filter)| (Reverse(*count), *filter));
+        filters
+    }
+
     /// Returns the message without the suggested fix.
     pub(super) fn reason(&self) -> String {
         if self.counts.is_empty() {
             return "no suitable node".to_owned();
         }
-        let mut reasons: Vec<_> =
-            self.counts.iter().map(|(filter, counts)| (counts.values().sum::<usize>(), *filter)).collect();
-        reasons.sort_by_key(|(count, filter)| (Reverse(*count), *filter));
+        let reasons = self.ranked_filters();
         let texts: Vec<String> = reasons.iter().map(|(count, filter)| swarm_text(*filter, *count)).collect();
         let details: Vec<String> = reasons.iter().map(|(_, filter)| details(&self.counts[filter])).collect();
         format!("no suitable node ({}): {}", texts.join("; "), details.join("; "))

@@ -13,7 +13,7 @@ use shoal_proto::model::{NodeId, ServiceId, Task, Timestamp};
 
 use super::candidate::{Candidate, Weight};
 use super::filter::{first_rejection, rejections};
-use super::filter_reasons::{FilterReason, RejectionSummary};
+use super::filter_reasons::{FilterReason, PlacementFailure, RejectionSummary};
 use super::rebalance::destination;
 use super::requirements::Requirements;
 use super::spread::{SpreadTree, fill, has_spread_label};
@@ -47,7 +47,7 @@ struct Class {
     /// The visited nodes that may still have capacity, with their load when they were queued.
     open: BinaryHeap<Reverse<Load>>,
     /// The cached reason why no node fits, with the placement count at which it was computed.
-    reasons: Option<(usize, String)>,
+    reasons: Option<(usize, PlacementFailure)>,
 }
 
 impl Class {
@@ -106,7 +106,7 @@ impl<'a> NodeSet<'a> {
     }
 
     /// Accounts for a preassigned task on its node, or explains why it does not fit.
-    pub(super) fn confirm(&mut self, task: &'a Task) -> Option<Result<NodeId, String>> {
+    pub(super) fn confirm(&mut self, task: &'a Task) -> Option<Result<NodeId, PlacementFailure>> {
         let id = task.node?;
         let node = &mut self.nodes[self.ids.binary_search(&id).ok()?];
         if first_rejection(task, node).is_none() {
@@ -117,7 +117,7 @@ impl<'a> NodeSet<'a> {
         }
         let mut summary = RejectionSummary::default();
         summary.add(node.node, rejections(task, node));
-        Some(Err(summary.to_string()))
+        Some(Err(summary.failure()))
     }
 
     /// Places a task of the selected service on this node. Returns whether it fits there.
@@ -195,7 +195,7 @@ impl<'a> NodeSet<'a> {
     }
 
     /// Explains why no node currently fits the task.
-    pub(super) fn reasons(&mut self, task: &'a Task) -> String {
+    pub(super) fn reasons(&mut self, task: &'a Task) -> PlacementFailure {
         let class = self.classes.entry(Requirements::for_task(task)).or_default();
         // With a per-node replica limit, the reasons depend on the service and cannot be shared by the class.
         let is_shared = task.spec.placement.max_replicas == 0;
@@ -207,7 +207,7 @@ impl<'a> NodeSet<'a> {
         }
         let mut summary = RejectionSummary::default();
         self.nodes.iter().for_each(|node| summary.add(node.node, rejections(task, node)));
-        let reasons = summary.to_string();
+        let reasons = summary.failure();
         if is_shared {
             class.reasons = Some((self.placed, reasons.clone()));
         }

@@ -13,7 +13,6 @@ use crate::store::Tables;
 pub(crate) const IN_PROGRESS: &str = "update in progress";
 
 pub(crate) const ROLLED_BACK: &str = "update rolled back";
-pub(crate) const PROMOTED: &str = "canary promoted";
 
 /// Plans the changes to the status of one update.
 pub(super) struct StatusWriter<'a> {
@@ -58,14 +57,17 @@ impl StatusWriter<'_> {
         } else {
             (UpdateState::Completed, UpdateState::Updating, "update completed")
         };
-        let mut text = self.with_cause(text);
+        let stored_cause = self.service.update_status.as_ref().and_then(UpdateStatus::cause);
+        // The final status still shows the cause of a rollback or a promotion.
+        let suffix = stored_cause.as_ref().map(|cause| format!(": {}", cause.text)).unwrap_or_default();
+        let mut text = format!("{text}{suffix}");
         if !lagging.is_empty() {
             let names = node_names(self.tables, lagging);
             let known = self.service.update_status.as_ref().and_then(|status| status.lagging_since);
             let since = known.filter(|since| *since >= monitored_until).unwrap_or(self.now);
             if self.now < since + CONVERGENCE_MAX {
-                let text = self.with_cause(&format!("waiting for {names} to confirm the new service routing"));
-                let status = UpdateStatus { lagging_since: Some(since), ..self.status(waiting, text) };
+                let text = format!("waiting for {names} to confirm the new service routing{suffix}");
+                let status = UpdateStatus { lagging_since: Some(since), stored_cause, ..self.status(waiting, text) };
                 if self.service.update_status.as_ref() != Some(&status) {
                     plan.push(self.store(status));
                 }
@@ -79,16 +81,7 @@ impl StatusWriter<'_> {
             let names = node_names(self.tables, &unreachable);
             text = format!("{text}; unreachable nodes may still route connections to stopped tasks: {names}");
         }
-        plan.push(self.store(UpdateStatus { completed_at: Some(self.now), ..self.status(state, text) }));
-    }
-
-    /// Appends the cause of a rollback or a promotion, so that the final status still shows it.
-    fn with_cause(&self, text: &str) -> String {
-        let message = self.service.update_status.as_ref().map_or("", |status| status.message.as_str());
-        match message.find(ROLLED_BACK).or(message.find(PROMOTED)).and_then(|at| message[at..].split(';').next()) {
-            Some(cause) => format!("{text}: {cause}"),
-            None => text.to_owned(),
-        }
+        plan.push(self.store(UpdateStatus { completed_at: Some(self.now), stored_cause, ..self.status(state, text) }));
     }
 
     /// Returns the unreachable nodes that may still forward the service's published ports with stale rules.
