@@ -1,5 +1,7 @@
 //! Backend errors and their HTTP status codes. This is the only place that maps one to the other.
 
+use shoal_syntax::reason::ErrorCode;
+
 /// An error, sent to the client as `{"message": ...}`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -8,6 +10,8 @@ pub struct ApiError {
     pub kind: ErrorKind,
     /// Names the field or object, its value, and the fix.
     pub message: String,
+    /// Set if a client acts on this error. It is sent in the header [`ErrorCode::HEADER`].
+    pub code: Option<ErrorCode>,
 }
 
 /// The category of an [`ApiError`].
@@ -54,7 +58,19 @@ impl ErrorKind {
 impl ApiError {
     #[must_use]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), code: None }
+    }
+
+    /// Adds the code by which clients recognize the error.
+    #[must_use]
+    pub fn with_code(self, code: ErrorCode) -> Self {
+        Self { code: Some(code), ..self }
+    }
+
+    /// Creates Docker's error for a missing container. `detail` starts with the reference that was looked up.
+    #[must_use]
+    pub fn no_such_container(detail: &str) -> Self {
+        Self::not_found(format!("No such container: {detail}")).with_code(ErrorCode::NoSuchContainer)
     }
 
     #[must_use]

@@ -70,7 +70,7 @@ impl AccessBackend for Access {
                     "container {reference:?}, which is not a task's name or at least 12 digits of its container's ID"
                 ),
             )),
-            None => ApiError::not_found(format!("No such container: {reference}")),
+            None => ApiError::no_such_container(reference),
         })?;
         Caller::note(|entry| entry.object = task.name());
         let confinement = authorize_task(&tables, &caller.name, &caller.rights, right, task).map_err(to_api_error)?;

@@ -8,6 +8,7 @@ use shoal_image::{ImageRecord, Platform};
 use shoal_network::EndpointConfig;
 use shoal_runtime::host::HostSupport;
 use shoal_syntax::label::Object;
+use shoal_syntax::reason::ErrorCode;
 
 use super::containers::container_error;
 use super::control::bad_request;
@@ -56,7 +57,7 @@ impl Lifecycle {
         for link in &mut spec.links {
             let (name, alias) = link.split_once(':').unwrap_or_default();
             let target = self.worker.containers().inspect(name).map_err(|error| {
-                let ApiError { kind, message } = not_found_is_invalid(container_error(error));
+                let ApiError { kind, message, .. } = not_found_is_invalid(container_error(error));
                 ApiError::new(kind, format!("could not get container for {name}: {message}"))
             })?;
             if target.record.network.mode == "host" {
@@ -130,7 +131,8 @@ fn check_platform(name: &str, image: Option<&ImageRecord>, requested: &str) -> R
         Some(requested) if requested.rank(actual).is_none() => Err(ApiError::not_found(format!(
             "image with reference {name} was found but its platform ({actual}) does not match the specified platform \
              ({requested})"
-        ))),
+        ))
+        .with_code(ErrorCode::NoSuchImage)),
         None if host.rank(actual).is_none() && !is_32_bit_variant && !actual.architecture.is_empty() => {
             Ok(Some(format!(
                 "The requested image's platform ({actual}) does not match the detected host platform ({host}) and no \

@@ -166,9 +166,8 @@ pub(super) fn container_error(error: ContainerError) -> ApiError {
         ContainerError::Image(error) => return image_error(&error),
         ContainerError::Network(error) => return network_error(&error),
         ContainerError::Unchanged(_) => return ApiError::not_modified(),
-        ContainerError::NotFound(_) | ContainerError::ExecNotFound(_) | ContainerError::PathNotFound { .. } => {
-            ErrorKind::NotFound
-        }
+        ContainerError::NotFound(reference) => return ApiError::no_such_container(&reference),
+        ContainerError::ExecNotFound(_) | ContainerError::PathNotFound { .. } => ErrorKind::NotFound,
         ContainerError::NotRunning(_)
         | ContainerError::Restarting(_)
         | ContainerError::NameTaken { .. }

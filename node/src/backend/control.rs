@@ -8,11 +8,11 @@ use shoal_api::types::ErrorResponse;
 use shoal_api::{ApiError, Caller, CallerKind, ErrorKind};
 use shoal_manager::{LogLines, ManagerHandle, Tables, check_request_version, needs_version_check};
 use shoal_proto::model::{
-    Actor, ActorKind, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, Forecast,
-    HostVerification, Id, LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, ProtectionView, RevisionView,
-    SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Survival, Task,
-    TaskEndpoint, TaskExplanation, TaskFilter, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView, VolumeSpec,
-    WhatIf,
+    Actor, ActorKind, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, ErrorCode,
+    Forecast, HostVerification, Id, LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, ProtectionView,
+    RevisionView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView,
+    Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter, UserId, UserKey, Volume, VolumeOperation,
+    VolumeRecordView, VolumeSpec, WhatIf,
 };
 use shoal_syntax::access::Right;
 
@@ -285,8 +285,11 @@ pub(super) fn to_api_error(error: ControlError) -> ApiError {
         // Docker clients recognize "update out of sequence" by its text in a 500 response.
         ControlErrorKind::OutOfSequence | ControlErrorKind::Internal => ErrorKind::System,
     };
-    let suffix = if error.kind == ControlErrorKind::OutOfSequence { ErrorResponse::OUT_OF_SEQUENCE_SUFFIX } else { "" };
-    ApiError::new(kind, error.message + suffix)
+    if error.kind == ControlErrorKind::OutOfSequence {
+        let message = error.message + ErrorResponse::OUT_OF_SEQUENCE_SUFFIX;
+        return ApiError::new(kind, message).with_code(ErrorCode::OutOfSequence);
+    }
+    ApiError { kind, message: error.message, code: error.code }
 }
 
 fn unexpected(reply: &ControlReply) -> ApiError {
@@ -312,5 +315,13 @@ mod tests {
             "cause; rpc error: code = Unknown desc = update out of sequence"
         );
         assert_eq!(message(ControlErrorKind::Internal), "cause");
+    }
+
+    #[test]
+    fn codes_reach_the_client() {
+        let code = |kind| to_api_error(ControlError::new(kind, "cause")).code;
+        assert_eq!(code(ControlErrorKind::OutOfSequence), Some(ErrorCode::OutOfSequence));
+        assert_eq!(code(ControlErrorKind::Unavailable), None);
+        assert_eq!(to_api_error(ControlError::no_leader()).code, Some(ErrorCode::NoLeader));
     }
 }

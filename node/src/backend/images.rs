@@ -17,6 +17,7 @@ use shoal_fs::chain;
 use shoal_image::{
     self as image, ImageError, ImageFilters, ImageId, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
 };
+use shoal_syntax::reason::ErrorCode;
 use shoal_worker::WorkerHandle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -235,7 +236,8 @@ pub(super) fn image_error(error: &ImageError) -> ApiError {
         image::ErrorKind::Conflict => ErrorKind::Conflict,
         image::ErrorKind::Registry | image::ErrorKind::Storage | image::ErrorKind::Cancelled => ErrorKind::System,
     };
-    ApiError::new(kind, chain(error))
+    let is_missing = matches!(error, ImageError::NoSuchImage(_) | ImageError::PlatformMismatch { .. });
+    ApiError { kind, message: chain(error), code: is_missing.then_some(ErrorCode::NoSuchImage) }
 }
 
 pub(super) fn progress_message(progress: &image::Progress) -> ProgressMessage {

@@ -141,8 +141,8 @@ fn select(reference: &str, mut candidates: Vec<Candidate>, failures: &[String]) 
     let unsearched =
         if failures.is_empty() { String::new() } else { format!("; failed to search {}", failures.join(", ")) };
     let Some(first) = candidates.first() else {
-        return Err(ApiError::not_found(format!(
-            "No such container: {reference}: no standalone container has this name or ID{unsearched}"
+        return Err(ApiError::no_such_container(&format!(
+            "{reference}: no standalone container has this name or ID{unsearched}"
         )));
     };
     let ambiguous = |detail: String| Err(ApiError::invalid_parameter(format!("container {reference} {detail}")));

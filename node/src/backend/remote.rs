@@ -58,9 +58,7 @@ impl RemoteBackend for Remote {
         }
         Err(match wanted {
             // The name is also the task's, and `docker inspect` goes on to tasks only after a 404.
-            Reference::Name(_) => {
-                ApiError::not_found(format!("No such container: {reference}: its node {} is down", peer.name))
-            }
+            Reference::Name(_) => ApiError::no_such_container(&format!("{reference}: its node {} is down", peer.name)),
             Reference::IdPrefix => {
                 ApiError::unavailable(format!("container {reference} is on node {}, which is down", peer.name))
             }

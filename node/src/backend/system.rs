@@ -11,7 +11,7 @@ use shoal_api::types::{
 use shoal_api::{ApiError, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
 use shoal_plugin::Capability;
-use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeView};
+use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeStatus, NodeView};
 use shoal_runtime::host::HostSupport;
 use shoal_syntax::label::Object;
 use shoal_worker::WorkerHandle;
@@ -291,7 +291,8 @@ impl System {
 
 /// Returns a warning for a ready node that reports a problem, such as clock skew or a data-path fault.
 fn node_warning(NodeView { node, .. }: &NodeView) -> Option<String> {
-    let has_problem = node.status.state == NodeState::Ready && !matches!(node.status.message.as_str(), "" | "drained");
+    let has_problem =
+        node.status.state == NodeState::Ready && !matches!(node.status.message.as_str(), "" | NodeStatus::DRAINED);
     has_problem.then(|| format!("{}: {}", node.description.hostname, node.status.message))
 }
 

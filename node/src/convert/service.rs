@@ -341,6 +341,7 @@ fn api_cron_status(service: &Service, schedule: CronStatus) -> types::UpdateStat
         started_at: last.map(|run| timestamp(run.started_at)),
         completed_at: last.and_then(|run| run.end).map(|end| timestamp(end.at)),
         message: schedule.message,
+        reason: None,
     }
 }
 
@@ -357,6 +358,7 @@ fn api_update_status(status: UpdateStatus) -> types::UpdateStatus {
         started_at: Some(timestamp(status.started_at)),
         completed_at: status.completed_at.map(timestamp),
         message: status.text(),
+        reason: status.cause().map(|cause| cause.reason),
     }
 }
 

@@ -46,6 +46,7 @@ pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task 
 
 fn status(task: TaskId, status: TaskStatus) -> types::TaskStatus {
     let effective = status.effective_state();
+    let reason = status.reason();
     let known = status.container_id.is_some() || status.pid.is_some() || status.exit.is_some();
     let container = types::ContainerStatus {
         // Clients act on this ID, so a worker must not be able to name another container with it.
@@ -56,6 +57,7 @@ fn status(task: TaskId, status: TaskStatus) -> types::TaskStatus {
     types::TaskStatus {
         timestamp: timestamp(status.timestamp),
         state: state(effective),
+        reason,
         message: status.message,
         err: status.error,
         container_status: known.then_some(container),

@@ -1,41 +1,25 @@
-//! Sorts pending tasks into a fixed set of reasons.
-//!
-//! The reason comes from the error that the allocator or the scheduler stored in the task, because running the filters
-//! again would cost a pass over all nodes for each service. The scheduler's message is swarm mode's, which is stable.
+//! Labels pending tasks with the reason that the allocator or the scheduler has stored in their status.
 
-use shoal_proto::model::{Task, TaskState};
-
-/// A phrase of each filter's message, and the filter's reason.
-const FILTERS: [(&str, &str); 8] = [
-    ("not available for new tasks", "node_unavailable"),
-    ("insufficient resources", "resources"),
-    ("missing plugin", "plugin"),
-    ("scheduling constraints", "constraint"),
-    ("unsupported platform", "platform"),
-    ("host-mode port", "host_port"),
-    ("max replicas", "max_replicas"),
-    ("CSI volume", "volume"),
-];
+use shoal_proto::model::{Task, TaskReason, TaskState};
 
 /// Returns why a task is pending, or `None` if it is not.
 pub(super) fn reason(task: &Task) -> Option<&'static str> {
-    let error = task.status.error.as_str();
-    match task.status.state {
-        _ if task.desired > TaskState::Complete => None,
-        TaskState::New | TaskState::Pending if error.is_empty() => Some("queued"),
-        TaskState::New => Some("address"),
-        TaskState::Pending => Some(placement_reason(error).unwrap_or("node_unavailable")),
-        _ => None,
+    if task.desired > TaskState::Complete || task.status.state > TaskState::Pending {
+        return None;
     }
-}
-
-/// Returns the reason of the filter that rejected the most nodes, which the message names first.
-fn placement_reason(error: &str) -> Option<&'static str> {
-    if error.starts_with("its volume ") {
-        return Some("volume");
-    }
-    let first = error.strip_prefix("no suitable node (")?.split([';', ')']).next()?;
-    FILTERS.iter().find(|(phrase, _)| first.contains(phrase)).map(|(_, reason)| *reason)
+    let Some(reason) = task.status.reason() else { return Some("queued") };
+    Some(match reason {
+        TaskReason::Address => "address",
+        TaskReason::NodeUnavailable => "node_unavailable",
+        TaskReason::Resources => "resources",
+        TaskReason::Plugin => "plugin",
+        TaskReason::Constraint => "constraint",
+        TaskReason::Platform => "platform",
+        TaskReason::HostPort => "host_port",
+        TaskReason::MaxReplicas => "max_replicas",
+        TaskReason::ClusterVolume | TaskReason::LocalVolume => "volume",
+        TaskReason::AtMostOne | TaskReason::Evicted | TaskReason::Moved | TaskReason::Unknown => "unknown",
+    })
 }
 
 #[cfg(test)]
@@ -67,13 +51,10 @@ mod tests {
     }
 
     #[test]
-    fn the_scheduler_s_messages_are_recognized() {
-        let expected_output = include_str!("../../../manager/core/tests/scripts/scheduler.txt");
-        let messages: Vec<_> = expected_output.match_indices("no suitable node (").collect();
-        assert!(!messages.is_empty());
-        for (start, _) in messages {
-            let message = expected_output[start..].lines().next().unwrap();
-            assert!(placement_reason(message).is_some(), "{message}");
-        }
+    fn a_stored_reason_does_not_depend_on_the_error() {
+        let mut task = task(TaskState::Pending);
+        task.status.error = "reworded".to_owned();
+        task.status.stored_reason = Some(TaskReason::HostPort);
+        assert_eq!(reason(&task), Some("host_port"));
     }
 }

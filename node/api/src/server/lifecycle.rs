@@ -93,7 +93,7 @@ pub(super) async fn remove_link(app: &App, call: &Call) -> HandlerResult {
     let id = call.object();
     let alias = call.second_object();
     if !call.params.flag("link") {
-        return Err(ApiError::not_found(format!("No such container: {id}/{alias}")));
+        return Err(ApiError::no_such_container(&format!("{id}/{alias}")));
     }
     app.backend.lifecycle.remove_link(id, alias).await?;
     response::empty(StatusCode::NO_CONTENT)

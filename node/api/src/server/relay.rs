@@ -19,6 +19,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde_json::{Map, Value};
+use shoal_syntax::reason::ErrorCode;
 use tokio::time::timeout;
 use tokio_util::codec::{BytesCodec, FramedRead};
 use tokio_util::io::StreamReader;
@@ -103,7 +104,7 @@ impl Relay {
         });
         result.map_err(|error| match name {
             // The name is also the task's, and `docker inspect` falls back to tasks only after a 404.
-            Some(name) => ApiError::not_found(format!("No such container: {name}: {error}")),
+            Some(name) => ApiError::no_such_container(&format!("{name}: {error}")),
             None => error,
         })
     }
@@ -113,7 +114,7 @@ impl Relay {
         let response = node_client::send(&*self.node, request).await?;
         let (status, action) = (response.status(), self.action);
         let mut headers = HeaderMap::new();
-        copy_headers(response.headers(), &mut headers, &["content-type", PathStat::HEADER]);
+        copy_headers(response.headers(), &mut headers, &["content-type", PathStat::HEADER, ErrorCode::HEADER]);
         let is_framed = response.headers().contains_key(FRAMED_HEADER);
         let respond = |body: Body| {
             let mut response = Response::new(body);

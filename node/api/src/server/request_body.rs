@@ -5,6 +5,7 @@ use axum::http::{HeaderMap, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use shoal_syntax::human::byte_size;
+use shoal_syntax::reason::ErrorCode;
 
 use super::json_errors::describe;
 use crate::error::ApiError;
@@ -34,11 +35,9 @@ pub(super) async fn read_whole(mut body: Body, limit: usize) -> Result<Bytes, Ap
         }
     }
     if length > limit as u64 {
-        return Err(ApiError::invalid_parameter(format!(
-            "the request body is {}, which exceeds the limit of {}",
-            byte_size(length),
-            byte_size(limit)
-        )));
+        let text =
+            format!("the request body is {}, which exceeds the limit of {}", byte_size(length), byte_size(limit));
+        return Err(ApiError::invalid_parameter(text).with_code(ErrorCode::TooLarge));
     }
     Ok(read.freeze())
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
+use shoal_syntax::reason::ErrorCode;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{ApiError, ErrorKind};
@@ -123,11 +124,15 @@ impl IntoResponse for ApiError {
         if self.kind == ErrorKind::System {
             tracing::error!(error = %self, "request failed");
         }
-        match json_with(status, &ErrorResponse { message: self.message.clone() }) {
-            // For the audit log.
-            Ok(response) => (axum::Extension(self), response).into_response(),
-            Err(_) => status.into_response(),
+        let Ok(mut response) = json_with(status, &ErrorResponse { message: self.message.clone() }) else {
+            return status.into_response();
+        };
+        if let Some(code) = self.code {
+            response.headers_mut().insert(ErrorCode::HEADER, header_value(code.to_string()));
         }
+        // For the audit log.
+        response.extensions_mut().insert(self);
+        response
     }
 }
 
@@ -136,6 +141,15 @@ const APPLICATION_JSON: HeaderValue = HeaderValue::from_static("application/json
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_error_s_code_is_a_header_and_leaves_the_body_unchanged() {
+        let response = ApiError::no_such_container("web").into_response();
+        assert_eq!(response.headers()["Shoal-Error-Code"], "no_such_container");
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        assert_eq!(body.trim_ascii_end(), br#"{"message":"No such container: web"}"#);
+        assert!(!ApiError::not_found("other").into_response().headers().contains_key(ErrorCode::HEADER));
+    }
 
     #[tokio::test]
     async fn a_shutdown_never_looks_like_the_end_of_a_stream() {

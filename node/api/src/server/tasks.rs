@@ -1,5 +1,7 @@
 //! Handlers for tasks.
 
+use shoal_syntax::reason::UpdateReason;
+
 use super::app::App;
 use super::call::Call;
 use super::distribution::is_docker_cli;
@@ -24,10 +26,10 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
 /// The Docker CLI reports success once the tasks of a rollback run, and only a failed request prevents that. An update
 /// clears the status of an earlier rollback, so this one has undone the client's change.
 fn check_not_rolled_back(service: &Service, up_to_date: &[Task]) -> Result<(), ApiError> {
-    // A rollback that the user has requested has another message.
-    let Some(status) = service.update_status.as_ref().filter(|it| it.message.contains("update rolled back")) else {
+    let Some(status) = &service.update_status else { return Ok(()) };
+    if !status.reason.is_some_and(UpdateReason::is_rollback) {
         return Ok(());
-    };
+    }
     let wanted = || up_to_date.iter().filter(|task| task.desired_state <= TaskState::Running);
     let running = wanted().filter(|task| task.status.state == TaskState::Running).count() as u64;
     let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);

@@ -1,6 +1,7 @@
 //! Types for services: the spec, published ports and update status.
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::reason::UpdateReason;
 
 use super::embedded::{Empty, Version};
 use super::json::unset;
@@ -198,6 +199,9 @@ pub struct UpdateStatus {
     pub completed_at: Option<Timestamp>,
     #[serde(skip_serializing_if = "unset")]
     pub message: String,
+    /// Shoal's addition: why the update was rolled back or promoted.
+    #[serde(skip_serializing_if = "unset")]
+    pub reason: Option<UpdateReason>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Types for tasks: the service's task template, and each task's status.
 
 use serde::{Deserialize, Serialize};
+use shoal_syntax::reason::TaskReason;
 
 use super::container_spec::ContainerSpec;
 use super::embedded::{Driver, Version};
@@ -180,6 +181,9 @@ pub struct TaskStatus {
     pub message: String,
     #[serde(skip_serializing_if = "unset")]
     pub err: String,
+    /// Shoal's addition: why the managers hold the task back, or have stopped it.
+    #[serde(skip_serializing_if = "unset")]
+    pub reason: Option<TaskReason>,
     #[serde(skip_serializing_if = "unset")]
     pub container_status: Option<ContainerStatus>,
     /// Ports published in host mode.
