@@ -4,6 +4,7 @@
 //! Every part of the CLI returns `Error`. No other module prints errors or chooses their exit codes. The errors that
 //! `Error` wraps are defined in its submodules, so that it imports none of the modules that return it.
 
+pub(crate) mod daemon_text;
 mod flag;
 mod stack;
 mod template;
@@ -15,8 +16,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
+use shoal_syntax::reason::ErrorCode;
 
 use crate::escape;
+use daemon_text::{command_code, image_hint, swarm_hint};
 pub(crate) use flag::{FlagError, PairError, SubnetError};
 pub(crate) use stack::{StackError, VariableError, YamlError};
 pub(crate) use template::TemplateError;
@@ -65,7 +68,7 @@ pub(crate) enum Error {
     #[error("the daemon's API version {server} is older than any that shoal supports")]
     VersionTooOld { server: String },
     #[error("failed to {action}: Error response from daemon: {message}")]
-    Api { action: &'static str, status: u16, message: String },
+    Api { action: &'static str, status: u16, code: Option<ErrorCode>, message: String },
     #[error("failed to {action}: the daemon does not support this command")]
     Unsupported { action: &'static str },
     #[error("failed to {action}: the daemon responded with status {status} instead of upgrading the connection")]
@@ -157,9 +160,9 @@ pub(crate) enum Error {
     #[error("service {service} did not converge: {reason}")]
     TasksExited { service: String, reason: String, remedy: String },
     #[error("service {service} did not converge: it was rolled back ({message})")]
-    RolledBack { service: String, message: String },
+    RolledBack { service: String, message: String, had_canary: bool },
     #[error("node {node} cannot be drained: {reason}")]
-    NotDrained { node: String, reason: String },
+    NotDrained { node: String, reason: String, is_kept_by_volume: bool },
     #[error("node {node} was not removed")]
     RemovalDeclined { node: String },
     #[error("stopped watching; {0}")]
@@ -229,7 +232,9 @@ impl Error {
     /// Recognizes the response of a daemon that lacks one of Shoal's own routes.
     pub(crate) fn or_unsupported(self) -> Self {
         match self {
-            Self::Api { action, status: 404, message } if message == "page not found" => Self::Unsupported { action },
+            Self::Api { action, status: 404, message, .. } if daemon_text::is_unknown_route(&message) => {
+                Self::Unsupported { action }
+            }
             other => other,
         }
     }
@@ -319,7 +324,13 @@ impl Error {
             Self::InvalidResponse { .. } | Self::Frames { .. } | Self::NotUpgraded { .. } => {
                 "check with `shoal version` that the address belongs to shoald or dockerd".into()
             }
-            Self::Api { action, status, message } => return api_hint(action, *status, message),
+            Self::Api { code: Some(ErrorCode::OutOfSequence), .. } => {
+                "the object was changed concurrently: inspect it again and repeat the command".into()
+            }
+            Self::Api { code: Some(ErrorCode::NoLeader), .. } => {
+                "more than half of the managers must be running: start them, or if they are permanently lost, run `shoal swarm recover` to continue with this one".into()
+            }
+            Self::Api { action, status, code, message } => return api_hint(action, *status, *code, message),
             Self::Stream { message, .. } => return image_hint(message),
             Self::InvalidFlag { hint, .. } | Self::Usage { hint, .. } | Self::Task { hint, .. } => hint.clone(),
             Self::EnvironmentFile { line, .. } => format!("write line {line} as NAME=VALUE, or start it with #"),
@@ -332,13 +343,13 @@ impl Error {
                 "it keeps trying in the background: `shoal service ps --no-trunc {service}` shows its tasks, and `shoal service logs {service}` shows their output"
             ),
             Self::TasksExited { remedy, .. } => remedy.clone(),
-            Self::NotDrained { node, reason } if reason.contains("its volume ") => format!(
+            Self::NotDrained { node, is_kept_by_volume: true, .. } => format!(
                 "while the node is up, move its tasks with their data: `shoal node update --availability drain --move-volumes {node}`"
             ),
             Self::NotDrained { .. } => {
                 "free up capacity for its tasks on other nodes (see `shoal explain SERVICE`), or stop the node and accept that they are down until it returns".into()
             }
-            Self::RolledBack { service, message } if message.contains(" canary ") => format!(
+            Self::RolledBack { service, had_canary: true, .. } => format!(
                 "it is running its previous spec: `shoal service logs --since 1h {service}` includes the canary's output"
             ),
             Self::RolledBack { service, .. } => format!(
@@ -352,7 +363,7 @@ impl Error {
             Self::ExternalNetwork { name } => format!("create it with `shoal network create {name}`"),
             Self::Simulator { .. } => "shoald runs the simulation: install it in the same directory as shoal, or on the PATH".into(),
             Self::Doctor { .. } => "install the same release of shoald in the same directory as shoal, or on the PATH".into(),
-            Self::Simulation { message } if message.contains("unexpected argument") => {
+            Self::Simulation { message } if daemon_text::is_unknown_flag(message) => {
                 "shoald is older than shoal: install the same release of both".into()
             }
             Self::NoUnlockKey => "autolock is off, so managers start without a key".into(),
@@ -401,60 +412,17 @@ pub(crate) const EXEC: &str = "run the command in the container";
 /// The error action for starting a container, whose failures have their own exit codes in `run`.
 pub(crate) const START: &str = "start the container";
 
-/// Returns the shell's exit code for a command that could not be executed.
-fn command_code(message: &str) -> Option<u8> {
-    if message.contains("permission denied") || message.contains("is a directory") {
-        Some(EXIT_NOT_EXECUTABLE)
-    } else if message.contains("executable file not found") || message.contains("no such file or directory") {
-        Some(EXIT_NOT_FOUND)
-    } else {
-        None
-    }
-}
-
 /// Returns the hint for an error reported by the daemon.
-fn api_hint(action: &str, status: u16, message: &str) -> Option<String> {
-    let known: &[(&str, &str)] = &[
-        ("update out of sequence", "the object was changed concurrently: inspect it again and repeat the command"),
-        ("already part of a swarm", "run `shoal swarm leave` first if this node should join another swarm"),
-        ("not part of a swarm", "create a swarm with `shoal swarm init`, or join one with `shoal swarm join`"),
-        (
-            "not a swarm manager",
-            "run the command on a manager, or make this host one: `shoal swarm init` for a new swarm, `shoal node promote` from a manager",
-        ),
-        (
-            "does not have a leader",
-            "more than half of the managers must be running: start them, or if they are permanently lost, run `shoal swarm recover` to continue with this one",
-        ),
-        ("is not down and can't be removed", "stop the daemon on that node first, or add --force"),
-        ("must be demoted", "run `shoal node demote NODE` first"),
-        ("attempting to demote the last manager", "promote another node first: `shoal node promote NODE`"),
-        ("loss of quorum", "bring the other managers back first: `shoal node ls` shows which are unreachable"),
-        ("is already in use by service", "choose another published port; `shoal service ls` shows the ports in use"),
-        (
-            "name conflicts with an existing object",
-            "choose another --name, or change the existing service with `shoal service update`",
-        ),
-        (
-            "does not have a previous spec",
-            "there is nothing to roll back to: run `shoal service update` with the spec that you want",
-        ),
-        ("invalid join token", "`shoal swarm join-token worker` (or manager) on a manager prints the right one"),
-        ("You are attempting to leave the swarm", "add --force if you are sure"),
-        (
-            "Swarm is encrypted",
-            "`shoal swarm unlock` prompts for the key; `shoal swarm unlock-key` on another manager prints it",
-        ),
-    ];
-    if let Some((_, hint)) = known.iter().find(|(text, _)| message.contains(text)) {
-        return Some((*hint).to_owned());
+fn api_hint(action: &str, status: u16, code: Option<ErrorCode>, message: &str) -> Option<String> {
+    if let Some(hint) = swarm_hint(message) {
+        return Some(hint.to_owned());
     }
     if status == 404 {
         // No local listing can show what a registry is missing.
         if action.contains("pull") {
             return image_hint(message);
         }
-        if action.contains("copy") && !message.contains("No such container") {
+        if action.contains("copy") && code != Some(ErrorCode::NoSuchContainer) {
             return None;
         }
         let kind =
@@ -462,18 +430,6 @@ fn api_hint(action: &str, status: u16, message: &str) -> Option<String> {
         return kind.and_then(list_command_for).map(|list| format!("`{list}` lists the existing ones"));
     }
     image_hint(message)
-}
-
-fn image_hint(message: &str) -> Option<String> {
-    if message.contains("push access denied") {
-        Some("`shoal login REGISTRY` stores your credentials".into())
-    } else if message.contains("No such image") {
-        Some("`shoal pull IMAGE` fetches it".into())
-    } else if message.contains("server gave HTTP response to HTTPS client") {
-        Some("if the registry uses plain HTTP, start shoald with --insecure-registry HOST:PORT".into())
-    } else {
-        None
-    }
 }
 
 fn list_command_for(kind: &str) -> Option<&'static str> {

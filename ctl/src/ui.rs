@@ -29,6 +29,7 @@ use std::sync::Arc;
 use clap::Args;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
+use shoal_syntax::reason::ErrorCode;
 use tokio::net::TcpListener;
 
 use crate::error::Error;
@@ -74,7 +75,7 @@ pub(crate) async fn ui(args: UiArgs, client: &Client) -> Result<u8, Error> {
 async fn check_manager(client: &Client) -> Result<(), Error> {
     let managers = Filters::from([("role".to_owned(), [("manager".to_owned(), true)].into())]);
     match client.get("/nodes", "read the swarm").filters(&managers).done().await {
-        Err(Error::Api { message, .. }) if message.contains("does not have a leader") => Ok(()),
+        Err(Error::Api { code: Some(ErrorCode::NoLeader), .. }) => Ok(()),
         result => result,
     }
 }

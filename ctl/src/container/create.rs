@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Args, ValueEnum};
 use shoal_api::types::{ContainerCreateRequest, ContainerCreateResponse};
+use shoal_syntax::reason::ErrorCode;
 
 use super::options::ContainerOptions;
 use crate::error::{EXIT_SUCCESS, Error};
@@ -81,9 +82,7 @@ impl CreateFlags {
         }
         let created = match send().await {
             // A missing network or container is also a 404.
-            Err(Error::Api { status: 404, message, .. })
-                if self.pull == PullPolicy::Missing && is_about_image(&message) =>
-            {
+            Err(Error::Api { code: Some(ErrorCode::NoSuchImage), .. }) if self.pull == PullPolicy::Missing => {
                 if !self.quiet {
                     note(&format!("Unable to find image '{}' locally", with_tag(image)));
                 }
@@ -95,9 +94,4 @@ impl CreateFlags {
         created.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
         Ok(created.id)
     }
-}
-
-/// Returns whether the error says that the image is missing, or is present only for another platform.
-fn is_about_image(message: &str) -> bool {
-    message.contains("No such image") || message.contains("does not match the specified platform")
 }

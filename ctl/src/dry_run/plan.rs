@@ -9,7 +9,7 @@ use serde_json::Value;
 use shoal_api::types::{Forecast, HostName, PlanRequest, ServiceForecast, ServiceSpec, decode};
 use shoal_syntax::human::counted;
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, FlagError, daemon_text};
 use crate::explain::task_text;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
@@ -65,7 +65,7 @@ pub(crate) async fn request_plan(client: &Client, request: &PlanRequest) -> Resu
     // A manager of an earlier release ignores `Activate`, which leaves an empty request.
     if let Err(Error::Api { message, .. }) = &mut result
         && !request.activate.is_empty()
-        && message.starts_with("nothing to plan")
+        && daemon_text::is_empty_plan(message)
     {
         *message = "this manager or the leader is too old to plan an activation: upgrade the managers".to_owned();
     }

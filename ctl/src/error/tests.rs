@@ -16,7 +16,7 @@ fn json_error() -> serde_json::Error {
 }
 
 fn api(action: &'static str, status: u16, message: &str) -> Error {
-    Error::Api { action, status, message: message.into() }
+    Error::Api { action, status, code: daemon_text::error_code(status, message), message: message.into() }
 }
 
 /// Returns the error that a broken connection produces.
@@ -104,7 +104,7 @@ fn daemon_errors() {
 fn convergence_and_swarm_errors() {
     let text = render(vec![
         Error::Paused { service: "web".into(), operation: "update", message: "task x failed".into() },
-        Error::RolledBack { service: "web".into(), message: "rollback completed".into() },
+        Error::RolledBack { service: "web".into(), message: "rollback completed".into(), had_canary: false },
         Error::NotConverged { service: "web".into(), reason: "1 of 2 tasks running".into() },
         Error::TasksExited {
             service: "web".into(),
@@ -116,7 +116,7 @@ fn convergence_and_swarm_errors() {
         Error::NotAutolocked,
         Error::NothingToRecover,
         Error::NoPassphrase,
-        Error::NotDrained { node: "h1".into(), reason: "draining: 1 task left".into() },
+        Error::NotDrained { node: "h1".into(), reason: "draining: 1 task left".into(), is_kept_by_volume: false },
     ]);
     insta::assert_snapshot!(text);
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use shoal_api::types::{Node, NodeState, Task, TaskState};
 use tokio::time::Instant;
 
-use crate::error::{Error, Operation};
+use crate::error::{Error, Operation, daemon_text};
 use crate::follow::Follow;
 use crate::limits::{FAILURES_MAX, STABLE_FOR};
 use crate::output::console::note;
@@ -42,7 +42,9 @@ pub(super) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> 
         stuck_since = if status.is_stuck() { stuck_since.or(Some(Instant::now())) } else { None };
         // Wait a while before failing, because a suitable node may be about to return.
         if stuck_since.is_some_and(|since| since.elapsed() >= STABLE_FOR) {
-            return Err(Error::NotDrained { node: name.to_owned(), reason: status.message });
+            let mut wanted = status.all.iter().filter(|task| task.desired_state <= TaskState::Running);
+            let is_kept_by_volume = wanted.any(|task| daemon_text::waits_for_volume(&task.status));
+            return Err(Error::NotDrained { node: name.to_owned(), reason: status.message, is_kept_by_volume });
         }
         follow.pause().await?;
     }

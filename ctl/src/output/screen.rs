@@ -18,12 +18,14 @@ pub(crate) struct Line {
     pub(crate) text: String,
     /// The current and total amounts.
     pub(crate) bar: Option<(u64, u64)>,
+    /// The text changes at every poll, so without a terminal it is printed only every [`EVIDENCE_INTERVAL`].
+    pub(crate) changes_often: bool,
 }
 
 impl Line {
     /// Creates a line without a progress bar.
     pub(crate) fn new(id: impl Into<String>, text: impl Into<String>) -> Self {
-        Self { id: id.into(), text: text.into(), bar: None }
+        Self { id: id.into(), text: text.into(), bar: None, changes_often: false }
     }
 }
 
@@ -31,7 +33,7 @@ impl Line {
 #[derive(Debug)]
 pub(crate) enum Screen {
     Terminal { lines: MultiProgress, bars: HashMap<String, ProgressBar>, print: PrintLine },
-    Plain { last: HashMap<String, (String, Instant)>, print: PrintLine },
+    Plain { last: HashMap<String, (String, Option<Instant>)>, print: PrintLine },
     Quiet,
 }
 
@@ -87,14 +89,12 @@ impl Screen {
             Self::Plain { last, print } => {
                 // A countdown is useful only on a terminal, so print just its first line.
                 let key = if line.text.starts_with(COUNTDOWN) { COUNTDOWN } else { &line.text };
-                let is_known = last.get(&line.id).is_some_and(|(known, at)| {
-                    known == key
-                        || (known.starts_with(EVIDENCE)
-                            && key.starts_with(EVIDENCE)
-                            && at.elapsed() < EVIDENCE_INTERVAL)
+                let is_known = last.get(&line.id).is_some_and(|(known, quiet_until)| {
+                    known == key || (line.changes_often && quiet_until.is_some_and(|until| Instant::now() < until))
                 });
                 if !key.is_empty() && !is_known {
-                    last.insert(line.id.clone(), (key.to_owned(), Instant::now()));
+                    let quiet_until = line.changes_often.then(|| Instant::now() + EVIDENCE_INTERVAL);
+                    last.insert(line.id.clone(), (key.to_owned(), quiet_until));
                     print(&format!("{}: {}", line.id, line.text))?;
                 }
             }
@@ -137,7 +137,4 @@ fn draw(bar: &ProgressBar, line: &Line) {
 }
 
 /// The prefix of the convergence verification countdown.
-const COUNTDOWN: &str = "Waiting ";
-
-/// The prefix of the counts of a canary, which change at every poll.
-const EVIDENCE: &str = "canary at ";
+pub(crate) const COUNTDOWN: &str = "Waiting ";

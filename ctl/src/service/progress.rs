@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use shoal_api::types::{Service, ServiceMode, Task, TaskState, UpdateState};
 use shoal_syntax::human::counted;
+use shoal_syntax::reason::UpdateReason;
 
+use crate::error::daemon_text;
 use crate::limits::{FAILURES_MAX, PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX, STABLE_FOR};
 use crate::output::human::{ellipsis, short_id};
-use crate::output::screen::Line;
+use crate::output::screen::{COUNTDOWN, Line};
 
 /// The state of a service at one poll.
 #[derive(Debug)]
@@ -48,6 +50,7 @@ pub(crate) enum Verdict {
     },
     RolledBack {
         message: String,
+        had_canary: bool,
     },
     Failed {
         reason: String,
@@ -104,14 +107,15 @@ impl Progress {
         let status = poll.service.update_status.as_ref();
         let state = status.and_then(|status| status.state);
         let message = || status.map(|status| status.message.clone()).unwrap_or_default();
+        let reason = status.and_then(daemon_text::update_reason);
         if let Some(canary) = &poll.service.canary
             && counts.desired != Some(0)
         {
             let awaits_user = canary.percent == 0.0 && canary.stage == "ready";
-            return (
-                vec![Line::new("update", message())],
-                if awaits_user { Verdict::AwaitsPromotion } else { Verdict::Wait },
-            );
+            // Once the canary gets traffic, the message has its counts.
+            let line =
+                Line { changes_often: canary.stage != "starting" && !awaits_user, ..Line::new("update", message()) };
+            return (vec![line], if awaits_user { Verdict::AwaitsPromotion } else { Verdict::Wait });
         }
         match state {
             Some(UpdateState::Paused) => {
@@ -120,12 +124,15 @@ impl Progress {
             Some(UpdateState::RollbackPaused) => {
                 return (lines, Verdict::Paused { operation: "rollback", message: with_last_failure(message(), poll) });
             }
-            Some(UpdateState::Updating) if message().starts_with("canary") => {
+            Some(UpdateState::Updating)
+                if poll.service.canary.is_some() || reason == Some(UpdateReason::CanaryPromoted) =>
+            {
                 lines.insert(0, Line::new("update", message()))
             }
             Some(UpdateState::RollbackStarted) => lines.insert(0, Line::new("rollback", message())),
             Some(UpdateState::RollbackCompleted) if self.goal == Goal::Update => {
-                return (lines, Verdict::RolledBack { message: message() });
+                let had_canary = reason == Some(UpdateReason::CanaryFailed);
+                return (lines, Verdict::RolledBack { message: message(), had_canary });
             }
             _ => {}
         }
@@ -174,7 +181,7 @@ impl Progress {
         }
         // Round up to whole seconds.
         let seconds = left.as_nanos().div_ceil(1_000_000_000);
-        Err(Some(format!("Waiting {seconds} seconds to verify that tasks are stable...")))
+        Err(Some(format!("{COUNTDOWN}{seconds} seconds to verify that tasks are stable...")))
     }
 
     /// Returns `Failed` if tasks have failed repeatedly at one position, and otherwise `Wait`.
@@ -404,11 +411,11 @@ fn lines(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Vec<Line> {
 fn task_line(id: String, task: &Task, job: bool) -> Line {
     if !task.status.err.is_empty() {
         let text = ellipsis(&task.status.err.replace('\n', " "), PROGRESS_ERROR_WIDTH);
-        return Line { id, text, bar: None };
+        return Line::new(id, text);
     }
     let last = if job { TaskState::Complete } else { TaskState::Running };
     let bar = (task.status.state <= last).then_some((task.status.state as u64 + 1, last as u64 + 1));
-    Line { id, text: task.status.state.as_str().to_owned(), bar }
+    Line { bar, ..Line::new(id, task.status.state.as_str()) }
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ async fn container(client: &Client, job: &str) -> Result<String, Error> {
             match (status.state, status.container_status) {
                 (TaskState::Ready, Some(container)) => return Ok(container.container_id),
                 (state, _) if state > TaskState::Running => {
-                    return Err(Error::Api { action: START, status: 400, message: status.err });
+                    return Err(Error::Api { action: START, status: 400, code: None, message: status.err });
                 }
                 _ if !status.err.is_empty() && status.err != obstacle => {
                     obstacle = status.err;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
+use shoal_syntax::reason::ErrorCode;
 
 use super::progress::is_by_node;
 use super::tasks::slot_or_node;
@@ -36,7 +37,7 @@ impl RunningTask {
     /// Rewrites "No such container", whose usual hint is about the containers of the daemon's own host.
     pub(super) fn explain_missing(&self, error: Error) -> Error {
         match error {
-            Error::Api { status: 404, message, .. } if message.contains("No such container") => Error::Task {
+            Error::Api { code: Some(ErrorCode::NoSuchContainer), message, .. } => Error::Task {
                 message: format!("cannot reach {self}: {message}"),
                 hint: "the task has probably just ended, so try again; if it is still running, connect to its node or \
                        to a manager with a current release of shoald"

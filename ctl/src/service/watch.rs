@@ -107,7 +107,9 @@ impl<'a> Watch<'a> {
             Verdict::JobComplete => self.last_line(lines, Line::new("job", "complete")),
             Verdict::Scheduled { message } => self.last_line(lines, Line::new("schedule", message)),
             Verdict::Paused { operation, message } => Err(Error::Paused { service: service(), operation, message }),
-            Verdict::RolledBack { message } => Err(Error::RolledBack { service: service(), message }),
+            Verdict::RolledBack { message, had_canary } => {
+                Err(Error::RolledBack { service: service(), message, had_canary })
+            }
             Verdict::Failed { reason } => Err(Error::NotConverged { service: service(), reason }),
             Verdict::JobInterrupted { reason } => {
                 let remedy = format!("`shoal service update --force {}` runs it again on all nodes", self.service);

@@ -5,6 +5,7 @@ use std::pin::pin;
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::Revision;
+use shoal_syntax::reason::ErrorCode;
 
 use super::images::{self, ImageFlags};
 use super::load::FileFlags;
@@ -13,7 +14,7 @@ use super::name::name;
 use super::release::{self, ReleaseFlags, revisions_path};
 use super::{one_by_one, request};
 use crate::compose::{Dialect, Stack};
-use crate::error::{EXIT_SUCCESS, Error, Operation};
+use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use crate::follow::Follow;
 use crate::limits::CONCURRENT_WATCHES_MAX;
 use crate::output::console::{note, print_line};
@@ -100,11 +101,7 @@ impl DeployFlags {
 /// Recognizes dockerd, older managers and a stack beyond the size limits, all of which earlier clients could deploy to.
 fn cannot_take_release(error: &Error) -> bool {
     match error {
-        Error::Api { status: 400, message, .. } => {
-            ["requires format version 7", "the release is too large", "the request body is"]
-                .iter()
-                .any(|text| message.contains(text))
-        }
+        Error::Api { code: Some(ErrorCode::ReleasesUnsupported | ErrorCode::TooLarge), .. } => true,
         // A proxy in front of the socket may allow only Docker's routes.
         Error::Unsupported { .. } | Error::Api { status: 403 | 404, .. } => true,
         _ => false,
@@ -116,7 +113,7 @@ fn announce(revision: &Revision, names: &[String], known: &StackObjects) -> Resu
     for removed in revision.services.iter().filter(|service| service.action == "remove") {
         print_line(&format!("Removing service {}", removed.name))?;
     }
-    revision.actions.iter().filter(|line| line.starts_with("Creating")).try_for_each(|line| print_line(line))?;
+    revision.actions.iter().filter(|line| daemon_text::is_creation(line)).try_for_each(|line| print_line(line))?;
     names.iter().try_for_each(|name| one_by_one::announce(name, known))?;
     revision.warnings.iter().for_each(|warning| note(warning));
     Ok(())

@@ -6,7 +6,7 @@ use clap::Args;
 use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
 use tokio::time::timeout;
 
-use crate::error::{EXIT_SUCCESS, Error, Operation};
+use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::follow::{Follow, WaitFlags};
 use crate::limits::RELEASE_MONITOR;
@@ -170,9 +170,7 @@ pub(super) async fn failure(client: &Client, revision: &Revision) -> Error {
 
 /// Prints the services in the order of their release, each with its changed fields.
 pub(super) fn print_changes(revision: &Revision) -> Result<(), Error> {
-    let as_planned =
-        |action: &String| action.replacen("Creating ", "Would create ", 1).replacen("Updating ", "Would update ", 1);
-    let mut lines: Vec<String> = revision.actions.iter().map(as_planned).collect();
+    let mut lines: Vec<String> = revision.actions.iter().map(|action| daemon_text::as_planned(action)).collect();
     if revision.services.is_empty() {
         lines.push("No service changes".to_owned());
     }

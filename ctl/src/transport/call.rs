@@ -14,9 +14,10 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shoal_api::types::{ErrorResponse, decode};
+use shoal_syntax::reason::ErrorCode;
 
 use super::client::{Client, Connection};
-use crate::error::Error;
+use crate::error::{Error, daemon_text};
 use crate::limits::RESPONSE_BYTES_MAX;
 
 /// A request body: bytes in memory, or a streamed file.
@@ -192,7 +193,11 @@ fn failure(response: &Response<Bytes>, action: &'static str) -> Error {
             },
         );
     let message = message.trim_end_matches(ErrorResponse::OUT_OF_SEQUENCE_SUFFIX).to_owned();
-    Error::Api { action, status: status.as_u16(), message }
+    let code = match header_text(response, ErrorCode::HEADER) {
+        Some(name) => Some(ErrorCode::from_name(&name)),
+        None => daemon_text::error_code(status.as_u16(), &message),
+    };
+    Error::Api { action, status: status.as_u16(), code, message }
 }
 
 /// Percent-encodes all but letters, digits, `-._~` and the bytes in `kept`.

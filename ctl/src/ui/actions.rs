@@ -16,6 +16,7 @@ use shoal_api::types::{
     Node, NodeAvailability, NodeSpec, PlanRequest, ReleaseOptions, Revision, RollbackRequest, Service, ServiceSpec,
 };
 use shoal_syntax::label::CANARY;
+use shoal_syntax::reason::ErrorCode;
 use shoal_syntax::reference::is_reference;
 
 use super::api::{App, checked_id};
@@ -117,7 +118,7 @@ pub(super) async fn apply(
     }
     match change.send(&app.client).await {
         // The daemon refuses the version only if the spec has been written since it was read.
-        Err(Error::Api { message: cause, .. }) if cause.contains("update out of sequence") => {
+        Err(Error::Api { code: Some(ErrorCode::OutOfSequence), .. }) => {
             Err(Failure::new(StatusCode::CONFLICT, message))
         }
         result => Ok(Json(json!({ "warnings": result? }))),

@@ -77,7 +77,7 @@ fn pause_and_unrequested_rollback_are_failures() {
     assert_eq!(verdict(Goal::Rollback, UpdateState::RollbackPaused), paused("rollback"));
     assert_eq!(verdict(Goal::Rollback, UpdateState::RollbackCompleted), Verdict::Converged);
     let rolled_back = verdict(Goal::Update, UpdateState::RollbackCompleted);
-    assert_eq!(rolled_back, Verdict::RolledBack { message: "because".into() });
+    assert_eq!(rolled_back, Verdict::RolledBack { message: "because".into(), had_canary: false });
     let mut progress = Progress::new(Goal::Update);
     let (lines, verdict) = progress.observe(seconds(0), &with_status(UpdateState::RollbackStarted));
     assert_eq!(verdict, Verdict::Wait);
