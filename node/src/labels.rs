@@ -45,7 +45,7 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
     {
         found.push(format!("label {AUTOSCALE_IDLE:?} has no effect unless the minimum is 0"));
     }
-    found.extend(shoal_manager::protection::warnings::of_spec(spec));
+    found.extend(shoal_manager::backups::warnings::of_spec(spec));
     found.extend(warnings(&spec.task.container.labels, Object::Container));
     found
 }

@@ -1,10 +1,10 @@
 //! All limits and timing constants of this crate, each with its reason.
 
 mod access;
+mod backups;
 mod certificates;
 mod distribution;
 mod moves;
-mod protection;
 mod releases;
 mod traffic;
 mod volumes;
@@ -12,10 +12,10 @@ mod volumes;
 use std::time::Duration;
 
 pub(crate) use access::*;
+pub(crate) use backups::*;
 pub(crate) use certificates::*;
 pub(crate) use distribution::*;
 pub(crate) use moves::*;
-pub(crate) use protection::*;
 pub(crate) use releases::*;
 pub(crate) use traffic::*;
 pub(crate) use volumes::*;

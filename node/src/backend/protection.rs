@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use futures_util::FutureExt;
 use shoal_api::types::{Protection, StoredBackup};
 use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
-use shoal_manager::{ManagerHandle, backup, protection};
+use shoal_manager::{ManagerHandle, backup, backups};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, ProtectionRequest, Timestamp};
 use shoal_worker::{BackupEntry, WorkerHandle, list_backups_on};
@@ -58,7 +58,7 @@ impl ProtectionBackend for Protections {
             control.protections(ControlRequest::ListProtections { reference: Some(subject.to_owned()) }).await?;
         let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else { return Ok(Vec::new()) };
         let tables = control.tables().await?;
-        let repository = protection::repository(&tables, &view.object).map_err(ApiError::invalid_parameter)?;
+        let repository = backups::repository(&tables, &view.object).map_err(ApiError::invalid_parameter)?;
         let swarm = repository.swarm.clone();
         let subjects: Vec<String> = views.iter().map(|view| view.object.subject()).collect();
         let home = view.object.home.filter(|home| view.is_home_up && *home != control.manager().node());

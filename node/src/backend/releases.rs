@@ -136,9 +136,8 @@ impl Releases {
             .pop()
             .ok_or_else(|| ApiError::system("the leader returned no revision"))?;
         let changes = view.entries.iter().filter_map(|(entry, _)| entry.before.as_ref().zip(entry.after.as_ref()));
-        let weakened: Vec<String> = changes
-            .filter_map(|(before, after)| shoal_manager::protection::warnings::of_change(before, after))
-            .collect();
+        let weakened: Vec<String> =
+            changes.filter_map(|(before, after)| shoal_manager::backups::warnings::of_change(before, after)).collect();
         let mut revision = convert::api_revision(view, true);
         revision.warnings.extend(weakened);
         Caller::note(|entry| {

@@ -146,7 +146,7 @@ impl ServiceBackend for Services {
             Some(previous) if query.rollback => previous,
             _ => &spec,
         };
-        label_warnings.extend(shoal_manager::protection::warnings::of_change(&current.spec, next));
+        label_warnings.extend(shoal_manager::backups::warnings::of_change(&current.spec, next));
         Caller::note(|entry| {
             entry.object.clone_from(&current.spec.name);
             entry.fields = convert::changed_service_fields(&current.spec, next);

@@ -4,7 +4,7 @@ use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use shoal_manager::{Tables, protection};
+use shoal_manager::{Tables, backups};
 use shoal_proto::model::{Activity, Timestamp};
 
 use super::family::Family;
@@ -29,7 +29,7 @@ impl ProtectionSeries {
     pub(super) fn new(tables: &Tables, now: Timestamp) -> Self {
         let mut samples = Vec::new();
         for object in tables.protections() {
-            let problems = protection::problems(tables, object, now);
+            let problems = backups::problems(tables, object, now);
             let standby = object.standby.as_ref().map(|standby| &standby.point);
             for (kind, point) in [(Activity::Backup, object.backup.as_ref()), (Activity::Standby, standby)] {
                 let has_problem = problems.iter().any(|(of, _)| *of == kind);
