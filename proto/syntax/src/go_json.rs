@@ -5,15 +5,17 @@
 //! other value replaces the earlier one.
 //!
 //! Keys are rewritten in the document itself, so error paths use the fields' own spelling and can be looked up in it.
-//! The matching code is not generic: only thin dispatch is compiled for each type.
+//! The code that matches keys and tracks the path is not generic: only thin dispatch is compiled for each type.
 //!
 //! `#[serde(flatten)]` hides a struct's field names from every deserializer, so such a struct and everything flattened
 //! into it match exactly. Request types use an [`EMBEDDED`] field instead.
 
 use serde::Deserialize;
-use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, MapAccess, Visitor};
+use serde::de::value::StrDeserializer;
+use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Error, Map, Value};
+
+use crate::human::counted;
 
 /// A struct field with this name receives all keys that select no other field, like an embedded struct in Go.
 pub const EMBEDDED: &str = "*";
@@ -25,18 +27,25 @@ pub enum KeyCase {
     Exact,
 }
 
-/// One value of a document.
-#[derive(Debug)]
-pub struct Reader<'a> {
-    pub value: &'a mut Value,
-    pub case: KeyCase,
+/// A step from an object or an array to one of its values.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Segment<Key = String> {
+    Key(Key),
+    Index(usize),
 }
 
-impl<'a> Reader<'a> {
-    /// The value as serde_json's own deserializer, for types that contain no struct.
-    fn plain(self) -> &'a Value {
-        self.value
-    }
+/// A value of a document that could not be decoded.
+#[derive(Debug)]
+pub struct ValueError {
+    /// Empty for the whole document.
+    pub path: Vec<Segment>,
+    pub source: Error,
+}
+
+/// Decodes a document, whose keys it may rewrite.
+pub fn decode<T: DeserializeOwned>(value: &mut Value, case: KeyCase) -> Result<T, ValueError> {
+    let mut cursor = Cursor { case, path: Vec::new() };
+    T::deserialize(Reader { value, cursor: &mut cursor }).map_err(|source| cursor.locate(source))
 }
 
 /// Decodes the reply of a registry or a plugin, which is usually tested only against Go's decoder. That also reads
@@ -46,10 +55,11 @@ pub fn decode_reply<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let first = Option::<Value>::deserialize(&mut serde_json::Deserializer::from_str(&text))?;
     let mut value = first.unwrap_or_else(|| Map::new().into());
     remove_nulls(&mut value);
-    T::deserialize(Reader { value: &mut value, case: KeyCase::Ignored })
+    decode(&mut value, KeyCase::Ignored).map_err(|error| error.source)
 }
 
-fn remove_nulls(value: &mut Value) {
+/// Removes the members that are `null` from all objects, because Go takes them for absent. Arrays keep theirs.
+pub fn remove_nulls(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(remove_nulls),
         Value::Object(members) => {
@@ -90,12 +100,119 @@ fn merge(members: &mut Map<String, Value>, key: String, value: Value) {
     }
 }
 
-fn entries(members: &mut Map<String, Value>, case: KeyCase) -> impl MapAccess<'_, Error = Error> {
-    MapDeserializer::new(members.iter_mut().map(move |(key, value)| (key.as_str(), Reader { value, case })))
+/// What all readers of a document share.
+struct Cursor<'de> {
+    case: KeyCase,
+    /// Leads to the value that is being read. After an error, that is the value that caused it.
+    path: Vec<Segment<&'de str>>,
 }
 
-fn elements(values: &mut [Value], case: KeyCase) -> impl Deserializer<'_, Error = Error> {
-    SeqDeserializer::new(values.iter_mut().map(move |value| Reader { value, case }))
+impl Cursor<'_> {
+    fn locate(&self, source: Error) -> ValueError {
+        let path = self.path.iter().map(|segment| match *segment {
+            Segment::Key(key) => Segment::Key(key.to_owned()),
+            Segment::Index(index) => Segment::Index(index),
+        });
+        ValueError { path: path.collect(), source }
+    }
+}
+
+/// Reads one value.
+struct Reader<'de, 'c> {
+    value: &'de mut Value,
+    cursor: &'c mut Cursor<'de>,
+}
+
+impl<'de> Reader<'de, '_> {
+    /// The value as serde_json's own deserializer, for types that contain no struct.
+    fn plain(self) -> &'de Value {
+        self.value
+    }
+}
+
+/// Reads the members of an object.
+struct Members<'de, 'c> {
+    rest: serde_json::map::IterMut<'de>,
+    /// The value of the key that was read last.
+    value: Option<&'de mut Value>,
+    cursor: &'c mut Cursor<'de>,
+    /// The length of the object's own path.
+    depth: usize,
+}
+
+impl<'de, 'c> Members<'de, 'c> {
+    fn new(members: &'de mut Map<String, Value>, cursor: &'c mut Cursor<'de>) -> Self {
+        Self { rest: members.iter_mut(), value: None, depth: cursor.path.len(), cursor }
+    }
+
+    fn advance(&mut self) -> Option<StrDeserializer<'de, Error>> {
+        self.cursor.path.truncate(self.depth);
+        let (key, value) = self.rest.next()?;
+        self.cursor.path.push(Segment::Key(key));
+        self.value = Some(value);
+        Some(StrDeserializer::new(key))
+    }
+}
+
+impl<'de> MapAccess<'de> for Members<'de, '_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(key) = self.advance() else { return Ok(None) };
+        seed.deserialize(key).map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        let Some(value) = self.value.take() else { return Err(Error::custom("a value was read before its key")) };
+        seed.deserialize(Reader { value, cursor: self.cursor })
+    }
+}
+
+/// Reads the elements of an array.
+struct Elements<'de, 'c> {
+    rest: std::slice::IterMut<'de, Value>,
+    /// How many have been read.
+    count: usize,
+    cursor: &'c mut Cursor<'de>,
+    /// The length of the array's own path.
+    depth: usize,
+}
+
+impl<'de, 'c> Elements<'de, 'c> {
+    fn new(values: &'de mut [Value], cursor: &'c mut Cursor<'de>) -> Self {
+        Self { rest: values.iter_mut(), count: 0, depth: cursor.path.len(), cursor }
+    }
+
+    fn advance(&mut self) -> Option<Reader<'de, '_>> {
+        self.cursor.path.truncate(self.depth);
+        let value = self.rest.next()?;
+        self.cursor.path.push(Segment::Index(self.count));
+        self.count += 1;
+        Some(Reader { value, cursor: self.cursor })
+    }
+
+    /// Fails if the array is longer than the tuple that was read from it.
+    fn finish(self) -> Result<(), Error> {
+        self.cursor.path.truncate(self.depth);
+        if self.rest.len() == 0 {
+            return Ok(());
+        }
+        let expected = format!("{} in sequence", counted(self.count, "element"));
+        Err(Error::invalid_length(self.count + self.rest.len(), &expected.as_str()))
+    }
+}
+
+impl<'de> SeqAccess<'de> for Elements<'de, '_> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(element) = self.advance() else { return Ok(None) };
+        seed.deserialize(element).map(Some)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.rest.len())
+    }
 }
 
 /// Returns serde_json's "invalid type" error, which names the value and what the visitor expects.
@@ -111,7 +228,7 @@ macro_rules! forward_to_plain {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Reader<'de> {
+impl<'de> Deserializer<'de> for Reader<'de, '_> {
     type Error = Error;
 
     forward_to_plain! {
@@ -127,7 +244,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if let (Value::Object(members), KeyCase::Ignored) = (&mut *self.value, self.case) {
+        if let (Value::Object(members), KeyCase::Ignored) = (&mut *self.value, self.cursor.case) {
             match_keys(members, fields);
         }
         self.deserialize_map(visitor)
@@ -135,14 +252,21 @@ impl<'de> Deserializer<'de> for Reader<'de> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
-            Value::Object(members) => visitor.visit_map(entries(members, self.case)),
+            Value::Object(members) => visitor.visit_map(Members::new(members, self.cursor)),
             other => wrong_type(other, visitor),
         }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
-            Value::Array(values) => elements(values, self.case).deserialize_any(visitor),
+            Value::Array(values) => {
+                let mut elements = Elements::new(values, self.cursor);
+                let decoded = visitor.visit_seq(&mut elements);
+                if decoded.is_ok() {
+                    elements.finish()?;
+                }
+                decoded
+            }
             other => wrong_type(other, visitor),
         }
     }
@@ -183,14 +307,6 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     }
 }
 
-impl<'de> IntoDeserializer<'de, Error> for Reader<'de> {
-    type Deserializer = Self;
-
-    fn into_deserializer(self) -> Self {
-        self
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -199,6 +315,27 @@ mod tests {
     #[serde(default)]
     struct Reply {
         token: String,
+    }
+
+    #[test]
+    fn an_error_has_the_path_of_its_value() {
+        #[derive(Debug, Deserialize)]
+        struct Node {
+            #[serde(default, rename = "Children")]
+            _children: Vec<Node>,
+            #[serde(rename = "Pair")]
+            _pair: [u8; 2],
+        }
+        let error = |text| decode::<Node>(&mut serde_json::from_str(text).unwrap(), KeyCase::Ignored).unwrap_err();
+        let key = |key: &str| Segment::Key(key.to_owned());
+        let nested = error(r#"{"children": [{"Pair": [1, 2]}, {"pair": [1, "x"]}]}"#);
+        assert_eq!(nested.path, [key("Children"), Segment::Index(1), key("Pair"), Segment::Index(1)]);
+        assert_eq!(error(r#"{"Children": [{"Other": {"a": 1}}]}"#).path, [key("Children"), Segment::Index(0)]);
+        assert_eq!(error(r#"{"Pair": [1]}"#).path, [key("Pair")]);
+        assert_eq!(error("[]").path, []);
+        let long = error(r#"{"Pair": [1, 2, 3]}"#);
+        assert_eq!(long.path, [key("Pair")]);
+        assert_eq!(long.source.to_string(), "invalid length 3, expected 2 elements in sequence");
     }
 
     #[test]

@@ -3,9 +3,7 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use serde_path_to_error::{Path, Segment};
-
-use shoal_syntax::go_json::{EMBEDDED, KeyCase, Reader};
+use shoal_syntax::go_json::{self, EMBEDDED, KeyCase, Segment, ValueError, remove_nulls};
 
 /// A JSON document could not be decoded as an API object.
 #[derive(Debug, thiserror::Error)]
@@ -57,35 +55,56 @@ fn decode_with<T: DeserializeOwned>(
     skipped_max: usize,
     case: KeyCase,
 ) -> Result<(T, Vec<DecodeError>), DecodeError> {
-    let mut value: Value = serde_json::from_slice(document).map_err(DecodeError::Syntax)?;
-    drop_nulls(&mut value);
-    let mut errors = Vec::new();
+    let mut document = Document::parse(document, skipped_max)?;
     loop {
-        let error = match serde_path_to_error::deserialize(Reader { value: &mut value, case }) {
-            Ok(object) => return Ok((object, errors)),
-            Err(error) => error,
-        };
-        let can_retry = errors.len() < skipped_max && remove_field(&mut value, error.path()).is_some();
-        errors.push(DecodeError::Field { path: display_path(error.path()), source: error.into_inner() });
-        if !can_retry {
-            return Err(errors.swap_remove(0));
+        match go_json::decode(&mut document.value, case) {
+            Ok(object) => return Ok((object, document.skipped)),
+            Err(error) => document.skip(error)?,
         }
     }
 }
 
-/// The path as the client wrote it: a top-level embedded struct has no key of its own.
-fn display_path(path: &Path) -> String {
-    let path = path.to_string();
-    path.strip_prefix(&format!("{EMBEDDED}.")).unwrap_or(&path).to_owned()
+/// A document that is being decoded, with the steps that do not depend on its type.
+struct Document {
+    value: Value,
+    skipped: Vec<DecodeError>,
+    skipped_max: usize,
 }
 
-fn remove_field(document: &mut Value, path: &Path) -> Option<Value> {
-    let mut segments = path.iter();
-    let Segment::Map { key } = segments.next_back()? else { return None };
-    let object = segments.try_fold(document, |value, segment| match segment {
-        Segment::Map { key } => value.get_mut(key),
-        Segment::Seq { index } => value.get_mut(index),
-        Segment::Enum { .. } | Segment::Unknown => None,
+impl Document {
+    fn parse(text: &[u8], skipped_max: usize) -> Result<Self, DecodeError> {
+        let mut value = serde_json::from_slice(text).map_err(DecodeError::Syntax)?;
+        remove_nulls(&mut value);
+        Ok(Self { value, skipped: Vec::new(), skipped_max })
+    }
+
+    /// Removes the field that caused `error`. If it cannot, it fails with the document's first error.
+    fn skip(&mut self, error: ValueError) -> Result<(), DecodeError> {
+        let is_removed = self.skipped.len() < self.skipped_max && remove_field(&mut self.value, &error.path).is_some();
+        self.skipped.push(DecodeError::Field { path: display_path(&error.path), source: error.source });
+        if is_removed { Ok(()) } else { Err(self.skipped.swap_remove(0)) }
+    }
+}
+
+/// The path as the client wrote it: a top-level embedded struct has no key of its own.
+fn display_path(path: &[Segment]) -> String {
+    if path.is_empty() {
+        return ".".to_owned();
+    }
+    let segments = path.iter().map(|segment| match segment {
+        Segment::Key(key) => format!(".{key}"),
+        Segment::Index(index) => format!("[{index}]"),
+    });
+    let text: String = segments.collect();
+    let text = text.strip_prefix('.').unwrap_or(&text);
+    text.strip_prefix(&format!("{EMBEDDED}.")).unwrap_or(text).to_owned()
+}
+
+fn remove_field(document: &mut Value, path: &[Segment]) -> Option<Value> {
+    let [parents @ .., Segment::Key(key)] = path else { return None };
+    let object = parents.iter().try_fold(document, |value, segment| match segment {
+        Segment::Key(key) => value.get_mut(key),
+        Segment::Index(index) => value.get_mut(index),
     })?;
     object.as_object_mut()?.remove(key)
 }
@@ -99,18 +118,6 @@ pub fn invalid_enum_message(field: &str, value: &str) -> String {
         "Condition" => format!("invalid RestartCondition: {value:?}"),
         "Mode" => format!("invalid resolution mode: {value:?}"),
         field => format!("invalid {field}: {value:?}"),
-    }
-}
-
-/// Recursively removes object members that are `null`. `null` array elements are kept.
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(members) => {
-            members.retain(|_, member| !member.is_null());
-            members.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(elements) => elements.iter_mut().for_each(drop_nulls),
-        _ => {}
     }
 }
 
