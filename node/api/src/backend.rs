@@ -4,6 +4,23 @@
 //! A backend validates values (admission) and filters its own lists. The server has already rejected unknown filter
 //! keys, malformed JSON and invalid queries.
 
+mod access;
+mod build;
+mod buildkit;
+mod files;
+mod http_routes;
+mod image_transfer;
+mod lifecycle;
+mod moves;
+mod plugins;
+mod process;
+mod protection;
+mod query;
+mod releases;
+mod remote;
+mod swarm_usage;
+mod usage;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -11,25 +28,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
-use crate::access::{AccessBackend, AuditBackend, UserBackend};
-use crate::build::BuildBackend;
-use crate::buildkit::BuildKitBackend;
 use crate::error::ApiError;
-use crate::files::FilesBackend;
-use crate::http_routes::RouteBackend;
-use crate::image_transfer::ImageTransferBackend;
-use crate::lifecycle::LifecycleBackend;
-use crate::moves::MoveBackend;
-use crate::plugins::PluginBackend;
-use crate::process::ExecStarted;
-use crate::protection::ProtectionBackend;
-use crate::query::{
-    ContainerListQuery, ImageListQuery, ImageRemoveQuery, LogsQuery, NetworkInspectQuery, PullRequest,
-    ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery, SwarmUpdateQuery, TerminalSize,
-};
-use crate::releases::ReleaseBackend;
-use crate::remote::RemoteBackend;
-use crate::swarm_usage::SwarmUsageBackend;
 use crate::types::{
     AuthConfig, AuthStatus, BackupRequest, BackupSummary, Config, ConfigSpec, ContainerInspect, ContainerSummary,
     DistributionInspect, DoctorReport, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest, Filters,
@@ -40,7 +39,22 @@ use crate::types::{
     SwarmSpec, SystemInfo, SystemVersion, Task, TaskEndpoint, TaskExplanation, Timestamp, Volume, VolumeCreateRequest,
     VolumeListResponse,
 };
-use crate::usage::{PruneQuery, UsageBackend};
+pub use access::*;
+pub use build::*;
+pub use buildkit::*;
+pub use files::*;
+pub use http_routes::*;
+pub use image_transfer::*;
+pub use lifecycle::*;
+pub use moves::*;
+pub use plugins::*;
+pub use process::*;
+pub use protection::*;
+pub use query::*;
+pub use releases::*;
+pub use remote::*;
+pub use swarm_usage::*;
+pub use usage::*;
 
 /// Everything that the server calls: one part for each area of the API.
 pub struct Backend {

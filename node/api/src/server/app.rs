@@ -9,8 +9,7 @@ use tokio_util::task::TaskTracker;
 
 use super::deliveries::Deliveries;
 use super::remote_execs::RemoteExecs;
-use crate::Caller;
-use crate::backend::Backend;
+use crate::{Backend, Caller};
 
 /// The state shared by all request handlers.
 #[derive(Clone)]

@@ -13,11 +13,9 @@ use super::params::Params;
 use super::response::{HandlerResult, stopping};
 use super::session::Session;
 use super::websocket::WebSocket;
-use crate::backend::LogRecord;
-use crate::error::{ApiError, ErrorKind};
-use crate::lifecycle::{AttachQuery, AttachedContainer};
-use crate::process::{AttachTarget, ExecOutput};
-use crate::query::{LogStreams, LogsQuery};
+use crate::{
+    ApiError, AttachQuery, AttachTarget, AttachedContainer, ErrorKind, ExecOutput, LogRecord, LogStreams, LogsQuery,
+};
 
 /// Attaches over the request's own connection.
 pub(super) async fn hijacked(app: &App, call: &Call) -> HandlerResult {

@@ -11,7 +11,7 @@ use shoal_syntax::human::byte_size;
 use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::limits::{BACKUP_BYTES_MAX, BACKUP_CHUNK_BYTES};
 use crate::types::{BackupRequest, RestoreQuery};
 

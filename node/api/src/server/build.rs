@@ -14,9 +14,8 @@ use super::call::Call;
 use super::image_transfer::upload;
 use super::params::Params;
 use super::response::{self, HandlerResult};
-use crate::build::{BuildClient, BuildQuery};
-use crate::error::ApiError;
 use crate::types::{HostConfig, ProgressMessage, decode};
+use crate::{ApiError, BuildClient, BuildQuery};
 
 pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
     let id = call.params.text("id");

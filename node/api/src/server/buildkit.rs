@@ -8,8 +8,7 @@ use hyper_util::rt::TokioIo;
 use super::app::App;
 use super::call::Call;
 use super::response::HandlerResult;
-use crate::buildkit::BuildSession;
-use crate::error::ApiError;
+use crate::{ApiError, BuildSession};
 
 const SESSION_ID: &str = "X-Docker-Expose-Session-Uuid";
 const SESSION_SHARED_KEY: &str = "X-Docker-Expose-Session-Sharedkey";

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::params::Params;
 use super::request_body::{check_fields, decode_body, read_whole};
 use super::version::{self, ApiVersion};
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::fields::Schema;
 use crate::limits::{JSON_BODY_BYTES_MAX, UNREADABLE_FIELDS_MAX};
 use crate::types::{AuthConfig, decode_partial};

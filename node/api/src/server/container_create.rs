@@ -5,10 +5,9 @@ use axum::http::StatusCode;
 use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
-use crate::error::ApiError;
 use crate::fields;
-use crate::query::{ContainerCreateQuery, LegacyDefaults};
 use crate::types::{ContainerConfig, ContainerCreateRequest};
+use crate::{ApiError, ContainerCreateQuery, LegacyDefaults};
 
 pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     let request: ContainerCreateRequest = call.checked_json(fields::CONTAINER_CREATE)?;

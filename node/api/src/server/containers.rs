@@ -5,8 +5,7 @@ use super::call::Call;
 use super::logs;
 use super::response::{self, HandlerResult};
 use super::{version_gates, visible};
-use crate::Caller;
-use crate::query::ContainerListQuery;
+use crate::{Caller, ContainerListQuery};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let params = &call.params;

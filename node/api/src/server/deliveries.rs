@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
 
-use crate::error::ApiError;
+use crate::ApiError;
 
 /// The latest attach to each container, by the container's ID.
 #[derive(Clone, Default)]

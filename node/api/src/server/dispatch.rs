@@ -20,8 +20,7 @@ use super::endpoints::ENDPOINTS;
 use super::request_body::discard;
 use super::version::{self, ApiVersion};
 use super::{guard, response};
-use crate::Caller;
-use crate::error::ApiError;
+use crate::{ApiError, Caller};
 
 /// Handles requests. Cheap to clone.
 #[derive(Clone)]

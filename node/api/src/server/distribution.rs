@@ -9,7 +9,7 @@ use axum::http::header::USER_AGENT;
 use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
-use crate::error::ApiError;
+use crate::ApiError;
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     let auth = call.registry_auth();

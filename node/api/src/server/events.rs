@@ -16,10 +16,9 @@ use super::call::Call;
 use super::relay::body_reader;
 use super::response::{self, HandlerResult};
 use super::{node_client, visible};
-use crate::error::ApiError;
 use crate::limits::NODE_RESPONSE_BYTES_MAX;
 use crate::types::{EventMessage, Filters, Timestamp};
-use crate::{Caller, CallerKind, RemoteNode};
+use crate::{ApiError, Caller, CallerKind, RemoteNode};
 
 pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
     let filters = call.params.filters(FILTERS)?;

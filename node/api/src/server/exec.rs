@@ -12,9 +12,7 @@ use super::detach_keys::{DETACH_KEYS_HINT, DetachKeys};
 use super::hijack::Hijack;
 use super::response::{self, HandlerResult};
 use super::session::Session;
-use crate::Caller;
-use crate::error::ApiError;
-use crate::process::{AttachTarget, ExecOutput, ExecStarted, ExecStreams};
+use crate::{ApiError, AttachTarget, Caller, ExecOutput, ExecStarted, ExecStreams};
 
 use crate::types::{ExecCreateRequest, ExecStartRequest, IdResponse};
 

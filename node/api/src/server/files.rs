@@ -12,9 +12,8 @@ use super::call::Call;
 use super::image_transfer::upload;
 use super::params::Params;
 use super::response::{self, HandlerResult};
-use crate::error::ApiError;
-use crate::files::{CommitRequest, ExtractQuery};
 use crate::types::{ContainerConfig, IdResponse, PathStat};
+use crate::{ApiError, CommitRequest, ExtractQuery};
 
 pub(super) async fn stat(app: &App, call: &Call) -> HandlerResult {
     with_stat(&app.backend.files.stat_path(call.object(), path(&call.params)?).await?, StatusCode::OK.into_response())

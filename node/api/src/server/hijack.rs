@@ -24,9 +24,8 @@ use super::header_wait::HeaderWait;
 use super::session::Session;
 use super::stdcopy::{Framed, MULTIPLEXED, RAW};
 use super::version::{self, ApiVersion};
-use crate::buildkit::UpgradedConnection;
-use crate::error::ApiError;
 use crate::limits::{DISCONNECT_POLL, EXEC_CHUNK_BYTES};
+use crate::{ApiError, UpgradedConnection};
 
 /// The connection of a request, before it is handed over to a process.
 pub(super) struct Hijack {

@@ -14,10 +14,9 @@ use super::call::Call;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
-use crate::error::ApiError;
-use crate::image_transfer::{ImportRequest, PushRequest, SearchQuery};
 use crate::limits::UPLOAD_CHUNKS_MAX;
 use crate::types::{AuthConfig, Filters, OciPlatform, ProgressMessage};
+use crate::{ApiError, ImportRequest, PushRequest, SearchQuery};
 
 pub(super) async fn push(
     app: &App,

@@ -7,9 +7,8 @@ use super::call::Call;
 use super::params::{Params, parse_time};
 use super::response::{self, HandlerResult};
 use super::{image_transfer, version_gates};
-use crate::error::ApiError;
-use crate::query::{ImageListQuery, ImageRemoveQuery, PullRequest};
 use crate::types::{Filters, Timestamp};
+use crate::{ApiError, ImageListQuery, ImageRemoveQuery, PullRequest};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let params = &call.params;

@@ -11,9 +11,8 @@ use super::call::Call;
 use super::params::Params;
 use super::request_body::discard;
 use super::response::{self, HandlerResult};
-use crate::error::ApiError;
 use crate::fields;
-use crate::lifecycle::{ContainerRemoveQuery, StopQuery, WaitCondition};
+use crate::{ApiError, ContainerRemoveQuery, StopQuery, WaitCondition};
 
 use crate::types::{
     ContainerUpdateResponse, ContainerWaitError, ContainerWaitResponse, HostConfig, NetworkConnectRequest,

@@ -16,11 +16,9 @@ use super::params::Params;
 use super::response::{self, Chunks};
 use super::stdcopy::{FrameStream, Framed, MULTIPLEXED, RAW, frame, notice};
 use super::version::ApiVersion;
-use crate::backend::{LogFeed, LogRecord};
-use crate::error::ApiError;
 use crate::limits::LOG_BATCH_LINES_MAX;
-use crate::query::{LogStreams, LogsQuery};
 use crate::types::{StringMap, Timestamp};
+use crate::{ApiError, LogFeed, LogRecord, LogStreams, LogsQuery};
 
 /// How lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::app::App;
 use super::call::Call;
 use super::params::Params;
 use super::response::{self, HandlerResult};
-use crate::error::ApiError;
+use crate::ApiError;
 
 pub(super) async fn move_container(app: &App, call: &Call) -> HandlerResult {
     response::json_with(

@@ -7,10 +7,8 @@ use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::visible;
-use crate::Caller;
-use crate::error::ApiError;
-use crate::query::NetworkInspectQuery;
 use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, VolumeUpdateRequest};
+use crate::{ApiError, Caller, NetworkInspectQuery};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let filters = call.params.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;

@@ -9,11 +9,9 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 
-use crate::Caller;
-use crate::error::ApiError;
 use crate::limits::NODE_RESPONSE_BYTES_MAX;
-use crate::remote::{NodeError, RemoteNode};
 use crate::types::ErrorResponse;
+use crate::{ApiError, Caller, NodeError, RemoteNode};
 
 /// Fetches a JSON document from one of the endpoints that a node serves to managers.
 ///

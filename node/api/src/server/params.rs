@@ -5,10 +5,8 @@ use shoal_syntax::duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::error::ApiError;
-use crate::query::TerminalSize;
 use crate::types::{Filters, Timestamp};
-use crate::usage::PruneQuery;
+use crate::{ApiError, PruneQuery, TerminalSize};
 
 /// A request's query parameters, in order. A name may appear more than once.
 #[derive(Debug, Default)]

@@ -17,10 +17,8 @@ use super::app::{App, Origin};
 use super::dispatch::Dispatcher;
 use super::node_client::caller_in;
 use super::stdcopy::{FRAMED_HEADER, Framed};
-use crate::Caller;
-use crate::backend::Backend;
-use crate::buildkit::UpgradedConnection;
 use crate::limits::FORWARDED_REQUEST_TIMEOUT;
+use crate::{Backend, Caller, UpgradedConnection};
 
 /// The part of the API that managers may use on this node: the containers of tasks, and the node's usage.
 #[derive(Clone)]

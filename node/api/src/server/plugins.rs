@@ -8,9 +8,8 @@ use super::app::App;
 use super::call::Call;
 use super::image_transfer::{flag_filter, upload};
 use super::response::{self, HandlerResult};
-use crate::error::ApiError;
-use crate::plugins::PluginPullRequest;
 use crate::types::PluginPrivilege;
+use crate::{ApiError, PluginPullRequest};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let filters = call.params.filters(&["capability", "enabled"])?;

@@ -4,7 +4,7 @@ use super::app::App;
 use super::call::Call;
 use super::hijack::Hijack;
 use super::response::HandlerResult;
-use crate::error::ApiError;
+use crate::ApiError;
 
 pub(super) async fn connect(app: &App, call: &Call) -> HandlerResult {
     let hijack = Hijack::of(&call.request);

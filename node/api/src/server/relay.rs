@@ -35,11 +35,9 @@ use super::response::{self, Chunks, HandlerResult};
 use super::session::Session;
 use super::stdcopy::{self, FRAMED_HEADER, FrameStream};
 use super::version::{self, ApiVersion};
-use crate::error::ApiError;
 use crate::limits::{EXEC_CHUNK_BYTES, FORWARDED_RESPONSE_TIMEOUT};
-use crate::process::{ByteReader, ByteWriter, ExecOutput, ExecStreams};
-use crate::remote::RemoteNode;
 use crate::types::{ExecInspect, IdResponse, PathStat, Task};
+use crate::{ApiError, ByteReader, ByteWriter, ExecOutput, ExecStreams, RemoteNode};
 
 /// A request that belongs to another node.
 pub(super) struct Relay {

@@ -7,7 +7,7 @@ use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::version_gates;
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{OneOffSpec, ReleaseRequest, RollbackRequest, UpperIdResponse};
 
 pub(super) async fn release(app: &App, call: &Call) -> HandlerResult {

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::RemoteNode;
 use crate::limits::REMOTE_EXECS_MAX;
-use crate::remote::RemoteNode;
 
 /// An exec on another node.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use shoal_syntax::human::byte_size;
 use shoal_syntax::reason::ErrorCode;
 
 use super::json_errors::describe;
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::fields::{Schema, refusals};
 use crate::types::DecodeError;
 

@@ -10,8 +10,8 @@ use serde::Serialize;
 use shoal_syntax::reason::ErrorCode;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{ApiError, ErrorKind};
 use crate::types::{ErrorResponse, ProgressMessage};
+use crate::{ApiError, ErrorKind};
 
 /// The header that carries the highest supported API version. Set on every response.
 pub(super) const API_VERSION: HeaderName = HeaderName::from_static("api-version");

@@ -26,9 +26,8 @@ use super::idle::{Activity, Admission, ClientLimit, ConnectionLimit};
 use super::listen::Listener;
 use super::request_line::LenientRequestLine;
 use super::tls::ServerTls;
-use crate::backend::Backend;
 use crate::limits::{ACCEPT_RETRY_PAUSE, DRAIN_DEADLINE, IDLE_TIMEOUT, TCP_KEEPALIVE_SECONDS};
-use crate::{AccessBackend, Caller, CallerKind, Credential, Identity};
+use crate::{AccessBackend, Backend, Caller, CallerKind, Credential, Identity};
 
 /// Serves `backend` on all `listeners` until `shutdown` is cancelled, then drains. Returns within a few seconds of
 /// that.

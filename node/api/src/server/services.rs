@@ -7,9 +7,8 @@ use super::call::Call;
 use super::logs;
 use super::response::{self, HandlerResult};
 use super::version_gates;
-use crate::error::ApiError;
-use crate::query::{RegistryAuthFrom, ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery};
 use crate::types::{ServiceSpec, ServiceUpdateResponse};
+use crate::{ApiError, RegistryAuthFrom, ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let query = ServiceListQuery {

@@ -20,10 +20,8 @@ use super::detach_keys::DetachKeys;
 use super::header_wait::HeaderWait;
 use super::response::stopping;
 use super::stdcopy::{FrameStream, frame, notice};
-use crate::backend::LogRecord;
-use crate::error::ApiError;
 use crate::limits::{DISCONNECT_POLL, EXEC_CHUNK_BYTES, HIJACK_LINGER, SESSION_DRAIN_DEADLINE};
-use crate::process::{AttachTarget, ByteReader, ByteWriter, ExecOutput, ExecStreams};
+use crate::{ApiError, AttachTarget, ByteReader, ByteWriter, ExecOutput, ExecStreams, LogRecord};
 
 /// A process and how to present it to the client.
 pub(super) struct Session {

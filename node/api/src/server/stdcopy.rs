@@ -4,7 +4,7 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use tokio_util::codec::LengthDelimitedCodec;
 
-use crate::backend::OutputStream;
+use crate::OutputStream;
 use crate::limits::RELAYED_FRAME_BYTES_MAX;
 
 /// A response extension that says whether the stream is framed. Before API 1.42, the content type does not.

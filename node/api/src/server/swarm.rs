@@ -7,9 +7,8 @@ use super::call::Call;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use super::version_gates;
-use crate::error::ApiError;
-use crate::query::{SwarmUpdateQuery, TokenRotation};
 use crate::types::{InitRequest, JoinRequest, SwarmSpec, UnlockRequest};
+use crate::{ApiError, SwarmUpdateQuery, TokenRotation};
 
 pub(super) async fn inspect(app: &App, _: &Call) -> HandlerResult {
     response::json(&app.backend.swarm.inspect_swarm().await?)

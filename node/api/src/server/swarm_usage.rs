@@ -4,7 +4,7 @@ use super::app::App;
 use super::call::Call;
 use super::params::Params;
 use super::response::{self, HandlerResult};
-use crate::swarm_usage::TaskStatsQuery;
+use crate::TaskStatsQuery;
 
 pub(super) async fn swarm_stats(app: &App, call: &Call) -> HandlerResult {
     response::json(&app.backend.swarm_usage.swarm_stats(references(&call.params, "node"), tasks(&call.params)).await?)

@@ -8,9 +8,8 @@ use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::swarm_usage::references;
-use crate::Caller;
-use crate::error::ApiError;
 use crate::types::{Filters, NodeVolume, NodeVolumes, VolumeRecord};
+use crate::{ApiError, Caller};
 
 pub(super) async fn swarm_volumes(app: &App, call: &Call) -> HandlerResult {
     let params = &call.params;

@@ -7,9 +7,8 @@ use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::version;
-use crate::backend::SwarmMembership;
 use crate::types::{AuthConfig, LocalNodeState, UserCredentials};
-use crate::{Caller, CallerKind};
+use crate::{Caller, CallerKind, SwarmMembership};
 
 pub(super) async fn ping(app: &App, _: &Call) -> HandlerResult {
     let swarm = swarm_header(app.backend.system.swarm_membership());

@@ -7,10 +7,9 @@ use super::call::Call;
 use super::params::parse_time;
 use super::response::{self, HandlerResult};
 use super::version_gates;
-use crate::error::{ApiError, ErrorKind};
 use crate::limits::STATS_INTERVAL;
 use crate::types::{BuildCachePruneResponse, ContainerStats, Timestamp};
-use crate::usage::{BuildCachePruneQuery, DiskUsageQuery};
+use crate::{ApiError, BuildCachePruneQuery, DiskUsageQuery, ErrorKind};
 
 /// Without `stream`, returns one sample, which includes the previous CPU reading unless `one-shot` is set. Otherwise
 /// streams samples until the container is removed.

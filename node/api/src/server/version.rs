@@ -5,7 +5,7 @@ use std::fmt;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 
-use crate::error::ApiError;
+use crate::ApiError;
 
 /// The highest supported version. Also used for paths without a version prefix.
 pub(super) const MAX: ApiVersion = ApiVersion { major: 1, minor: 51 };

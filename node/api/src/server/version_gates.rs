@@ -4,7 +4,7 @@
 //! silently remove settings such as `NoNewPrivileges` or `CapabilityDrop`.
 
 use super::version::ApiVersion;
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{ContainerInspect, Driver, ImageInspect, ImageSummary, InitRequest, Service, ServiceSpec};
 
 /// Moves the deprecated `Networks` field into the task template. If the two differ, the backend refuses the spec.

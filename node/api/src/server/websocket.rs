@@ -18,7 +18,7 @@ use tokio_util::io::ReaderStream;
 
 use super::app::App;
 use super::session::Session;
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::limits::{EXEC_CHUNK_BYTES, HIJACK_LINGER, WEBSOCKET_MESSAGE_BYTES_MAX};
 
 /// A valid WebSocket handshake that has not been answered yet.

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::Move;
 
 /// Starts, shows and cancels moves. A method that starts a move returns as soon as the managers have stored it.

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{AuthConfig, Plugin, PluginPrivilege, ProgressMessage};
 
 /// Managed plugins.

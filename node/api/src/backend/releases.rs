@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{OneOffSpec, ReleaseRequest, Revision, RollbackRequest};
 
 /// Dropping it removes the job of a one-off task.

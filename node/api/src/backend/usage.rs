@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{
     BuildCachePruneResponse, ContainerStats, ContainersPruneResponse, DiskUsage, Filters, ImagesPruneResponse,
     ProcessList, Timestamp, VolumesPruneResponse,

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
 
 #[async_trait]

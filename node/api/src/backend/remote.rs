@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use crate::buildkit::UpgradedConnection;
-use crate::error::ApiError;
 use crate::types::Task;
+use crate::{ApiError, UpgradedConnection};
 
 /// Finds containers across the swarm, and connects to their ports.
 #[async_trait]

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{NodeStats, NodeVolumes, SwarmStats, SwarmVolumes, VolumeForgetResponse, VolumeRecord};
 
 /// The `swarm_` methods need a manager, and collect what the `node_` methods return on each node. Nodes and services

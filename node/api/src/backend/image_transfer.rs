@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{AuthConfig, ProgressMessage, SearchResult};
 
 /// Image transfers. In a progress stream, an error before the first message sets the HTTP status, and a later one becomes

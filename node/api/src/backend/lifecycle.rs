@@ -6,12 +6,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
-use crate::error::ApiError;
-use crate::process::{AttachTarget, ExecStreams};
-use crate::query::{ContainerCreateQuery, TerminalSize};
 use crate::types::{
     ContainerCreateRequest, ContainerCreateResponse, HostConfig, NetworkConnectRequest, NetworkDisconnectRequest,
 };
+use crate::{ApiError, AttachTarget, ContainerCreateQuery, ExecStreams, TerminalSize};
 
 /// Operations that change containers.
 #[async_trait]

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::error::ApiError;
+use crate::ApiError;
 
 /// The result of starting an exec.
 pub enum ExecStarted {

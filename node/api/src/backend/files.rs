@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
-use crate::error::ApiError;
+use crate::ApiError;
 use crate::types::{ContainerConfig, FilesystemChange, PathStat};
 
 /// Reads and writes the files of a container, whether it is running or not. An archive that is incomplete ends with an
