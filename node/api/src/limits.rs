@@ -101,7 +101,7 @@ pub(crate) const RELAYED_FRAME_BYTES_MAX: usize = 4 << 20;
 pub(crate) const FORWARDED_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long another node may take to start its response, or to finish one that is read whole. It only frees the
-/// connections to a stalled daemon, so it allows for the slowest route: measuring a large container for `inspect --size`.
+/// connections to a stalled daemon, so it allows for the slowest endpoint: measuring a large container for `inspect --size`.
 pub(crate) const FORWARDED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The most log lines in one HTTP chunk, for a client that asks for batches. With the longest lines, that is 16 MiB.

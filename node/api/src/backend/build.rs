@@ -10,6 +10,7 @@ use futures_util::stream::BoxStream;
 use crate::ApiError;
 use crate::types::{AuthConfig, HostConfig, ProgressMessage};
 
+/// Runs and cancels builds.
 #[async_trait]
 pub trait BuildBackend: Send + Sync + 'static {
     /// Reads the context and checks the request. The returned stream runs the build, and dropping it cancels the build.

@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use crate::ApiError;
 use crate::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
 
+/// Reports the routes, and the traffic and the logs of the nodes' proxies.
 #[async_trait]
 pub trait RouteBackend: Send + Sync {
     /// With a host, it lists only the route that would get a request for that host and path.

@@ -50,8 +50,7 @@ pub(super) async fn build(app: &App, call: &Call) -> HandlerResult {
         if is_buildkit && message.aux.is_some() && message.id.is_empty() {
             "moby.image.id".clone_into(&mut message.id);
         }
-        let json = serde_json::to_string(&message).map_err(|error| ApiError::from_source(&error))?;
-        Ok((json + "\r\n").into())
+        response::progress_line(&message)
     });
     Ok(response::streaming("application/json", lines, &app.abort))
 }

@@ -81,7 +81,7 @@ impl Dispatcher {
         } else {
             match app.spawn(routed).await {
                 Ok(Some(response)) => response,
-                Ok(None) => ApiError::unavailable("the daemon is stopping").into_response(),
+                Ok(None) => response::stopping().into_response(),
                 Err(error) => {
                     tracing::error!(%error, %method, path, "request handler panicked");
                     ApiError::system(format!("internal error in {method} {path}; see the daemon log for details"))

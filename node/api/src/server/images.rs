@@ -4,10 +4,10 @@ use axum::http::StatusCode;
 
 use super::app::App;
 use super::call::Call;
-use super::params::{Params, parse_time};
+use super::params::{Params, parse_until};
 use super::response::{self, HandlerResult};
 use super::{image_transfer, version_gates};
-use crate::types::{Filters, Timestamp};
+use crate::types::Timestamp;
 use crate::{ApiError, ImageListQuery, ImageRemoveQuery, PullRequest};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
@@ -16,7 +16,8 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     if call.version.before(25) && !filters.contains("reference") && !params.text("filter").is_empty() {
         filters.insert("reference", params.text("filter"));
     }
-    let until = until(&filters)?;
+    let times: Vec<Timestamp> = filters.values("until").map(parse_until).collect::<Result<_, _>>()?;
+    let until = times.into_iter().min();
     let query = ImageListQuery { all: params.flag("all"), filters, until, shared_size: params.flag("shared-size") };
     let mut images = app.backend.images.list_images(query).await?;
     for image in &mut images {
@@ -26,18 +27,6 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
         }
     }
     response::json(&images)
-}
-
-fn until(filters: &Filters) -> Result<Option<Timestamp>, ApiError> {
-    let now = Timestamp(time::OffsetDateTime::now_utc());
-    let times = filters.values("until").map(|text| {
-        parse_time(text, now).ok_or_else(|| {
-            ApiError::invalid_parameter(format!(
-                "invalid filter 'until={text}': expected a duration such as 24h, an RFC 3339 time or a Unix timestamp"
-            ))
-        })
-    });
-    Ok(times.collect::<Result<Vec<_>, _>>()?.into_iter().min_by_key(Timestamp::unix_nanos))
 }
 
 /// Fails if the parameter `key` names a platform that the image is not for.

@@ -82,13 +82,7 @@ impl Params {
     /// Parses the `filters` of a prune request, rejecting keys that are not in `known`.
     pub(super) fn prune_query(&self, known: &[&str]) -> Result<PruneQuery, ApiError> {
         let filters = self.filters(known)?;
-        let until = filters.values("until").next().map(|text| {
-            parse_time(text, Timestamp(OffsetDateTime::now_utc())).ok_or_else(|| {
-                ApiError::invalid_parameter(format!(
-                    "invalid filter 'until={text}': expected a duration such as 24h, an RFC 3339 time or a Unix timestamp"
-                ))
-            })
-        });
+        let until = filters.values("until").next().map(parse_until);
         Ok(PruneQuery { until: until.transpose()?, filters })
     }
 
@@ -107,6 +101,15 @@ impl Params {
     fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
+}
+
+/// Parses a value of the filter `until`.
+pub(super) fn parse_until(text: &str) -> Result<Timestamp, ApiError> {
+    parse_time(text, Timestamp(OffsetDateTime::now_utc())).ok_or_else(|| {
+        ApiError::invalid_parameter(format!(
+            "invalid filter 'until={text}': expected a duration such as 24h, an RFC 3339 time or a Unix timestamp"
+        ))
+    })
 }
 
 /// Parses an RFC 3339 time, a Unix timestamp, or a duration before `now` (`24h`, `1h30m`).

@@ -101,13 +101,16 @@ pub(super) async fn progress(
     shutdown: &CancellationToken,
 ) -> HandlerResult {
     let first = messages.next().await.transpose()?;
-    let chunks = until_shutdown(stream::iter(first.map(Ok)).chain(messages).boxed(), shutdown).map(|message| {
-        let message = message.unwrap_or_else(|error| ProgressMessage::failure(error.message));
-        let mut line = serde_json::to_vec(&message).map_err(|error| ApiError::from_source(&error))?;
-        line.extend_from_slice(b"\r\n");
-        Ok(Bytes::from(line))
-    });
+    let chunks = until_shutdown(stream::iter(first.map(Ok)).chain(messages).boxed(), shutdown)
+        .map(|message| progress_line(&message.unwrap_or_else(|error| ProgressMessage::failure(error.message))));
     Ok(([(header::CONTENT_TYPE, APPLICATION_JSON)], body(chunks.boxed())).into_response())
+}
+
+/// Serializes a progress message, with Docker's line ending.
+pub(super) fn progress_line(message: &ProgressMessage) -> Result<Bytes, ApiError> {
+    let mut line = serde_json::to_vec(message).map_err(|error| ApiError::from_source(&error))?;
+    line.extend_from_slice(b"\r\n");
+    Ok(line.into())
 }
 
 /// Converts printable ASCII text to a header value.

@@ -1,4 +1,4 @@
-//! Responses of the routes that move a container, or a task with its volumes, to another node.
+//! Responses of the endpoints that move a container, or a task with its volumes, to another node.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Responses of the routes for backups and standby copies.
+//! Responses of the endpoints for backups and standby copies.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Requests and responses of the routes for stack revisions and one-off tasks.
+//! Requests and responses of the endpoints for stack revisions and one-off tasks.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
 //! The request that `shoal simulate` writes to the stdin of `shoald simulate`, and the result that it reads from its
-//! stdout. This is not an API route, and needs no daemon or swarm.
+//! stdout. This is not an API endpoint, and needs no daemon or swarm.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Responses of the routes that collect resource usage and local volumes from the nodes of a swarm.
+//! Responses of the endpoints that collect resource usage and local volumes from the nodes of a swarm.
 
 use serde::{Deserialize, Serialize};
 

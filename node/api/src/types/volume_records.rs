@@ -1,4 +1,4 @@
-//! Responses of the routes for the managers' records of local volumes.
+//! Responses of the endpoints for the managers' records of local volumes.
 
 use serde::{Deserialize, Serialize};
 
