@@ -9,7 +9,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::model::{Availability, Move, MovePhase, NodeId, NodeState, Task, TaskReason, TaskState, Timestamp};
+use shoal_proto::model::{
+    Availability, Move, MovePhase, NodeId, NodeState, ServiceId, Task, TaskReason, TaskState, Timestamp,
+};
 
 use super::slot;
 use crate::limits::{FINISHED_MOVES_KEPT, MOVE_STALL};
@@ -24,20 +26,26 @@ use crate::volumes::waiting::may_leave_data;
 const MOVED: &str = "stopped to move its volumes";
 
 /// Returns whether the reconciler has to look at the move.
-pub(crate) fn is_open(object: &Move) -> bool {
-    !object.is_finished() || object.holds_slot
+pub(crate) fn is_open(record: &Move) -> bool {
+    !record.is_finished() || record.holds_slot
+}
+
+/// Returns the slot whose tasks the move keeps on its home, if any.
+fn held_slot(record: &Move) -> Option<(ServiceId, u64)> {
+    if record.holds_slot { record.subject.slot() } else { None }
 }
 
 /// Plans the next change of one move.
-pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, object: &Move, now: Timestamp) -> Plan {
-    let slot = object.subject.slot().filter(|_| object.holds_slot);
+pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, record: &Move, now: Timestamp) -> Plan {
+    let slot = held_slot(record);
     let tasks = slot.map(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot)))).unwrap_or_default();
-    let mut change = MoveChange { tables, reports, now, tasks, next: object.clone(), steps: Vec::new() };
+    let mut change = MoveChange { tables, reports, now, tasks, next: record.clone(), steps: Vec::new() };
     change.label_stopped_tasks();
-    match object.phase {
+    match record.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => {
             if let Err(reason) = change.advance() {
-                (change.next.phase, change.next.error) = (MovePhase::Aborted, reason);
+                change.next.phase = MovePhase::Aborted;
+                change.next.error = reason;
             }
         }
         MovePhase::Committed => change.await_start(),
@@ -45,16 +53,16 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, object: &Move, no
     }
     change.stop_misplaced_tasks();
     let MoveChange { next, steps, .. } = change;
-    let steps = if next == *object { steps } else { vec![Step::SetMove { object: Box::new(next), with: steps }] };
+    let steps = if next == *record { steps } else { vec![Step::SetMove { object: Box::new(next), with: steps }] };
     Plan { steps, wake: None }
 }
 
 /// Plans the deletion of the oldest finished moves.
 pub(crate) fn decide_history(tables: &Tables) -> Plan {
-    let mut closed: Vec<&Arc<Move>> = tables.moves().filter(|object| !is_open(object)).collect();
-    closed.sort_by_key(|object| object.meta.updated_at);
+    let mut closed: Vec<&Arc<Move>> = tables.moves().filter(|record| !is_open(record)).collect();
+    closed.sort_by_key(|record| record.meta.updated_at);
     closed.truncate(closed.len().saturating_sub(FINISHED_MOVES_KEPT));
-    Plan { steps: closed.iter().map(|object| Step::DeleteMove { id: object.id }).collect(), wake: None }
+    Plan { steps: closed.iter().map(|record| Step::DeleteMove { id: record.id }).collect(), wake: None }
 }
 
 /// The change of one move that is being planned.
@@ -118,7 +126,8 @@ impl MoveChange<'_> {
         }
     }
 
-    /// A node that has not reported to this leader yet either will at once, or is marked down.
+    /// Returns whether the reports have not changed for too long. A node that has not reported to this leader yet
+    /// either will at once, or is marked down.
     fn is_stalled(&self) -> bool {
         let grace = self.tasks.iter().filter_map(|task| task.spec.container.stop_grace_period).max();
         let limit = MOVE_STALL.saturating_add(grace.unwrap_or(Duration::ZERO));
@@ -129,7 +138,8 @@ impl MoveChange<'_> {
     /// Makes the target the home. The volume records follow in the same entry.
     fn commit(&mut self) -> Result<(), String> {
         slot::recheck(self.tables, &self.next)?;
-        (self.next.phase, self.next.home) = (MovePhase::Committed, self.next.target);
+        self.next.phase = MovePhase::Committed;
+        self.next.home = self.next.target;
         Ok(())
     }
 
@@ -142,10 +152,12 @@ impl MoveChange<'_> {
         let service = self.next.subject.slot().map(|(service, _)| service);
         let is_started = service.is_none() || self.tasks.iter().any(has_run) || self.needs_no_task();
         if self.tables.node(target).is_none() {
-            (self.next.phase, self.next.home) = (MovePhase::Abandoned, source);
+            self.next.phase = MovePhase::Abandoned;
+            self.next.home = source;
             self.next.error = format!("target node {target} was removed from the swarm; the source keeps its copy");
         } else if self.has_completed(target, MovePhase::Committed) && is_started {
-            (self.next.phase, self.next.holds_slot) = (MovePhase::Started, false);
+            self.next.phase = MovePhase::Started;
+            self.next.holds_slot = false;
         } else if !is_started && service.is_some_and(|service| self.tables.service(service).is_none()) {
             self.next.phase = MovePhase::Abandoned;
             self.next.error = "the service was removed before it started on the target; both nodes keep a copy".into();
@@ -167,7 +179,8 @@ impl MoveChange<'_> {
     /// A failed move pins its slot to the node with the volumes until a task runs there again. On a drained source the
     /// slot stays pinned, because the drain would start the task elsewhere without the data.
     fn must_hold_slot(&self) -> bool {
-        let (tables, home) = (self.tables, self.next.home);
+        let tables = self.tables;
+        let home = self.next.home;
         let service = self.next.subject.slot().and_then(|(service, _)| tables.service(service));
         let (Some(service), Some(node)) = (service, tables.node(home)) else { return false };
         let is_settled = !self.next.awaits(home) && !self.tasks.iter().any(|task| is_stopping(tables, task));
@@ -183,7 +196,7 @@ impl MoveChange<'_> {
     /// Stops the tasks that are assigned to a node on which the slot must not run, and creates their replacement. The
     /// replacement waits in the scheduler.
     fn stop_misplaced_tasks(&mut self) {
-        let Some((id, slot)) = self.next.subject.slot().filter(|_| self.next.holds_slot) else { return };
+        let Some((id, slot)) = held_slot(&self.next) else { return };
         let allowed = (self.next.phase != MovePhase::Stopping).then_some(self.next.home);
         let live = self.tasks.iter().copied().filter(|task| is_live(task));
         let (misplaced, others): (Vec<&Arc<Task>>, Vec<&Arc<Task>>) =
@@ -192,7 +205,8 @@ impl MoveChange<'_> {
             self.steps.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
             self.next.stopped.push(task.id);
         }
-        if let Some(service) = self.tables.service(id).filter(|_| !misplaced.is_empty() && others.is_empty()) {
+        let needs_replacement = !misplaced.is_empty() && others.is_empty();
+        if needs_replacement && let Some(service) = self.tables.service(id) {
             let desired = initial_desired_state(service, TaskState::Running);
             self.steps.push(Step::Create { service: id, slot: Slot::Number(slot), run: None, desired });
         }

@@ -19,7 +19,9 @@ use super::scheduler::is_pinned_by_data;
 use super::unreachable::{is_presumed_running, replacement_due, unreachable_since};
 use crate::limits::DRAIN_BLOCKED_NAMES;
 use crate::plan::{Plan, Step, backoff};
-use crate::predicates::{exited_on_its_own, initial_desired_state, is_current, is_live, is_lost, may_start_first};
+use crate::predicates::{
+    exited_on_its_own, initial_desired_state, is_current, is_live, is_lost, may_start_first, update_state,
+};
 use crate::store::{Slot, Tables, occupies};
 
 /// Plans the migrations of one service, slot by slot.
@@ -39,7 +41,7 @@ impl<'a> Migrations<'a> {
     /// Reconciles one slot, given its tasks oldest first. Completes a migration whose replacement is running, cancels
     /// one that is no longer needed, and queues one that should start.
     pub(super) fn reconcile_slot(&mut self, slot: Slot, tasks: &[&Arc<Task>], plan: &mut Plan) {
-        let (tables, service) = (self.tables, self.service);
+        let Self { tables, service, .. } = *self;
         let mut live = tasks.iter().rev().filter(|task| is_live(task));
         let Some(newest) = live.next() else { return };
         let mut earlier = live.peekable();
@@ -63,8 +65,8 @@ impl<'a> Migrations<'a> {
             return;
         }
         for task in earlier {
-            let (is_leaving, unreachable) =
-                (should_migrate(tables, service, task), is_replaceable_unreachable(tables, service, task));
+            let is_leaving = should_migrate(tables, service, task);
+            let unreachable = is_replaceable_unreachable(tables, service, task);
             if !is_leaving && !unreachable && !is_current(tables, service, task) && !is_paused(service) {
                 // The updater handles this task.
                 continue;
@@ -121,8 +123,7 @@ fn is_replaceable_unreachable(tables: &Tables, service: &Service, task: &Task) -
 
 /// Returns whether an update or rollback is paused until the user acts.
 pub(crate) fn is_paused(service: &Service) -> bool {
-    let state = service.update_status.as_ref().map(|status| status.state);
-    matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
+    matches!(update_state(service), Some(UpdateState::Paused | UpdateState::RollbackPaused))
 }
 
 /// Describes the progress of a drain, or returns `None` if the node is not drained.

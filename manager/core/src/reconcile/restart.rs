@@ -127,7 +127,7 @@ impl SlotView<'_> {
     /// Returns whether an earlier, up-to-date task runs in the slot or is about to. The task at `index` was then only a
     /// rebalancing attempt, or belonged to an update that was rolled back.
     fn is_served_by_earlier_task(&self, index: usize) -> bool {
-        let (tables, service) = (self.tables, self.service);
+        let Self { tables, service, .. } = *self;
         let serves = |task: &Task| is_live(task) && !task.status.state.is_terminal();
         self.tasks[..index]
             .iter()
@@ -185,7 +185,10 @@ impl SlotView<'_> {
 
     /// Records in the task's status why an at-most-one task is waiting, because the wait can last as long as a lease.
     fn explain(&self, task: &Task, hold: &StartHold, plan: &mut Plan) {
-        let Some(other) = hold.stopping.first().filter(|_| self.service.spec.is_at_most_one()) else { return };
+        if !self.service.spec.is_at_most_one() {
+            return;
+        }
+        let Some(other) = hold.stopping.first() else { return };
         let node = self.tables.task(*other).and_then(|other| other.node);
         let node = node.map_or_else(String::new, |node| format!(" on {}", node_name(self.tables, node)));
         let error = format!("at-most-one service: waiting until task {other}{node} is known to have stopped");
@@ -236,7 +239,7 @@ impl SlotView<'_> {
         let task = self.tasks[index];
         let delay = self.tasks[..index].last().map_or(Duration::ZERO, |before| {
             // Updates skip the restart delay, because the previous task had a different spec.
-            let (tables, service) = (self.tables, self.service);
+            let Self { tables, service, .. } = *self;
             let was_replaced_by_update = !exited_on_its_own(before) && !is_current(tables, service, before);
             let differs = !same_spec(&before.spec, &task.spec) || was_replaced_by_update;
             let updated = differs && is_current(tables, service, task);

@@ -22,7 +22,7 @@ use crate::plan::tasks::new_task;
 use crate::plan::{Plan, Step};
 use crate::predicates::{
     accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_lost, is_stopping,
-    same_spec,
+    same_spec, update_state,
 };
 use crate::store::{Slot, Tables};
 
@@ -36,7 +36,7 @@ pub type Lagging<'a> = &'a dyn Fn() -> Vec<NodeId>;
 /// Plans the rolling update of one service that is not a job.
 #[must_use]
 pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Timestamp) -> Plan {
-    let state = service.update_status.as_ref().map(|status| status.state);
+    let state = update_state(service);
     if matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused)) {
         return Plan::default();
     }
@@ -78,7 +78,10 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
 /// Returns the tasks of a slot that the current update depends on, which the reaper must keep: its first failure, an
 /// old task that was never assigned, and the predecessor of a task that is still starting.
 pub(super) fn tasks_to_retain(service: &Service, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
-    let Some(status) = service.update_status.as_ref().filter(|_| service.is_updating()) else { return Vec::new() };
+    let status = match &service.update_status {
+        Some(status) if service.is_updating() => status,
+        Some(_) | None => return Vec::new(),
+    };
     let config = config(service, status.state == UpdateState::RollbackStarted);
     let mut created = tasks.iter().filter(|task| is_created_by_update(service, status.started_at, task));
     let failure = created.find(|task| is_failure(config, task)).map(|task| task.id);
@@ -106,7 +109,7 @@ fn config(service: &Service, rolling_back: bool) -> &UpdateConfig {
 
 /// Returns whether the service's latest update or rollback stops each old task before it starts the new one.
 pub(super) fn stops_first(service: &Service) -> bool {
-    let state = service.update_status.as_ref().map(|status| status.state);
+    let state = update_state(service);
     let rolling_back = matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused));
     !service.spec.mode.is_job() && config(service, rolling_back).order == UpdateOrder::StopFirst
 }
@@ -231,6 +234,11 @@ impl<'a> SlotView<'a> {
         self.current.iter().any(|task| task.status.state == TaskState::Running)
     }
 
+    /// Returns whether a task with the new spec fits on no node.
+    fn is_unschedulable(&self) -> bool {
+        self.current.iter().any(|task| fits_nowhere(task))
+    }
+
     /// Returns the old task that keeps serving until a new one replaces it.
     fn serving(&self) -> Option<&Arc<Task>> {
         let running = |task: &&&Arc<Task>| task.status.state == TaskState::Running;
@@ -293,14 +301,10 @@ impl Update<'_> {
                 (&old.spec.placement, &old.spec.resources) == (&desired_spec.placement, &desired_spec.resources);
             old.status.state == TaskState::Running && needs_as_much
         };
-        let is_unschedulable =
-            |slot: &&SlotView<'_>| slot.is_in_progress(self) && slot.current.iter().any(|it| fits_nowhere(it));
-        match self.slots.iter().filter(is_unschedulable).count() {
-            unschedulable @ 1.. if self.slots.iter().flat_map(|slot| &slot.old).any(frees_capacity) => {
-                unschedulable.min(self.unplaced_slots())
-            }
-            _ => 0,
-        }
+        let unschedulable =
+            self.slots.iter().filter(|slot| slot.is_in_progress(self) && slot.is_unschedulable()).count();
+        let is_excess = unschedulable > 0 && self.slots.iter().flat_map(|slot| &slot.old).any(frees_capacity);
+        if is_excess { unschedulable.min(self.unplaced_slots()) } else { 0 }
     }
 
     /// Counts the slots that had no node before the update.
@@ -315,8 +319,7 @@ impl Update<'_> {
             let running = slot.current.iter().find(|task| task.status.state == TaskState::Running)?;
             Some(running.status.timestamp + self.config.monitor)
         };
-        let is_rollback =
-            self.service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
+        let is_rollback = update_state(self.service) == Some(UpdateState::RollbackStarted);
         let is_proven = self.slots.iter().filter_map(end).any(|end| end <= self.now);
         if is_rollback || is_proven || self.config.failure_action == FailureAction::Continue {
             return Vec::new();
@@ -332,7 +335,10 @@ impl Update<'_> {
         // The new tasks have exhausted their restart attempts and the update continues. Leave the slot as if the old
         // task had stopped first.
         let was_tried = slot.new_tasks(self).last().map(|task| task.id) == slot.tasks.last().map(|task| task.id);
-        if let Some(old) = slot.serving().filter(|_| was_tried && is_finished(self.service, &slot.tasks)) {
+        if was_tried
+            && let Some(old) = slot.serving()
+            && is_finished(self.service, &slot.tasks)
+        {
             return plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
         }
         let starts_first = self.config.order == UpdateOrder::StartFirst || slot.old.is_empty();
@@ -394,17 +400,18 @@ impl Update<'_> {
 
     /// Describes the exclusive resource that an old task of the slot holds and that an unschedulable new task needs.
     fn find_conflict(&self, slot: &SlotView<'_>, new: &Task) -> Option<String> {
-        slot.old.iter().filter(|_| fits_nowhere(new)).find_map(|old| exclusive_conflict(self.tables, new, old))
+        if !fits_nowhere(new) {
+            return None;
+        }
+        slot.old.iter().find_map(|old| exclusive_conflict(self.tables, new, old))
     }
 
     /// Returns whether nothing is left to do. Replicas that had no node before the update are not waited for, provided that
     /// the new spec runs in some other slot.
     fn is_done(&self) -> bool {
         let open: Vec<_> = self.slots.iter().filter(|slot| !slot.is_done(self)).collect();
-        let is_unschedulable =
-            |slot: &&SlotView<'_>| !slot.is_dirty() && slot.current.iter().any(|task| fits_nowhere(task));
         open.is_empty()
-            || (open.iter().all(is_unschedulable)
+            || (open.iter().all(|slot| !slot.is_dirty() && slot.is_unschedulable())
                 && open.len() <= self.unplaced_slots()
                 && self.slots.iter().any(SlotView::has_running_new_task))
     }
@@ -439,7 +446,11 @@ impl Update<'_> {
         let total = self.slots.iter().filter(touched).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "slot counts are far below 2^23")]
         let ratio = failed.len() as f32 / total as f32;
-        let last = failed.last().filter(|_| ratio > self.config.max_failure_ratio)?;
+        let has_too_many_failures = ratio > self.config.max_failure_ratio;
+        if !has_too_many_failures {
+            return None;
+        }
+        let last = failed.last()?;
         let mut cause = format!("due to failure or early termination of task {}", last.id);
         if has_closed_route(self.tables, last) && !last.status.error.is_empty() {
             cause = format!("{cause}: {}", last.status.error);

@@ -20,6 +20,7 @@ use crate::random::Random;
 use crate::rotation::{canary_warning, returning_secrets};
 use crate::store::{PendingState, Tables};
 
+/// Validates a release, stores it and takes its first steps. A repeated request gets the stored revision.
 pub(crate) fn release(
     pending: &mut PendingState,
     random: &mut Random,
@@ -37,6 +38,7 @@ pub(crate) fn release(
     Ok(ControlReply::Revisions(vec![admitted]))
 }
 
+/// Validates a release without storing anything, and returns the revision that it would become.
 pub(crate) fn check(tables: &Tables, now: Timestamp, release: &Release) -> Result<ControlReply, ControlError> {
     let copy = PendingState::new(tables.clone(), tables.index() + 1, now);
     Ok(ControlReply::Revisions(vec![try_out(copy, Random::new(Default::default()), release)?]))
@@ -74,14 +76,8 @@ fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Res
     for (entry, spec) in changed() {
         direct::check_labels(copy.tables(), entry.before.as_deref(), spec)
             .map_err(|error| in_service(&entry.name, error))?;
-        let mut needed = spec.dependencies().unwrap_or_default().into_iter();
-        if release.policy.is_atomic
-            && let Some((missing, _)) = needed.find(|(name, _)| copy.tables().service_named(name).is_none())
-        {
-            return Err(ControlError::new(
-                ControlErrorKind::Invalid,
-                format!("service {} depends on {missing}, which does not exist: correct the name", entry.name),
-            ));
+        if release.policy.is_atomic {
+            check_dependencies_exist(copy.tables(), &entry.name, spec)?;
         }
         for hook in &entry.hooks {
             one_off::run_hook(&mut copy, &mut random, spec, hook)
@@ -101,6 +97,13 @@ fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Res
     Ok(admitted)
 }
 
+fn check_dependencies_exist(tables: &Tables, service: &str, spec: &ServiceSpec) -> Result<(), ControlError> {
+    let mut needed = spec.dependencies().unwrap_or_default().into_iter();
+    let Some((missing, _)) = needed.find(|(name, _)| tables.service_named(name).is_none()) else { return Ok(()) };
+    let text = format!("service {service} depends on {missing}, which does not exist: correct the name");
+    Err(ControlError::new(ControlErrorKind::Invalid, text))
+}
+
 /// Stores the revision, unless it changes nothing or is the one in progress.
 fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> Result<RevisionView, ControlError> {
     let target = target::resolve(pending, random, release)?;
@@ -113,10 +116,11 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         state: RevisionState::Applying,
         ..history::next_revision(pending, release.id, &release.stack)
     };
-    if let Some(same) =
-        unfinished.filter(|active| active.policy == release.policy && is_same(pending.tables(), active, &entries))
+    if let Some(active) = unfinished
+        && active.policy == release.policy
+        && is_same(pending.tables(), active, &entries)
     {
-        return Ok(reply(pending.tables(), same, target.actions));
+        return Ok(reply(pending.tables(), active, target.actions));
     }
     if let Some(active) = &active {
         history::supersede(pending, active, &entries);
@@ -165,6 +169,7 @@ fn is_open(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> 
     revision.policy.is_atomic || !entry.is_applied() || tables.entries_of(revision.id).iter().any(has_canary)
 }
 
+/// Returns whether the entries are exactly those that the active revision has yet to finish.
 fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -> bool {
     let is_known = |entry: &RevisionEntry| {
         tables
@@ -175,6 +180,7 @@ fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -
         && tables.entries_of(active.id).iter().filter(|known| is_open(tables, active, known)).count() == entries.len()
 }
 
+/// Returns an entry for each service that the release changes, or takes over from the unfinished revision.
 fn entries(
     pending: &mut PendingState,
     random: &mut Random,
@@ -185,11 +191,10 @@ fn entries(
     let mut entries = Vec::new();
     for (name, after) in &target.services {
         let service = pending.tables().service_named(name).cloned();
-        let inherited = unfinished
-            .and_then(|active| {
-                pending.tables().entry_named(active.id, name).filter(|entry| is_open(pending.tables(), active, entry))
-            })
-            .cloned();
+        let inherited = unfinished.and_then(|active| {
+            let entry = pending.tables().entry_named(active.id, name)?;
+            is_open(pending.tables(), active, entry).then(|| Arc::clone(entry))
+        });
         let current = service.as_ref().map(|service| &service.spec);
         // A revert must return to the same spec as the rollback of a canary.
         let stable = match (&service, after) {
@@ -198,9 +203,10 @@ fn entries(
             (service, _) => service.as_ref().map(|service| service.stable_spec().0),
         };
         let before = inherited.as_ref().map_or(stable, |entry| entry.before.as_deref());
-        let is_paused =
-            service.iter().flat_map(|service| &service.update_status).any(|status| status.state == UpdateState::Paused);
-        if before == after.as_ref() && current == before && !is_paused {
+        let status = service.as_ref().and_then(|service| service.update_status.as_ref());
+        let is_paused = status.is_some_and(|status| status.state == UpdateState::Paused);
+        let is_unchanged = before == after.as_ref() && current == before;
+        if is_unchanged && !is_paused {
             // This acknowledges a rollback, as a request for the service alone does.
             if let (Some(service), Some(spec)) = (&service, after) {
                 update_service(pending, random, (service.id, service.meta.version), spec.clone(), UpdateKind::Forward)?;
@@ -210,13 +216,15 @@ fn entries(
         let mut entry = history::new_entry(pending, random, release.id, before, after.as_ref());
         // Both specs are absent if it removes what a superseded release has created.
         entry.name.clone_from(name);
-        match inherited {
-            Some(inherited) if inherited.after == entry.after && inherited.stage != EntryStage::Blocked => {
-                entry.stage = inherited.stage;
-                entry.hooks.clone_from(&inherited.hooks);
-            }
-            _ if before.zip(after.as_ref()).is_some_and(|(before, after)| !needs_hooks(before, after)) => {}
-            _ => entry.hooks = target.hooks.get(name).cloned().unwrap_or_default(),
+        let skips_hooks = before.zip(after.as_ref()).is_some_and(|(before, after)| !needs_hooks(before, after));
+        if let Some(inherited) = inherited
+            && inherited.after == entry.after
+            && inherited.stage != EntryStage::Blocked
+        {
+            entry.stage = inherited.stage;
+            entry.hooks.clone_from(&inherited.hooks);
+        } else if !skips_hooks {
+            entry.hooks = target.hooks.get(name).cloned().unwrap_or_default();
         }
         entries.push(entry);
     }

@@ -15,6 +15,7 @@ use crate::random::Random;
 use crate::rotation::note_returning_secrets;
 use crate::store::{Author, PendingState};
 
+/// Why a service gets a spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     Forward,
@@ -25,11 +26,13 @@ pub(super) enum Direction {
 }
 
 impl Direction {
+    /// Returns the direction in which a revision applies its entries.
     pub(super) fn of(revision: &StackRevision) -> Self {
         if revision.origin == RevisionOrigin::Deploy { Self::Forward } else { Self::Rollback }
     }
 }
 
+/// Creates or updates a service, with the rights of the revision's author.
 pub(super) fn write(
     pending: &mut PendingState,
     random: &mut Random,
@@ -37,11 +40,8 @@ pub(super) fn write(
     spec: &ServiceSpec,
     direction: Direction,
 ) -> Result<(), ControlError> {
-    let author = pending
-        .tables()
-        .revision(revision)
-        .filter(|it| !it.author.is_empty())
-        .map(|it| Author { name: it.author.clone(), is_admin: false });
+    let name = pending.tables().revision(revision).map(|revision| revision.author.clone()).unwrap_or_default();
+    let author = if name.is_empty() { None } else { Some(Author { name, is_admin: false }) };
     let outer = std::mem::replace(&mut pending.author, author);
     let written = write_spec(pending, random, revision, spec, direction);
     pending.author = outer;
@@ -93,6 +93,7 @@ fn write_spec(
     Ok(())
 }
 
+/// Removes the service with this name, if there is one.
 pub(super) fn remove(pending: &mut PendingState, name: &str) {
     if let Some(id) = pending.tables().service_named(name).map(|service| service.id) {
         pending.remove(ObjectKey::Service(id));

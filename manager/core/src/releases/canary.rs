@@ -41,10 +41,8 @@ pub(crate) fn put_updated(
     mut service: Service,
     kind: UpdateKind,
 ) -> Result<(), ControlError> {
-    let share = match canary_problem(&service.spec) {
-        None => Share::from_labels(&service.spec.labels).unwrap_or_default(),
-        Some(_) => None,
-    };
+    let can_have_canary = canary_problem(&service.spec).is_none();
+    let share = if can_have_canary { Share::from_labels(&service.spec.labels).unwrap_or_default() } else { None };
     let running = service.canary.take();
     if share.is_none() && running.is_none() {
         pending.put(service);
@@ -59,12 +57,11 @@ pub(crate) fn put_updated(
     let is_new = replaces(tables, &service, stable, &others);
     let continues = is_new && running.is_some() && !replaces(tables, &service, &before.spec, &canaries);
     let has_replicas = service.mode().replicas() != Some(0);
-    let starts = is_new
-        && has_replicas
-        && kind == UpdateKind::Forward
-        && (running.is_some() || has_served(tables, before, stable));
+    let has_version_to_protect = || running.is_some() || has_served(tables, before, stable);
+    let starts = is_new && has_replicas && kind == UpdateKind::Forward && has_version_to_protect();
+    let is_on_trial = continues || starts;
     // Scaling keeps the version, and has already adjusted the previous spec.
-    if (continues || starts) && service.spec_version != before.spec_version {
+    if is_on_trial && service.spec_version != before.spec_version {
         service.previous_spec = Some(Box::new(stable.clone()));
         service.previous_spec_version = Some(stable_version);
     }
@@ -72,9 +69,7 @@ pub(crate) fn put_updated(
         service.canary.clone_from(&running);
         service.update_status.clone_from(&before.update_status);
     }
-    if let Some(share) = share
-        && (continues || starts)
-    {
+    if is_on_trial && let Some(share) = share {
         check_beside_stable(stable, &service.spec)?;
         begin(pending, &mut service, share);
     }
@@ -151,6 +146,7 @@ pub(crate) fn message(service: &Service, evidence: Option<&str>) -> String {
     }
 }
 
+/// Returns whether the slot has a running task on a node that is not lost.
 pub(crate) fn is_running(tables: &Tables, service: ServiceId, slot: u64) -> bool {
     let runs = |task: &&Arc<Task>| {
         is_live(task) && task.status.effective_state() == TaskState::Running && !is_lost(tables, task)
@@ -166,7 +162,8 @@ pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step>
     let (new, mut old): (Vec<u64>, Vec<u64>) = kept.into_iter().partition(|slot| service.is_canary_slot(*slot));
     let (ready, mut removed): (Vec<u64>, Vec<u64>) = new.into_iter().partition(|slot| is_running(tables, id, *slot));
     old.sort_by_cached_key(|slot| Reverse(is_running(tables, id, *slot)));
-    let excess = (old.len() + ready.len()).saturating_sub(service.mode().replicas().unwrap_or_default() as usize);
+    let replicas = service.mode().replicas().unwrap_or_default() as usize;
+    let excess = (old.len() + ready.len()).saturating_sub(replicas);
     removed.extend(old.into_iter().rev().take(excess.min(ready.len())));
 
     let mut promoted = Service::clone(service);
