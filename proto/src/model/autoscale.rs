@@ -17,6 +17,7 @@ const REQUESTS_DEFAULT: f64 = 50.0;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scale {
     pub replicas: u64,
+    /// Why the count last changed, for the user.
     pub reason: String,
     /// Where a task ran when the service last went to sleep. That node has the image.
     pub last_node: Option<NodeId>,
@@ -24,21 +25,21 @@ pub struct Scale {
     pub last_slot: Option<u64>,
 }
 
-/// A service's autoscaling labels.
+/// The range of a service's replicas, and the load that each should carry.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct AutoscaleSettings {
     pub min: u64,
     pub max: u64,
-    /// Cores per task.
+    /// The target for the cores that each task uses.
     pub cpu: Option<f64>,
-    /// Concurrent requests per task.
+    /// The target for the concurrent requests to each task.
     pub requests: Option<f64>,
-    /// Set if the minimum is 0.
+    /// The time without a request after which the service sleeps. `None` unless the minimum is 0.
     pub idle: Option<Duration>,
 }
 
 impl AutoscaleSettings {
-    /// Returns `None` if the service has no range.
+    /// Reads the settings from a service's labels. Returns `None` if the service has no range.
     pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
         let range = |text: &str| {
             let (min, max) = text.split_once('-')?;
@@ -68,6 +69,7 @@ impl AutoscaleSettings {
         Ok(Some(settings))
     }
 
+    /// Returns whether scaling depends on the requests that the proxies report.
     #[must_use]
     pub fn needs_proxy(&self) -> bool {
         self.requests.is_some() || self.idle.is_some()

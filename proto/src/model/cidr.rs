@@ -41,13 +41,6 @@ impl Cidr {
         Self { address, prefix: if address.is_ipv4() { 32 } else { 128 } }
     }
 
-    /// Returns the subnet's lowest and highest address as integers, or `None` for IPv6.
-    #[must_use]
-    pub fn ipv4_bounds(&self) -> Option<(u32, u32)> {
-        let (lowest, highest) = self.bounds();
-        self.address.is_ipv4().then_some((lowest as u32, highest as u32))
-    }
-
     /// Returns the subnet's lowest and highest address as integers.
     #[must_use]
     pub fn bounds(&self) -> (u128, u128) {

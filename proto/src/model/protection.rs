@@ -10,29 +10,32 @@ use super::{
     StagedCopy, Timestamp, Tree,
 };
 
-/// Like a volume record, it names its service and may outlive it.
+/// The backups, the standby copy and the data jobs of one slot, or the backups of the swarm's own state. Like a volume
+/// record, it names its service and may outlive it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protection {
     pub id: ProtectionId,
     pub meta: Meta,
-    /// Empty for the swarm's own state.
+    /// The service's name. It is empty for the swarm's own state.
     pub service: String,
     pub slot: u64,
     /// The node that has the current data. It may have been removed.
     pub home: Option<NodeId>,
     /// When the home became unreachable, if it is.
     pub lost_at: Option<Timestamp>,
+    /// The standby copy, once it has a complete snapshot.
     pub standby: Option<Standby>,
     /// The copy that becomes the standby once it has its first snapshot.
     pub next_standby: Option<StagedCopy>,
-    /// The repository and the secret that the labels name.
+    /// The location of the repository that the labels name, and the secret with its credentials.
     pub repository: Option<(String, SecretOrConfigId)>,
     /// The last backup that was created or restored.
     pub backup: Option<RecoveryPoint>,
-    /// No scheduled backup up to this time is outstanding.
+    /// The wall-clock time up to which no scheduled backup is outstanding.
     pub scheduled_until: Timestamp,
+    /// The restore or failover in progress.
     pub switch: Option<Switch>,
-    /// Oldest first.
+    /// The jobs that are queued or issued, oldest first.
     pub jobs: Vec<DataJob>,
 
     /// How each activity ended last.
@@ -54,52 +57,58 @@ impl Protection {
         self.standby.iter().map(|standby| standby.copy).chain(self.next_standby)
     }
 
+    /// Returns the oldest job of an activity, whether it is queued or issued.
     #[must_use]
     pub fn job(&self, activity: Activity) -> Option<&DataJob> {
         self.jobs.iter().find(|job| job.work.activity() == Some(activity))
     }
 }
 
-/// A copy has every write to these trees that was made before this time.
+/// What a backup or a standby copy holds: every write to these trees that was made before this time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryPoint {
     pub at: Timestamp,
     pub trees: Vec<Tree>,
-    /// Empty for a copy that an earlier release has made, and after a restore.
+    /// The identities of the trees. There are none for a copy that an earlier release has made, or after a restore.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: DataIdentities,
 }
 
+/// A complete copy of a slot's data on another node, and what its last snapshot holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standby {
     pub copy: StagedCopy,
     pub point: RecoveryPoint,
 }
 
-/// A restore or a failover in progress.
+/// A restore or a failover in progress, which switches a slot to another copy of its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {
     pub cause: SwitchCause,
     pub stage: SwitchStage,
     /// The home when the switch began.
     pub from: Option<NodeId>,
+    /// The copy that becomes the current data. Its node becomes the home.
     pub to: StagedCopy,
     /// What the copy holds. For a restore, the time is zero until it is prepared.
     pub point: RecoveryPoint,
-    /// The copy got a snapshot after the slot's tasks had stopped.
+    /// Whether the copy got a snapshot after the slot's tasks had stopped.
     pub is_lossless: bool,
 }
 
+/// Why a slot switches to another copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SwitchCause {
     Restore,
-    /// With `is_forced`, the user accepts the loss of writes, and confirms that an unreachable host runs nothing.
+    /// A failover that a user has asked for. With `is_forced`, the user accepts the loss of writes, and confirms that an
+    /// unreachable host runs nothing.
     Failover {
         is_forced: bool,
     },
     AutomaticFailover,
 }
 
+/// The stages of a switch, in order. A failure before `Committed` leaves the current data as it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SwitchStage {
     /// For a failover from a node that is up: its tasks stop, and it sends a last snapshot.
@@ -113,6 +122,7 @@ pub enum SwitchStage {
 }
 
 impl Switch {
+    /// Returns the activity under which the switch's outcome is recorded.
     #[must_use]
     pub fn activity(&self) -> Activity {
         if self.cause == SwitchCause::Restore { Activity::Restore } else { Activity::Failover }
@@ -129,11 +139,15 @@ impl Switch {
     }
 }
 
+/// A kind of work on a slot's data, whose last outcome is recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Activity {
+    /// A test that the repository can be opened.
     Check,
     Backup,
+    /// A read of all data in the repository.
     Verify,
+    /// A snapshot for the standby copy.
     Standby,
     Restore,
     Failover,
@@ -153,6 +167,7 @@ impl fmt::Display for Activity {
     }
 }
 
+/// How an activity ended, and when.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActivityOutcome {
     pub at: Timestamp,
@@ -163,7 +178,7 @@ pub struct ActivityOutcome {
     pub details: DataJobSuccess,
 }
 
-/// What a user asks for.
+/// The work on a slot's data that a user can ask for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProtectionRequest {
     Backup,
@@ -188,16 +203,18 @@ pub struct ProtectionView {
     pub home_name: String,
     pub standby_name: String,
     pub is_home_up: bool,
-    /// The home does not find the current data, so a failover cannot send its last changes.
+    /// Whether the home does not find the current data, so that a failover cannot send its last changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_data_missing: bool,
     /// Why a failover needs the user's word that the old host runs nothing. Empty if it does not.
     pub fence_reason: String,
+    /// The activities in progress.
     pub running: BTreeMap<Activity, ActivityView>,
-    /// Each has `Backup` or `Standby`, and a message.
+    /// What is late or has failed. Each message is filed under `Backup` or `Standby`.
     pub problems: Vec<(Activity, String)>,
 }
 
+/// The state of an activity in progress, for the user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActivityView {
     pub status: String,

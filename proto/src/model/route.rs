@@ -10,47 +10,55 @@ use shoal_syntax::label::{self, LabelError, ROUTE};
 
 use super::{Cidr, Labels};
 
-/// No public CA signs names in these domains.
+/// The domains in which no public CA signs names.
 pub const PRIVATE_DOMAINS: [&str; 8] =
     ["localhost", "internal", "local", "lan", "home.arpa", "test", "example", "invalid"];
 
+/// A host and a path prefix whose HTTP requests the proxy sends to a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// In lower case. A leading `*.` stands for one label.
+    /// The host name, in lower case. A leading `*.` stands for one DNS label.
     pub host: String,
-    /// Without a final slash, and so empty for the whole host.
+    /// The path prefix, without a final slash. It is empty for the whole host.
     pub path: String,
+    /// The port on which the tasks listen.
     pub port: u16,
+    /// Whether clients use HTTPS.
     pub is_tls: bool,
 }
 
-/// The routes of one service.
+/// The routes of one service, and the options that apply to all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteSpec {
     pub routes: Vec<Route>,
+    /// Whether the route's path is removed from a request before a task gets it.
     pub strip_prefix: bool,
-    /// Requests for any other host are redirected to this one.
+    /// The host to which requests for the service's other hosts are redirected.
     pub redirect: Option<String>,
-    /// Names a secret.
+    /// The name of the secret that has the users for HTTP basic authentication.
     pub basic_auth: Option<String>,
-    /// Names a secret.
+    /// The name of the secret that has the user's own certificate and its key.
     pub certificate: Option<String>,
-    /// Empty allows everyone.
+    /// The subnets that clients may come from. An empty list allows everyone.
     pub allow: Vec<Cidr>,
+    /// The largest request body, in bytes.
     pub max_body: Option<u64>,
+    /// Whether a client's requests keep going to the same task.
     pub sticky: bool,
+    /// Whether the proxy speaks HTTP/2 without TLS to the tasks.
     pub h2c: bool,
 }
 
+/// The swarm's settings for the proxy that serves the routes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxySettings {
     pub http_port: u16,
     pub https_port: u16,
-    /// The constraints on the nodes that serve.
+    /// The placement constraints that choose the nodes which serve routes.
     pub nodes: Vec<String>,
     /// The load balancers that may state a client's address.
     pub trusted: Vec<Cidr>,
-    /// Those state it with the PROXY protocol, instead of in headers.
+    /// Whether the trusted load balancers state that address with the PROXY protocol, instead of in headers.
     pub proxy_protocol: bool,
 }
 
@@ -78,7 +86,7 @@ impl Route {
         Ok(Self { host, path: path.trim_end_matches('/').to_owned(), port, is_tls: plain.is_none() })
     }
 
-    /// A route matches whole segments of a normalized path.
+    /// Returns whether the route's prefix matches whole segments of a normalized path.
     #[must_use]
     pub fn matches(&self, path: &str) -> bool {
         path.strip_prefix(&self.path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -105,8 +113,8 @@ impl RouteSpec {
             .filter(|(key, _)| key.strip_prefix(ROUTE).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')))
     }
 
-    /// Returns `None` if the service has no route. An unknown option is an error, because it may be a misspelled
-    /// restriction.
+    /// Reads the routes from a service's labels. Returns `None` if it has none. An unknown option is an error, because
+    /// it may be a misspelled restriction.
     pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
         if !labels.contains_key(ROUTE) {
             return Ok(None);
@@ -152,6 +160,7 @@ impl Default for ProxySettings {
 }
 
 impl ProxySettings {
+    /// The prefix of the swarm's labels for these settings.
     pub const PREFIX: &str = "shoal.proxy.";
 
     /// Reads the settings from the swarm's labels.
@@ -176,11 +185,13 @@ impl ProxySettings {
         Ok(settings)
     }
 
+    /// Returns the HTTP port and the HTTPS port.
     #[must_use]
     pub fn ports(&self) -> [u16; 2] {
         [self.http_port, self.https_port]
     }
 
+    /// Returns whether the address is that of a trusted load balancer.
     #[must_use]
     pub fn trusts(&self, address: IpAddr) -> bool {
         self.trusted.iter().any(|subnet| subnet.contains(address))
