@@ -28,7 +28,6 @@ mod variables;
 mod yaml;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
@@ -36,6 +35,7 @@ use serde_json::{Map, Value};
 use shoal_api::types::{
     DecodeError, Ipam, IpamConfig, NetworkCreateRequest, OneOffSpec, SecretSpec, ServiceSpec, decode_exact,
 };
+use shoal_collections::{SortedMap, SortedSet};
 
 pub(crate) use build::Build;
 use container_file::ContainerFile;
@@ -65,11 +65,11 @@ pub(crate) struct Stack {
     /// In the file's order.
     pub(crate) services: Vec<StackService>,
     /// Keys and options that were present but have no effect in a swarm.
-    pub(crate) ignored: BTreeSet<String>,
+    pub(crate) ignored: SortedSet<String>,
     /// The services of inactive profiles, which a deploy neither changes nor prunes.
     pub(crate) inactive_services: Vec<String>,
     /// The caller's environment, and the variables of `--env-file`.
-    pub(crate) variables: BTreeMap<String, String>,
+    pub(crate) variables: SortedMap<String, String>,
 }
 
 /// A secret or config. Configs use the same spec type, without a driver.
@@ -150,7 +150,7 @@ pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Sta
         configs: decode_section("configs", section("configs"))?,
     };
     let mut stack = Stack { name: context.stack.to_owned(), directory: context.directory.into(), ..Stack::default() };
-    let mut used = BTreeSet::new();
+    let mut used = SortedSet::new();
     for (name, mut value) in services {
         let path = format!("services.{name}");
         if value["image"] == "" {
@@ -198,7 +198,7 @@ fn take_late_keys(document: &mut Value, context: StackContext<'_>) -> Map<String
 
 impl Scope<'_> {
     /// Returns the networks that a deploy creates if they are missing, and the names of the external ones.
-    fn networks_of(&self, used: &BTreeSet<String>) -> (Vec<NetworkCreateRequest>, Vec<String>) {
+    fn networks_of(&self, used: &SortedSet<String>) -> (Vec<NetworkCreateRequest>, Vec<String>) {
         let unnamed = NetworkFile::default();
         let used = used.iter().map(|key| (key, self.networks.get(key).unwrap_or(&unnamed)));
         let (external, own): (Vec<_>, Vec<_>) = used
@@ -256,7 +256,7 @@ fn unused_declaration_keys(document: &Value) -> Vec<String> {
 fn decode_section<T: DeserializeOwned>(
     section: &str,
     entries: Map<String, Value>,
-) -> Result<BTreeMap<String, T>, StackError> {
+) -> Result<SortedMap<String, T>, StackError> {
     let one = |(name, value): (String, Value)| Ok((name.clone(), decode_at(&format!("{section}.{name}"), value)?));
     entries.into_iter().map(one).collect()
 }

@@ -2,10 +2,9 @@
 
 mod logs;
 
-use std::collections::BTreeSet;
-
 use clap::Subcommand;
 use shoal_api::types::{Route, RouteCa, RouteList, RouteRetry};
+use shoal_collections::SortedSet;
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::escape;
@@ -118,8 +117,8 @@ fn row(route: &Route) -> Row {
 }
 
 /// Describes what is wrong with the routes, their certificates and the nodes.
-pub(crate) fn problems(list: &RouteList) -> BTreeSet<String> {
-    let mut problems = BTreeSet::new();
+pub(crate) fn problems(list: &RouteList) -> SortedSet<String> {
+    let mut problems = SortedSet::new();
     for Route { url, host, service, problem, certificate, .. } in &list.routes {
         if !problem.is_empty() {
             problems.insert(format!("route {url}: {problem}: see `shoal route logs {service}`"));

@@ -6,10 +6,9 @@ mod job;
 mod self_test;
 mod x509;
 
-use std::collections::BTreeSet;
-
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
+use shoal_collections::SortedSet;
 use shoal_manager_core::Change;
 use shoal_manager_core::routes::certificates::{
     Action, decide, record_failure, record_later_test, record_success, starting_point,
@@ -39,7 +38,7 @@ async fn run(manager: &ManagerHandle) {
         return;
     }
     let mut jobs = FuturesUnordered::new();
-    let mut running = BTreeSet::new();
+    let mut running = SortedSet::new();
     // It holds at most one round.
     let mut tests = FuturesUnordered::new();
     while let Some(tables) = manager.tables().await {
@@ -110,7 +109,7 @@ async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
 pub async fn retry(
     manager: &ManagerHandle,
     tables: &crate::Tables,
-    hosts: &BTreeSet<&str>,
+    hosts: &SortedSet<&str>,
 ) -> Result<Vec<(String, Option<Timestamp>)>, String> {
     let mut attempts = Vec::new();
     for certificate in shoal_manager_core::routes::certificates::retry(tables, hosts, now()) {

@@ -15,11 +15,11 @@ mod sessions;
 mod view;
 mod write_throttle;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use shoal_collections::SortedMap;
 use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{
     Change, ChangeSet, ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId, Snapshot,
@@ -67,7 +67,7 @@ pub(crate) struct DriverState {
     clock: Clock,
     pub(crate) commits: commit_latency::CommitTimer,
     next_request: u64,
-    pending: BTreeMap<RequestId, oneshot::Sender<RequestResult>>,
+    pending: SortedMap<RequestId, oneshot::Sender<RequestResult>>,
     sessions: Sessions,
     /// Inputs that resulted from performing outputs.
     feedback: Vec<Input>,

@@ -14,10 +14,10 @@ mod subscription_state;
 mod subscription_task;
 mod subscriptions;
 
-use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use shoal_collections::SortedMap;
 use shoal_proto::model::{NodeId, ServiceId, TaskId, Timestamp};
 use tokio::sync::mpsc;
 
@@ -48,7 +48,7 @@ pub struct LogLine {
     /// Warnings about missing output use standard error.
     pub stream: LogStream,
     /// The labels and environment variables that the log options select.
-    pub details: BTreeMap<String, String>,
+    pub details: SortedMap<String, String>,
     /// The line, including its newline if it had one.
     pub text: Bytes,
 }

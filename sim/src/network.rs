@@ -4,8 +4,9 @@
 //! of cuts: two halves, one isolated host, a host that can only send or only receive, or two hosts that cannot reach
 //! each other while a third reaches both.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use shoal_collections::SortedMap;
 
 use crate::rng::SimRng;
 
@@ -84,17 +85,17 @@ impl LinkConditions {
 /// The simulated network.
 #[derive(Debug)]
 pub(crate) struct Network {
-    cuts: BTreeMap<u64, Cut>,
+    cuts: SortedMap<u64, Cut>,
     cuts_created: u64,
     conditions: LinkConditions,
-    pairs: BTreeMap<(HostId, HostId), LinkConditions>,
+    pairs: SortedMap<(HostId, HostId), LinkConditions>,
 }
 
 impl Network {
     /// Creates a network without faults.
     #[must_use]
     pub(crate) fn new() -> Self {
-        Self { cuts: BTreeMap::new(), cuts_created: 0, conditions: LinkConditions::HEALTHY, pairs: BTreeMap::new() }
+        Self { cuts: SortedMap::new(), cuts_created: 0, conditions: LinkConditions::HEALTHY, pairs: SortedMap::new() }
     }
 
     /// Returns whether messages pass from one host to the other.

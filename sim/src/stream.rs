@@ -3,8 +3,9 @@
 //! This module owns the frames in transit and tracks which ends are open. Across a partition frames wait, as with TCP
 //! retransmission, until it heals or one end gives up.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::CloseReason;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, AttachmentSpec, DataJobReports, Departure, ImagePlan, ImageReport, MoveReports,
@@ -49,11 +50,11 @@ pub(crate) enum Up {
     Departure(Departure),
     Reports(Vec<TaskReport>),
     /// With the former backends that still have open requests.
-    Applied(Revision, BTreeSet<TaskId>),
+    Applied(Revision, SortedSet<TaskId>),
     PathFaults(PathFaults),
     Verified(Verification),
     Images(ImageReport),
-    Attachments(BTreeMap<AttachmentId, AttachmentSpec>),
+    Attachments(SortedMap<AttachmentId, AttachmentSpec>),
     Moves(MoveReports),
     DataJobs(DataJobReports),
     LocalVolumes(VolumeReport),

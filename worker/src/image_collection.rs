@@ -1,8 +1,8 @@
 //! Runs the image store's collection of unused images that tasks pulled, and tells it which images to keep.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_image::ImageStore;
 use shoal_proto::model::AssignmentSet;
 use tokio::sync::{Notify, watch};
@@ -38,6 +38,6 @@ impl ImageCollector {
 pub(crate) fn images_to_keep(set: &AssignmentSet) -> Vec<String> {
     let current = set.tasks.values().map(|assigned| &assigned.task.spec.container.image);
     let previous = set.tasks.values().filter_map(|assigned| assigned.rollback_image.as_ref());
-    let distinct: BTreeSet<&String> = current.chain(previous).chain(&set.kept_images).collect();
+    let distinct: SortedSet<&String> = current.chain(previous).chain(&set.kept_images).collect();
     distinct.into_iter().cloned().collect()
 }

@@ -5,10 +5,10 @@
 
 mod process;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{RouteTable, TaskId};
 use shoal_proxy::control::{Channel, Reply, Request};
 
@@ -27,7 +27,7 @@ type Query = (Request, oneshot::Sender<Result<Reply, String>>);
 pub struct ProxyHandle {
     wanted: watch::Sender<Option<Arc<RouteTable>>>,
     progress: watch::Receiver<Progress>,
-    busy_tasks: watch::Receiver<BTreeSet<TaskId>>,
+    busy_tasks: watch::Receiver<SortedSet<TaskId>>,
     queries: mpsc::Sender<Query>,
     urgent: Arc<Notify>,
 }
@@ -63,7 +63,7 @@ impl ProxyHandle {
     }
 
     /// Returns the tasks that have left the routes and still have open requests.
-    pub(crate) fn open_requests(&self) -> watch::Receiver<BTreeSet<TaskId>> {
+    pub(crate) fn open_requests(&self) -> watch::Receiver<SortedSet<TaskId>> {
         self.busy_tasks.clone()
     }
 
@@ -96,7 +96,7 @@ impl Default for ProxyHandle {
         Self {
             wanted: watch::Sender::default(),
             progress: watch::channel(Progress::default()).1,
-            busy_tasks: watch::channel(BTreeSet::new()).1,
+            busy_tasks: watch::channel(SortedSet::new()).1,
             queries: mpsc::channel(1).0,
             urgent: Arc::default(),
         }
@@ -108,7 +108,7 @@ pub(crate) struct ProxySupervisor {
     processes: Processes,
     wanted: watch::Receiver<Option<Arc<RouteTable>>>,
     progress: watch::Sender<Progress>,
-    busy_tasks: watch::Sender<BTreeSet<TaskId>>,
+    busy_tasks: watch::Sender<SortedSet<TaskId>>,
     queries: mpsc::Receiver<Query>,
     urgent: Arc<Notify>,
     channel: Option<Channel>,

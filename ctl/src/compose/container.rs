@@ -1,11 +1,10 @@
 //! Converts the container settings of a stack file's service to the API's container spec.
 
-use std::collections::BTreeMap;
-
 use shoal_api::types::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, HealthConfig, Privileges, SecretReference,
     Ulimit,
 };
+use shoal_collections::SortedMap;
 
 use super::container_file::{
     CommandFile, ContainerFile, CredentialFile, DeviceFile, HealthFile, HostsFile, LongReference, OneOrMore,
@@ -108,7 +107,7 @@ fn variables(variables: Pairs) -> Vec<String> {
         Pairs::List(list) => list,
         map @ Pairs::Map(_) => map.into_map().into_iter().map(|(name, value)| format!("{name}={value}")).collect(),
     };
-    let mut by_name = BTreeMap::new();
+    let mut by_name = SortedMap::new();
     by_name.extend(list.into_iter().map(|variable| (variable_name(&variable).to_owned(), variable)));
     let mut list: Vec<String> = by_name.into_values().collect();
     list.sort_unstable();
@@ -164,7 +163,7 @@ fn reference(
     file: ReferenceFile,
     service: &str,
     section: &'static str,
-    declared: &BTreeMap<String, SecretOrConfigFile>,
+    declared: &SortedMap<String, SecretOrConfigFile>,
     scope: &Scope<'_>,
 ) -> Result<(String, FileTarget), StackError> {
     let file = match file {

@@ -1,8 +1,7 @@
 //! The types that the container settings of a checked stack file are decoded into.
 
-use std::collections::BTreeMap;
-
 use serde::Deserialize;
+use shoal_collections::SortedMap;
 use shoal_syntax::host_access::{Device, HostAccessError};
 
 use super::file::{FileMode, Pairs, Scalar, parsed, truth};
@@ -47,7 +46,7 @@ pub(super) struct ContainerFile {
     pub(super) cap_add: Vec<String>,
     pub(super) cap_drop: Vec<String>,
     pub(super) sysctls: Pairs,
-    pub(super) ulimits: BTreeMap<String, UlimitFile>,
+    pub(super) ulimits: SortedMap<String, UlimitFile>,
     #[serde(deserialize_with = "parsed")]
     pub(super) oom_score_adj: Option<i64>,
     pub(super) volumes: Vec<MountFile>,
@@ -132,7 +131,7 @@ pub(super) struct HealthFile {
 #[serde(untagged)]
 pub(super) enum HostsFile {
     Lines(Vec<String>),
-    ByName(BTreeMap<String, String>),
+    ByName(SortedMap<String, String>),
 }
 
 impl Default for HostsFile {

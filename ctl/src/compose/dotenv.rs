@@ -1,7 +1,7 @@
 //! Parses the variable files of Compose, such as `.env`. Unlike in `docker run --env-file`, values can be quoted, have
 //! comments and use other variables.
 
-use std::collections::BTreeMap;
+use shoal_collections::SortedMap;
 
 use super::variables::expand_text;
 use crate::error::StackError;
@@ -10,8 +10,8 @@ use crate::error::StackError;
 /// that are used without a value.
 pub(crate) fn parse_dotenv(
     text: &str,
-    variables: &mut BTreeMap<String, String>,
-    outer: &BTreeMap<String, String>,
+    variables: &mut SortedMap<String, String>,
+    outer: &SortedMap<String, String>,
     unset: &mut Vec<String>,
 ) -> Result<(), StackError> {
     let mut lines = text.lines().map(|line| line.trim_end_matches('\r')).flat_map(|line| line.split('\r')).zip(1..);
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     fn value(text: &str) -> Result<String, StackError> {
-        let mut variables = BTreeMap::new();
+        let mut variables = SortedMap::new();
         parse_dotenv(text, &mut variables, &[("OUTER".to_owned(), "shell".to_owned())].into(), &mut Vec::new())?;
         Ok(variables["V"].clone())
     }

@@ -1,12 +1,12 @@
 //! The types that a checked stack file is decoded into, except for container settings.
 
-use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use serde::de::{self, Deserializer};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_api::types::{EndpointMode, FailureAction, PortProtocol, PublishMode, RestartCondition, UpdateOrder};
+use shoal_collections::SortedMap;
 
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};
@@ -157,7 +157,7 @@ pub(super) struct LongPort {
 #[serde(untagged)]
 pub(super) enum Attachments {
     Names(Vec<String>),
-    Fields(BTreeMap<String, AttachmentFile>),
+    Fields(SortedMap<String, AttachmentFile>),
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -249,7 +249,7 @@ impl Default for External {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Pairs {
-    Map(BTreeMap<String, Scalar>),
+    Map(SortedMap<String, Scalar>),
     List(Vec<String>),
 }
 
@@ -260,7 +260,7 @@ impl Default for Pairs {
 }
 
 impl Pairs {
-    pub(super) fn into_map(self) -> BTreeMap<String, String> {
+    pub(super) fn into_map(self) -> SortedMap<String, String> {
         let pair = |text: String| match text.split_once('=') {
             Some((key, value)) => (key.to_owned(), value.to_owned()),
             None => (text, String::new()),

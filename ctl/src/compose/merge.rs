@@ -1,9 +1,8 @@
 //! Merges stack files. Maps are merged by key, list entries are replaced by their identity (such as a mount's target),
 //! and other values are overridden. If a value has two syntaxes, both sides are normalized first.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde_json::{Map, Value};
+use shoal_collections::{SortedMap, SortedSet};
 
 use super::DECLARATIONS;
 
@@ -22,7 +21,7 @@ pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
 pub(crate) fn replaced_keys(documents: &[Value]) -> Vec<String> {
     let mut lost = Vec::new();
     for section in DECLARATIONS {
-        let mut declared = BTreeMap::new();
+        let mut declared = SortedMap::new();
         for (name, later) in documents.iter().filter_map(|document| document[section].as_object()).flatten() {
             let earlier = declared.insert(name, later).and_then(Value::as_object);
             let keys = earlier.into_iter().flat_map(Map::keys).filter(|key| later.get(key).is_none());
@@ -166,7 +165,7 @@ fn merge_strings(base: Vec<Value>, overlay: Vec<Value>, identity: fn(&str) -> Op
 fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Value) -> Option<String>) -> Value {
     // An entry replaces only entries of earlier files, never one beside it.
     let key = |entry: &Value| identity(entry).ok_or_else(|| entry.to_string());
-    let replaced: BTreeSet<_> = overlay.iter().map(key).collect();
+    let replaced: SortedSet<_> = overlay.iter().map(key).collect();
     base.retain(|known| !replaced.contains(&key(known)));
     base.extend(overlay);
     Value::Array(base)

@@ -1,9 +1,8 @@
 //! Reads the keys that order a release, `depends_on` and `pre_start`, and sets the defaults of an atomic one.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde_json::{Map, Value};
 use shoal_api::types::{MountType, OneOffSpec, Resources, ServiceSpec, UpdateConfig, UpdateOrder};
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::label::{self, AT_MOST_ONE, DEVICES};
 
 use super::container::command_args;
@@ -17,7 +16,7 @@ use super::{decode_at, shape};
 use crate::error::StackError;
 
 /// For each service, those that it waits for, each with the suffix that names its condition in the label.
-pub(super) type Dependencies = BTreeMap<String, BTreeMap<String, &'static str>>;
+pub(super) type Dependencies = SortedMap<String, SortedMap<String, &'static str>>;
 
 const COMPLETED: &str = ":completed";
 
@@ -25,7 +24,7 @@ const COMPLETED: &str = ":completed";
 pub(super) fn read(
     services: &Map<String, Value>,
     dialect: Dialect,
-    ignored: &mut BTreeSet<String>,
+    ignored: &mut SortedSet<String>,
 ) -> Result<Dependencies, StackError> {
     let mut all = Dependencies::new();
     let mut problems = Vec::new();
@@ -76,12 +75,12 @@ pub(super) fn read(
 /// Returns a chain of dependencies from one service to another.
 fn route(all: &Dependencies, from: &str, to: &str) -> Option<String> {
     let mut open = vec![(from, from.to_owned())];
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     while let Some((name, route)) = open.pop() {
         if name == to {
             return Some(route);
         }
-        let next = all.get(name).into_iter().flat_map(BTreeMap::keys).filter(|next| seen.insert(*next));
+        let next = all.get(name).into_iter().flat_map(SortedMap::keys).filter(|next| seen.insert(*next));
         open.extend(next.map(|next| (next.as_str(), format!("{route} -> {next}"))));
     }
     None

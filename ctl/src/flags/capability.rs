@@ -1,9 +1,9 @@
 //! `--cap-add` and `--cap-drop`: normalizes Linux capability names to the form that the API compares.
 
-use std::collections::BTreeSet;
+use shoal_collections::SortedSet;
 
 /// A set of normalized capability names.
-pub(crate) type Capabilities = BTreeSet<String>;
+pub(crate) type Capabilities = SortedSet<String>;
 
 /// Converts names to upper case with a `CAP_` prefix. `ALL` and `RESET` get no prefix.
 pub(crate) fn normalize(names: &[String]) -> Capabilities {

@@ -1,8 +1,7 @@
 //! Waits until a drained node has no tasks left, or until it is clear that the remaining ones cannot move.
 
-use std::collections::BTreeMap;
-
 use shoal_api::types::{Node, NodeState, Task, TaskState};
+use shoal_collections::SortedMap;
 use tokio::time::Instant;
 
 use crate::error::{Error, Operation, daemon_text};
@@ -58,7 +57,7 @@ async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
     let remaining: Vec<Task> = tasks.into_iter().filter(is_on_node).collect();
     // Tasks of a removed service are about to stop, and that service can no longer be queried.
     let wanted = remaining.iter().filter(|task| task.desired_state < TaskState::Remove);
-    let services: BTreeMap<String, bool> = wanted.map(|task| (task.service_id.clone(), true)).collect();
+    let services: SortedMap<String, bool> = wanted.map(|task| (task.service_id.clone(), true)).collect();
     let all = match services.is_empty() {
         true => Vec::new(),
         false => {

@@ -1,9 +1,8 @@
 //! `shoal route logs`: merges the nodes' access logs.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use shoal_api::types::{AccessLogEntry, AccessLogRequest, ProxyNode};
+use shoal_collections::SortedMap;
 use time::format_description::well_known::Rfc3339;
 
 use crate::error::Error;
@@ -37,9 +36,9 @@ pub(crate) struct LogsArgs {
 pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
     let style = Style::new(Some(&args.format), false);
     let mut request =
-        AccessLogRequest { filter: args.filter.unwrap_or_default(), tail: args.tail, after: BTreeMap::new() };
+        AccessLogRequest { filter: args.filter.unwrap_or_default(), tail: args.tail, after: SortedMap::new() };
     let mut tail = args.tail;
-    let mut errors = BTreeMap::new();
+    let mut errors = SortedMap::new();
     loop {
         let nodes: Vec<ProxyNode> =
             client.post("/shoal/routes/logs", "read the access log").json(&request).fetch().await?;

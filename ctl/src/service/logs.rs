@@ -2,10 +2,9 @@
 //!
 //! The daemon sends one line per frame, preceded by the node, service and task IDs as details.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use shoal_api::types::{Node, Task};
+use shoal_collections::SortedMap;
 use time::OffsetDateTime;
 
 use super::tasks::slot_or_node;
@@ -55,7 +54,7 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
     let call = call.query("ordered", "1").query_if("archived", archived.then_some("1"));
     let mut body =
         call.response().await.map_err(|error| error.or_no_such("task or service", &args.target))?.into_body();
-    let mut prefixer = LinePrefixer { client, args: &args, details: show_details, tasks: BTreeMap::new() };
+    let mut prefixer = LinePrefixer { client, args: &args, details: show_details, tasks: SortedMap::new() };
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         if tty {
@@ -93,13 +92,13 @@ struct LinePrefixer<'a> {
     /// Whether the user asked for details.
     details: bool,
     /// The cached line prefix of each task.
-    tasks: BTreeMap<String, String>,
+    tasks: SortedMap<String, String>,
 }
 
 impl LinePrefixer<'_> {
     async fn with_prefix(&mut self, line: &[u8]) -> Result<Vec<u8>, Error> {
         let parts = split(line, self.args.log.timestamps);
-        let details: BTreeMap<&str, &str> =
+        let details: SortedMap<&str, &str> =
             parts.details.split(',').filter_map(|detail| detail.split_once('=')).collect();
         let id = |kind: &str| details.get(format!("com.docker.swarm.{kind}.id").as_str()).copied().unwrap_or_default();
         let (task, service, node) = (id("task"), id("service"), id("node"));

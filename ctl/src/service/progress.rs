@@ -1,10 +1,10 @@
 //! Evaluates a service's convergence from API responses, producing progress lines and a verdict. This module is pure;
 //! `watch` does the polling and the output.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_api::types::{Service, ServiceMode, Task, TaskState, UpdateState};
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::human::counted;
 use shoal_syntax::reason::UpdateReason;
 
@@ -20,7 +20,7 @@ pub(crate) struct ServicePoll {
     /// The tasks of its current spec.
     pub(crate) tasks: Vec<Task>,
     /// The nodes that are not down.
-    pub(crate) nodes: BTreeSet<String>,
+    pub(crate) nodes: SortedSet<String>,
 }
 
 /// The user's goal, which determines what counts as failure.
@@ -68,9 +68,9 @@ pub(crate) struct Progress {
     converged_since: Option<Duration>,
     regressed: bool,
     /// Tasks that had already ended at the first poll, whose failures are ignored.
-    already_ended: Option<BTreeSet<String>>,
+    already_ended: Option<SortedSet<String>>,
     /// For each position, the tasks that have failed since one last ran there.
-    failures: BTreeMap<TaskPosition, BTreeSet<String>>,
+    failures: SortedMap<TaskPosition, SortedSet<String>>,
 }
 
 /// A task's position in its service: its slot, or its node in a global service.
@@ -83,7 +83,7 @@ enum TaskPosition {
 /// The task counts of one poll.
 struct TaskCounts<'a> {
     /// The most relevant task at each position.
-    positions: BTreeMap<TaskPosition, &'a Task>,
+    positions: SortedMap<TaskPosition, &'a Task>,
     done: usize,
     /// The desired number of tasks. Unknown while a global service has no tasks yet.
     desired: Option<usize>,
@@ -91,7 +91,7 @@ struct TaskCounts<'a> {
 
 impl Progress {
     pub(crate) fn new(goal: Goal) -> Self {
-        Self { goal, converged_since: None, regressed: false, already_ended: None, failures: BTreeMap::new() }
+        Self { goal, converged_since: None, regressed: false, already_ended: None, failures: SortedMap::new() }
     }
 
     /// Returns whether the service is currently converged, even if the monitor period has not passed yet.
@@ -200,7 +200,7 @@ impl Progress {
                 self.failures.remove(position);
             }
         }
-        let exceeds_limit = |ids: &BTreeSet<String>| ids.len() >= FAILURES_MAX;
+        let exceeds_limit = |ids: &SortedSet<String>| ids.len() >= FAILURES_MAX;
         let Some((position, ids)) = self.failures.iter().find(|(_, ids)| exceeds_limit(ids)) else {
             return Verdict::Wait;
         };
@@ -302,7 +302,7 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
     if counts.positions.values().filter(is_live).count() >= desired {
         return None;
     }
-    let mut newest: BTreeMap<TaskPosition, &Task> = BTreeMap::new();
+    let mut newest: SortedMap<TaskPosition, &Task> = SortedMap::new();
     for task in poll.tasks.iter().filter(|task| is_relevant(poll, task, job)) {
         let known = newest.entry(task_position(service, task)).or_insert(task);
         if task.created_at > known.created_at {
@@ -343,7 +343,7 @@ fn is_job(service: &Service) -> bool {
 fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
     let mode = &poll.service.spec.mode;
     let job = is_job(&poll.service);
-    let mut positions: BTreeMap<TaskPosition, &Task> = BTreeMap::new();
+    let mut positions: SortedMap<TaskPosition, &Task> = SortedMap::new();
     for task in poll.tasks.iter().filter(|task| is_relevant(poll, task, job)) {
         let entry = positions.entry(task_position(&poll.service, task)).or_insert(task);
         // Lower states win, because the current task matters more than finished ones.

@@ -4,10 +4,10 @@
 //! Service names have no dots, so the first dot ends the service. Only [`Selection::fetch`] calls the daemon.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::fmt;
 
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
+use shoal_collections::SortedMap;
 use shoal_syntax::reason::ErrorCode;
 
 use super::progress::is_by_node;
@@ -55,7 +55,7 @@ pub(super) struct Selection {
     /// The slot, node or task that the reference names within the service.
     suffix: Option<String>,
     tasks: Vec<Task>,
-    nodes: BTreeMap<String, Node>,
+    nodes: SortedMap<String, Node>,
 }
 
 impl Selection {
@@ -167,7 +167,7 @@ impl Selection {
 
     fn not_running(&self) -> Error {
         let name = &self.service.spec.name;
-        let mut counts = BTreeMap::new();
+        let mut counts = SortedMap::new();
         for task in self.named() {
             *counts.entry(task.status.state).or_insert(0) += 1;
         }

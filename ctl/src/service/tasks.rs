@@ -1,10 +1,9 @@
 //! Lists tasks for `service ps` and `node ps`, grouped by slot or node, with the newest task first and earlier ones
 //! below it.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use shoal_api::types::{Node, Service, ServiceMode, Task};
+use shoal_collections::SortedMap;
 use time::OffsetDateTime;
 
 use super::progress::is_by_node;
@@ -94,10 +93,10 @@ pub(crate) async fn render_tasks(client: &Client, flags: &TaskListFlags, filters
 /// Service and node names by ID. An unknown object is shown by its ID.
 #[derive(Default)]
 struct Names {
-    services: BTreeMap<String, String>,
-    nodes: BTreeMap<String, String>,
+    services: SortedMap<String, String>,
+    nodes: SortedMap<String, String>,
     /// Service modes by service ID.
-    modes: BTreeMap<String, ServiceMode>,
+    modes: SortedMap<String, ServiceMode>,
 }
 
 impl Names {
@@ -231,7 +230,7 @@ mod tests {
         let names = Names {
             services: [("s".to_owned(), "web".to_owned())].into(),
             nodes: [("n".to_owned(), "host1".to_owned())].into(),
-            modes: BTreeMap::new(),
+            modes: SortedMap::new(),
         };
         let tasks = vec![
             task("tasktasktask10", 10, 50, TaskState::Running, ""),

@@ -1,9 +1,9 @@
 //! Reads stack files, and the files that they name in `include` and `extends`.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use shoal_collections::SortedMap;
 
 use crate::compose::{self, Dialect, TagPath, take, texts};
 use crate::error::{Error, StackError};
@@ -11,7 +11,7 @@ use crate::input;
 use crate::limits::{SPEC_BYTES_MAX, STACK_DEPTH_MAX, STACK_REFERENCES_MAX};
 use crate::output::console::note;
 
-pub(super) type Variables = BTreeMap<String, String>;
+pub(super) type Variables = SortedMap<String, String>;
 
 #[derive(Default)]
 pub(super) struct Reader {

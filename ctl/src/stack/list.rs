@@ -1,9 +1,8 @@
 //! `shoal stack ls`, `ps` and `services`.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use shoal_api::types::{Service, Task};
+use shoal_collections::SortedMap;
 
 use super::members::stack_filters;
 use super::name::name;
@@ -36,14 +35,14 @@ pub(crate) struct ServicesArgs {
 }
 
 pub(super) async fn list(flags: &FormatArgs, client: &Client) -> Result<u8, Error> {
-    let filters = Filters::from([("label".to_owned(), BTreeMap::from([(STACK_LABEL.to_owned(), true)]))]);
+    let filters = Filters::from([("label".to_owned(), SortedMap::from([(STACK_LABEL.to_owned(), true)]))]);
     let services: Vec<Service> = client.get("/services", "list the services").filters(&filters).fetch().await?;
     print_formatted(&listing(&services).render(&Style::new(flags.format.as_deref(), false))?)?;
     Ok(EXIT_SUCCESS)
 }
 
 fn listing(services: &[Service]) -> Listing {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut counts: SortedMap<&str, usize> = SortedMap::new();
     for stack in services.iter().filter_map(|service| service.spec.labels.get(STACK_LABEL)) {
         *counts.entry(stack).or_default() += 1;
     }

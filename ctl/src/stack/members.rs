@@ -1,9 +1,8 @@
 //! Finds a stack's objects in the swarm by their label.
 
-use std::collections::BTreeMap;
-
 use serde::de::DeserializeOwned;
 use shoal_api::types::{NetworkResource, ReleaseRequest, Secret, Service};
+use shoal_collections::SortedMap;
 use shoal_syntax::label::ONE_OFF_OF;
 
 use crate::compose::STACK_LABEL;
@@ -59,5 +58,5 @@ async fn labelled<T: DeserializeOwned>(
 
 /// Returns the filters that select a stack's objects.
 pub(super) fn stack_filters(stack: &str) -> Filters {
-    Filters::from([("label".to_owned(), BTreeMap::from([(format!("{STACK_LABEL}={stack}"), true)]))])
+    Filters::from([("label".to_owned(), SortedMap::from([(format!("{STACK_LABEL}={stack}"), true)]))])
 }

@@ -1,10 +1,9 @@
 //! Turns a stack into the request for its release: reads its data and environment files, and checks its references.
 
-use std::collections::BTreeMap;
-
 use shoal_api::types::{
     NetworkResource, ReleaseRequest, ReleaseService, ReplicatedService, Secret, SecretSpec, ServiceMode, ServiceSpec,
 };
+use shoal_collections::SortedMap;
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
@@ -115,7 +114,7 @@ pub(super) fn read_data(name: &str, source: &DataSource, variables: &Variables) 
 pub(super) async fn find_existing(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<Vec<Secret>, Error> {
     let wanted = kind.choose(&request.secrets, &request.configs);
     let referred = request.services.iter().flat_map(|service| kind.names_in(&service.spec));
-    let names: BTreeMap<String, bool> =
+    let names: SortedMap<String, bool> =
         referred.chain(wanted.iter().map(|spec| spec.name.clone())).map(|name| (name, true)).collect();
     if names.is_empty() {
         return Ok(Vec::new());

@@ -3,7 +3,6 @@
 //! `shoal` writes only the credentials in `config.json`, and a context's list of managers. A file that exists but cannot be read or parsed is an error,
 //! because ignoring it could send a command to the wrong daemon.
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
@@ -13,6 +12,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
+use shoal_collections::SortedMap;
 use shoal_fs::{AtomicFile, Durability};
 
 use crate::error::Error;
@@ -76,7 +76,7 @@ impl ConfigDir {
         #[derive(Deserialize)]
         struct Metadata {
             #[serde(rename = "Endpoints")]
-            endpoints: BTreeMap<String, Value>,
+            endpoints: SortedMap<String, Value>,
             #[serde(rename = "Metadata", default)]
             fields: Value,
         }

@@ -4,11 +4,11 @@
 //! objects differ afterwards, so that a delta holds nothing else.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::Serialize;
 use shoal_api::types::{EventMessage, NodeRole, TaskState, User};
+use shoal_collections::{SortedMap, SortedSet};
 
 use super::history::{Event, History};
 use super::stale::{Selection, Stale, TaskSelection};
@@ -36,9 +36,9 @@ pub(super) struct Model {
 
 #[derive(Debug)]
 struct Table<T> {
-    objects: BTreeMap<String, T>,
+    objects: SortedMap<String, T>,
     /// The objects that were added, changed or removed since the last delta.
-    changed: BTreeSet<String>,
+    changed: SortedSet<String>,
 }
 
 #[derive(Serialize)]
@@ -191,14 +191,14 @@ impl Model {
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self { objects: BTreeMap::new(), changed: BTreeSet::new() }
+        Self { objects: SortedMap::new(), changed: SortedSet::new() }
     }
 }
 
 impl<T: PartialEq> Table<T> {
     /// Stores the listed objects, and removes the selected ones that are not listed.
     fn replace(&mut self, is_selected: impl Fn(&T) -> bool, listed: impl Iterator<Item = (String, T)>) {
-        let listed: BTreeMap<String, T> = listed.collect();
+        let listed: SortedMap<String, T> = listed.collect();
         self.objects.retain(|id, object| {
             let is_removed = is_selected(object) && !listed.contains_key(id);
             if is_removed {

@@ -1,6 +1,5 @@
 //! Runs `shoal ui` against a fake swarm, and sends it a browser's requests.
 
-use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
@@ -10,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use shoal_collections::SortedMap;
 
 use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok};
 
@@ -80,12 +80,12 @@ pub(crate) struct Dashboard {
     swarm: Arc<Mutex<Swarm>>,
     stdout: BufReader<ChildStdout>,
     /// The headers that every request has, unless it overrides them.
-    headers: BTreeMap<String, String>,
+    headers: SortedMap<String, String>,
 }
 
 pub(crate) struct Reply {
     pub(crate) status: u16,
-    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) headers: SortedMap<String, String>,
     body: BufReader<TcpStream>,
 }
 

@@ -10,8 +10,7 @@
 mod bootstrap;
 mod route;
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::model::{RaftConfig, Timestamp};
 
 use crate::leader::{LeaderInit, LeaderState};
@@ -36,7 +35,7 @@ pub struct ControlPlane {
     /// Why the plane has halted. Once this is set, the Raft node is ahead of the store and must not be driven again.
     halted: Option<String>,
     /// When a message from each other member was last received.
-    last_contact: BTreeMap<u64, Timestamp>,
+    last_contact: SortedMap<u64, Timestamp>,
     reported_leadership: Option<Leadership>,
     reported_members: Vec<Member>,
     /// The log index at which `reported_members` was last checked.
@@ -63,7 +62,7 @@ impl ControlPlane {
             tables,
             leader: None,
             halted: None,
-            last_contact: BTreeMap::new(),
+            last_contact: SortedMap::new(),
             reported_leadership: None,
             reported_members: Vec::new(),
             members_checked_at: None,

@@ -1,10 +1,10 @@
 //! Tracks what needs reconciling. It is derived from store changes, so that the cost of a round is proportional to what
 //! changed.
 
-use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{Node, NodeId, Protection, Service, ServiceId, Task, TaskState, VolumeId, VolumeRecord};
 
 use crate::limits::SWEEP_WORK;
@@ -17,17 +17,17 @@ use crate::store::{Change, Difference, Slot, SlotKey, Tables};
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     /// Services to orchestrate.
-    pub(crate) services: BTreeSet<ServiceId>,
+    pub(crate) services: SortedSet<ServiceId>,
     /// The service taken last, so that the next round resumes after it.
     taken: Option<ServiceId>,
     /// Slots whose task history may need trimming.
-    pub(crate) slots: BTreeSet<SlotKey>,
+    pub(crate) slots: SortedSet<SlotKey>,
     /// Nodes whose tasks may no longer fit.
-    pub(crate) nodes: BTreeSet<NodeId>,
+    pub(crate) nodes: SortedSet<NodeId>,
     /// Cluster volumes whose users or publications may need updating.
-    pub(crate) volumes: BTreeSet<VolumeId>,
+    pub(crate) volumes: SortedSet<VolumeId>,
     /// Nodes whose volume records may differ from their reports.
-    pub(crate) volume_nodes: BTreeSet<NodeId>,
+    pub(crate) volume_nodes: SortedSet<NodeId>,
     /// Check whether the swarm should begin to store volume records.
     pub(crate) volume_upgrade: bool,
     /// Run the allocator.

@@ -13,9 +13,9 @@ mod secret_driver;
 mod secrets;
 mod session;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     NetworkId, Node, NodeId, NodeState, Protection, ROUTE, Revision, SecretOrConfigId, Service, ServiceId, Task,
@@ -40,16 +40,16 @@ use session::{FlushContext, Session, StaleAssignments};
 /// All worker sessions of a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Dispatcher {
-    sessions: BTreeMap<NodeId, Session>,
+    sessions: SortedMap<NodeId, Session>,
     discovery: Discovery,
     routes: Routes,
     /// The workers that have pending changes or have not been sent anything yet. Others are skipped when flushing.
-    pending_nodes: BTreeSet<NodeId>,
+    pending_nodes: SortedSet<NodeId>,
     /// The pending changes include more than new tasks, so they should be sent without batching delay.
     is_urgent: bool,
     drains: Drains,
     /// The nodes that their peers cannot reach.
-    suspects: BTreeSet<NodeId>,
+    suspects: SortedSet<NodeId>,
     driver_requests: DriverRequests,
     /// The number of data-path verifications requested so far.
     verifications: u64,
@@ -99,7 +99,7 @@ impl Dispatcher {
 
     /// Records that the worker has applied this revision in its kernel, and to which former backends its proxy still has
     /// requests open.
-    pub(crate) fn applied(&mut self, node: NodeId, revision: Revision, open_requests: BTreeSet<TaskId>) {
+    pub(crate) fn applied(&mut self, node: NodeId, revision: Revision, open_requests: SortedSet<TaskId>) {
         for (task, host) in self.drains.set_open_requests(node, open_requests) {
             self.is_urgent = true;
             self.mark_stale(host, |stale| stale.tasks.insert(task));
@@ -145,7 +145,7 @@ impl Dispatcher {
     }
 
     /// Sets the nodes that get no new connections because their peers cannot reach them.
-    pub(crate) fn set_suspects(&mut self, suspects: BTreeSet<NodeId>, tables: &Tables) {
+    pub(crate) fn set_suspects(&mut self, suspects: SortedSet<NodeId>, tables: &Tables) {
         let changed: Vec<NodeId> = self.suspects.symmetric_difference(&suspects).copied().collect();
         self.suspects = suspects;
         self.is_urgent |= !changed.is_empty();
@@ -199,7 +199,7 @@ impl Dispatcher {
 
     fn on_protection_change(&mut self, object: &Difference<Protection>, tables: &Tables) {
         let versions = || object.before.iter().chain(&object.after);
-        let mut with_stale_tasks = BTreeSet::new();
+        let mut with_stale_tasks = SortedSet::new();
         for job in versions().flat_map(|object| &object.jobs) {
             job.nodes().for_each(|node| self.mark_stale(node, |stale| stale.data_jobs = true));
             if job.work.renames_trees() {
@@ -275,7 +275,7 @@ impl Dispatcher {
         let snapshot = |node: &Node| (node.attachments.clone(), node.status.state == NodeState::Down);
         let [was, is] = [&difference.before, &difference.after].map(|node| node.as_deref().map(snapshot));
         let versions = [&was, &is].map(|snapshot| snapshot.as_ref().map(|(attachments, _)| attachments.values()));
-        let networks: BTreeSet<NetworkId> =
+        let networks: SortedSet<NetworkId> =
             versions.into_iter().flatten().flatten().map(|attachment| attachment.spec.network).collect();
         if was == is || networks.is_empty() {
             return;
@@ -287,7 +287,7 @@ impl Dispatcher {
     fn on_service_change(&mut self, service: &Difference<Service>, tables: &Tables) {
         let Some(id) = service.id(|service| service.id) else { return };
         let versions = [service.before.as_deref(), service.after.as_deref()];
-        let networks: BTreeSet<NetworkId> =
+        let networks: SortedSet<NetworkId> =
             versions.into_iter().flatten().flat_map(|service| assignments::networks_of(tables, service)).collect();
         let [before, after] = versions.map(|service| {
             let route = service.and_then(|service| Some((service.spec.labels.get(ROUTE)?, update_state(service))));
@@ -325,7 +325,7 @@ impl Dispatcher {
         let addresses = |task: &Task| assignments::task_addresses(task).collect::<Vec<_>>();
         let [was, is] = versions.map(|task| task.map(addresses).unwrap_or_default());
         if was != is {
-            let peers: BTreeSet<(NetworkId, NodeId)> =
+            let peers: SortedSet<(NetworkId, NodeId)> =
                 was.iter().chain(&is).map(|(network, node, _)| (*network, *node)).collect();
             for (_, node) in &peers {
                 // The node may now need one network more or fewer.
@@ -342,7 +342,7 @@ impl Dispatcher {
             |task: &Task| is_backend(task).then(|| (task.status.ports.listening, task.status.ports.routed.clone()));
         let [was_backend, is_backend] = versions.map(|task| task.and_then(backend_ports));
         if was_backend != is_backend {
-            let networks: BTreeSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();
+            let networks: SortedSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();
             self.is_urgent = true;
             self.discovery.stale.services.insert(service);
             self.discovery.stale.names.extend(networks.iter().map(|network| (*network, service)));

@@ -21,8 +21,9 @@ mod sessions;
 mod throttle;
 mod verification;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use shoal_collections::SortedMap;
 use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, SecretOrConfigId, ServiceId, Timestamp};
 
 use crate::dirty::{Dirty, Sweep};
@@ -68,7 +69,7 @@ pub(crate) struct LeaderState {
     /// Commands that are proposed but not yet committed, in log order.
     inflight: VecDeque<crate::ChangeSet>,
     /// Replies that wait for their log entry to commit, by index.
-    pending: BTreeMap<u64, Vec<(RequestId, PendingReply)>>,
+    pending: SortedMap<u64, Vec<(RequestId, PendingReply)>>,
     /// Replies to committed changes that wait for every node to apply them.
     barriers: Vec<Barrier>,
     verifications: Vec<PendingVerification>,
@@ -89,7 +90,7 @@ pub(crate) struct LeaderState {
     /// The offsets of the workers' clocks from this manager's.
     clock_offsets: ClockOffsets,
     /// When each service must next be reconciled even if nothing changes.
-    timers: BTreeMap<ServiceId, Timestamp>,
+    timers: SortedMap<ServiceId, Timestamp>,
     full_pass_at: Timestamp,
     releases_due: Timestamp,
     protection: crate::backups::controller::Controller,
@@ -168,7 +169,7 @@ impl LeaderState {
             random,
             prepared: VecDeque::new(),
             inflight: VecDeque::new(),
-            pending: BTreeMap::new(),
+            pending: SortedMap::new(),
             barriers: Vec::new(),
             verifications: Vec::new(),
             dry_runs: DryRuns::default(),
@@ -177,7 +178,7 @@ impl LeaderState {
             cursor: AllocatorCursor::default(),
             fault_reports: FaultReports::default(),
             clock_offsets: ClockOffsets::default(),
-            timers: BTreeMap::new(),
+            timers: SortedMap::new(),
             full_pass_at: now + FULL_PASS_PERIOD,
             releases_due: now,
             protection: Default::default(),

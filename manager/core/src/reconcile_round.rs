@@ -3,9 +3,9 @@
 //! This module owns that order. The [`ReconcileTarget`] decides where the steps go: to the leader's pending state and
 //! from there to the log, or to a dry-run copy.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{Move, NodeId, Service, ServiceId, ServiceMode, Timestamp, Volume, VolumeId};
 
 use crate::dirty::Dirty;
@@ -65,7 +65,7 @@ pub(crate) type ReconcileFn<F> = fn(&mut F, ServiceId, usize) -> Result<bool, <F
 /// stays dirty.
 pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
     reconcile_volume_records(target, dirty)?;
-    let (mut changed, mut unfinished) = (BTreeSet::new(), BTreeSet::new());
+    let (mut changed, mut unfinished) = (SortedSet::new(), SortedSet::new());
     while let Some(service) = dirty.take_service() {
         changed.insert(service);
         if !target.reconcile_throttled(service, orchestrate)? {
@@ -109,7 +109,7 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
 }
 
 /// Runs only the part of a round that replaces tasks that lost their node and schedules the replacements.
-pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSet<ServiceId>) -> Result<(), F::Stop> {
+pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: SortedSet<ServiceId>) -> Result<(), F::Stop> {
     for id in services {
         let Some(service) = target.tables().service(id).cloned() else { continue };
         let plan = restart::decide(target.tables(), &service, target.now());
@@ -159,7 +159,7 @@ fn reconcile_moves<F: ReconcileTarget>(target: &mut F) -> Result<(), F::Stop> {
 
 fn reconcile_volumes<F: ReconcileTarget>(
     target: &mut F,
-    volumes: &BTreeSet<VolumeId>,
+    volumes: &SortedSet<VolumeId>,
     decide: fn(&Tables, &Volume) -> Plan,
 ) -> Result<(), F::Stop> {
     for id in volumes {
@@ -233,7 +233,7 @@ fn reconcile_slots(tables: &Tables, service: &Arc<Service>, steps_max: usize) ->
 
 /// Runs the allocator for changed services, for those whose allocation failed earlier, and for nodes, attachments and
 /// tasks. Returns false if there was more work than fits in one plan.
-fn allocate<F: ReconcileTarget>(target: &mut F, mut services: BTreeSet<ServiceId>) -> Result<bool, F::Stop> {
+fn allocate<F: ReconcileTarget>(target: &mut F, mut services: SortedSet<ServiceId>) -> Result<bool, F::Stop> {
     services.extend(&target.cursor().starved);
     for id in services {
         if let Some(service) = target.tables().service(id).cloned() {
@@ -259,7 +259,7 @@ fn run_allocator<F: ReconcileTarget>(
     target.perform(plan).map(|()| is_complete)
 }
 
-fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> Result<(), F::Stop> {
+fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut SortedSet<NodeId>) -> Result<(), F::Stop> {
     while let Some(id) = nodes.pop_first() {
         let Some(node) = target.tables().node(id) else { continue };
         let plan = constraint_enforcer::decide(target.tables(), node);
@@ -271,7 +271,7 @@ fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> 
     Ok(())
 }
 
-fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut BTreeSet<SlotKey>) -> Result<(), F::Stop> {
+fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut SortedSet<SlotKey>) -> Result<(), F::Stop> {
     while let Some(slot) = slots.pop_first() {
         let mut plan = reaper::decide(target.tables(), slot);
         if target.tables().has_volume_records() {

@@ -2,10 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "tests may panic")]
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::{Answer, ControlPlane, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -17,29 +18,29 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// The control planes by Raft ID, and the inputs in flight.
 struct Managers {
-    planes: BTreeMap<u64, ControlPlane>,
+    planes: SortedMap<u64, ControlPlane>,
     now: Timestamp,
     /// How far each manager's clock is ahead.
-    ahead: BTreeMap<u64, Duration>,
+    ahead: SortedMap<u64, Duration>,
     /// The managers that are partitioned and suspended.
-    suspended: BTreeSet<u64>,
+    suspended: SortedSet<u64>,
     /// Managers that receive service specs with an enum variant that they do not know.
-    outdated: BTreeSet<u64>,
+    outdated: SortedSet<u64>,
     inputs: VecDeque<(u64, Input)>,
-    replies: BTreeMap<RequestId, Result<Answer, ControlError>>,
+    replies: SortedMap<RequestId, Result<Answer, ControlError>>,
     requests: u64,
 }
 
 impl Managers {
     fn swarm() -> Self {
         let mut managers = Self {
-            planes: BTreeMap::new(),
+            planes: SortedMap::new(),
             now: Timestamp(1_700_000_000_000_000_000),
-            ahead: BTreeMap::new(),
-            suspended: BTreeSet::new(),
-            outdated: BTreeSet::new(),
+            ahead: SortedMap::new(),
+            suspended: SortedSet::new(),
+            outdated: SortedSet::new(),
             inputs: VecDeque::new(),
-            replies: BTreeMap::new(),
+            replies: SortedMap::new(),
             requests: 0,
         };
         managers.start(1, 1);

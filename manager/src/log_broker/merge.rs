@@ -1,14 +1,15 @@
 //! Merges the lines of several nodes by time. It holds at most one batch of each node.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NodeId;
 
 use super::LogLine;
 
 /// No queue is empty.
 #[derive(Debug, Default)]
-pub(super) struct Merge(BTreeMap<NodeId, VecDeque<LogLine>>);
+pub(super) struct Merge(SortedMap<NodeId, VecDeque<LogLine>>);
 
 impl Merge {
     pub(super) fn is_empty(&self) -> bool {
@@ -27,7 +28,7 @@ impl Merge {
 
     /// Takes the earliest lines until one node has no more, because its next batch may hold the next line.
     pub(super) fn take(&mut self) -> Vec<LogLine> {
-        let mut heads: BTreeSet<_> =
+        let mut heads: SortedSet<_> =
             self.0.iter().filter_map(|(node, queue)| Some((queue.front()?.time, *node))).collect();
         let mut lines = Vec::new();
         while let Some((_, node)) = heads.pop_first()

@@ -1,11 +1,10 @@
 //! The API's event feed, which merges local events from the worker with swarm events from the managers.
 
-use std::collections::BTreeMap;
-
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::{EventActor, EventMessage, Timestamp};
 use shoal_api::{ApiError, EventFeed};
+use shoal_collections::SortedMap;
 use shoal_engine::events::{LocalEvent, LocalEventKind};
 use shoal_syntax::human::counted;
 use shoal_worker::WorkerHandle;
@@ -69,7 +68,7 @@ fn local_message(event: LocalEvent) -> EventMessage {
         LocalEventKind::Volume => "volume",
     };
     let seconds = event.time.0.div_euclid(1_000_000_000);
-    let attributes: BTreeMap<String, String> = event.attributes;
+    let attributes: SortedMap<String, String> = event.attributes;
     EventMessage {
         kind: kind.to_owned(),
         action: event.action,

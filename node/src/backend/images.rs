@@ -2,7 +2,6 @@
 
 mod pinning;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use async_trait::async_trait;
@@ -13,6 +12,7 @@ use shoal_api::types::{
     ProgressMessage,
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::chain;
 use shoal_image::{
     self as image, ImageError, ImageFilters, ImageId, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
@@ -56,7 +56,7 @@ impl ImageBackend for Images {
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError> {
         let filters = image_filters(&query)?;
         let records = self.worker.images().list(&filters).map_err(|error| image_error(&error))?;
-        let shared_sizes = if query.shared_size { self.worker.images().shared_sizes() } else { BTreeMap::new() };
+        let shared_sizes = if query.shared_size { self.worker.images().shared_sizes() } else { SortedMap::new() };
         let containers = self.worker.containers().list();
         let summaries = records.into_iter().map(|record| {
             let users = containers.iter().filter(|view| view.record.image_id == record.id.as_str()).count();
@@ -114,7 +114,7 @@ impl ImageBackend for Images {
 
 impl Images {
     /// Returns the images that the leader relies on this node to keep.
-    pub(super) fn kept_for_swarm(&self) -> BTreeSet<ImageId> {
+    pub(super) fn kept_for_swarm(&self) -> SortedSet<ImageId> {
         let find = |name: &String| self.worker.images().find_by_digest(Reference::parse(name).ok()?.digest()?);
         self.worker.assignments().kept_images.iter().filter_map(find).collect()
     }

@@ -1,6 +1,5 @@
 //! API backend for services and their tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -13,6 +12,7 @@ use shoal_api::{
     ApiError, Caller, ImageBackend, LogFeed, LogsQuery, RegistryAuthFrom, ServiceBackend, ServiceCreateQuery,
     ServiceListQuery, ServiceUpdateQuery,
 };
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager::rotation;
 use shoal_proto::model::{
     self, AUTOSCALE, ControlRequest, Network, NetworkId, PullCredentials, Rollback, Sensitive, ServiceMode,
@@ -239,7 +239,7 @@ impl Services {
         view: ServiceView,
         with_status: bool,
         defaults: Defaults,
-        networks: &BTreeMap<NetworkId, Network>,
+        networks: &SortedMap<NetworkId, Network>,
     ) -> Service {
         let mut service = convert::service(view, with_status, defaults, networks);
         if let Ok(address) = self.swarm.view().address.parse() {
@@ -290,7 +290,7 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
 
 fn task_filter(filters: &Filters) -> Result<TaskFilter, ApiError> {
     let all = |key: &str| filters.values(key).map(str::to_owned).collect::<Vec<_>>();
-    let desired = filters.values("desired-state").map(desired_state).collect::<Result<BTreeSet<_>, _>>()?;
+    let desired = filters.values("desired-state").map(desired_state).collect::<Result<SortedSet<_>, _>>()?;
     Ok(TaskFilter {
         services: all("service"),
         nodes: all("node"),

@@ -2,10 +2,10 @@
 //!
 //! A node that fails or is silent gets an entry with an error, and delays the response only until a common deadline.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use shoal_collections::{SortedMap, SortedSet};
 
 use nix::sys::statvfs::statvfs;
 
@@ -58,7 +58,7 @@ impl SwarmUsageBackend for SwarmUsage {
         });
         let mut nodes: Vec<NodeStats> = nodes.collect();
         if tasks.listed && !Caller::current().rights.has(Right::View, None) {
-            let visible: BTreeSet<String> =
+            let visible: SortedSet<String> =
                 control.services().await?.iter().map(|view| view.service.id.to_string()).collect();
             nodes.iter_mut().for_each(|node| node.tasks.retain(|task| visible.contains(&task.service_id)));
         }
@@ -115,7 +115,7 @@ impl SwarmUsageBackend for SwarmUsage {
     }
 
     async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError> {
-        let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        let mut users: SortedMap<String, SortedSet<String>> = SortedMap::new();
         for view in self.worker.containers().list() {
             for volume in view.record.mounts.iter().filter_map(|mount| mount.volume()) {
                 users.entry(volume.to_owned()).or_default().insert(view.record.name.clone());
@@ -125,10 +125,10 @@ impl SwarmUsageBackend for SwarmUsage {
         let local = store.list().map_err(volume_error)?;
         let (plugin_volumes, mut warnings) = store.list_in_plugins(&users.keys().cloned().collect()).await;
         warnings.extend(store.unreadable());
-        let sizes = if measure { self.volume_sizes(&local, &mut warnings).await } else { BTreeMap::new() };
+        let sizes = if measure { self.volume_sizes(&local, &mut warnings).await } else { SortedMap::new() };
         let local = local.into_iter().map(|volume| ((volume.name, "local".to_owned()), volume.labels));
         let in_plugins = plugin_volumes.into_iter().map(|it| ((it.volume.name, it.volume.driver), it.volume.labels));
-        let all: BTreeMap<_, _> = local.chain(in_plugins).collect();
+        let all: SortedMap<_, _> = local.chain(in_plugins).collect();
         let volumes = all.into_iter().map(|((name, driver), labels)| NodeVolume {
             containers: users.get(&name).into_iter().flatten().cloned().collect(),
             labels: labels.into_iter().collect(),
@@ -152,9 +152,9 @@ impl SwarmUsageBackend for SwarmUsage {
 
 impl SwarmUsage {
     /// Measures volumes until [`VOLUME_SIZES_TIMEOUT`] has passed, and then adds a warning.
-    async fn volume_sizes(&self, volumes: &[Volume], warnings: &mut Vec<String>) -> BTreeMap<String, u64> {
+    async fn volume_sizes(&self, volumes: &[Volume], warnings: &mut Vec<String>) -> SortedMap<String, u64> {
         let deadline = Instant::now() + VOLUME_SIZES_TIMEOUT;
-        let mut sizes = BTreeMap::new();
+        let mut sizes = SortedMap::new();
         for volume in volumes {
             let store = self.worker.volumes().clone();
             let measured = volume.clone();
@@ -183,7 +183,7 @@ async fn select_nodes(control: &ControlClient, references: &[String]) -> Result<
     if references.is_empty() {
         return Ok(control.nodes().await?.into_iter().map(|view| view.node).collect());
     }
-    let mut nodes = BTreeMap::new();
+    let mut nodes = SortedMap::new();
     for reference in references {
         let node = control.node(reference).await?.node;
         nodes.insert(node.id, node);
@@ -198,9 +198,9 @@ async fn keep_nodes_that_run(
 ) -> Result<(), ApiError> {
     let tasks = control.tasks(TaskFilter { services, ..TaskFilter::default() }).await?;
     let started = || tasks.iter().filter(|task| matches!(task.status.state, TaskState::Starting | TaskState::Running));
-    let with_task: BTreeSet<_> = started().filter_map(|task| task.node).collect();
+    let with_task: SortedSet<_> = started().filter_map(|task| task.node).collect();
     let wanted = started().filter(|task| task.desired < TaskState::Shutdown);
-    let with_wanted_task: BTreeSet<_> = wanted.filter_map(|task| task.node).collect();
+    let with_wanted_task: SortedSet<_> = wanted.filter_map(|task| task.node).collect();
     // A node that is down cannot report that its replaced tasks have stopped.
     nodes.retain(|node| match node.status.state {
         NodeState::Down => with_wanted_task.contains(&node.id),

@@ -1,6 +1,5 @@
 //! API backend for container stats, process lists, disk usage and pruning.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -12,6 +11,7 @@ use shoal_api::{
     ApiError, BuildCachePruneQuery, ContainerBackend as _, ContainerListQuery, DiskUsageQuery, ImageBackend as _,
     ImageListQuery, PruneQuery, UsageBackend,
 };
+use shoal_collections::SortedSet;
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerError, ContainerView, Owner, log_size};
 use shoal_image::{CacheEntry, CachePrune};
@@ -119,7 +119,7 @@ impl UsageBackend for Usage {
         self.volumes.check_volume_users_are_known()?;
         let volumes = self.worker.volumes().clone();
         let found = volumes.list().map_err(volume_error)?;
-        let mut used: BTreeSet<String> = self.volumes.used_volumes().map(|(name, _)| name).collect();
+        let mut used: SortedSet<String> = self.volumes.used_volumes().map(|(name, _)| name).collect();
         // A service that sleeps or is scaled to zero has no container.
         let assignments = self.worker.assignments();
         used.extend(assignments.local_volumes.iter().filter(|(_, it)| it.is_in_use).map(|(name, _)| name.clone()));

@@ -1,8 +1,7 @@
 //! Describes HTTP routes, their certificates and their traffic in the API's types.
 
-use std::collections::BTreeMap;
-
 use shoal_api::types::{self, AccessLogEntry, NodeTraffic, RouteCertificate, RouteList, RouteTask, RouteTraffic};
+use shoal_collections::SortedMap;
 use shoal_engine::events::now;
 use shoal_manager::routes::{CertificateSource, Leaf, certificate_source, settings};
 use shoal_manager::{Tables, route_backends};
@@ -24,7 +23,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
     let mut list =
         RouteList { http_port, https_port, latency_bounds: LATENCY_BOUNDS_MS.into(), ..RouteList::default() };
     let selected = matching_route(tables, host, path);
-    let mut certificates = Certificates { tables, parsed: BTreeMap::new() };
+    let mut certificates = Certificates { tables, parsed: SortedMap::new() };
     for (service, spec) in tables.routed_services() {
         let routes: Vec<&Route> =
             spec.routes.iter().filter(|route| host.is_empty() || selected == Some(route)).collect();
@@ -33,7 +32,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         }
         let name = &service.spec.name;
         let backends = route_backends(tables, service.id, Side::Stable);
-        let options: BTreeMap<String, String> = service
+        let options: SortedMap<String, String> = service
             .spec
             .labels
             .iter()
@@ -84,7 +83,7 @@ fn matching_route<'a>(tables: &'a Tables, host: &str, path: &str) -> Option<&'a 
 struct Certificates<'a> {
     tables: &'a Tables,
     /// Many hosts can share a secret, and checking its key is slow.
-    parsed: BTreeMap<SecretOrConfigId, Result<Leaf, String>>,
+    parsed: SortedMap<SecretOrConfigId, Result<Leaf, String>>,
 }
 
 impl Certificates<'_> {

@@ -1,10 +1,9 @@
 //! Converts container resource usage to its API form.
 
-use std::collections::BTreeMap;
-
 use shoal_api::types::{
     BlkioEntry, BlkioStats, ContainerStats, CpuStats, CpuUsage, InterfaceStats, MemoryStats, PidsStats, ThrottlingData,
 };
+use shoal_collections::SortedMap;
 use shoal_engine::{ContainerRecord, InterfaceCounters, StatsSample};
 
 use super::validation::timestamp;
@@ -55,7 +54,7 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
     }
 }
 
-fn interfaces(counters: BTreeMap<String, InterfaceCounters>) -> BTreeMap<String, InterfaceStats> {
+fn interfaces(counters: SortedMap<String, InterfaceCounters>) -> SortedMap<String, InterfaceStats> {
     let convert = |InterfaceCounters { received, sent }| InterfaceStats {
         rx_bytes: received.bytes,
         rx_packets: received.packets,

@@ -1,8 +1,7 @@
 //! Generic resources: operator-declared node resources other than CPU and memory, such as GPUs.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::{Deserialize, Serialize};
+use shoal_collections::{SortedMap, SortedSet};
 
 /// An amount of one kind of generic resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,11 +9,11 @@ pub enum GenericAmount {
     /// A number of interchangeable units.
     Count(u64),
     /// Individually named units.
-    Names(BTreeSet<String>),
+    Names(SortedSet<String>),
 }
 
 /// The generic resources that a node has or a task was assigned, by kind.
-pub type GenericResources = BTreeMap<String, GenericAmount>;
+pub type GenericResources = SortedMap<String, GenericAmount>;
 
 impl GenericAmount {
     /// Returns the number of units.

@@ -1,11 +1,11 @@
 //! HTTP routes and the proxy's settings, as the labels of services and of the swarm state them.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
+use shoal_collections::SortedSet;
 use shoal_syntax::label::{self, LabelError, ROUTE};
 
 use super::{Cidr, Labels};
@@ -120,7 +120,7 @@ impl RouteSpec {
             return Ok(None);
         }
         let mut routes = Vec::new();
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         for text in label::list(labels, ROUTE)? {
             let route = Route::parse(text).map_err(|fix| LabelError::invalid(ROUTE, text, fix))?;
             if !seen.insert((route.host.clone(), route.path.clone())) {

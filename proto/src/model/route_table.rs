@@ -1,20 +1,20 @@
 //! What an HTTP proxy serves. The leader sends it to the nodes, and each node to its proxy. It holds private keys, so
 //! neither writes it to disk.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use shoal_collections::SortedMap;
 
 use super::{NodeId, ProxySettings, RouteSpec, SensitiveBytes, ServiceId, Share, TaskId, Version};
 
 /// It is empty unless a route exists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RouteTable(pub BTreeMap<RouteKey, RouteRecord>);
+pub struct RouteTable(pub SortedMap<RouteKey, RouteRecord>);
 
 /// `None` removes a record.
-pub type RouteDiff = BTreeMap<RouteKey, Option<RouteRecord>>;
+pub type RouteDiff = SortedMap<RouteKey, Option<RouteRecord>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RouteKey {
@@ -36,7 +36,7 @@ pub struct ServiceRecord {
     pub spec: Arc<RouteSpec>,
     /// The htpasswd file. If it is missing, nobody is admitted.
     pub users: SensitiveBytes,
-    pub backends: BTreeMap<TaskId, RouteBackend>,
+    pub backends: SortedMap<TaskId, RouteBackend>,
     /// An older node ignores it, and so sends the canary nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryRoute>,
@@ -52,7 +52,7 @@ pub struct ServiceRecord {
 pub struct CanaryRoute {
     pub id: Version,
     pub share: Share,
-    pub backends: BTreeMap<TaskId, RouteBackend>,
+    pub backends: SortedMap<TaskId, RouteBackend>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,8 +63,8 @@ pub struct RouteBackend {
     pub address: IpAddr,
     pub node: NodeId,
     /// Maps a route's port to the one that this task still listens on.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub ports: BTreeMap<u16, u16>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub ports: SortedMap<u16, u16>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,11 @@
 //! Executes cgroup plans. It makes no decisions.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use shoal_collections::SortedSet;
 
 use crate::cgroup::devices::program;
 use crate::cgroup::{CgroupLocation, Step};
@@ -219,9 +219,9 @@ pub(crate) fn signal_all(location: &CgroupLocation, signal: Signal) {
 }
 
 /// Returns the host PIDs of the processes in the cgroup and its descendants.
-pub(crate) fn all_pids(location: &CgroupLocation) -> BTreeSet<u32> {
+pub(crate) fn all_pids(location: &CgroupLocation) -> SortedSet<u32> {
     let mut pending: Vec<PathBuf> = location.directories.iter().take(1).map(|(path, _)| path.clone()).collect();
-    let mut pids = BTreeSet::new();
+    let mut pids = SortedSet::new();
     while let Some(directory) = pending.pop() {
         // A cgroup that was removed meanwhile has no processes.
         let list = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();

@@ -3,9 +3,9 @@
 //! Whatever runs writes all the time, and every write counts as acknowledged. A slot must therefore always find its last
 //! write to each volume, wherever that was.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::Answer;
 use shoal_manager_core::store::Tables;
 use shoal_proto::format::FormatVersion;
@@ -42,7 +42,7 @@ pub(super) struct Observer {
     /// Counts the steps and reports of moves and data jobs that the workers have issued.
     pub(super) milestones: usize,
     /// The service and arguments of each task that a worker has created.
-    commands: BTreeMap<TaskId, String>,
+    commands: SortedMap<TaskId, String>,
     /// Those of each container that has started, in order.
     pub(super) starts: Vec<(TaskId, u64, String)>,
 }
@@ -92,16 +92,16 @@ pub(super) struct Swarm {
     /// Names the case in failures.
     pub(super) case: String,
     /// The number of each slot's last write to each volume.
-    pub(super) acknowledged: BTreeMap<(u64, String), u64>,
+    pub(super) acknowledged: SortedMap<(u64, String), u64>,
     writes: u64,
     /// The number and the time of each write that a volume should have.
-    history: BTreeMap<(u64, String), Vec<(u64, Timestamp)>>,
+    history: SortedMap<(u64, String), Vec<(u64, Timestamp)>>,
     /// A restore or a failover has reported that it loses the writes to a volume since this time.
-    reported_losses: BTreeMap<(u64, String), Timestamp>,
+    reported_losses: SortedMap<(u64, String), Timestamp>,
     /// The data on disks that are not mounted, with their hosts.
     pub(super) unmounted: Vec<(HostId, String, Content)>,
     /// For a volume that a test has destroyed: the last write in its standby copy, which is now the last copy.
-    pub(super) survivors: BTreeMap<(u64, String), u64>,
+    pub(super) survivors: SortedMap<(u64, String), u64>,
     /// How often a task has started without such writes.
     pub(super) losses: usize,
     /// Two tasks of a slot may write to one volume, because an update has started the new one first.
@@ -191,12 +191,12 @@ impl Swarm {
         let mut swarm = Self {
             world,
             case: format!("seed {seed}, {case}"),
-            acknowledged: BTreeMap::new(),
+            acknowledged: SortedMap::new(),
             writes: 0,
-            history: BTreeMap::new(),
-            reported_losses: BTreeMap::new(),
+            history: SortedMap::new(),
+            reported_losses: SortedMap::new(),
             unmounted: Vec::new(),
-            survivors: BTreeMap::new(),
+            survivors: SortedMap::new(),
             losses: 0,
             allows_overlap: false,
             empty_starts: None,
@@ -258,10 +258,10 @@ impl Swarm {
         self.world.step();
         assert_eq!(self.world.scenario.violation, None, "{}", self.case);
         self.note_reported_losses();
-        let mut written = BTreeSet::new();
+        let mut written = SortedSet::new();
         for (host, mounts) in self.mounts() {
             let writable = mounts.iter().filter(|mount| mount.is_writable);
-            for key in writable.map(|mount| (mount.slot, mount.name.clone())).collect::<BTreeSet<_>>() {
+            for key in writable.map(|mount| (mount.slot, mount.name.clone())).collect::<SortedSet<_>>() {
                 let is_first = written.insert(key.clone());
                 assert!(is_first || self.allows_overlap, "{}: several writers of {key:?}", self.case);
             }
@@ -320,7 +320,7 @@ impl Swarm {
         for Host { agent, kernel, .. } in &mut self.world.hosts {
             let Some(agent) = agent else { continue };
             let mounts = kernel.containers.keys().filter_map(|task| kernel.data.mounts.get(task)).flatten();
-            let mut kept: BTreeSet<String> = mounts.map(|mount| mount.name.clone()).collect();
+            let mut kept: SortedSet<String> = mounts.map(|mount| mount.name.clone()).collect();
             kept.extend(kernel.data.records.values().flat_map(|stored| stored.record.subject.volumes()).cloned());
             let recorded = agent.core.assignments().local_volumes.iter();
             kept.extend(recorded.filter(|(_, volume)| volume.is_in_use).map(|(name, _)| name.clone()));

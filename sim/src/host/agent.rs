@@ -1,9 +1,10 @@
 //! A simulated worker process: the real core, its pending disk writes, its operations in progress, and its search for
 //! the leader.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::SessionId;
 use shoal_proto::model::{ImageGrant, NodeDescription, NodeId, Revision, TaskId, Timestamp};
 use shoal_worker_core::{Action, CoreConfig, PersistedState, PullId, StateUpdate, WorkerCore, WriteQueue};
@@ -18,15 +19,15 @@ pub(crate) struct AgentProcess {
     pub(crate) write_queue: WriteQueue,
     /// The record being written.
     pub(crate) saving: Option<StateUpdate>,
-    pub(crate) operations: BTreeMap<u64, Action>,
+    pub(crate) operations: SortedMap<u64, Action>,
     pub(crate) operations_started: u64,
     /// The state of moves that is lost with the process.
     pub(crate) transfers: super::moves::Transfers,
     /// The data jobs that have not been cancelled, each with the snapshot that it took when it began.
-    pub(crate) data_jobs: BTreeMap<shoal_proto::model::DataJobId, Option<super::moves::Copies>>,
-    pub(crate) grants: BTreeSet<ImageGrant>,
+    pub(crate) data_jobs: SortedMap<shoal_proto::model::DataJobId, Option<super::moves::Copies>>,
+    pub(crate) grants: SortedSet<ImageGrant>,
     /// The fetches for which the source has had a grant.
-    pub(crate) admitted_fetches: BTreeSet<PullId>,
+    pub(crate) admitted_fetches: SortedSet<PullId>,
     /// The last timer that the core requested, by the host's clock.
     pub(crate) timer: Option<Timestamp>,
     pub(crate) leader_search: LeaderSearch,
@@ -59,7 +60,7 @@ pub(crate) struct LiveSession {
     pub(crate) heartbeats: VecDeque<Option<u64>>,
     pub(crate) last_report: Option<u64>,
     /// The revision and the tasks with open requests that were last reported.
-    pub(crate) applied: (Revision, BTreeSet<TaskId>),
+    pub(crate) applied: (Revision, SortedSet<TaskId>),
     /// The volumes that were last reported.
     pub(crate) volumes: Option<shoal_proto::model::VolumeReport>,
 }
@@ -71,12 +72,12 @@ impl AgentProcess {
             core: WorkerCore::new(CoreConfig::new(node, NodeDescription::default()), saved),
             write_queue: WriteQueue::default(),
             saving: None,
-            operations: BTreeMap::new(),
+            operations: SortedMap::new(),
             operations_started: 0,
             transfers: super::moves::Transfers::new(),
-            data_jobs: BTreeMap::new(),
-            grants: BTreeSet::new(),
-            admitted_fetches: BTreeSet::new(),
+            data_jobs: SortedMap::new(),
+            grants: SortedSet::new(),
+            admitted_fetches: SortedSet::new(),
             timer: None,
             leader_search: LeaderSearch {
                 attempt: 0,

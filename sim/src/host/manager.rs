@@ -1,7 +1,8 @@
 //! A simulated manager process: the real control plane, its pending outputs, and the requests that await a reply.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::{AddressBook, ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId};
 use shoal_proto::model::{Role, Timestamp};
 
@@ -24,20 +25,20 @@ pub(crate) struct ManagerProcess {
     pub(crate) members: Vec<Member>,
     pub(crate) address_book: AddressBook,
     /// The peers that the last message reached.
-    pub(crate) reachable: BTreeSet<u64>,
+    pub(crate) reachable: SortedSet<u64>,
     /// It has been a member. Once it no longer is, the process exits.
     pub(crate) was_member: bool,
     /// Since when leaders have continuously rejected it as a non-member.
     pub(crate) rejected_since: Option<Timestamp>,
     pub(crate) leadership: Leadership,
     pub(crate) requests: u64,
-    pub(crate) pending: BTreeMap<RequestId, PendingRequest>,
+    pub(crate) pending: SortedMap<RequestId, PendingRequest>,
     /// The workers' streams, each with the swarm information last sent on it.
-    pub(crate) streams: BTreeMap<SessionId, Option<SwarmInfo>>,
+    pub(crate) streams: SortedMap<SessionId, Option<SwarmInfo>>,
     /// The swarm information for workers may have changed.
     pub(crate) swarm_info_changed: bool,
     /// The peers reported as unreachable since the last tick.
-    pub(crate) unreachable: BTreeSet<u64>,
+    pub(crate) unreachable: SortedSet<u64>,
     /// The last wall-clock time given to the control plane.
     pub(crate) wall_clock: Timestamp,
 }
@@ -81,15 +82,15 @@ impl ManagerProcess {
             syncing: None,
             members: Vec::new(),
             address_book: AddressBook::new(own),
-            reachable: BTreeSet::new(),
+            reachable: SortedSet::new(),
             was_member: false,
             rejected_since: None,
             leadership: Leadership::Follower { leader: None },
             requests: 0,
-            pending: BTreeMap::new(),
-            streams: BTreeMap::new(),
+            pending: SortedMap::new(),
+            streams: SortedMap::new(),
             swarm_info_changed: false,
-            unreachable: BTreeSet::new(),
+            unreachable: SortedSet::new(),
             wall_clock: Timestamp::default(),
         };
         process.set_members(members);

@@ -5,12 +5,12 @@
 //! `Report`. Otherwise actions run concurrently. Each `Pull`, network action and task action gets one input as its
 //! result.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AssignmentSet, AttachmentId, AttachmentSpec, DataJobAssignment, DataJobId, DataJobReports, HostAttachment,
     ImageGrant, ImagePeer, ImageReport, Labels, MoveId, MoveReports, NetworkAssignment, NetworkAttachment, NetworkId,
@@ -29,7 +29,7 @@ pub enum Action {
     PersistAssignments(Arc<AssignmentSet>),
     /// Persist the terminal states of all tasks, and the non-terminal states of those that a host shutdown interrupted.
     /// Only the last of several needs to reach the disk.
-    PersistEnded(Arc<BTreeMap<TaskId, TaskStatus>>),
+    PersistEnded(Arc<SortedMap<TaskId, TaskStatus>>),
     /// Pull an image. Result: `ImageReady` or `ImageFailed`.
     Pull {
         /// Echoed by the result.
@@ -47,7 +47,7 @@ pub enum Action {
         peer: ImagePeer,
     },
     /// Set the complete list of images that other nodes may fetch from this one.
-    GrantImages(BTreeSet<ImageGrant>),
+    GrantImages(SortedSet<ImageGrant>),
     /// Tell the leader which images this node has and needs. Issued only while a session is up.
     ReportImages(ImageReport),
     /// Cancel a pull or fetch that no task needs any more. Any result that still arrives is ignored.
@@ -75,7 +75,7 @@ pub enum Action {
         /// The network to probe on. Without one, incoming probes are not answered either.
         network: Option<NetworkId>,
         /// The complete list of hosts to probe.
-        hosts: BTreeMap<NodeId, ProbedHost>,
+        hosts: SortedMap<NodeId, ProbedHost>,
     },
     /// Compare the kernel state with the desired state and repair it. Result: `Verified`.
     Verify {
@@ -103,7 +103,7 @@ pub enum Action {
     /// Wait until each of these TCP ports has a listener in a task's network namespace. Result: `PortsAwaited`.
     AwaitPorts {
         task: TaskId,
-        ports: BTreeSet<u16>,
+        ports: SortedSet<u16>,
         /// The timeout, after which the result names the closed ports.
         limit: Duration,
     },
@@ -144,7 +144,7 @@ pub enum Action {
     ReportPathFaults(PathFaults),
     /// Send the leader the complete set of overlay attachments that standalone containers request.
     #[serde(rename = "TellGuests")]
-    ReportAttachments(BTreeMap<AttachmentId, AttachmentSpec>),
+    ReportAttachments(SortedMap<AttachmentId, AttachmentSpec>),
     /// Send the leader the result of the verification that it requested.
     #[serde(rename = "TellVerified")]
     ReportVerification(Verification),
@@ -201,7 +201,7 @@ pub struct EndpointPlan {
     /// The interfaces on node-local networks, which follow those.
     pub per_host: Vec<HostAttachment>,
     /// The spec's interface options, by network.
-    pub options: BTreeMap<NetworkId, Labels>,
+    pub options: SortedMap<NetworkId, Labels>,
     /// Whether to add an interface on the gateway bridge for egress.
     pub bridge: bool,
     /// Ports in host mode.
@@ -289,7 +289,7 @@ impl fmt::Display for Action {
     }
 }
 
-fn write_ended(out: &mut fmt::Formatter<'_>, ended: &BTreeMap<TaskId, TaskStatus>) -> fmt::Result {
+fn write_ended(out: &mut fmt::Formatter<'_>, ended: &SortedMap<TaskId, TaskStatus>) -> fmt::Result {
     let terminated = ended.values().filter(|status| status.state.is_terminal()).count();
     write!(out, "persist {terminated} terminated")?;
     if terminated < ended.len() {

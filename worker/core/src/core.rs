@@ -13,9 +13,9 @@ mod services;
 mod shutdown;
 mod steps;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use shoal_collections::SortedMap;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AssignmentSet, NetworkId, PeerFault, Revision, RouteTable, SecretOrConfigId, TaskId, TaskReport,
@@ -53,11 +53,11 @@ pub struct WorkerCore {
     leader_version: Option<FormatVersion>,
     /// The last revision reported as applied in this session.
     applied: Option<Revision>,
-    ended: Arc<BTreeMap<TaskId, TaskStatus>>,
+    ended: Arc<SortedMap<TaskId, TaskStatus>>,
     /// Whether the existing containers have been adopted.
     adopted: bool,
     is_shutting_down: bool,
-    tasks: BTreeMap<TaskId, TaskMachine>,
+    tasks: SortedMap<TaskId, TaskMachine>,
     images: Images,
     datapath: DataPath,
     peer_health: PeerHealth,
@@ -87,7 +87,7 @@ impl WorkerCore {
             ended: saved.ended,
             adopted: false,
             is_shutting_down: false,
-            tasks: BTreeMap::new(),
+            tasks: SortedMap::new(),
             images: Images::default(),
             datapath: DataPath::default(),
             peer_health: PeerHealth::default(),

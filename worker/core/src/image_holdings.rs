@@ -1,7 +1,6 @@
 //! The images that this host can serve, and the bounded selection of them that the leader is told about.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{AssignmentSet, HeldImage, ImageDigest, Platform, REPORTED_IMAGES_MAX};
 
 /// The image store's contents, as last reported by the shell.
@@ -10,9 +9,9 @@ pub(crate) struct Holdings {
     /// Newest first.
     images: Vec<(ImageDigest, HeldImage)>,
     /// Images that local tasks can use but that cannot be served to peers. They are not reported to the leader.
-    pub(crate) unservable: BTreeSet<ImageDigest>,
+    pub(crate) unservable: SortedSet<ImageDigest>,
     /// The selection that was last sent in this session.
-    reported: Option<BTreeMap<ImageDigest, HeldImage>>,
+    reported: Option<SortedMap<ImageDigest, HeldImage>>,
     is_stale: bool,
 }
 
@@ -46,18 +45,18 @@ impl Holdings {
     }
 
     /// Returns the selection if the leader does not have it: the images in the assignments, then the newest others.
-    pub(crate) fn take_report(&mut self, assignments: &AssignmentSet) -> Option<BTreeMap<ImageDigest, HeldImage>> {
+    pub(crate) fn take_report(&mut self, assignments: &AssignmentSet) -> Option<SortedMap<ImageDigest, HeldImage>> {
         if !std::mem::take(&mut self.is_stale) && self.reported.is_some() {
             return None;
         }
         let tasks = assignments.tasks.values();
         let of_tasks =
             tasks.flat_map(|assigned| assigned.rollback_image.iter().chain([&assigned.task.spec.container.image]));
-        let used: BTreeSet<ImageDigest> =
+        let used: SortedSet<ImageDigest> =
             of_tasks.chain(&assignments.kept_images).filter_map(|image| ImageDigest::of_reference(image)).collect();
         let mut ranked: Vec<_> = self.images.iter().collect();
         ranked.sort_by_key(|(digest, _)| !used.contains(digest));
-        let selection: BTreeMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();
+        let selection: SortedMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();
         if self.reported.as_ref() == Some(&selection) {
             return None;
         }

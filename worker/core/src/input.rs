@@ -3,9 +3,8 @@
 //! The state machines decide how to react. Any input may arrive late, twice or never, and the core ignores results that
 //! it is not waiting for. A result identifies the same task or pull as its action.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::{Deserialize, Serialize};
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, AttachmentSpec, DataJobId, HeldImage, ImageDigest, ImagePlan, Listening, NetworkId,
@@ -67,7 +66,7 @@ pub enum Input {
     ImagesHeld(Vec<(ImageDigest, HeldImage)>),
     /// All images that this host can run but not serve, because an earlier release stored them without their archives.
     /// Sent after `ImagesHeld`, whenever they change.
-    ImagesUnservable(BTreeSet<ImageDigest>),
+    ImagesUnservable(SortedSet<ImageDigest>),
     /// This session's leader has sent new instructions about images.
     ImagePlan(ImagePlan),
     /// `EnsureNetwork` is done.
@@ -98,7 +97,7 @@ pub enum Input {
     /// All overlay attachments that this host's standalone containers request. Sent before `Adopted` and whenever they
     /// change.
     #[serde(rename = "Guests")]
-    AttachmentRequests(BTreeMap<AttachmentId, AttachmentSpec>),
+    AttachmentRequests(SortedMap<AttachmentId, AttachmentSpec>),
     /// `Verify` is done.
     Verified {
         /// The number from `Verify`.
@@ -106,7 +105,7 @@ pub enum Input {
         /// One line for each difference that was repaired, or the reason why verification failed.
         outcome: Result<Vec<String>, Failure>,
         /// The traffic counters of each task that has its own network namespace.
-        traffic: BTreeMap<TaskId, TaskTraffic>,
+        traffic: SortedMap<TaskId, TaskTraffic>,
     },
     /// `CreateEndpoint` is done.
     EndpointReady {
@@ -155,7 +154,7 @@ pub enum Input {
         task: TaskId,
         /// The ports that had no listener at the timeout.
         #[serde(rename = "silent")]
-        closed: BTreeSet<u16>,
+        closed: SortedSet<u16>,
         /// The IP families on which the other ports are open.
         #[serde(default)]
         listening: Listening,

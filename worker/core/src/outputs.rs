@@ -1,7 +1,6 @@
 //! The output buffer of one call of the core.
 
-use std::collections::BTreeSet;
-
+use shoal_collections::SortedSet;
 use shoal_proto::model::{TaskId, Timestamp};
 
 use crate::Action;
@@ -11,7 +10,7 @@ use crate::Action;
 pub(crate) struct Outputs {
     pub(crate) now: Timestamp,
     /// Tasks that may have a next step.
-    pub(crate) touched: BTreeSet<TaskId>,
+    pub(crate) touched: SortedSet<TaskId>,
     pub(crate) ended_changed: bool,
     pub(crate) services_changed: bool,
     pub(crate) actions: Vec<Action>,

@@ -3,10 +3,10 @@
 //! `step` decides what to do, and the shell does it. Invariants: at most one operation is in progress; the reported
 //! state only advances; a finished task never starts again.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Listening, NetworkId, PortStatus, Task, TaskAssignment, TaskExit, TaskId, TaskState, TaskStatus, Timestamp,
 };
@@ -81,10 +81,10 @@ pub(crate) enum PortsCheck {
     Skipped,
     InProgress {
         /// The ports whose result goes into the status.
-        reported: BTreeSet<u16>,
+        reported: SortedSet<u16>,
     },
     Known {
-        closed: BTreeSet<u16>,
+        closed: SortedSet<u16>,
     },
 }
 
@@ -278,7 +278,7 @@ impl TaskMachine {
     }
 
     /// Records the result of the listener check, unless it comes too late.
-    pub(crate) fn set_listeners(&mut self, closed: BTreeSet<u16>, listening: Listening) {
+    pub(crate) fn set_listeners(&mut self, closed: SortedSet<u16>, listening: Listening) {
         let PortsCheck::InProgress { reported } = &self.ports else { return };
         if self.status.state.is_terminal() {
             return;
@@ -289,7 +289,7 @@ impl TaskMachine {
     }
 
     /// Returns the status fields whose changes are reported even if the state stays the same.
-    pub(crate) fn reported_details(&self) -> (String, Listening, BTreeMap<u16, bool>) {
+    pub(crate) fn reported_details(&self) -> (String, Listening, SortedMap<u16, bool>) {
         (self.status.error.clone(), self.status.ports.listening, self.status.ports.routed.clone())
     }
 

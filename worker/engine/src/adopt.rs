@@ -1,11 +1,12 @@
 //! Adopts the containers and moves that an earlier daemon left, and removes leftovers. It runs once, before any request
 //! and before the keeper's events are handled. A container whose files cannot be parsed is left untouched.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_runtime::client::Keeper;
 use shoal_runtime::state::ContainerState;
 use shoal_volume::Volumes;
@@ -133,8 +134,8 @@ impl Adoption {
     }
 }
 
-fn names_in(directories: &[PathBuf]) -> Result<BTreeSet<String>, ContainerError> {
-    let mut names = BTreeSet::new();
+fn names_in(directories: &[PathBuf]) -> Result<SortedSet<String>, ContainerError> {
+    let mut names = SortedSet::new();
     for directory in directories {
         let entries = fs::read_dir(directory).map_err(|error| ContainerError::file("list", directory, error))?;
         names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));

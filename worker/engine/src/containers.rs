@@ -5,11 +5,12 @@
 //! A name has at most one holder. A start, exit or pause changes the state and publishes its event atomically. No
 //! container's lock is granted before the network endpoints have been restored.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use shoal_collections::SortedMap;
 use shoal_proto::model::ContainerKey;
 use tokio::sync::{OwnedMutexGuard, watch};
 
@@ -36,7 +37,7 @@ pub(crate) struct Containers {
 
 #[derive(Debug, Default)]
 struct Maps {
-    entries: BTreeMap<String, Entry>,
+    entries: SortedMap<String, Entry>,
     /// Container IDs by name, including reserved names.
     names: HashMap<String, String>,
 }
@@ -160,7 +161,7 @@ impl Containers {
     pub(crate) fn record_pause(&self, id: &str, paused: bool) -> bool {
         let changed = self.with_entry(id, |entry| {
             entry.paused = paused && entry.state.borrow().is_running();
-            self.publish_for(&entry.record, if paused { "pause" } else { "unpause" }, BTreeMap::new());
+            self.publish_for(&entry.record, if paused { "pause" } else { "unpause" }, SortedMap::new());
         });
         changed.is_some()
     }
@@ -170,7 +171,7 @@ impl Containers {
     pub(crate) fn record_start(&self, id: &str, running: RunState) {
         self.with_entry(id, |entry| {
             if matches!(*entry.state.borrow(), RunState::Created { .. }) {
-                self.publish_for(&entry.record, "start", BTreeMap::new());
+                self.publish_for(&entry.record, "start", SortedMap::new());
                 entry.restart.pending = None;
                 entry.set_state(running);
             }
@@ -183,7 +184,7 @@ impl Containers {
         &self,
         id: &str,
         exit: ExitInfo,
-        attributes: BTreeMap<String, String>,
+        attributes: SortedMap<String, String>,
         may_restart: impl FnOnce() -> bool,
     ) {
         self.with_entry(id, |entry| {
@@ -431,13 +432,18 @@ impl Containers {
         self.update_stored(id, |stored| stored.should_run = should_run).await
     }
 
-    pub(crate) fn publish(&self, id: &str, action: &str, attributes: BTreeMap<String, String>) {
+    pub(crate) fn publish(&self, id: &str, action: &str, attributes: SortedMap<String, String>) {
         if let Some(view) = self.get(id) {
             self.publish_for(&view.record, action, attributes);
         }
     }
 
-    pub(crate) fn publish_for(&self, record: &ContainerRecord, action: &str, mut attributes: BTreeMap<String, String>) {
+    pub(crate) fn publish_for(
+        &self,
+        record: &ContainerRecord,
+        action: &str,
+        mut attributes: SortedMap<String, String>,
+    ) {
         attributes.extend(record.config.labels.clone());
         attributes.insert("image".to_owned(), record.image.clone());
         attributes.insert("name".to_owned(), record.name.clone());

@@ -1,10 +1,12 @@
 //! A bounded map that forgets its oldest entries, for the results of execs.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use shoal_collections::SortedMap;
 
 #[derive(Debug)]
 pub(crate) struct History<T> {
-    entries: BTreeMap<String, T>,
+    entries: SortedMap<String, T>,
     /// Oldest first.
     order: VecDeque<String>,
     capacity: usize,
@@ -14,7 +16,7 @@ pub(crate) struct History<T> {
 
 impl<T> History<T> {
     pub(crate) fn new(capacity: usize, is_in_use: fn(&T) -> bool) -> Self {
-        Self { entries: BTreeMap::new(), order: VecDeque::new(), capacity, is_in_use }
+        Self { entries: SortedMap::new(), order: VecDeque::new(), capacity, is_in_use }
     }
 
     pub(crate) fn insert(&mut self, key: String, value: T) {

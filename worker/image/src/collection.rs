@@ -6,10 +6,9 @@
 //! The caller's list is stale for a task that is assigned during a collection. Looking up or installing an image
 //! therefore claims it until the end of the current or next collection, and later lists include that task.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use shoal_collections::SortedSet;
 
 use super::{
     cache::CachePrune,
@@ -27,7 +26,7 @@ pub(super) struct Claims(Mutex<ClaimState>);
 #[derive(Debug, Default)]
 struct ClaimState {
     /// Collectible images that were handed out since the last collection ended.
-    claimed: BTreeSet<ImageId>,
+    claimed: SortedSet<ImageId>,
     deleting: Option<ImageId>,
 }
 
@@ -98,7 +97,7 @@ impl Inner {
         }
         let by_digest = |name: &str| snapshot.with_digest(&name.rsplit('@').next()?.parse().ok()?);
         let find = |name: &String| snapshot.resolve(name).ok().map(|(id, _)| id).or_else(|| by_digest(name));
-        let keep: BTreeSet<ImageId> = keep.iter().filter_map(find).collect();
+        let keep: SortedSet<ImageId> = keep.iter().filter_map(find).collect();
         let images = snapshot.images.values().map(|image| &image.stored);
         let mut candidates: Vec<_> = images.filter(|image| image.collectible && !keep.contains(&image.id)).collect();
         candidates.sort_by_key(|image| image.last_tag_time);

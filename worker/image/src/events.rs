@@ -1,6 +1,8 @@
 //! Image events, with Docker's actions and attributes. The store reports them to one listener, which publishes them.
 
-use std::{collections::BTreeMap, fmt, sync::OnceLock};
+use std::{fmt, sync::OnceLock};
+
+use shoal_collections::SortedMap;
 
 use super::{
     digest::ImageId,
@@ -17,7 +19,7 @@ pub struct ImageEvent {
     /// The familiar reference for `pull` and `push`, and otherwise the image ID.
     pub id: String,
     /// `name`, and the image's labels.
-    pub attributes: BTreeMap<String, String>,
+    pub attributes: SortedMap<String, String>,
 }
 
 #[derive(Default)]

@@ -3,7 +3,9 @@
 //! Works on an index snapshot and does no I/O. As in Docker, an image must match one of the `reference` patterns, and
 //! every value of the other filters.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::cmp::Reverse;
+
+use shoal_collections::SortedMap;
 
 use super::{digest::ImageId, error::ImageError, record::ImageRecord, reference::Reference, store::ImageStore};
 
@@ -53,9 +55,9 @@ impl ImageStore {
 
     /// Returns for each image the unpacked bytes of its layers that another image has too.
     #[must_use]
-    pub fn shared_sizes(&self) -> BTreeMap<ImageId, u64> {
+    pub fn shared_sizes(&self) -> SortedMap<ImageId, u64> {
         let snapshot = self.snapshot();
-        let mut users = BTreeMap::new();
+        let mut users = SortedMap::new();
         for layer in snapshot.images.values().flat_map(|image| &image.stored.layers) {
             *users.entry(&layer.chain_id).or_insert(0) += 1;
         }

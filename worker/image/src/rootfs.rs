@@ -5,7 +5,7 @@
 //! survives a daemon restart. Other files in a container's directory belong to other modules and are left alone.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::HashMap,
     fs::{self, DirBuilder},
     io,
     os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, symlink},
@@ -13,6 +13,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
+use shoal_collections::SortedSet;
 use shoal_fs::disk::directory_size;
 
 use super::{
@@ -39,7 +40,7 @@ pub struct Rootfs {
 /// The images that each container uses.
 #[derive(Debug, Default)]
 pub(super) struct ImageUsers {
-    by_container: Mutex<HashMap<String, BTreeSet<ImageId>>>,
+    by_container: Mutex<HashMap<String, SortedSet<ImageId>>>,
 }
 
 impl ImageUsers {
@@ -54,7 +55,7 @@ impl ImageUsers {
         Ok(Self { by_container: Mutex::new(by_container) })
     }
 
-    pub(super) fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, BTreeSet<ImageId>>> {
+    pub(super) fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, SortedSet<ImageId>>> {
         self.by_container.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,7 +4,6 @@
 //! images come last, so a truncated archive cannot be loaded.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, BufReader, Write},
 };
@@ -12,6 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use serde_json::{Value, json};
+use shoal_collections::{SortedMap, SortedSet};
 use tokio::sync::mpsc;
 
 use super::{
@@ -29,7 +29,7 @@ use super::{
 };
 
 /// An image to save, and the tags that the archive gives it.
-type Selected = (Export, BTreeSet<Reference>);
+type Selected = (Export, SortedSet<Reference>);
 
 impl ImageStore {
     /// Returns an archive of the images with these names or IDs. A repository without a tag stands for all its tags.
@@ -55,7 +55,7 @@ impl ImageStore {
                     let name = tag.map_or_else(|| text.clone(), |tag| tag.familiar());
                     return Err(ImageError::NotReproducible { name, reason, copy: export.id.0.short().to_owned() });
                 }
-                images.push((export, BTreeSet::from_iter(tag)));
+                images.push((export, SortedSet::from_iter(tag)));
             }
         }
         let (chunks, mut receiver) = mpsc::channel(limits::SAVE_CHUNKS_MAX);
@@ -82,9 +82,9 @@ impl ImageStore {
 }
 
 fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Result<(), ArchiveError> {
-    let (mut blobs, mut manifests) = (BTreeMap::new(), BTreeMap::new());
+    let (mut blobs, mut manifests) = (SortedMap::new(), SortedMap::new());
     let (mut index, mut entries) = (Vec::new(), Vec::new());
-    let mut repositories: BTreeMap<String, BTreeMap<&str, &str>> = BTreeMap::new();
+    let mut repositories: SortedMap<String, SortedMap<&str, &str>> = SortedMap::new();
     for (image, tags) in images {
         blobs.insert(&image.id.0, image.config_size);
         blobs.extend(image.layers.iter().map(|layer| (&layer.blob.digest, layer.blob.size)));

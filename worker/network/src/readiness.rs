@@ -1,11 +1,11 @@
 //! Waits until a container listens on its TCP ports, and reports on which IP families. This polls, because the kernel
 //! sends no notification.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{AddressFamilies, Listening};
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +16,7 @@ use super::netlink::{Listeners, ListeningPorts};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PortReadiness {
     /// The ports that nothing listened on before the timeout.
-    pub closed: BTreeSet<u16>,
+    pub closed: SortedSet<u16>,
     /// The IP families on which all the other ports are open.
     pub listening: Listening,
 }
@@ -26,7 +26,7 @@ pub struct PortReadiness {
 ///
 /// # Errors
 /// Fails if the namespace is gone or the kernel lacks `sock_diag`.
-pub async fn await_listeners(namespace: &Path, ports: &BTreeSet<u16>, limit: Duration) -> io::Result<PortReadiness> {
+pub async fn await_listeners(namespace: &Path, ports: &SortedSet<u16>, limit: Duration) -> io::Result<PortReadiness> {
     let deadline = Instant::now() + limit;
     let namespace = namespace.to_owned();
     let mut listeners = tokio::task::spawn_blocking(move || Listeners::open(&namespace)).await??;
@@ -47,8 +47,8 @@ pub async fn await_listeners(namespace: &Path, ports: &BTreeSet<u16>, limit: Dur
 }
 
 impl PortReadiness {
-    fn from_listeners(ports: &BTreeSet<u16>, listened: &ListeningPorts) -> Self {
-        let (open, closed): (BTreeSet<u16>, BTreeSet<u16>) =
+    fn from_listeners(ports: &SortedSet<u16>, listened: &ListeningPorts) -> Self {
+        let (open, closed): (SortedSet<u16>, SortedSet<u16>) =
             ports.iter().partition(|port| listened.iter().any(|ports| ports.contains(port)));
         let [ipv4, ipv6] = listened.each_ref().map(|listened| !open.is_empty() && open.is_subset(listened));
         let listening = match (ipv4, ipv6) {

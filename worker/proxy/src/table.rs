@@ -1,13 +1,14 @@
 //! The routes in the form in which requests are matched. A new table takes over the connections and counters of the last.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     HostRecord, LoadReport, ProxySettings, Route, RouteBackend, RouteKey, RouteRecord, RouteSpec, RouteTable,
     ServiceId, ServiceRecord, Side, TaskId,
@@ -27,7 +28,7 @@ pub(crate) struct Table {
     hosts: HashMap<String, Host>,
     /// The certificate of the host that is first in the alphabet.
     pub(crate) default_key: Option<Arc<CertifiedKey>>,
-    services: BTreeMap<ServiceId, Arc<Service>>,
+    services: SortedMap<ServiceId, Arc<Service>>,
     /// Asks the daemon to take a sample.
     pub(crate) urgent: Arc<Notify>,
 }
@@ -59,11 +60,11 @@ pub(crate) struct Rule {
 struct Service {
     record: Arc<ServiceRecord>,
     rules: Vec<Arc<Rule>>,
-    upstreams: BTreeMap<(u16, Side), Arc<Upstream>>,
+    upstreams: SortedMap<(u16, Side), Arc<Upstream>>,
     split: Option<Arc<Split>>,
     gauge: Option<Arc<Gauge>>,
     /// By the task's name, so that a slot's counters go on across updates.
-    tasks: BTreeMap<String, Arc<Counters>>,
+    tasks: SortedMap<String, Arc<Counters>>,
 }
 
 impl Host {
@@ -130,7 +131,7 @@ impl Table {
 
     pub(crate) fn sample(&self) -> LoadReport {
         let mut report = LoadReport::default();
-        let requests = report.requests.insert(BTreeMap::new());
+        let requests = report.requests.insert(SortedMap::new());
         for (id, service) in &self.services {
             if let Some(gauge) = &service.gauge {
                 // A WebSocket may be older than the gauge.
@@ -170,7 +171,7 @@ impl Service {
         &mut self,
         last: &Self,
         side: Side,
-        backends: &BTreeMap<TaskId, RouteBackend>,
+        backends: &SortedMap<TaskId, RouteBackend>,
         removed: &mut Vec<Arc<Backend>>,
     ) {
         for RouteBackend { name, .. } in backends.values() {
@@ -178,7 +179,7 @@ impl Service {
                 last.tasks.get(name).cloned().unwrap_or_else(|| Counters::new(&self.record.name, name.clone()));
             self.tasks.insert(name.clone(), counters);
         }
-        for port in self.record.spec.routes.iter().map(|route| route.port).collect::<BTreeSet<_>>() {
+        for port in self.record.spec.routes.iter().map(|route| route.port).collect::<SortedSet<_>>() {
             let upstream = last.upstreams.get(&(port, side)).cloned().unwrap_or_default();
             let known = upstream.backends.load_full();
             let all = backends.iter().map(|(id, task)| {

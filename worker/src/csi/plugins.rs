@@ -1,12 +1,13 @@
 //! gRPC client for CSI plugins. Each call opens a new connection because a plugin may restart at any time. All calls
 //! are idempotent. As CSI requires, a call that returned `UNIMPLEMENTED` is not repeated until the plugin has restarted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_plugin::{Capability, Drivers, PluginError, Plugins, Registration};
 use shoal_proto::grpc::csi::controller_client::ControllerClient;
 use shoal_proto::grpc::csi::node_client::NodeClient;
@@ -25,13 +26,13 @@ use crate::limits::{CSI_CALL_TIMEOUT, CSI_RESPONSE_BYTES_MAX};
 /// This node's CSI plugins: those that `--csi-plugin` names, and the managed ones. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct CsiPlugins {
-    sockets: Arc<BTreeMap<String, PathBuf>>,
+    sockets: Arc<SortedMap<String, PathBuf>>,
     registry: Plugins,
     unimplemented: Arc<Mutex<UnimplementedCalls>>,
 }
 
 /// The calls that returned `UNIMPLEMENTED`, by socket, with its modification time. A restarted plugin has a new one.
-type UnimplementedCalls = BTreeMap<(PathBuf, &'static str), Option<SystemTime>>;
+type UnimplementedCalls = SortedMap<(PathBuf, &'static str), Option<SystemTime>>;
 
 #[derive(Debug)]
 struct Plugin<'a> {
@@ -115,26 +116,28 @@ impl CsiPlugins {
                 VolumeOutcome::Created(VolumeInfo {
                     handle: created.volume_id,
                     capacity_bytes: created.capacity_bytes,
-                    context: created.volume_context,
-                    topologies: created.accessible_topology.into_iter().map(|topology| topology.segments).collect(),
+                    context: created.volume_context.into(),
+                    topologies: created
+                        .accessible_topology
+                        .into_iter()
+                        .map(|topology| topology.segments.into())
+                        .collect(),
                 })
             }
             VolumeOperation::Publish { node, .. } if !attaches => {
                 VolumeOutcome::Published { node, context: Labels::new() }
             }
             VolumeOperation::Publish { node, handle: node_id } => {
-                let (volume_capability, volume_context) =
-                    (Some(capability(&volume.spec.access)), volume.info.context.clone());
                 let request = csi::ControllerPublishVolumeRequest {
                     volume_id,
                     node_id,
-                    volume_capability,
+                    volume_capability: Some(capability(&volume.spec.access)),
                     secrets,
-                    volume_context,
+                    volume_context: volume.info.context.clone().into(),
                 };
                 let published =
                     plugin.call("ControllerPublishVolume", client.controller_publish_volume(request)).await?;
-                VolumeOutcome::Published { node, context: published.publish_context }
+                VolumeOutcome::Published { node, context: published.publish_context.into() }
             }
             VolumeOperation::Unpublish { node, handle: node_id } => {
                 if attaches {
@@ -156,7 +159,7 @@ impl CsiPlugins {
     }
 
     /// Returns the names of the plugins that may have a node service.
-    pub(super) fn node_names(&self, drivers: &Drivers) -> BTreeSet<String> {
+    pub(super) fn node_names(&self, drivers: &Drivers) -> SortedSet<String> {
         let managed = drivers.iter().filter(|(capability, _)| *capability == Capability::CsiNode);
         managed.map(|(_, name)| name).chain(self.sockets.keys()).cloned().collect()
     }
@@ -178,7 +181,7 @@ impl CsiPlugins {
         Ok(CsiNode {
             handle: info.node_id,
             volumes_max: u64::try_from(info.max_volumes_per_node).unwrap_or_default(),
-            topology: info.accessible_topology.unwrap_or_default().segments,
+            topology: info.accessible_topology.unwrap_or_default().segments.into(),
         })
     }
 
@@ -191,11 +194,11 @@ impl CsiPlugins {
         let (mut client, stages) = plugin.node_client().await?;
         let staging = csi::NodeStageVolumeRequest {
             volume_id: volume.info.handle.clone(),
-            publish_context: publication.context.clone(),
+            publish_context: publication.context.clone().into(),
             staging_target_path: if stages { path_string(&at.staged) } else { String::new() },
             volume_capability: Some(capability(&volume.spec.access)),
             secrets: secrets(volume),
-            volume_context: volume.info.context.clone(),
+            volume_context: volume.info.context.clone().into(),
         };
         if stages {
             plugin.call("NodeStageVolume", client.node_stage_volume(staging.clone())).await?;
@@ -283,7 +286,7 @@ impl Plugin<'_> {
 fn request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
     let spec = &volume.spec;
     let topologies =
-        |all: &[Topology]| all.iter().map(|topology| csi::Topology { segments: topology.clone() }).collect();
+        |all: &[Topology]| all.iter().map(|topology| csi::Topology { segments: topology.clone().into() }).collect();
     let requirement =
         csi::TopologyRequirement { requisite: topologies(&spec.requisite), preferred: topologies(&spec.preferred) };
     let range = csi::CapacityRange { required_bytes: spec.required_bytes, limit_bytes: spec.limit_bytes };
@@ -294,7 +297,7 @@ fn request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
         accessibility_requirements: Some(requirement)
             .filter(|requirement| *requirement != csi::TopologyRequirement::default()),
         volume_capabilities: vec![capability(&spec.access)],
-        parameters: spec.options.clone(),
+        parameters: spec.options.clone().into(),
         secrets: secrets(volume),
     }
 }
@@ -312,7 +315,7 @@ fn capability(access: &VolumeAccess) -> csi::VolumeCapability {
     csi::VolumeCapability { block, mount, access_mode: Some(AccessMode { mode: mode.into() }) }
 }
 
-fn secrets(volume: &CsiVolume) -> Labels {
+fn secrets(volume: &CsiVolume) -> BTreeMap<String, String> {
     volume
         .secrets
         .iter()

@@ -1,12 +1,12 @@
 //! Implements the executor's trait for the networks.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::probe::Prober;
 use shoal_network::{
     Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, HostPort, InterfaceOptions,
@@ -74,7 +74,7 @@ impl Endpoints for SwarmEndpoints {
         self.prober.get_or_init(|| Prober::spawn(self.networks.actor().clone(), inputs));
     }
 
-    fn probe(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
+    fn probe(&self, network: Option<NetworkId>, hosts: SortedMap<NodeId, ProbedHost>) {
         if let Some(prober) = self.prober.get() {
             prober.set(network, hosts);
         }
@@ -123,7 +123,7 @@ impl Endpoints for SwarmEndpoints {
     async fn await_ports(
         &self,
         namespace: &Path,
-        ports: &BTreeSet<u16>,
+        ports: &SortedSet<u16>,
         limit: Duration,
     ) -> Result<PortReadiness, Failure> {
         await_listeners(namespace, ports, limit).await.map_err(|error| temporary(&error))
@@ -139,7 +139,7 @@ impl Endpoints for SwarmEndpoints {
         self.networks.actor().verify().await.map_err(failure)
     }
 
-    async fn traffic(&self, namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
+    async fn traffic(&self, namespaces: SortedMap<TaskId, PathBuf>) -> SortedMap<TaskId, TaskTraffic> {
         count_traffic(namespaces).await
     }
 

@@ -2,11 +2,11 @@
 
 mod fakes;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_collections::SortedMap;
 use shoal_proto::grpc::Departure;
 use shoal_proto::model::{
     AssignmentSet, Cidr, Id, NetworkAssignment, NetworkId, NodeId, PeerEndpoints, Role, TaskState,
@@ -363,9 +363,9 @@ async fn the_latest_probe_targets_apply() {
             addresses: vec![own],
             node_address: Some(own),
             tunnel_keys: Vec::new(),
-            standalone_names: BTreeMap::new(),
+            standalone_names: SortedMap::new(),
         };
-        assignments.peers = BTreeMap::from([((NetworkId::from_random(1), other), Arc::new(peer))]).into();
+        assignments.peers = SortedMap::from([((NetworkId::from_random(1), other), Arc::new(peer))]).into();
         leader.send_assignments(&assignments).await;
         with_timeout(leader.until_applied(n as u64 - 1)).await;
         assert_eq!(host.endpoints.probed(), [other]);
@@ -389,7 +389,7 @@ fn mesh() -> AssignmentSet {
         encrypted: false,
         ipam: Vec::new(),
     };
-    AssignmentSet { networks: BTreeMap::from([(NetworkId::from_random(1), network)]), ..AssignmentSet::default() }
+    AssignmentSet { networks: SortedMap::from([(NetworkId::from_random(1), network)]), ..AssignmentSet::default() }
 }
 
 #[tokio::test]

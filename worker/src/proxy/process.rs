@@ -3,7 +3,6 @@
 //! The container has the host's network, this program and the host's libraries, and nothing else: no capabilities and no
 //! files of the host. The keeper holds the sockets for the next daemon, and the daemon holds them for the next proxy.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,6 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use rustix::net::{Shutdown, shutdown, sockopt};
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::describe_holder;
 use shoal_proto::model::PortProtocol;
 use shoal_proxy::control::Channel;
@@ -41,10 +41,10 @@ pub(crate) struct Processes {
     keeper: Keeper,
     directory: PathBuf,
     program: PathBuf,
-    listeners: BTreeMap<u16, OwnedFd>,
+    listeners: SortedMap<u16, OwnedFd>,
     current: Option<(ContainerId, [u16; 2])>,
     /// The containers that must not be used again, and those of them that were told to stop.
-    retired: BTreeMap<ContainerId, bool>,
+    retired: SortedMap<ContainerId, bool>,
     has_others: bool,
     next_start: Instant,
 }
@@ -57,9 +57,9 @@ impl Processes {
             has_others: directory.exists(),
             directory,
             program: std::env::current_exe().unwrap_or_default(),
-            listeners: BTreeMap::new(),
+            listeners: SortedMap::new(),
             current: None,
-            retired: BTreeMap::new(),
+            retired: SortedMap::new(),
             next_start: Instant::now(),
         }
     }
@@ -117,7 +117,7 @@ impl Processes {
         if !self.has_others {
             return Ok(());
         }
-        let mut others: BTreeSet<ContainerId> = self.running().await?.into_iter().map(|state| state.id).collect();
+        let mut others: SortedSet<ContainerId> = self.running().await?.into_iter().map(|state| state.id).collect();
         others.retain(|id| self.current.as_ref().is_none_or(|(current, _)| current != id));
         self.retired.retain(|id, _| others.contains(id));
         for id in &others {
@@ -128,7 +128,7 @@ impl Processes {
         }
         let ports = self.ports().unwrap_or_default();
         // Closing would not do, because the keeper has a copy.
-        for (_, listener) in self.listeners.extract_if(.., |port, _| !ports.contains(port)) {
+        for (_, listener) in self.listeners.extract(|port, _| !ports.contains(port)) {
             shutdown(listener, Shutdown::Both)?;
         }
         self.has_others = !others.is_empty();
@@ -224,7 +224,7 @@ impl Processes {
             path: self.directory.join("output.log"),
             max_size: Some(PROXY_LOG_BYTES),
             max_files: 2,
-            attributes: BTreeMap::new(),
+            attributes: SortedMap::new(),
         });
         Ok(spec)
     }

@@ -43,7 +43,7 @@ pub(super) struct Shared {
     pub(super) plugins: Plugins,
     pub(super) records: PluginRecords,
     /// Whether each plugin that was asked has global scope.
-    pub(super) global_plugins: Mutex<std::collections::BTreeMap<String, bool>>,
+    pub(super) global_plugins: Mutex<shoal_collections::SortedMap<String, bool>>,
     pub(super) plugin_mounts: PluginMounts,
     /// Runs the calls to plugins that nobody waits for. `None` if the store was opened outside of a runtime.
     pub(super) runtime: Option<Handle>,

@@ -1,7 +1,6 @@
 //! Checks that a supplied certificate fits each host that is to get it.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::model::{ControlError, RouteSpec, SecretOrConfig, ServiceSpec, Timestamp};
 use shoal_syntax::label::VERSION_OF;
 
@@ -19,7 +18,7 @@ pub(crate) fn check_certificates<'a>(
     now: Timestamp,
 ) -> Result<(), ControlError> {
     let mut problems = Problems::default();
-    let mut parsed = BTreeMap::new();
+    let mut parsed = SortedMap::new();
     for spec in specs {
         let Ok(Some(routes)) = RouteSpec::from_labels(&spec.labels) else { continue };
         let Some(new) = routes.certificate.as_ref().and_then(|name| secret(after, spec, name)) else { continue };

@@ -1,7 +1,6 @@
 //! Validation of a service's references to secrets and configs.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::model::{
     ContainerSpec, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
 };
@@ -77,7 +76,7 @@ fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
 
 /// Rejects secrets and configs whose target path collides with each other or with a mount.
 fn check_target_conflicts(container: &ContainerSpec, problems: &mut Problems) {
-    let mut taken: BTreeMap<String, &SecretOrConfigRef> = BTreeMap::new();
+    let mut taken: SortedMap<String, &SecretOrConfigRef> = SortedMap::new();
     for reference in &container.secrets_and_configs {
         let Some(path) = reference.path() else { continue };
         let (kind, name) = (reference.kind, &reference.name);

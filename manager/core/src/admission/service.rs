@@ -1,7 +1,6 @@
 //! Validation of service specs and service updates.
 
-use std::collections::BTreeSet;
-
+use shoal_collections::SortedSet;
 use shoal_proto::model::{
     AT_MOST_ONE, ControlError, ControlErrorKind, EndpointOptions, NetworkDriver, PublishMode, Service, ServiceId,
     ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
@@ -138,7 +137,7 @@ fn check_update(kind: &str, config: &UpdateConfig, problems: &mut Problems) {
 
 fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) {
     let ingress_ports = spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     let (mut local_networks, mut overlays) = (0, 0);
     for attachment in &spec.task.networks {
         let target = attachment.target.as_str();

@@ -1,7 +1,6 @@
 //! Validation of the labels for canaries and autoscaling.
 
-use std::collections::BTreeSet;
-
+use shoal_collections::SortedSet;
 use shoal_proto::model::{CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceSpec, Share};
 
 use super::Problems;
@@ -74,7 +73,7 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
     if old.h2c != new.h2c || old.strip_prefix != new.strip_prefix {
         refuse(format!("needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix"));
     }
-    let ports: BTreeSet<_> = spec.endpoint.ports.iter().collect();
+    let ports: SortedSet<_> = spec.endpoint.ports.iter().collect();
     if let Some(port) = stable.endpoint.ports.iter().find(|port| !ports.contains(port)) {
         refuse(format!("would no longer have its port {} published as before", port.target_port));
     }

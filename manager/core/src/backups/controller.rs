@@ -2,8 +2,7 @@
 //!
 //! Reports are leader memory. The nodes repeat them to each new leader.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, DataJob, DataJobId, DataJobReports, DataJobSuccess, DataWork, Meta, NodeId, Protection, ProtectionId,
@@ -29,7 +28,7 @@ use crate::volumes::protected::check_node;
 pub(crate) struct Controller {
     pub(crate) reports: DataJobReports,
     /// The records to examine in the next iteration.
-    due: BTreeSet<ProtectionId>,
+    due: SortedSet<ProtectionId>,
     poll_at: Timestamp,
     /// Every slot that needs a record has one.
     is_complete: bool,
@@ -82,7 +81,7 @@ impl Controller {
         if pending.now() >= self.poll_at {
             self.poll_at = pending.now() + PROTECTION_POLL;
             self.due.extend(pending.tables().protections().map(|record| record.id));
-            let jobs: BTreeSet<DataJobId> =
+            let jobs: SortedSet<DataJobId> =
                 pending.tables().protections().flat_map(|record| &record.jobs).map(|job| job.id).collect();
             self.reports.retain(|id, _| jobs.contains(id));
         }
@@ -116,7 +115,7 @@ fn shorten(text: &mut String) {
 /// Creates a record for each slot that needs one. Returns false if the log entry is full.
 fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
     let tables = pending.tables();
-    let mut slots = BTreeSet::new();
+    let mut slots = SortedSet::new();
     if tables.cluster().is_some_and(|cluster| is_requested(&cluster.spec.labels)) {
         slots.insert((String::new(), 0));
     }
@@ -145,7 +144,7 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
             scheduled_until: Timestamp::default(),
             switch: None,
             jobs: Vec::new(),
-            outcomes: BTreeMap::new(),
+            outcomes: SortedMap::new(),
         };
         execute(pending, random, Step::SetProtection(Box::new(record)));
     }

@@ -2,9 +2,9 @@
 //!
 //! Errors never quote a value, or a line that may be a password.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use shoal_collections::SortedMap;
 use shoal_proto::model::{Labels, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Sensitive};
 use shoal_syntax::label::BACKUP_SECRET;
 
@@ -36,7 +36,7 @@ pub(crate) fn secret<'a>(tables: &'a Tables, labels: &Labels) -> Option<&'a Arc<
 }
 
 /// Returns restic's environment variables from the secret, if they are enough for the repository at `location`.
-pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
+pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result<SortedMap<String, Sensitive>, String> {
     let parsed = if secret.driver.is_some() {
         Err("it comes from a driver".to_owned())
     } else {
@@ -45,12 +45,12 @@ pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result
     parsed.map_err(|reason| format!("backups cannot use secret {}: {reason}", secret.name))
 }
 
-fn parse(data: &[u8], location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
+fn parse(data: &[u8], location: &str) -> Result<SortedMap<String, Sensitive>, String> {
     if data.len() > BACKUP_SECRET_BYTES {
         return Err("it can have at most 16 KiB".to_owned());
     }
     let text = shoal_syntax::text::decode(data).map_err(|error| error.to_string())?;
-    let mut variables = BTreeMap::new();
+    let mut variables = SortedMap::new();
     for (line, number) in text.lines().map(str::trim).zip(1..) {
         if line.is_empty() || line.starts_with('#') {
             continue;

@@ -3,8 +3,7 @@
 //! Invariant: a complete copy is deleted only when its successor has the same data, or the home has just confirmed that it
 //! has. Any other copy that is no longer wanted becomes a volume.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, Availability, DataJob, DataJobSuccess, DataWork, Node, NodeId, RecoveryPoint, StagedCopy, Standby, Task,
@@ -158,7 +157,7 @@ pub(super) fn best_node<'a>(slot: &ProtectedSlot<'a>, home: NodeId) -> Result<&'
             Err(reason) => obstacle = reason,
         }
     }
-    let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let mut copies: SortedMap<NodeId, usize> = SortedMap::new();
     if suitable.len() > 1 {
         for copy in tables.protections().flat_map(|record| record.copies()) {
             *copies.entry(copy.node).or_default() += 1;

@@ -1,7 +1,6 @@
 //! Describes a slot's work in progress and its problems.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::model::{
     Activity, ActivityView, DataJobReports, Protection, ProtectionView, Service, Switch, SwitchStage, Timestamp,
 };
@@ -18,7 +17,7 @@ use crate::volumes::protected::{ProtectedSlot, check_node, home_name, is_up};
 
 /// Describes a record for clients, with the progress of its jobs and its problems.
 pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &Protection, now: Timestamp) -> ProtectionView {
-    let mut running = BTreeMap::new();
+    let mut running = SortedMap::new();
     for job in record.jobs.iter().rev() {
         let Some(activity) = job.work.activity() else { continue };
         let status = if job.issued_at.is_some() { "running" } else { "queued" };

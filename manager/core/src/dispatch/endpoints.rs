@@ -1,7 +1,6 @@
 //! Reports the load-balancing state of a service's tasks to users.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::model::{EndpointState, ServiceId, Task, TaskEndpoint, TaskId, TaskState, TaskTraffic};
 
 use super::Dispatcher;
@@ -21,7 +20,7 @@ impl Dispatcher {
         &self,
         service: ServiceId,
         tables: &Tables,
-        traffic: &BTreeMap<TaskId, TaskTraffic>,
+        traffic: &SortedMap<TaskId, TaskTraffic>,
     ) -> Vec<TaskEndpoint> {
         let endpoint = |task: &Task| {
             let node = task.node?;

@@ -1,8 +1,8 @@
 //! The route table. It is built once, and sent only to the nodes that serve routes, because it holds private keys.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, Route, RouteBackend, RouteDiff, RouteKey,
     RouteRecord, RouteTable, SecretOrConfig, ServiceId, ServiceRecord, Share, Side, Task, TaskId,
@@ -24,7 +24,7 @@ pub(super) struct Routes {
     table: RouteTable,
     /// What the current flush has changed.
     pub(super) changes: RouteDiff,
-    stale_hosts: BTreeSet<String>,
+    stale_hosts: SortedSet<String>,
     /// False if any record may be stale.
     is_built: bool,
 }
@@ -43,8 +43,8 @@ impl Routes {
     pub(super) fn update(
         &mut self,
         tables: &Tables,
-        suspects: &BTreeSet<NodeId>,
-        stale_services: &BTreeSet<ServiceId>,
+        suspects: &SortedSet<NodeId>,
+        stale_services: &SortedSet<ServiceId>,
     ) {
         let has_routes = tables.routed_services().next().is_some();
         let mut hosts = std::mem::take(&mut self.stale_hosts);
@@ -102,7 +102,7 @@ impl Routes {
 
 /// Returns the tasks that are ready for a service's requests.
 #[must_use]
-pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> BTreeMap<TaskId, RouteBackend> {
+pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> SortedMap<TaskId, RouteBackend> {
     let ingress = tables.ingress().map(|network| network.id);
     let backend = |task: &Arc<Task>| {
         let (_, node, address) = task_addresses(task).find(|(network, ..)| Some(*network) == ingress)?;
@@ -112,7 +112,7 @@ pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> BTreeM
 }
 
 /// Keeps a task on its original port until it is known to listen on a route's new one.
-fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
+fn original_ports(tables: &Tables, task: &Task) -> SortedMap<u16, u16> {
     let ports = &task.status.ports;
     let routes = tables.route_spec(task.service).into_iter().flat_map(|spec| &spec.routes);
     let original = |route: &Route| {
@@ -122,7 +122,7 @@ fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
     routes.filter(|route| !ports.routed.is_empty() && !ports.is_open(route.port)).filter_map(original).collect()
 }
 
-fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -> Option<RouteRecord> {
+fn service_record(tables: &Tables, suspects: &SortedSet<NodeId>, id: ServiceId) -> Option<RouteRecord> {
     let spec = tables.route_spec(id)?.clone();
     let service = tables.service(id)?;
     let users = spec

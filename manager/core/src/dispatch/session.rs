@@ -1,8 +1,8 @@
 //! One worker's session: what it has been sent, and which parts of that are stale.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, DataJobAssignment, DataJobId, Drained, MoveAssignment, MoveId, NetworkAssignment,
@@ -37,25 +37,25 @@ pub(super) struct Session {
     applied: Revision,
     revision: Revision,
     /// The services whose endpoints were sent but not acknowledged, each with the revision that carried them.
-    unacknowledged: BTreeMap<ServiceId, Revision>,
-    drained: BTreeMap<TaskId, Drained>,
-    tasks: BTreeMap<TaskId, SentTask>,
-    networks: BTreeMap<NetworkId, NetworkAssignment>,
+    unacknowledged: SortedMap<ServiceId, Revision>,
+    drained: SortedMap<TaskId, Drained>,
+    tasks: SortedMap<TaskId, SentTask>,
+    networks: SortedMap<NetworkId, NetworkAssignment>,
     secrets: SessionSecrets,
     has_routes: bool,
-    volumes: BTreeMap<VolumeId, Arc<VolumeAssignment>>,
-    local_volumes: BTreeMap<String, RecordedVolume>,
-    moves: BTreeMap<MoveId, Arc<MoveAssignment>>,
-    data_jobs: BTreeMap<DataJobId, Arc<DataJobAssignment>>,
-    attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
-    attachable: Arc<BTreeMap<NetworkId, String>>,
+    volumes: SortedMap<VolumeId, Arc<VolumeAssignment>>,
+    local_volumes: SortedMap<String, RecordedVolume>,
+    moves: SortedMap<MoveId, Arc<MoveAssignment>>,
+    data_jobs: SortedMap<DataJobId, Arc<DataJobAssignment>>,
+    attachments: SortedMap<AttachmentId, StandaloneAttachment>,
+    attachable: Arc<SortedMap<NetworkId, String>>,
 }
 
 /// The worker-specific assignments that may have changed. The shared records are tracked in `discovery`.
 #[derive(Debug, Default)]
 pub(super) struct StaleAssignments {
-    pub(super) tasks: BTreeSet<TaskId>,
-    pub(super) drained: BTreeSet<TaskId>,
+    pub(super) tasks: SortedSet<TaskId>,
+    pub(super) drained: SortedSet<TaskId>,
     pub(super) networks: bool,
     pub(super) volumes: bool,
     pub(super) local_volumes: bool,
@@ -69,7 +69,7 @@ pub(super) struct StaleAssignments {
 #[derive(Debug)]
 pub(super) struct FlushContext<'a> {
     pub(super) tables: &'a Tables,
-    pub(super) suspects: &'a BTreeSet<NodeId>,
+    pub(super) suspects: &'a SortedSet<NodeId>,
     pub(super) drains: &'a Drains,
     pub(super) routes: &'a Routes,
     pub(super) discovery: &'a mut Discovery,
@@ -109,17 +109,17 @@ impl Session {
             stale: StaleAssignments::default(),
             applied: Revision(0),
             revision: Revision(0),
-            unacknowledged: BTreeMap::new(),
-            drained: BTreeMap::new(),
-            tasks: BTreeMap::new(),
-            networks: BTreeMap::new(),
+            unacknowledged: SortedMap::new(),
+            drained: SortedMap::new(),
+            tasks: SortedMap::new(),
+            networks: SortedMap::new(),
             secrets: SessionSecrets::default(),
             has_routes: false,
-            volumes: BTreeMap::new(),
-            local_volumes: BTreeMap::new(),
-            moves: BTreeMap::new(),
-            data_jobs: BTreeMap::new(),
-            attachments: BTreeMap::new(),
+            volumes: SortedMap::new(),
+            local_volumes: SortedMap::new(),
+            moves: SortedMap::new(),
+            data_jobs: SortedMap::new(),
+            attachments: SortedMap::new(),
             attachable: Arc::default(),
         }
     }
@@ -264,7 +264,7 @@ impl Session {
         let tables = flush.tables;
         let needed = assignments::networks_needed(tables, node);
         let stored = tables.node(node);
-        let now: BTreeMap<NetworkId, NetworkAssignment> =
+        let now: SortedMap<NetworkId, NetworkAssignment> =
             needed.into_iter().filter_map(|id| Some((id, assignments::network(tables, id, stored?)?))).collect();
         let before = std::mem::replace(&mut self.networks, now);
         let stays = |id: &NetworkId| before.contains_key(id) && self.networks.contains_key(id);
@@ -287,7 +287,10 @@ impl Session {
     }
 }
 
-fn changes<K: Ord + Clone, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTreeMap<K, V>) -> BTreeMap<K, Option<V>> {
+fn changes<K: Ord + Clone, V: PartialEq + Clone>(
+    was: &SortedMap<K, V>,
+    is: &SortedMap<K, V>,
+) -> SortedMap<K, Option<V>> {
     let removed = was.keys().filter(|key| !is.contains_key(key)).map(|key| (key.clone(), None));
     let new = is.iter().filter(|(key, value)| was.get(key) != Some(value));
     removed.chain(new.map(|(key, value)| (key.clone(), Some(value.clone())))).collect()
@@ -295,7 +298,7 @@ fn changes<K: Ord + Clone, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTre
 
 fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
-    let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();
+    let tasks: SortedSet<TaskId> = assigned.map(|task| task.id).collect();
     let drained = tasks.iter().copied().filter(|task| flush.drains.drained(*task).is_some()).collect();
     StaleAssignments {
         tasks,

@@ -2,8 +2,7 @@
 //!
 //! Firewalls that were set up for Docker Swarm open TCP 2377 only on managers.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{NodeId, Timestamp};
 
 use crate::limits::{UNREACHABLE_PEER_MEMORY, UNREACHABLE_PEERS_BLOCKED};
@@ -12,9 +11,9 @@ use crate::limits::{UNREACHABLE_PEER_MEMORY, UNREACHABLE_PEERS_BLOCKED};
 #[derive(Debug, Default)]
 pub(super) struct Reachability {
     /// The nodes that could not be reached and have never served an image, each with the time at which that expires.
-    unreachable: BTreeMap<NodeId, Timestamp>,
+    unreachable: SortedMap<NodeId, Timestamp>,
     /// The nodes that have served an image.
-    reached: BTreeSet<NodeId>,
+    reached: SortedSet<NodeId>,
 }
 
 impl Reachability {

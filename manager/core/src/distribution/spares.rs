@@ -4,8 +4,7 @@
 //! Nodes that already hold the image come first, so that a copy is never released for one that does not exist yet.
 //! Otherwise managers are preferred, because they are replaced less often and every node can reach them.
 
-use std::collections::BTreeSet;
-
+use shoal_collections::SortedSet;
 use shoal_proto::model::{ImageDigest, NodeId};
 
 use super::records::{Image, NodeImages, Nodes};
@@ -17,7 +16,7 @@ use crate::store::Tables;
 /// The outcome for one image.
 #[derive(Debug, Default)]
 pub(super) struct Choice {
-    pub(super) keepers: BTreeSet<NodeId>,
+    pub(super) keepers: SortedSet<NodeId>,
     /// The image has too few copies so far.
     pub(super) is_short: bool,
     /// The number of nodes visited, apart from the holders.

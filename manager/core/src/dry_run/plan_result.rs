@@ -1,8 +1,8 @@
 //! Computes the result of `plan`: which tasks of each service start, move, stop or wait after a change.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Availability, ControlError, ControlErrorKind, ControlRequest, Forecast, HostName, NodeId, NodeSpec, Rollback,
     Service, ServiceForecast, ServiceId, ServiceSpec, Task, TaskChange, TaskExplanation, TaskForecast, TaskId,
@@ -115,7 +115,7 @@ impl PlanRun {
 struct ServiceSnapshot {
     service: Option<Arc<Service>>,
     desired: u64,
-    slots: BTreeMap<Slot, SlotTask>,
+    slots: SortedMap<Slot, SlotTask>,
     /// The number of unassigned tasks.
     unplaced: usize,
     waiting: Vec<TaskExplanation>,
@@ -154,7 +154,7 @@ impl ServiceSnapshot {
 fn find_nodes<'a>(
     tables: &Tables,
     references: impl Iterator<Item = &'a String>,
-) -> Result<BTreeSet<NodeId>, ControlError> {
+) -> Result<SortedSet<NodeId>, ControlError> {
     references.map(|reference| Ok(find_node(tables, reference)?.id)).collect()
 }
 
@@ -269,7 +269,7 @@ fn service_forecast(
 
 /// Returns the change for each affected slot, and the number of unchanged slots.
 fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForecast>, u64) {
-    let slots: BTreeSet<Slot> = before.slots.keys().chain(after.slots.keys()).copied().collect();
+    let slots: SortedSet<Slot> = before.slots.keys().chain(after.slots.keys()).copied().collect();
     let (mut changed, mut unchanged) = (Vec::new(), 0);
     for slot in slots {
         let (was, is) = (before.slots.get(&slot), after.slots.get(&slot));

@@ -1,7 +1,6 @@
 //! Computes the effect of losing managers on the Raft quorum.
 
-use std::collections::BTreeSet;
-
+use shoal_collections::SortedSet;
 use shoal_proto::model::NodeId;
 
 use crate::reconcile::membership::MembersView;
@@ -18,7 +17,7 @@ pub(super) struct Quorum {
 
 impl Quorum {
     /// Counts the voters as if these nodes were lost.
-    pub(super) fn without(tables: &Tables, members: &MembersView, lost: &BTreeSet<NodeId>) -> Self {
+    pub(super) fn without(tables: &Tables, members: &MembersView, lost: &SortedSet<NodeId>) -> Self {
         let is_lost = |raft_id: &u64| {
             let holds = |node: &&NodeId| {
                 let manager = tables.node(**node).and_then(|node| node.manager.as_ref());

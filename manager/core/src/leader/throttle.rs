@@ -4,8 +4,7 @@
 //! takes small steps and pauses after each for several times as long as the step took. No request waits long behind it,
 //! its share of the managers is bounded, and it is never starved.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::model::{ServiceId, Timestamp};
 
 use crate::limits::{
@@ -16,7 +15,7 @@ use crate::limits::{
 /// The services that were recently expensive to reconcile.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    heavy: BTreeMap<ServiceId, HeavyService>,
+    heavy: SortedMap<ServiceId, HeavyService>,
 }
 
 #[derive(Debug, Default)]

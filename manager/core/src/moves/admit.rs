@@ -1,8 +1,8 @@
 //! Validation of new moves. The nodes check what only they know, such as free space, before anything is stopped.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, ControlErrorKind, Move, MovePhase, MoveSubject, Node, NodeId, NodeState, Service, ServiceMode, Task,
@@ -76,7 +76,7 @@ pub(crate) fn admit_task_move(
 pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<AdmittedMove>, ControlError> {
     let mut targets = MoveTargets::new(tables);
     let mut admitted: Vec<AdmittedMove> = Vec::new();
-    let mut leaving: BTreeSet<String> = BTreeSet::new();
+    let mut leaving: SortedSet<String> = SortedSet::new();
     let mut data = records::on_node(tables, source.id);
     data.retain(|record| record.is_current && record.is_written);
     // A copy that a service shares with a removed one moves for the former.

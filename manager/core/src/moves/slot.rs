@@ -2,9 +2,9 @@
 //!
 //! These checks run at admission, before the task is stopped, and at the commit. Errors are messages for the user.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Move, MoveSubject, Node, Task, VolumeRecord, WaitForVolumes};
 
@@ -36,7 +36,7 @@ pub(crate) fn volumes_to_move(tables: &Tables, next: &Task, source: &Node) -> Re
             "a move does not copy its bind mounts: give it a standby copy, and use shoal service failover".to_owned()
         );
     }
-    let mut volumes = BTreeSet::new();
+    let mut volumes = SortedSet::new();
     let mut obstacle = format!("it has no volume on {node}");
     for record in records::of_slot(tables, next).iter().filter(|record| record.is_current && record.node == source.id) {
         let name = &record.name;

@@ -1,7 +1,6 @@
 //! Reconciles a global service to one task on every eligible node.
 
-use std::collections::BTreeSet;
-
+use shoal_collections::SortedSet;
 use shoal_proto::model::{Availability, NodeState, Service, TaskState, UpdateState};
 
 use super::replicated::remove_all;
@@ -21,7 +20,7 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
         remove_all(&tables.slot_tasks(slot), &mut plan);
     }
     let rollback = service.update_status.as_ref().filter(|status| status.state == UpdateState::RollbackStarted);
-    let open: BTreeSet<Slot> = tables.open_slots(service.id).collect();
+    let open: SortedSet<Slot> = tables.open_slots(service.id).collect();
     let mut steady = tables.slots_of(service.id).map(|(_, slot)| slot).filter(|slot| !open.contains(slot)).peekable();
     for node in tables.nodes() {
         let slot = Slot::Node(node.id);

@@ -1,9 +1,9 @@
 //! Decides whether a service has reached its spec, whether the services that it depends on have, and what a routed task
 //! must do to be ready.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Condition, EntryStage, NodeState, ReleaseFailure, RestartCondition, RevisionState, RouteCheck, RunOutcome, Service,
     ServiceMode, ServiceSpec, Task, TaskState, Timestamp, UpdateState,
@@ -194,7 +194,7 @@ pub(crate) fn release_stage(tables: &Tables, stack: Option<&str>, name: &str) ->
 /// Returns the state of the first service that `spec` depends on, directly or not, and that is not ready.
 pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
     let mut open = spec.dependencies().unwrap_or_default();
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     while let Some((name, condition)) = open.pop() {
         match release_stage(tables, spec.stack(), &name) {
             Some(EntryStage::Blocked) => return Readiness::Failed(failure(&name, "it was not released")),

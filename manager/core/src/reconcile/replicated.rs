@@ -1,8 +1,8 @@
 //! Reconciles a replicated service to its desired number of slots.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{MountKind, NodeId, Service, Task, TaskState};
 
 use super::restart_policy::is_finished;
@@ -17,7 +17,7 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     let mut plan = Plan::default();
     let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_finished(service, tasks);
     let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
-    let mut dead = BTreeSet::new();
+    let mut dead = SortedSet::new();
     for slot in tables.open_slots(service.id) {
         let tasks = tables.slot_tasks((service.id, slot));
         if is_kept(&tasks) {
@@ -94,7 +94,7 @@ type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);
 /// Orders slots by preference for keeping them: running ones first, spread across nodes.
 fn scale_down_order<'a>(tables: &Tables, mut slots: Vec<SlotTasks<'a>>) -> Vec<SlotTasks<'a>> {
     slots.sort_by_key(|(slot, tasks)| (!is_running(tables, tasks), slot.number()));
-    let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let mut copies: SortedMap<NodeId, u64> = SortedMap::new();
     let mut ranked: Vec<(u64, SlotTasks<'a>)> = Vec::with_capacity(slots.len());
     for slot in slots {
         let live: Vec<_> = slot.1.iter().filter(|task| is_live(task)).collect();

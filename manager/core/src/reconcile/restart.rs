@@ -5,10 +5,10 @@
 //! have stopped. The restart count comes from the slot's task history. `backoff` computes the delay if the service sets
 //! none.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskReason, TaskState, Timestamp, Version};
 
 use super::migration::{Migrations, is_paused, should_migrate};
@@ -44,7 +44,7 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
 
 /// Returns the slots that may need a step: those that have not converged, and those with a task on a node being
 /// evacuated.
-fn slots_to_reconcile(tables: &Tables, service: &Service) -> BTreeSet<Slot> {
+fn slots_to_reconcile(tables: &Tables, service: &Service) -> SortedSet<Slot> {
     let may_lose_tasks = |node| must_evacuate(tables, node) || is_disconnected(tables, node);
     let evacuated = tables.nodes_with(service.id).filter(|(node, _)| may_lose_tasks(*node));
     let displaced = evacuated.flat_map(|(node, _)| tables.node_tasks(node)).filter(|task| task.service == service.id);
@@ -56,7 +56,7 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
     if service.cron_state.is_none() {
         return vec![tasks];
     }
-    let mut runs: BTreeMap<Option<Version>, Vec<&Arc<Task>>> = BTreeMap::new();
+    let mut runs: SortedMap<Option<Version>, Vec<&Arc<Task>>> = SortedMap::new();
     tasks.into_iter().for_each(|task| runs.entry(task.job_iteration).or_default().push(task));
     runs.into_values().collect()
 }

@@ -18,9 +18,9 @@ mod units;
 mod volume_affinity;
 mod volumes;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{NodeId, Task, TaskReason, Timestamp};
 
 use super::leader_cache::LeaderCache;
@@ -51,7 +51,7 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     }
     let mut node_set = NodeSet::new(tables);
     let mut volume_task_placed = false;
-    let mut taken_over = BTreeSet::new();
+    let mut taken_over = SortedSet::new();
     for task in tables.preassigned_tasks() {
         if !task.has_cluster_volumes() {
             confirm(task, &mut node_set, &mut plan);
@@ -114,7 +114,7 @@ fn place_with_data<'a>(
     tables: &'a Tables,
     task: &'a Arc<Task>,
     node_set: &mut NodeSet<'a>,
-    taken_over: &mut BTreeSet<String>,
+    taken_over: &mut SortedSet<String>,
     plan: &mut Plan,
 ) -> bool {
     let wait = |error: &str, plan: &mut Plan| {

@@ -3,8 +3,7 @@
 //! The scheduler decides which task gets which volume. Invariant: a single-node volume is attached to the next node
 //! only after the previous node has unmounted it (or was removed from the swarm) and the plugin has detached it.
 
-use std::collections::BTreeSet;
-
+use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Availability, CsiVolume, Labels, NodeId, Publication, PublicationState, SecretOrConfigKind, Task, TaskState,
     Volume, VolumeOperation, VolumeScope, VolumeSharing,
@@ -35,7 +34,7 @@ pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
     let mut plan = Plan::default();
     let mut set_publication =
         |node, publication| plan.push(Step::Attach { volume: volume.id, node, publication: Box::new(publication) });
-    let wanted: BTreeSet<NodeId> = volume.users.values().map(|user| user.node).collect();
+    let wanted: SortedSet<NodeId> = volume.users.values().map(|user| user.node).collect();
     for (node, publication) in &volume.publications {
         let state = match publication.state {
             // The CSI controller may already be publishing it.

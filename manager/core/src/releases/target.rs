@@ -4,7 +4,8 @@ use shoal_proto::model::{
     ControlError, ControlErrorKind, OneOff, Release, ReleaseTarget, RevisionOrigin, RevisionState, STACK_LABEL,
     ServiceSpec, StackRevision, StackSpecs,
 };
-use std::collections::BTreeMap;
+
+use shoal_collections::SortedMap;
 
 use super::services::{preserve_list_order, resolve_network_names};
 use super::view;
@@ -20,8 +21,8 @@ use crate::store::{PendingState, Tables};
 pub(super) struct Target {
     pub(super) origin: RevisionOrigin,
     /// `None` removes the service. Those that are not named stay as they are.
-    pub(super) services: BTreeMap<String, Option<ServiceSpec>>,
-    pub(super) hooks: BTreeMap<String, Vec<OneOff>>,
+    pub(super) services: SortedMap<String, Option<ServiceSpec>>,
+    pub(super) hooks: SortedMap<String, Vec<OneOff>>,
     /// What was done to networks, secrets and configs.
     pub(super) actions: Vec<String>,
 }
@@ -102,8 +103,8 @@ fn write_objects(
 
 fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, ControlError> {
     let invalid = |text| ControlError::new(ControlErrorKind::Invalid, text);
-    let mut services = BTreeMap::new();
-    let mut hooks = BTreeMap::new();
+    let mut services = SortedMap::new();
+    let mut hooks = SortedMap::new();
     for (spec, steps) in &specs.services {
         let name = &spec.name;
         let mut spec = spec.clone();
@@ -151,7 +152,7 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
         return Err(refuse(format!("revision {} was never applied in full, so choose another", chosen.number)));
     }
     // A service's spec at that revision is the `before` of the next revision that changed it.
-    let mut services = BTreeMap::new();
+    let mut services = SortedMap::new();
     for revision in revisions.iter().filter(|revision| revision.number >= chosen.number) {
         for entry in tables.entries_of(revision.id) {
             let spec = if revision.id == chosen.id { &entry.after } else { &entry.before };
@@ -161,7 +162,7 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
     Ok(Target {
         origin: RevisionOrigin::Rollback(chosen.number),
         services,
-        hooks: BTreeMap::new(),
+        hooks: SortedMap::new(),
         actions: Vec::new(),
     })
 }

@@ -1,7 +1,6 @@
 //! Tracks the resources that tasks use on each node, so that the scheduler need not sum them for every placement.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::model::{
     GenericAmount, GenericResources, Node, PortProtocol, ResourceReservations, Resources, Task, TaskState,
 };
@@ -16,9 +15,9 @@ pub struct NodeLoad {
     /// The reservations of non-terminal tasks.
     pub reserved: ResourceReservations,
     /// The allocated generic resources, by kind.
-    pub generic: BTreeMap<String, GenericUsage>,
+    pub generic: SortedMap<String, GenericUsage>,
     /// The host-mode ports of non-terminal tasks, each with its number of users.
-    pub host_ports: BTreeMap<(PortProtocol, u16), u32>,
+    pub host_ports: SortedMap<(PortProtocol, u16), u32>,
 }
 
 /// The allocations of one kind of generic resource.
@@ -28,7 +27,7 @@ pub struct GenericUsage {
     pub count: u64,
     /// The number of tasks that hold each name. Within one log entry, the new holder may be applied before the old
     /// one's exit.
-    pub names: BTreeMap<String, u32>,
+    pub names: SortedMap<String, u32>,
 }
 
 /// Returns whether the task counts when tasks are spread across nodes.

@@ -4,10 +4,9 @@
 //! Decisions build on each other in this state. Preparing a command turns them into the difference between the state
 //! before and after. The pending state is dropped when leadership ends.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
+use shoal_collections::{Entry, SortedMap};
 use shoal_proto::model::{Cluster, Timestamp, Version};
 
 use super::command::{Command, Stamp, Write};
@@ -23,13 +22,13 @@ pub struct PendingState {
     index: u64,
     now: Timestamp,
     /// The first change of each object in the open command, which holds its value before the command.
-    touched: BTreeMap<ObjectKey, Change>,
+    touched: SortedMap<ObjectKey, Change>,
     /// The changes since the last `take_changes`.
     new_changes: Vec<Change>,
     weight: usize,
     /// Set while a client's request is applied.
     pub(crate) author: Option<Author>,
-    authors: BTreeMap<ObjectKey, String>,
+    authors: SortedMap<ObjectKey, String>,
 }
 
 #[derive(Debug, Clone)]
@@ -55,11 +54,11 @@ impl PendingState {
             tables,
             index: next,
             now,
-            touched: BTreeMap::new(),
+            touched: SortedMap::new(),
             new_changes: Vec::new(),
             weight: 0,
             author: None,
-            authors: BTreeMap::new(),
+            authors: SortedMap::new(),
         }
     }
 

@@ -1,9 +1,9 @@
 //! The messages about local data that explanations, dry runs and warnings share. Advice that keeps the data comes
 //! first, and advice that loses it says so.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Protection, Service, ServiceMode, Task, VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes,
 };
@@ -104,7 +104,7 @@ pub(crate) fn problems_of(tables: &Tables, service: &Service) -> Vec<String> {
 /// Lists records as `VOLUME of TASK`, up to a limit.
 pub(crate) fn volume_list(tables: &Tables, records: &[Arc<VolumeRecord>]) -> Vec<String> {
     let describe = |record: &Arc<VolumeRecord>| format!("{} of {}", record.name, user_name(tables, record));
-    let all: BTreeSet<String> = records.iter().map(describe).collect();
+    let all: SortedSet<String> = records.iter().map(describe).collect();
     let omitted = all.len().saturating_sub(LOSSES_MAX);
     let more = (omitted > 0).then(|| format!("and {omitted} more"));
     all.into_iter().take(LOSSES_MAX).chain(more).collect()

@@ -2,9 +2,9 @@
 //!
 //! A slot has at most one current copy of each volume.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use shoal_collections::SortedMap;
 use shoal_proto::model::{Move, MovePhase, NodeId, Task, TaskState, VolumeRecord};
 
 use super::records::{is_user, unused_copies};
@@ -21,7 +21,7 @@ pub(crate) fn for_assignment(tables: &Tables, task: &Task, node: NodeId) -> Vec<
         return Vec::new();
     }
     // A task can mount one volume several times.
-    let mut volumes: BTreeMap<String, LocalMount<'_>> = BTreeMap::new();
+    let mut volumes: SortedMap<String, LocalMount<'_>> = SortedMap::new();
     for mount in local_mounts(&task.spec) {
         volumes.entry(mount.name_on(tables, task, node)).or_insert(mount).is_writable |= mount.is_writable;
     }

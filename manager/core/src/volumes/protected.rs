@@ -2,10 +2,10 @@
 //!
 //! Placement and moves depend on this. `backups` decides when copies are made and used.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Labels, Node, NodeDescription, NodeId, NodeState, Protection, Service, Task, TaskState, Tree, VolumeRecord,
@@ -104,7 +104,7 @@ impl<'a> ProtectedSlot<'a> {
     /// Returns the trees that the next task needs. A volume that it only reads belongs to the slot that writes it, if any.
     pub(crate) fn trees(&self) -> Vec<Tree> {
         let Some(next) = &self.next else { return Vec::new() };
-        let mut trees = BTreeSet::new();
+        let mut trees = SortedSet::new();
         for mount in local_mounts(&next.spec) {
             let name = mount.name(next);
             let is_shared = || self.tables.named_volume_records(&name).any(|volume| self.is_used_by_other(volume));

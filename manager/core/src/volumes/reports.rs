@@ -4,8 +4,7 @@
 //! task status or move report. So when the store shows that a task or a move has ended, the node's last report
 //! includes every volume that it created.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Id, Meta, Node, NodeId, NodeState, VolumeRecord, VolumeRecordId, VolumeReport, VolumeStorage,
 };
@@ -22,9 +21,9 @@ use crate::store::mounts::has_local_volumes;
 /// The last report of each node in its current session.
 #[derive(Debug, Default)]
 pub(crate) struct ReportedVolumes {
-    reports: BTreeMap<NodeId, VolumeReport>,
+    reports: SortedMap<NodeId, VolumeReport>,
     /// The nodes that have reported having no volumes, so that their later ones are new.
-    started_empty: BTreeSet<NodeId>,
+    started_empty: SortedSet<NodeId>,
 }
 
 impl ReportedVolumes {

@@ -1,7 +1,6 @@
 //! Handlers for the volumes that the nodes list, the managers' records of them, and the two combined.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_syntax::access::Right;
 
 use super::app::App;
@@ -64,7 +63,7 @@ pub(super) async fn forget(app: &App, call: &Call) -> HandlerResult {
 /// Attaches each record to its copy, and adds the copies that no node listed. If `adds_nodes`, that includes those on
 /// nodes that are not in the list.
 fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_nodes: bool) {
-    let mut by_node: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
+    let mut by_node: SortedMap<String, Vec<VolumeRecord>> = SortedMap::new();
     for record in records {
         by_node.entry(record.node_id.clone()).or_default().push(record);
     }
@@ -85,7 +84,7 @@ fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_no
 }
 
 fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
-    let mut by_name: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
+    let mut by_name: SortedMap<String, Vec<VolumeRecord>> = SortedMap::new();
     for record in records {
         by_name.entry(record.name.clone()).or_default().push(record);
     }

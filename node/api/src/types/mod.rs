@@ -144,7 +144,7 @@ pub use volume::{
 };
 pub use volume_records::{VolumeForgetResponse, VolumeRecord};
 
-use std::collections::BTreeMap;
+use shoal_collections::SortedMap;
 
 /// Labels, driver options and other string maps.
-pub type StringMap = BTreeMap<String, String>;
+pub type StringMap = SortedMap<String, String>;

@@ -1,8 +1,7 @@
 //! Types for networks and container endpoints.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+use shoal_collections::SortedMap;
 
 use super::json::unset;
 use super::{StringMap, Timestamp};
@@ -29,7 +28,7 @@ pub struct NetworkResource {
     pub config_from: ConfigReferenceName,
     pub config_only: bool,
     /// Keyed by container ID. Empty in list responses.
-    pub containers: BTreeMap<String, EndpointResource>,
+    pub containers: SortedMap<String, EndpointResource>,
     pub options: StringMap,
     pub labels: StringMap,
     /// Nodes that have the network.
@@ -37,7 +36,7 @@ pub struct NetworkResource {
     pub peers: Vec<NetworkPeer>,
     /// Keyed by service name. Set only with `verbose`.
     #[serde(skip_serializing_if = "unset")]
-    pub services: BTreeMap<String, NetworkService>,
+    pub services: SortedMap<String, NetworkService>,
 }
 
 /// A service on a network.

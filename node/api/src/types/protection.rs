@@ -1,8 +1,7 @@
 //! Responses of the endpoints for backups and standby copies.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+use shoal_collections::SortedMap;
 
 use super::{MoveProgress, Timestamp};
 
@@ -26,9 +25,9 @@ pub struct Protection {
     pub standby_node: String,
     pub standby: Option<RecoveryPoint>,
     /// The keys are `check`, `backup`, `verify`, `standby`, `restore` and `failover`.
-    pub running: BTreeMap<String, RunningActivity>,
+    pub running: SortedMap<String, RunningActivity>,
     /// How each of them ended last.
-    pub last: BTreeMap<String, EndedActivity>,
+    pub last: SortedMap<String, EndedActivity>,
     pub problems: Vec<String>,
 }
 

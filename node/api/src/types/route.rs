@@ -1,8 +1,7 @@
 //! HTTP routes, their certificates, their traffic and their access log.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+use shoal_collections::SortedMap;
 
 use super::Timestamp;
 
@@ -34,7 +33,7 @@ pub struct Route {
     /// The service has no task until a request arrives.
     pub asleep: bool,
     /// The `shoal.route.*` labels, without that prefix.
-    pub options: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
     pub certificate: Option<RouteCertificate>,
     pub traffic: Option<RouteTraffic>,
     /// Describes the failures of its recent requests, if the nodes were asked for them.
@@ -97,7 +96,7 @@ pub struct ProxyNode {
 }
 
 /// One node's traffic, by service and then by the route's URL or the task's name.
-pub type NodeTraffic = BTreeMap<String, BTreeMap<String, RouteTraffic>>;
+pub type NodeTraffic = SortedMap<String, SortedMap<String, RouteTraffic>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -107,7 +106,7 @@ pub struct AccessLogRequest {
     /// How many of the latest requests a node without a cursor returns.
     pub tail: Option<usize>,
     /// The cursors of earlier responses, by node ID.
-    pub after: BTreeMap<String, u64>,
+    pub after: SortedMap<String, u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

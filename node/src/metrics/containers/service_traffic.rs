@@ -1,8 +1,9 @@
 //! Adds up the traffic of each service from successive samples of its tasks, so that a total does not drop when a task
 //! ends. Traffic after a task's last sample is not counted. No I/O.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
+use shoal_collections::SortedMap;
 use shoal_engine::{ContainerUsage, Owner};
 use shoal_proto::model::Timestamp;
 
@@ -27,7 +28,7 @@ pub(super) struct ServiceTraffic {
     /// By container ID.
     tasks: HashMap<String, Seen>,
     /// By service name and stack.
-    services: BTreeMap<(String, String), Seen>,
+    services: SortedMap<(String, String), Seen>,
 }
 
 #[derive(Debug, Default)]
@@ -38,7 +39,7 @@ struct Seen {
 
 impl ServiceTraffic {
     pub(super) fn new(created_at: Timestamp) -> Self {
-        Self { created_at, tasks: HashMap::new(), services: BTreeMap::new() }
+        Self { created_at, tasks: HashMap::new(), services: SortedMap::new() }
     }
 
     pub(super) fn update(&mut self, samples: &[ContainerUsage], now: Timestamp) -> Vec<ServiceTotals> {

@@ -24,7 +24,7 @@ fn set(members: &[(u8, u8)]) -> AssignmentSet {
 fn omitted_ports_are_inherited_when_a_diff_is_applied_or_merged() {
     let id = ServiceId::from_random(1);
     let diff = |base, name: &str, ports: &[PortConfig]| {
-        let service = ServiceEndpoints { name: name.to_owned(), ports: ports.to_vec(), backends: BTreeMap::new() };
+        let service = ServiceEndpoints { name: name.to_owned(), ports: ports.to_vec(), backends: SortedMap::new() };
         let services = [(id, Some(Arc::new(service)))].into();
         AssignmentDiff { base: Revision(base), result: Revision(base + 1), services, ..AssignmentDiff::default() }
     };

@@ -1,7 +1,6 @@
 //! Checks writes against client requests: an object is written only by requested operations, in their order.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{NodeId, Service, UpdateState};
 
 use super::Violation;
@@ -10,9 +9,9 @@ use crate::fault_test::client::{Intent, Work, written_by};
 /// The operations that clients have requested so far.
 #[derive(Debug, Default)]
 pub(crate) struct RequestLog {
-    services: BTreeMap<String, u64>,
-    removals: BTreeSet<String>,
-    nodes: BTreeMap<NodeId, u64>,
+    services: SortedMap<String, u64>,
+    removals: SortedSet<String>,
+    nodes: SortedMap<NodeId, u64>,
 }
 
 impl RequestLog {

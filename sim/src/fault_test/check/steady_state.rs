@@ -1,8 +1,7 @@
 //! Steady-state checks: no task violates its constraints, no task history is too long, and every service has exactly
 //! the virtual IPs that it needs.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_manager_core::store::Slot;
 use shoal_proto::model::{Availability, EndpointMode, NetworkId, Service, Task, TaskState};
 
@@ -52,7 +51,7 @@ fn check_history_length<'a>(committed: &CommittedState, tasks: impl Iterator<Ite
             2 * u64::from(committed.services.get(&task.service).is_some_and(|service| service.is_updating()));
         usize::try_from(of_update + if attempts > 0 { attempts + 1 } else { u64::try_from(limit).ok()?.max(1) }).ok()
     };
-    let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
+    let mut slots: SortedMap<_, Vec<&Task>> = SortedMap::new();
     for task in tasks.filter(|task| task.job_iteration.is_none()) {
         slots.entry((task.service, Slot::of(task))).or_default().push(task);
     }

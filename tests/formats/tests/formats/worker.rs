@@ -1,11 +1,10 @@
 //! The assignments and final task statuses that a worker stores.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_format_tests::{Host, MessagePack};
 use shoal_proto::model::{AssignmentSet, TaskId, TaskState, TaskStatus};
 
-type FinalStatuses = BTreeMap<TaskId, TaskStatus>;
+type FinalStatuses = SortedMap<TaskId, TaskStatus>;
 
 #[test]
 fn samples() {

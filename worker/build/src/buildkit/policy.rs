@@ -3,7 +3,7 @@
 //! Only a plain "allow" lets the build continue. Shoal supplies no checksums, signatures or provenance, so a policy
 //! that asks for those fails the build.
 
-use std::collections::BTreeMap;
+use shoal_collections::SortedMap;
 
 use super::client::{Client, call_error};
 use super::wire::source::decision::Action;
@@ -15,7 +15,7 @@ use crate::{BuildError, Source};
 const CHECK: &str = "/moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy";
 
 pub(super) async fn check(client: &Client, source: Source<'_>) -> Result<(), BuildError> {
-    let mut attributes = BTreeMap::new();
+    let mut attributes = SortedMap::new();
     let mut image_platform = None;
     let identifier = match source {
         Source::Image { reference, platform } => {
@@ -34,7 +34,8 @@ pub(super) async fn check(client: &Client, source: Source<'_>) -> Result<(), Bui
         }
         Source::Directory(name) => format!("local://{name}"),
     };
-    let subject = Subject { source: Some(wire::Source { identifier: identifier.clone(), attributes }) };
+    let subject =
+        Subject { source: Some(wire::Source { identifier: identifier.clone(), attributes: attributes.into() }) };
     let response = client.look_up(CHECK, PolicyRequest { platform: image_platform, subject: Some(subject) }).await;
     let response: Option<PolicyResponse> =
         response.map_err(|status| call_error("evaluate the build policy", &status))?;

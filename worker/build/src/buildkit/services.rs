@@ -4,7 +4,6 @@
 //! and `LLBBridge.Solve` has the Dockerfile's options. The others hand their parts to `Control.Solve`, which starts the
 //! build at `LLBBridge.Return`. BuildKit evaluates lazily too, so clients expect the result and any error there.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -146,7 +145,7 @@ impl Control for Services {
         let label = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
         let worker = Worker {
             id: "shoal".to_owned(),
-            labels: BTreeMap::from([(label.to_owned(), HOST_GATEWAY.to_string())]),
+            labels: [(label.to_owned(), HOST_GATEWAY.to_string())].into(),
             platforms: vec![Platform { architecture, os, variant }],
         };
         Ok(Response::new(Workers { workers: vec![worker] }))
@@ -166,7 +165,8 @@ impl Control for Services {
         }
         let session_id = request.session_id.clone();
         let options = Options::parse(request).map_err(plain_status)?;
-        Ok(Response::new(SolveResponse { metadata: solve::solve(&self.shared, &session_id, options, progress).await? }))
+        let metadata = solve::solve(&self.shared, &session_id, options, progress).await?;
+        Ok(Response::new(SolveResponse { metadata: metadata.into() }))
     }
 
     type StatusStream = Replies<StatusResponse>;

@@ -1,7 +1,6 @@
 //! The state of a stage while it is planned, and what the names in `FROM` and `--from` refer to.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_image::{ImageConfig, Platform, Reference};
 
 use super::config::Editor;
@@ -17,7 +16,7 @@ pub(super) struct Draft {
     pub(super) uses: Vec<(Origin, usize)>,
     pub(super) error: Option<BuildError>,
     /// The arguments that have a value which no `ENV` hides. Stages that are based on this one inherit them.
-    pub(super) args: BTreeMap<String, String>,
+    pub(super) args: SortedMap<String, String>,
     /// The size of its history entries and those of the stages below it. Each stage that is built has its own copy.
     pub(super) history_bytes: usize,
 }
@@ -42,7 +41,7 @@ impl StagePlanner<'_> {
         &self.draft.stage.config
     }
 
-    pub(super) fn args(&self) -> &BTreeMap<String, String> {
+    pub(super) fn args(&self) -> &SortedMap<String, String> {
         &self.draft.args
     }
 

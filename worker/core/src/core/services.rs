@@ -1,8 +1,8 @@
 //! Computes the backends that may receive new connections from this host.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use shoal_collections::SortedMap;
 use shoal_proto::model::{NodeId, RouteRecord, ServiceSet, TaskId};
 
 use super::WorkerCore;
@@ -12,8 +12,8 @@ use crate::task::TaskMachine;
 impl WorkerCore {
     /// Returns the assigned services without the tasks that should get no new connections from this host.
     pub(super) fn desired_services(&self) -> ServiceSet {
-        let mut published = BTreeMap::clone(&self.assignments.services);
-        let mut discovery = BTreeMap::clone(&self.assignments.discovery);
+        let mut published = SortedMap::clone(&self.assignments.services);
+        let mut discovery = SortedMap::clone(&self.assignments.discovery);
         for service in published.values_mut() {
             if let Some(remaining) = self.connectable(&service.backends, false, |backend| backend.node) {
                 Arc::make_mut(service).backends = remaining;
@@ -49,10 +49,10 @@ impl WorkerCore {
     /// removed.
     fn connectable<V: Clone>(
         &self,
-        tasks: &BTreeMap<TaskId, V>,
+        tasks: &SortedMap<TaskId, V>,
         is_encrypted: bool,
         node: impl Fn(&V) -> NodeId,
-    ) -> Option<BTreeMap<TaskId, V>> {
+    ) -> Option<SortedMap<TaskId, V>> {
         let serves = |(task, backend): &(&TaskId, &V)| {
             node(backend) != self.config.node || self.tasks.get(task).is_some_and(TaskMachine::serves)
         };
@@ -60,7 +60,7 @@ impl WorkerCore {
             return None;
         }
         let serving = tasks.iter().filter(serves).map(|(task, backend)| (*task, backend.clone()));
-        let mut remaining: BTreeMap<TaskId, V> = serving.collect();
+        let mut remaining: SortedMap<TaskId, V> = serving.collect();
         self.peer_health.remove_unreachable(&mut remaining, is_encrypted, &node);
         (remaining.len() < tasks.len()).then_some(remaining)
     }

@@ -5,13 +5,13 @@
 //! refers only to synced content.
 
 use std::{
-    collections::BTreeMap,
     fs, io,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
 
 use serde::{Deserialize, Serialize};
+use shoal_collections::SortedMap;
 
 use super::Usage;
 use crate::{
@@ -69,7 +69,7 @@ pub(crate) struct StepCache(Mutex<Steps>);
 
 #[derive(Debug)]
 pub(super) struct Steps {
-    pub(super) by_key: BTreeMap<Digest, Step>,
+    pub(super) by_key: SortedMap<Digest, Step>,
     /// When the oldest use that is not yet on disk happened.
     unsaved_since: Option<Instant>,
 }

@@ -4,7 +4,6 @@
 //! never removes an entry of its own layer, whichever comes first.
 
 use std::{
-    collections::BTreeSet,
     io::{self, Read},
     path::Path,
 };
@@ -13,6 +12,7 @@ use rustix::{
     fs::{FileType, Mode},
     io::Errno,
 };
+use shoal_collections::SortedSet;
 use shoal_syntax::human::byte_size;
 
 use crate::{
@@ -50,7 +50,7 @@ pub(crate) fn unpack(stream: impl Read, target: &Path, algorithm: Algorithm) -> 
         target,
         parent: None,
         directory_times: Vec::new(),
-        implicit_directories: BTreeSet::from([PathComponents::new()]),
+        implicit_directories: SortedSet::from([PathComponents::new()]),
         entries: 0,
         bytes: 0,
         buffer: vec![0; COPY_BUFFER],
@@ -72,7 +72,7 @@ struct Layer<'a> {
     parent: Option<(PathComponents, DirFd)>,
     /// Applied last, because creating a file changes its directory's mtime.
     directory_times: Vec<(PathComponents, (i64, u32))>,
-    implicit_directories: BTreeSet<PathComponents>,
+    implicit_directories: SortedSet<PathComponents>,
     entries: u64,
     bytes: u64,
     buffer: Vec<u8>,

@@ -1,9 +1,9 @@
 //! Handles to the network actor. Each method sends it a job and returns once the change is applied in the kernel.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, NetworkId};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -68,8 +68,8 @@ impl NetworkActor {
     }
 
     /// Reads the counters of the routing mesh's ports. There are none while the swarm scope is closed.
-    pub(crate) async fn port_counters(&self) -> Result<BTreeMap<PortKey, PortCounters>, NetworkError> {
-        self.call(|actor| actor.swarm_path().map_or(Ok(BTreeMap::new()), |mut path| path.read_counters())).await
+    pub(crate) async fn port_counters(&self) -> Result<SortedMap<PortKey, PortCounters>, NetworkError> {
+        self.call(|actor| actor.swarm_path().map_or(Ok(SortedMap::new()), |mut path| path.read_counters())).await
     }
 
     fn handle(&self, scope: NetworkScope, notifications: &Notifications) -> Networks {
@@ -101,9 +101,9 @@ pub struct Networks {
     actor: NetworkActor,
     scope: NetworkScope,
     tunnel_keys: TunnelKeys,
-    unreachable_peers: watch::Receiver<BTreeSet<IpAddr>>,
+    unreachable_peers: watch::Receiver<SortedSet<IpAddr>>,
     tunnel_blocked: watch::Receiver<bool>,
-    port_conflicts: watch::Receiver<BTreeSet<String>>,
+    port_conflicts: watch::Receiver<SortedSet<String>>,
 }
 
 impl Networks {
@@ -114,7 +114,7 @@ impl Networks {
     }
 
     /// Watches the hosts that do not respond through the WireGuard tunnel.
-    pub(crate) fn unreachable_peers(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
+    pub(crate) fn unreachable_peers(&self) -> watch::Receiver<SortedSet<IpAddr>> {
         self.unreachable_peers.clone()
     }
 
@@ -124,7 +124,7 @@ impl Networks {
     }
 
     /// Watches the service ports that other processes on this host already use, formatted as `PORT/PROTOCOL (HOLDER)`.
-    pub(crate) fn port_conflicts(&self) -> watch::Receiver<BTreeSet<String>> {
+    pub(crate) fn port_conflicts(&self) -> watch::Receiver<SortedSet<String>> {
         self.port_conflicts.clone()
     }
 
@@ -332,7 +332,7 @@ impl Networks {
     }
 
     #[cfg(test)]
-    pub(crate) async fn port_counters(&self) -> BTreeMap<PortKey, PortCounters> {
+    pub(crate) async fn port_counters(&self) -> SortedMap<PortKey, PortCounters> {
         self.actor.port_counters().await.unwrap()
     }
 
@@ -377,4 +377,4 @@ impl Networks {
 }
 
 /// The sorted backends of each virtual IP, for each container that has a resolver.
-pub type ProgrammedVips = BTreeMap<String, BTreeMap<IpAddr, Vec<IpAddr>>>;
+pub type ProgrammedVips = SortedMap<String, SortedMap<IpAddr, Vec<IpAddr>>>;

@@ -5,10 +5,10 @@
 //! reserved. If a server binds only one host address (a DNS resolver for virtual machines, for example), it keeps the
 //! port there and the service gets it on all other addresses.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::PortProtocol;
 use tokio::sync::watch;
 
@@ -22,13 +22,13 @@ use crate::{HostPort, NetworkError};
 /// Tracks who owns each port that services publish.
 #[derive(Debug)]
 pub(super) struct PortReservations {
-    reserved: BTreeMap<PortKey, HeldPort>,
+    reserved: SortedMap<PortKey, HeldPort>,
     /// For ports that are not reserved yet, the time since which they have been free.
-    free_since: BTreeMap<PortKey, Instant>,
+    free_since: SortedMap<PortKey, Instant>,
     /// Ports that other processes have bound.
-    taken: BTreeMap<PortKey, PortConflict>,
+    taken: SortedMap<PortKey, PortConflict>,
     /// The same conflicts in human-readable form.
-    conflicts: watch::Sender<BTreeSet<String>>,
+    conflicts: watch::Sender<SortedSet<String>>,
 }
 
 /// A port that a server on the host has bound.
@@ -86,8 +86,8 @@ impl PortConflict {
 }
 
 impl PortReservations {
-    pub(super) fn new(conflicts: watch::Sender<BTreeSet<String>>) -> Self {
-        Self { reserved: BTreeMap::new(), free_since: BTreeMap::new(), taken: BTreeMap::new(), conflicts }
+    pub(super) fn new(conflicts: watch::Sender<SortedSet<String>>) -> Self {
+        Self { reserved: SortedMap::new(), free_since: SortedMap::new(), taken: SortedMap::new(), conflicts }
     }
 
     /// Returns the ports that other processes have bound on all addresses.
@@ -98,7 +98,7 @@ impl PortReservations {
     /// Returns the ports that other processes have bound on specific addresses.
     pub(super) fn taken_addresses(&self) -> impl Iterator<Item = (IpAddr, PortKey)> {
         let addresses = |taken: &PortConflict| match &taken.at {
-            BoundAt::Everywhere => BTreeSet::new(),
+            BoundAt::Everywhere => SortedSet::new(),
             BoundAt::Addresses(addresses) => addresses.clone(),
         };
         self.taken.iter().flat_map(move |(key, taken)| addresses(taken).into_iter().map(|address| (address, *key)))
@@ -116,10 +116,10 @@ impl PortReservations {
 
     /// Reserves the desired ports that have been free for at least `grace`, and releases those no longer desired. If
     /// `grace` is `None`, only checks new ports. Returns whether the set of conflicts changed.
-    fn reconcile(&mut self, desired: &BTreeSet<PortKey>, grace: Option<Duration>) -> bool {
+    fn reconcile(&mut self, desired: &SortedSet<PortKey>, grace: Option<Duration>) -> bool {
         self.reserved.retain(|key, _| desired.contains(key));
         self.free_since.retain(|key, _| desired.contains(key));
-        let mut taken = BTreeMap::new();
+        let mut taken = SortedMap::new();
         for key in desired.iter().filter(|(protocol, _)| *protocol != PortProtocol::Sctp) {
             let is_known = self.free_since.contains_key(key) || self.taken.contains_key(key);
             if self.reserved.contains_key(key) || (grace.is_none() && is_known) {
@@ -152,7 +152,7 @@ impl PortReservations {
         for (key, taken) in taken.iter().filter(|(key, taken)| self.taken.get(key) != Some(taken)) {
             taken.warn(*key);
         }
-        let conflicts: BTreeSet<String> = taken.iter().filter_map(|(key, taken)| taken.describe(*key)).collect();
+        let conflicts: SortedSet<String> = taken.iter().filter_map(|(key, taken)| taken.describe(*key)).collect();
         self.conflicts.send_if_modified(|known| std::mem::replace(known, conflicts.clone()) != conflicts);
         let differs = taken != self.taken;
         self.taken = taken;
@@ -163,8 +163,8 @@ impl PortReservations {
 impl DataPath<'_> {
     /// Returns the published ports to reserve. Of a large range, it returns only those that some socket has, so that
     /// their conflicts are found.
-    fn ports_to_bind(&self) -> BTreeSet<PortKey> {
-        let (mut keys, mut in_use) = (BTreeSet::new(), BTreeMap::new());
+    fn ports_to_bind(&self) -> SortedSet<PortKey> {
+        let (mut keys, mut in_use) = (SortedSet::new(), SortedMap::new());
         for (protocol, ports) in self.published_ports() {
             if ports.len() <= RESERVED_PORTS_MAX {
                 keys.extend(ports.keys().map(|port| (protocol, *port)));

@@ -7,12 +7,12 @@
 mod ebpf;
 mod nftables;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NetworkId;
 
 use super::DataPath;
@@ -25,7 +25,7 @@ use crate::plan::OverlayRecord;
 use crate::{NetworkError, NetworkKind, NetworkScope, ResolverSockets, VirtualService};
 
 /// Maps each virtual IP to its sorted backends. Connections are refused if the list is empty.
-pub(super) type Vips = BTreeMap<IpAddr, Vec<IpAddr>>;
+pub(super) type Vips = SortedMap<IpAddr, Vec<IpAddr>>;
 
 /// The desired virtual IP state and the backend that applies it.
 #[derive(Debug)]
@@ -40,12 +40,12 @@ pub(super) struct VipState {
 /// The desired virtual IPs and the namespaces that use them.
 #[derive(Debug, Default)]
 pub(super) struct DesiredVips {
-    vips: BTreeMap<NetworkId, Vips>,
+    vips: SortedMap<NetworkId, Vips>,
     /// Whether `vips` has been set since startup.
     vips_known: bool,
-    namespaces: BTreeMap<String, ContainerNetns>,
+    namespaces: SortedMap<String, ContainerNetns>,
     /// Containers from a previous run whose resolver has not been reopened yet.
-    inherited: BTreeSet<String>,
+    inherited: SortedSet<String>,
 }
 
 /// A container's namespace.
@@ -74,7 +74,7 @@ pub(super) trait VipTranslator: fmt::Debug + Send {
     /// Forgets a namespace that is being removed.
     fn remove_namespace(&mut self, container: &str, netns: Option<&ContainerNetns>, executor: &mut Executor);
     /// Forgets every namespace except these, which are the only ones of this daemon that exist.
-    fn retain_namespaces(&mut self, cookies: &BTreeSet<u64>);
+    fn retain_namespaces(&mut self, cookies: &SortedSet<u64>);
     /// Sets up ping replies for virtual IPs on the bridges of `networks`, if nothing in the namespaces handles them.
     fn update_ping_responders(&mut self, networks: &[&OverlayRecord], executor: &mut Executor);
     /// Reads the kernel state back and repairs it. Returns the differences found.
@@ -84,7 +84,7 @@ pub(super) trait VipTranslator: fmt::Debug + Send {
         &mut self,
         desired: &DesiredVips,
         executor: &mut Executor,
-    ) -> Result<BTreeMap<String, Vips>, NetworkError>;
+    ) -> Result<SortedMap<String, Vips>, NetworkError>;
     /// Returns a notifier that fires when a namespace needs additional rules. The caller must then reapply the virtual
     /// IPs.
     fn notifier(&self) -> Result<Option<Notifier>, NetworkError>;
@@ -98,7 +98,7 @@ impl VipState {
         scope: NetworkScope,
         mechanism: Mechanism,
         directory: &Path,
-        inherited: BTreeSet<String>,
+        inherited: SortedSet<String>,
         executor: &mut Executor,
     ) -> Result<Self, NetworkError> {
         let rules = || Box::new(nftables::NftablesTranslator::new(directory.to_owned(), scope));
@@ -130,11 +130,11 @@ impl VipState {
 impl DataPath<'_> {
     /// Sets the backends of all virtual IPs in every namespace.
     pub(super) fn set_virtual_services(&mut self, services: &[VirtualService]) -> Result<(), NetworkError> {
-        let mut vips: BTreeMap<NetworkId, Vips> = BTreeMap::new();
+        let mut vips: SortedMap<NetworkId, Vips> = SortedMap::new();
         for service in services {
             // A backend in the other IP family is not reachable through this address.
             let is_same_family = |task: &IpAddr| task.is_ipv4() == service.address.is_ipv4();
-            let tasks: BTreeSet<IpAddr> = service.tasks.iter().copied().filter(is_same_family).collect();
+            let tasks: SortedSet<IpAddr> = service.tasks.iter().copied().filter(is_same_family).collect();
             vips.entry(service.network).or_default().insert(service.address, tasks.into_iter().collect());
         }
         let previous = std::mem::replace(&mut self.vip_state.desired.vips, vips);
@@ -192,7 +192,7 @@ impl DataPath<'_> {
     /// After a restart, forgets the namespaces that belong to no existing endpoint.
     pub(super) fn prune_vip_namespaces(&mut self) {
         let namespaces = self.endpoints().map(|record| &record.layout.namespace);
-        let cookies: Result<BTreeSet<u64>, _> = namespaces.map(|namespace| namespace_cookie(namespace)).collect();
+        let cookies: Result<SortedSet<u64>, _> = namespaces.map(|namespace| namespace_cookie(namespace)).collect();
         match cookies {
             Ok(cookies) => self.vip_state.translator.retain_namespaces(&cookies),
             Err(error) => tracing::debug!(%error, "failed to prune deleted namespaces from the virtual IP state"),
@@ -207,7 +207,7 @@ impl DataPath<'_> {
     }
 
     /// Returns the virtual IPs programmed in the kernel for each container that has a resolver.
-    pub(super) fn programmed_vips(&mut self) -> Result<BTreeMap<String, Vips>, NetworkError> {
+    pub(super) fn programmed_vips(&mut self) -> Result<SortedMap<String, Vips>, NetworkError> {
         self.vip_state.translator.read_back(&self.vip_state.desired, self.executor)
     }
 
@@ -226,7 +226,7 @@ impl DataPath<'_> {
 
     /// Returns the backend addresses of all virtual IPs.
     pub(super) fn vip_backends(&self) -> impl Iterator<Item = IpAddr> {
-        self.vip_state.desired.vips.values().flat_map(BTreeMap::values).flatten().copied()
+        self.vip_state.desired.vips.values().flat_map(SortedMap::values).flatten().copied()
     }
 }
 
@@ -239,7 +239,7 @@ impl DesiredVips {
 }
 
 /// Returns the virtual IPs that have backends now but had none before.
-fn newly_backed_vips(previous: &BTreeMap<NetworkId, Vips>, now: &BTreeMap<NetworkId, Vips>) -> Vec<IpAddr> {
+fn newly_backed_vips(previous: &SortedMap<NetworkId, Vips>, now: &SortedMap<NetworkId, Vips>) -> Vec<IpAddr> {
     let had_tasks = |network, vip| {
         let tasks = previous.get(network).and_then(|vips| vips.get(vip));
         tasks.is_some_and(|tasks| !tasks.is_empty())

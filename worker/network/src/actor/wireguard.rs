@@ -1,10 +1,10 @@
 //! Manages the WireGuard tunnel for encrypted networks, and this node's keys. The tunnel exists only while the host has
 //! an encrypted network.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NetworkId;
 
 use super::start::{kernel, underlay_link, underlay_mtu};
@@ -27,7 +27,7 @@ pub(super) struct TunnelState {
     /// The device's configuration, while the tunnel is up.
     device: Option<TunnelDevice>,
     /// The peers on each encrypted network.
-    peers: BTreeMap<NetworkId, Vec<TunnelPeer>>,
+    peers: SortedMap<NetworkId, Vec<TunnelPeer>>,
     /// The VNI of the last firewall probe, and its VXLAN interface's received-bytes counter before the probe.
     last_probe: Option<(u32, u64)>,
 }
@@ -110,7 +110,7 @@ impl Actor {
 
     /// Returns the desired configuration of the tunnel device. If the device is not in `present`, stops the tunnel
     /// instead. Its VXLAN interfaces were deleted with it, and recreating them restarts the tunnel.
-    pub(super) fn desired_tunnel_plan(&mut self, present: &BTreeSet<String>) -> Result<NetworkPlan, NetworkError> {
+    pub(super) fn desired_tunnel_plan(&mut self, present: &SortedSet<String>) -> Result<NetworkPlan, NetworkError> {
         match &self.tunnel.device {
             Some(device_config) if present.contains(&device_config.device) => Ok(tunnel_plan(device_config)),
             _ => self.stop_tunnel().map(|()| NetworkPlan::default()),
@@ -195,7 +195,7 @@ impl Actor {
         let TunnelState { keyring: Some(keyring), engine: Some(engine), peers, .. } = &self.tunnel else {
             return;
         };
-        let all: BTreeMap<Ipv6Addr, &TunnelPeer> = peers.values().flatten().map(|peer| (peer.address, peer)).collect();
+        let all: SortedMap<Ipv6Addr, &TunnelPeer> = peers.values().flatten().map(|peer| (peer.address, peer)).collect();
         let all: Vec<TunnelPeer> = all.into_values().cloned().collect();
         engine.set_peers(keyring.own(), &all);
     }

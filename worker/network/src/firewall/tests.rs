@@ -1,10 +1,10 @@
 //! Tests that diffs produce the desired table, using a model that rejects what the kernel would reject.
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::net::IpAddr;
 
 use proptest::prelude::*;
+use shoal_collections::SortedMap;
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{
@@ -15,8 +15,8 @@ use super::{
 /// A model of a kernel table.
 #[derive(Debug, Default, PartialEq)]
 struct Table {
-    chains: BTreeMap<String, Vec<Rule>>,
-    sets: BTreeMap<String, BTreeMap<String, ElementValue>>,
+    chains: SortedMap<String, Vec<Rule>>,
+    sets: SortedMap<String, SortedMap<String, ElementValue>>,
 }
 
 impl Table {
@@ -33,13 +33,13 @@ impl Table {
             Change::Chain { name, .. } => assert!(self.chains.insert(name.clone(), Vec::new()).is_none(), "{name}"),
             Change::ChainEmptied { name } => self.chains.get_mut(name).unwrap().clear(),
             Change::ChainRemoved { name } => {
-                let used = self.sets.values().flat_map(BTreeMap::values);
+                let used = self.sets.values().flat_map(SortedMap::values);
                 assert!(!used.into_iter().any(|value| *value == ElementValue::Chain(name.clone())), "{name} is in use");
                 let jump = Action::Jump(name.clone());
                 assert!(self.chains.values().flatten().all(|rule| rule.action != jump), "{name} is in use");
                 self.chains.remove(name).unwrap();
             }
-            Change::Set { name, .. } => assert!(self.sets.insert((*name).to_owned(), BTreeMap::new()).is_none()),
+            Change::Set { name, .. } => assert!(self.sets.insert((*name).to_owned(), SortedMap::new()).is_none()),
             Change::Elements { set, elements } => {
                 for element in elements {
                     if let ElementValue::Chain(chain) = &element.value {
@@ -90,18 +90,19 @@ fn address(family: IpFamily, third: u8, last: u8) -> IpAddr {
 
 /// Generates entries for both IP families.
 fn for_both_families<K: Ord + Debug, V: Debug>(
-    generate: impl Fn(IpFamily) -> BoxedStrategy<BTreeMap<K, V>>,
-) -> impl Strategy<Value = BTreeMap<K, V>> {
+    generate: impl Fn(IpFamily) -> BoxedStrategy<SortedMap<K, V>>,
+) -> impl Strategy<Value = SortedMap<K, V>> {
     (generate(IpFamily::V4), generate(IpFamily::V6))
         .prop_map(|(of_ipv4, of_ipv6)| of_ipv4.into_iter().chain(of_ipv6).collect())
 }
 
 /// Distributes ports over three services, so that a port can move from one to another.
-fn port_groups(family: IpFamily) -> impl Strategy<Value = BTreeMap<FamilyPort, PortGroup>> {
-    let ports = proptest::collection::btree_map(family_port(family), (1..4u16, 80..82u16), 0..8);
+fn port_groups(family: IpFamily) -> impl Strategy<Value = SortedMap<FamilyPort, PortGroup>> {
+    let ports =
+        proptest::collection::btree_map(family_port(family), (1..4u16, 80..82u16), 0..8).prop_map(SortedMap::from_iter);
     let backends = proptest::collection::vec(target(family).prop_map(|(address, _)| address), 0..3);
     (ports, proptest::collection::vec(backends, 4)).prop_map(|(ports, backends)| {
-        let mut groups: BTreeMap<FamilyPort, PortGroup> = BTreeMap::new();
+        let mut groups: SortedMap<FamilyPort, PortGroup> = SortedMap::new();
         for ((family, (protocol, port)), (service, target)) in ports {
             let group = groups.entry((family, (protocol, service))).or_default();
             group.ports.insert(port, target);
@@ -126,7 +127,9 @@ fn changing_backends_does_not_depend_on_the_number_of_ports() {
 fn host_rules() -> impl Strategy<Value = HostRules> {
     let host_ports = for_both_families(|family| {
         let host_address = prop_oneof![Just(None), Just(Some(address(family, 9, 1)))];
-        proptest::collection::btree_map((host_address, family_port(family)), target(family), 0..5).boxed()
+        proptest::collection::btree_map((host_address, family_port(family)), target(family), 0..5)
+            .prop_map(SortedMap::from_iter)
+            .boxed()
     });
     let services = for_both_families(|family| port_groups(family).boxed());
     let range = |name: &str, subnet: &str| SourceRange {
@@ -160,7 +163,7 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
 }
 
 /// Returns `count` host firewall verdicts for each service port.
-fn port_verdicts(services: &BTreeMap<FamilyPort, PortGroup>, count: usize) -> BTreeMap<FamilyPort, Vec<PortVerdict>> {
+fn port_verdicts(services: &SortedMap<FamilyPort, PortGroup>, count: usize) -> SortedMap<FamilyPort, Vec<PortVerdict>> {
     let source = |number: usize| Cidr { address: IpAddr::from([10, number as u8, 0, 0]), prefix: 16 };
     let verdict =
         |number: usize| PortVerdict { link: None, destination: None, source: source(number), denied: number == 0 };
@@ -171,7 +174,9 @@ fn port_verdicts(services: &BTreeMap<FamilyPort, PortGroup>, count: usize) -> BT
 fn vip_rules() -> impl Strategy<Value = VipRules> {
     let vips = for_both_families(|family| {
         let one = |third: u8| (1..6u8).prop_map(move |last| address(family, third, last));
-        proptest::collection::btree_map(one(1), proptest::collection::vec(one(2), 0..4), 0..6).boxed()
+        proptest::collection::btree_map(one(1), proptest::collection::vec(one(2), 0..4), 0..6)
+            .prop_map(SortedMap::from_iter)
+            .boxed()
     });
     let resolver = proptest::option::of((1..3u16, 1..3u16).prop_map(|(udp, tcp)| ResolverPorts { udp, tcp }));
     (resolver, vips).prop_map(|(resolver, vips)| VipRules { resolver, vips })

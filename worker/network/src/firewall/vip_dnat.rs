@@ -3,9 +3,9 @@
 //! A connection to a virtual IP is translated in the client's namespace, so its packets go straight to the task and
 //! keep the client's address. Connections to a virtual IP without backends are rejected immediately.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
+use shoal_collections::SortedMap;
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::ast::ElementValue;
@@ -20,7 +20,7 @@ pub(crate) struct VipRules {
     /// The ports that the resolver listens on.
     pub(crate) resolver: Option<ResolverPorts>,
     /// Maps each virtual IP to its backends. If the list is empty, connections are refused.
-    pub(crate) vips: BTreeMap<IpAddr, Vec<IpAddr>>,
+    pub(crate) vips: SortedMap<IpAddr, Vec<IpAddr>>,
 }
 
 /// The ephemeral ports of the resolver on 127.0.0.11 in the namespace.

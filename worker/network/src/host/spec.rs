@@ -2,10 +2,10 @@
 //!
 //! A config-only network has no containers. It is a template from which other networks take their settings.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
+use shoal_collections::SortedMap;
 use shoal_proto::model::{AddressFamilies, Cidr, IpamConfig, Labels, LocalDriver, NetworkId, Timestamp};
 
 use super::driver_options::DriverOptions;
@@ -35,7 +35,7 @@ pub struct LocalNetworkSpec {
     /// The IP versions to enable, in addition to those of the subnets above.
     pub families: AddressFamilies,
     /// Docker's auxiliary addresses, by host name. They are never allocated automatically.
-    pub reserved: BTreeMap<String, IpAddr>,
+    pub reserved: SortedMap<String, IpAddr>,
     /// No traffic is routed into or out of the network.
     pub internal: bool,
     /// Only reported back: every local network is attachable.

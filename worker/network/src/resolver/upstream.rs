@@ -5,13 +5,14 @@
 //! timeout after the other. The next one is queried after a fraction of the timeout, while the earlier ones may still
 //! respond.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use shoal_collections::SortedSet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::task::JoinSet;
@@ -111,7 +112,7 @@ impl Upstream {
         let stagger = options.timeout / UPSTREAM_STAGGER;
         let (mut next_at, patience) = (Instant::now(), Instant::now() + options.timeout - stagger);
         let mut queued = exchanges.into_iter().enumerate();
-        let (mut running, mut unanswered) = (JoinSet::new(), BTreeSet::new());
+        let (mut running, mut unanswered) = (JoinSet::new(), SortedSet::new());
         let (mut nxdomain, mut failure) = (None::<(usize, Vec<u8>)>, None);
         let response = loop {
             let is_final = |(rank, _): &mut (usize, Vec<u8>)| {

@@ -1,8 +1,9 @@
 //! The DNS records of each network. This module does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, NetworkId, NetworkService, NetworkTask, ServiceSet, TaskId, short_container_id};
 
 use super::limits::{TTL_TASK, TTL_VIP};
@@ -11,11 +12,11 @@ use super::limits::{TTL_TASK, TTL_VIP};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Zones {
     /// The swarm's networks, which are replaced as a whole.
-    swarm: BTreeMap<NetworkId, Zone>,
+    swarm: SortedMap<NetworkId, Zone>,
     /// The swarm's names are not known yet, so a network without a zone may still get one.
     awaits_swarm: bool,
     /// The local networks, which change one container at a time.
-    local: BTreeMap<NetworkId, Zone>,
+    local: SortedMap<NetworkId, Zone>,
     /// What each container has added to `local`.
     members: HashMap<String, Vec<LocalNames>>,
     /// The container that has each address in `local`.
@@ -29,7 +30,7 @@ pub(crate) struct LocalNames {
     pub(crate) network_name: String,
     /// The first is used for reverse lookups.
     pub(crate) names: Vec<String>,
-    pub(crate) addresses: BTreeSet<IpAddr>,
+    pub(crate) addresses: SortedSet<IpAddr>,
 }
 
 /// A name that one container has for another on a network.
@@ -54,7 +55,7 @@ impl NamedNetwork {
     }
 
     /// An allocated address and, on a dual-stack network, its IPv6 address.
-    fn addresses(&self, allocated: IpAddr) -> BTreeSet<IpAddr> {
+    fn addresses(&self, allocated: IpAddr) -> SortedSet<IpAddr> {
         std::iter::once(allocated).chain(self.paired_ipv6(allocated)).collect()
     }
 }
@@ -73,15 +74,15 @@ struct Zone {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Addresses {
     /// Empty while a service has no running task.
-    pub(crate) addresses: BTreeSet<IpAddr>,
+    pub(crate) addresses: SortedSet<IpAddr>,
     /// In seconds.
     pub(crate) ttl: u32,
 }
 
 impl Zones {
     /// Builds the records of the services and the attached standalone containers on `networks`.
-    pub(crate) fn new(services: &ServiceSet, networks: &BTreeMap<NetworkId, NamedNetwork>) -> Self {
-        let mut swarm: BTreeMap<_, _> =
+    pub(crate) fn new(services: &ServiceSet, networks: &SortedMap<NetworkId, NamedNetwork>) -> Self {
+        let mut swarm: SortedMap<_, _> =
             networks.iter().map(|(id, network)| (*id, Zone::named(&network.name))).collect();
         let unknown = NamedNetwork::default();
         for ((id, address), names) in &services.standalone_names {
@@ -197,7 +198,7 @@ impl Zone {
     }
 
     /// The first name is used for reverse lookups.
-    fn add_container(&mut self, names: &[String], addresses: &BTreeSet<IpAddr>) {
+    fn add_container(&mut self, names: &[String], addresses: &SortedSet<IpAddr>) {
         for name in names {
             self.add_record(name.to_lowercase(), addresses, TTL_TASK);
         }
@@ -206,7 +207,7 @@ impl Zone {
         }
     }
 
-    fn remove_container(&mut self, names: &[String], addresses: &BTreeSet<IpAddr>) {
+    fn remove_container(&mut self, names: &[String], addresses: &SortedSet<IpAddr>) {
         for address in addresses {
             self.reverse.remove(address);
             for name in names.iter().map(|name| name.to_lowercase()) {
@@ -220,7 +221,8 @@ impl Zone {
     }
 
     fn add_service(&mut self, service: &NetworkService, network: &NamedNetwork) {
-        let tasks: BTreeSet<IpAddr> = service.tasks.values().flat_map(|task| network.addresses(task.address)).collect();
+        let tasks: SortedSet<IpAddr> =
+            service.tasks.values().flat_map(|task| network.addresses(task.address)).collect();
         let (addresses, ttl) = match service.vip {
             Some(vip) => (network.addresses(vip), TTL_VIP),
             None => (tasks.clone(), TTL_TASK),
@@ -235,7 +237,7 @@ impl Zone {
         }
         // Replicas whose health checks wait for their peers must find each other before any of them is ready. During a
         // start-first update, a host name stays with the running task.
-        let running: BTreeSet<&str> = service.tasks.values().filter_map(|task| task.hostname.as_deref()).collect();
+        let running: SortedSet<&str> = service.tasks.values().filter_map(|task| task.hostname.as_deref()).collect();
         for (id, task) in &service.starting {
             let hostname = task.hostname.as_deref().filter(|name| !running.contains(name));
             self.add_task(*id, task, hostname, network.addresses(task.address));
@@ -244,18 +246,18 @@ impl Zone {
         self.reverse.extend(vips.map(|address| (address, service.name.clone())));
     }
 
-    fn add_task(&mut self, id: TaskId, task: &NetworkTask, hostname: Option<&str>, addresses: BTreeSet<IpAddr>) {
+    fn add_task(&mut self, id: TaskId, task: &NetworkTask, hostname: Option<&str>, addresses: SortedSet<IpAddr>) {
         // The short container ID is the default host name.
         self.add_container(&[task.name.clone(), short_container_id(id)], &addresses);
         if let Some(name) = hostname {
-            let none = Addresses { addresses: BTreeSet::new(), ttl: TTL_TASK };
+            let none = Addresses { addresses: SortedSet::new(), ttl: TTL_TASK };
             self.hostnames.entry(name.to_lowercase()).or_insert(none).addresses.extend(addresses);
         }
     }
 
     /// Adds addresses to a name. If services share an alias, it resolves to all of them.
-    fn add_record(&mut self, name: String, addresses: &BTreeSet<IpAddr>, ttl: u32) {
-        let entry = self.names.entry(name).or_insert_with(|| Addresses { addresses: BTreeSet::new(), ttl });
+    fn add_record(&mut self, name: String, addresses: &SortedSet<IpAddr>, ttl: u32) {
+        let entry = self.names.entry(name).or_insert_with(|| Addresses { addresses: SortedSet::new(), ttl });
         entry.addresses.extend(addresses);
         entry.ttl = entry.ttl.min(ttl);
     }
@@ -293,7 +295,7 @@ pub(super) mod tests {
     pub(crate) fn zones_of(service: NetworkService) -> Zones {
         let mut set = ServiceSet::default();
         set.discovery.insert((network(1), ServiceId::from_random(1)), Arc::new(service));
-        Zones::new(&set, &BTreeMap::new())
+        Zones::new(&set, &SortedMap::new())
     }
 
     /// Network 1 has `web` with a VIP and `db` with DNS round-robin. Network 2 has another `web`.

@@ -3,7 +3,6 @@
 //! Owns the device's queues and the sockets. Plans configure the device's address and routes, and the network thread
 //! supplies the peers. Invariant: dropping the tunnel joins all of its threads.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use shoal_collections::SortedSet;
 use shoal_proto::model::TunnelKey;
 use tokio::sync::watch;
 
@@ -55,7 +55,7 @@ pub(super) struct Shared {
     table: ArcSwap<SessionTable>,
     stopping: AtomicBool,
     /// Publishes the hosts that do not respond.
-    unreachable_peers: watch::Sender<BTreeSet<IpAddr>>,
+    unreachable_peers: watch::Sender<SortedSet<IpAddr>>,
 }
 
 impl Shared {
@@ -71,7 +71,10 @@ impl Shared {
 impl Tunnel {
     /// Starts the threads in the calling thread's network namespace. Hosts that do not respond are published on
     /// `unreachable_peers`.
-    pub(crate) fn start(config: &TunnelConfig, unreachable_peers: watch::Sender<BTreeSet<IpAddr>>) -> io::Result<Self> {
+    pub(crate) fn start(
+        config: &TunnelConfig,
+        unreachable_peers: watch::Sender<SortedSet<IpAddr>>,
+    ) -> io::Result<Self> {
         let count = std::thread::available_parallelism().map_or(1, usize::from).min(TUNNEL_QUEUES_MAX);
         let shared = Arc::new(Shared {
             address: config.address,
@@ -142,7 +145,7 @@ impl Drop for Tunnel {
                 tracing::error!("a tunnel thread panicked");
             }
         }
-        self.shared.unreachable_peers.send_replace(BTreeSet::new());
+        self.shared.unreachable_peers.send_replace(SortedSet::new());
     }
 }
 
@@ -162,7 +165,7 @@ fn run_timers(shared: &Shared, socket: &TunnelSocket) {
             }
         }
         let unreachable_peers = table.peers().filter(|peer| !peer.sessions.iter().any(|session| session.is_alive(now)));
-        let unreachable_peers: BTreeSet<IpAddr> = unreachable_peers.map(|peer| peer.endpoint.ip()).collect();
+        let unreachable_peers: SortedSet<IpAddr> = unreachable_peers.map(|peer| peer.endpoint.ip()).collect();
         shared
             .unreachable_peers
             .send_if_modified(|known| std::mem::replace(known, unreachable_peers.clone()) != unreachable_peers);

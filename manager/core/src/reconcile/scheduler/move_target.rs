@@ -1,7 +1,6 @@
 //! Applies the scheduling filters to the targets of moves.
 
-use std::collections::BTreeMap;
-
+use shoal_collections::SortedMap;
 use shoal_proto::model::{Node, NodeId, ServiceId, Task};
 
 use super::candidate::Candidate;
@@ -19,13 +18,13 @@ pub(crate) fn rejection(tables: &Tables, task: &Task, node: &Node) -> Option<Str
 pub(crate) struct MoveTargets<'a> {
     tables: &'a Tables,
     nodes: Vec<Candidate<'a>>,
-    chosen: BTreeMap<(ServiceId, NodeId), u64>,
+    chosen: SortedMap<(ServiceId, NodeId), u64>,
 }
 
 impl<'a> MoveTargets<'a> {
     pub(crate) fn new(tables: &'a Tables) -> Self {
         let nodes = tables.loaded_nodes().map(|(_, node, load)| Candidate::new(tables, node, load)).collect();
-        Self { tables, nodes, chosen: BTreeMap::new() }
+        Self { tables, nodes, chosen: SortedMap::new() }
     }
 
     /// Returns the best node for the task among those that pass `check` and have room.

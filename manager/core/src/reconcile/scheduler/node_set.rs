@@ -7,8 +7,9 @@
 //! a pass is thus proportional to the number of placements, not to placements times nodes.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{NodeId, ServiceId, Task, Timestamp};
 
 use super::candidate::{Candidate, Weight};
@@ -27,7 +28,7 @@ pub(super) struct NodeSet<'a> {
     ids: Vec<NodeId>,
     /// The nodes' loads at the start of the pass, best first.
     order: Vec<Load>,
-    classes: BTreeMap<Requirements<'a>, Class>,
+    classes: SortedMap<Requirements<'a>, Class>,
     /// The service being scheduled.
     service: Option<ServiceId>,
     /// The nodes that run tasks of that service, or on which its tasks have failed.
@@ -79,11 +80,11 @@ impl<'a> NodeSet<'a> {
             tables.loaded_nodes().map(|(id, node, load)| (id, Candidate::new(tables, node, load))).unzip();
         let mut order: Vec<Load> = nodes.iter().enumerate().map(|(index, node)| (node.weight(), index)).collect();
         order.sort_unstable();
-        Self { nodes, ids, order, classes: BTreeMap::new(), service: None, service_nodes: Vec::new(), placed: 0 }
+        Self { nodes, ids, order, classes: SortedMap::new(), service: None, service_nodes: Vec::new(), placed: 0 }
     }
 
     /// Selects the service to schedule. `failures` counts the recent failures of its version by node.
-    pub(super) fn select_service(&mut self, tables: &Tables, service: ServiceId, failures: &BTreeMap<NodeId, usize>) {
+    pub(super) fn select_service(&mut self, tables: &Tables, service: ServiceId, failures: &SortedMap<NodeId, usize>) {
         if self.service != Some(service) {
             self.service = Some(service);
             for node in self.service_nodes.drain(..) {
@@ -186,7 +187,7 @@ impl<'a> NodeSet<'a> {
             }
         }
         if assigned.len() < count {
-            let mut ranked: BTreeSet<_> =
+            let mut ranked: SortedSet<_> =
                 self.service_nodes.iter().map(|index| (self.nodes[*index].rank(), *index)).collect();
             assigned.extend(fill(count - assigned.len(), &mut ranked, &mut self.nodes, task));
         }

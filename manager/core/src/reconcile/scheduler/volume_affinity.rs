@@ -4,9 +4,9 @@
 //! no service uses. `shoal.wait-for-volumes` says whether it waits if that node cannot take it. A move that holds the
 //! slot overrides this: the task may run only on the move's home, even if that is drained.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Availability, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, Task, TaskState, UpdateOrder,
     VolumeRecord, WaitForVolumes,
@@ -221,7 +221,8 @@ impl<'a> Search<'a, '_> {
     /// Returns the slot's other tasks on the node, and those of removed services that mount one of its volumes.
     fn earlier_tasks(&self, node: NodeId) -> impl Iterator<Item = &'a Arc<Task>> {
         let Self { tables, task, .. } = *self;
-        let names: BTreeSet<String> = local_mounts(&task.spec).map(|mount| mount.name_on(tables, task, node)).collect();
+        let names: SortedSet<String> =
+            local_mounts(&task.spec).map(|mount| mount.name_on(tables, task, node)).collect();
         tables.node_tasks(node).filter(move |other| {
             if other.service == task.service {
                 return other.slot == task.slot && other.job_iteration == task.job_iteration;
@@ -323,7 +324,7 @@ impl<'a> Search<'a, '_> {
     }
 
     fn forget_commands(&self, copies: &Records) -> String {
-        let commands: BTreeSet<String> = copies.iter().map(|copy| advice::forget_command(self.tables, copy)).collect();
+        let commands: SortedSet<String> = copies.iter().map(|copy| advice::forget_command(self.tables, copy)).collect();
         Vec::from_iter(commands).join(", or ")
     }
 }
@@ -337,7 +338,7 @@ fn is_on_one_node(copies: &Records) -> bool {
 fn locations(tables: &Tables, copies: &Records) -> String {
     let describe =
         |copy: &Arc<VolumeRecord>| format!("its volume {} is on {}", copy.name, advice::location(tables, copy));
-    let all: BTreeSet<String> = copies.iter().map(describe).collect();
+    let all: SortedSet<String> = copies.iter().map(describe).collect();
     Vec::from_iter(all).join(", and ")
 }
 

@@ -1,7 +1,6 @@
 //! Selects the cluster volumes that a task gets on a node, or explains why it cannot have them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Availability, MountKind, Node, NodeDescription, NodeId, Task, TaskId, Volume, VolumeId, VolumeScope, VolumeSharing,
     VolumeUse,
@@ -76,7 +75,7 @@ pub(crate) fn chosen_volumes(tables: &Tables, task: TaskId, node: NodeId) -> Vol
     task.and_then(|task| choose(tables, task, tables.node(node)?).ok()).unwrap_or_default()
 }
 
-type VolumeChoice = BTreeMap<VolumeId, VolumeUse>;
+type VolumeChoice = SortedMap<VolumeId, VolumeUse>;
 
 /// Selects a volume for each mount. Within a group, a volume that is already published on the node is preferred.
 pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Result<VolumeChoice, VolumeObstacle<'a>> {
@@ -91,7 +90,7 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
                 check_accessible(tables, volume, node, &chosen).and(check_sharing(volume, node.id, !mount.read_only));
             fits.map_err(|other_cause| cause = cause.max(other_cause)).is_ok()
         });
-        let unused = VolumeUse { node: node.id, mounts: BTreeSet::new(), writes: false };
+        let unused = VolumeUse { node: node.id, mounts: SortedSet::new(), writes: false };
         let volume_user = chosen.entry(found.ok_or(VolumeObstacle { source, cause })?.id).or_insert(unused);
         volume_user.mounts.insert(index);
         volume_user.writes |= !mount.read_only;
@@ -100,7 +99,7 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
 }
 
 /// Returns the nodes that have an unused volume published that the task could use, which avoids another attach.
-pub(super) fn nodes_with_idle_volumes(tables: &Tables, task: &Task) -> BTreeSet<NodeId> {
+pub(super) fn nodes_with_idle_volumes(tables: &Tables, task: &Task) -> SortedSet<NodeId> {
     let sources = task.spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Cluster { source } => Some(volume_name(task, &NodeDescription::default(), source)),
         _ => None,
@@ -121,7 +120,7 @@ fn check_accessible<'a>(
     let is_here = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
     let others = || {
         let on_node = tables.node_volumes(node.id).chain(chosen.keys().filter_map(|id| tables.volume(*id)));
-        on_node.filter(|it| it.id != volume.id && it.spec.driver == *driver).map(|it| it.id).collect::<BTreeSet<_>>()
+        on_node.filter(|it| it.id != volume.id && it.spec.driver == *driver).map(|it| it.id).collect::<SortedSet<_>>()
     };
     if volume.removed {
         Err(ObstacleCause::Missing)

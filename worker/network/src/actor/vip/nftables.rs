@@ -2,9 +2,11 @@
 //!
 //! Tables are updated incrementally. A table is rebuilt if an update is rejected or its contents are unknown.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
+
+use shoal_collections::{SortedMap, SortedSet};
 
 use super::super::verify::compare;
 use super::{ContainerNetns, DesiredVips, VipTranslator, Vips};
@@ -92,7 +94,7 @@ impl VipTranslator for NftablesTranslator {
         executor.close_inside(container);
     }
 
-    fn retain_namespaces(&mut self, _: &BTreeSet<u64>) {
+    fn retain_namespaces(&mut self, _: &SortedSet<u64>) {
         // Tables are deleted along with their namespaces.
     }
 
@@ -130,7 +132,7 @@ impl VipTranslator for NftablesTranslator {
         &mut self,
         desired: &DesiredVips,
         executor: &mut Executor,
-    ) -> Result<BTreeMap<String, Vips>, NetworkError> {
+    ) -> Result<SortedMap<String, Vips>, NetworkError> {
         let of_container = |(container, netns): (&String, &ContainerNetns)| {
             let actual = executor.translations_inside(container, &netns.namespace);
             let step = || format!("read the virtual IP table of {container}");

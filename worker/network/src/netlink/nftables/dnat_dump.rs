@@ -1,8 +1,8 @@
 //! Reads a table's DNAT targets back from its sets, chains and maps: which address or port goes to which tasks. Also
 //! reads the counters of ports.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
 use std::ffi::CStr;
 use std::io;
 use std::net::IpAddr;
@@ -13,6 +13,7 @@ use netlink_packet_netfilter::nftables::{
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use nix::libc::ENOENT;
+use shoal_collections::SortedMap;
 use shoal_proto::model::PortProtocol;
 
 use super::super::attribute::values;
@@ -41,7 +42,7 @@ pub(crate) fn translations(
     channel: &mut Channel,
     table: &str,
     sets: (&str, &str),
-) -> io::Result<BTreeMap<IpAddr, Vec<IpAddr>>> {
+) -> io::Result<SortedMap<IpAddr, Vec<IpAddr>>> {
     read_backends(channel, table, sets, address_of)
 }
 
@@ -52,12 +53,12 @@ pub(crate) fn published(
     table: &str,
     sets: (&str, &str),
     target_ports: &str,
-) -> io::Result<BTreeMap<PortKey, Vec<Target>>> {
+) -> io::Result<SortedMap<PortKey, Vec<Target>>> {
     let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
         let DataAttribute::Value(bytes) = data? else { return None };
         Some((port_of(&key)?, u16::from_be_bytes(*bytes.first_chunk()?)))
     };
-    let ports: BTreeMap<PortKey, u16> = elements(channel, table, target_ports)?.into_iter().filter_map(read).collect();
+    let ports: SortedMap<PortKey, u16> = elements(channel, table, target_ports)?.into_iter().filter_map(read).collect();
     let with_port = |(key, backends): (PortKey, Vec<IpAddr>)| {
         let port = if backends.is_empty() { 0 } else { *ports.get(&key)? };
         Some((key, backends.into_iter().map(|address| (address, port)).collect()))
@@ -84,7 +85,7 @@ pub(crate) fn element_counters(
     channel: &mut Channel,
     table: &str,
     set: &str,
-) -> io::Result<BTreeMap<PortKey, Counter>> {
+) -> io::Result<SortedMap<PortKey, Counter>> {
     const EXPRESSION_DATA: u16 = 2;
     const BYTES: u16 = 1;
     const PACKETS: u16 = 2;
@@ -104,9 +105,9 @@ fn read_backends<K: Ord>(
     table: &str,
     (forwarded, refused): (&str, &str),
     key_of: fn(&DataAttribute) -> Option<K>,
-) -> io::Result<BTreeMap<K, Vec<IpAddr>>> {
+) -> io::Result<SortedMap<K, Vec<IpAddr>>> {
     let references = references_of_chains(channel, table)?;
-    let mut backends = BTreeMap::new();
+    let mut backends = SortedMap::new();
     for (key, _) in elements(channel, table, refused)? {
         backends.extend(key_of(&key).map(|key| (key, Vec::new())));
     }

@@ -2,7 +2,6 @@
 //!
 //! `firewall` evaluates what they mean for a port.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -13,6 +12,7 @@ use netlink_packet_netfilter::nftables::{
     NfTablesMessage, Operator, Payload, RuleAttribute, RuleMessage, Verdict, VerdictAttribute,
 };
 use netlink_packet_netfilter::{NetfilterMessage, NetfilterMessageInner};
+use shoal_collections::SortedMap;
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::super::channel::Channel;
@@ -28,7 +28,7 @@ pub(crate) fn input_rules(channel: &mut Channel, chains: &[FoundChain]) -> io::R
     let mut bases: Vec<&FoundChain> = chains.iter().filter(|chain| chain.input && chain.uses > 0).collect();
     bases.retain(|chain| !chain.table.starts_with("shoal-"));
     bases.sort_by_key(|chain| chain.priority);
-    let mut tables: BTreeMap<(u8, &str), FoundTable> = BTreeMap::new();
+    let mut tables: SortedMap<(u8, &str), FoundTable> = SortedMap::new();
     for base in bases {
         tables.entry((base.family, &base.table)).or_default().input.push(base.name.clone());
     }
