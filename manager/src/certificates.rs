@@ -8,7 +8,7 @@ mod x509;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 use shoal_manager_core::Change;
 use shoal_manager_core::routes::certificates::{
     Action, decide, record_failure, record_later_test, record_success, starting_point,
@@ -49,7 +49,7 @@ async fn run(manager: &ManagerHandle) {
         let mut due = plan.due;
         due.retain(|(_, certificate)| !running.contains(&certificate.subject));
         // The swarm's own CA goes first, because it needs no other server.
-        due.sort_by_key(|(_, certificate)| certificate.issuer.is_empty());
+        due.indirect_sort_by_key(|(_, certificate)| certificate.issuer.is_empty());
         // The copy of the store is kept only while there is work.
         let tables = (!due.is_empty()).then_some(tables);
         let pause = plan.wake.map_or(CERTIFICATE_SLEEP_MAX, |at| at.since(now()).min(CERTIFICATE_SLEEP_MAX));

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{
     Change, ChangeSet, ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId, Snapshot,
@@ -445,7 +445,7 @@ impl Driver {
             Leadership::Follower { leader } => leader.as_ref().map(|leader| leader.raft_id),
         };
         let mut members: Vec<&Member> = view.members.iter().collect();
-        members.sort_by_key(|member| Some(member.raft_id) != leader);
+        members.indirect_sort_by_key(|member| Some(member.raft_id) != leader);
         members.into_iter().map(|member| member.address.clone()).collect()
     }
 

@@ -15,6 +15,7 @@ use futures_util::{Stream, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::{Frame, Incoming};
+use shoal_collections::IndirectSort;
 use shoal_syntax::dockerignore::Matcher;
 use tar::{Builder, Header};
 use tokio::sync::mpsc;
@@ -92,7 +93,7 @@ impl<'a> Packer<'a> {
             if metadata.is_dir() {
                 let entries = fs::read_dir(&path).map_err(failed)?.map(|entry| entry.map(|entry| entry.file_name()));
                 let mut children = entries.collect::<io::Result<Vec<_>>>().map_err(failed)?;
-                children.sort_unstable();
+                children.indirect_sort();
                 pending.extend(children.iter().rev().map(|child| (path.join(child), name.join(child))));
             }
         }

@@ -4,7 +4,7 @@ use shoal_api::types::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, HealthConfig, Privileges, SecretReference,
     Ulimit,
 };
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 
 use super::container_file::{
     CommandFile, ContainerFile, CredentialFile, DeviceFile, HealthFile, HostsFile, LongReference, OneOrMore,
@@ -41,7 +41,7 @@ impl ContainerFile {
                 .collect::<Result<Vec<_>, _>>()
                 .map(|mut named| {
                     // Sort as Docker does, like networks and ports.
-                    named.sort_by(|(left, _), (right, _)| left.cmp(right));
+                    named.indirect_sort_by(|(left, _), (right, _)| left.cmp(right));
                     named
                 })
         };
@@ -110,7 +110,7 @@ fn variables(variables: Pairs) -> Vec<String> {
     let mut by_name = SortedMap::new();
     by_name.extend(list.into_iter().map(|variable| (variable_name(&variable).to_owned(), variable)));
     let mut list: Vec<String> = by_name.into_values().collect();
-    list.sort_unstable();
+    list.indirect_sort();
     list
 }
 

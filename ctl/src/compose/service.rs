@@ -5,6 +5,7 @@ use shoal_api::types::{
     PlacementPreference, PortConfig, PublishMode, ReplicatedJob, ReplicatedService, ResourceRequirements, Resources,
     RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, UpdateConfig,
 };
+use shoal_collections::IndirectSort;
 
 use super::container_file::{ContainerFile, EnvFiles};
 use super::file::{
@@ -55,8 +56,8 @@ impl ServiceFile {
         })?;
         let mut ports: Vec<PortConfig> = ports.into_iter().flatten().collect();
         // Sort as Docker does. Otherwise, deploying an unchanged file with the other client would replace every task.
-        networks.sort_by(|left, right| left.target.cmp(&right.target));
-        ports.sort_by_key(|port| port.published_port);
+        networks.indirect_sort_by(|left, right| left.target.cmp(&right.target));
+        ports.indirect_sort_by_key(|port| port.published_port);
         let log_driver = Driver { name: self.logging.driver, options: self.logging.options.into_map() };
         let deploy = self.deploy;
         let mode = mode(&deploy);

@@ -2,6 +2,7 @@
 //! `${NAME:+other}`. `$$` is a literal dollar sign. Without the colon, an empty variable counts as set.
 
 use serde_json::Value;
+use shoal_collections::IndirectSort;
 
 use crate::error::VariableError;
 
@@ -15,7 +16,7 @@ pub(crate) fn expand(
 ) -> Result<Vec<String>, VariableError> {
     let mut unset = Vec::new();
     expand_below(value, &variable, nests, &mut unset)?;
-    unset.sort_unstable();
+    unset.indirect_sort();
     unset.dedup();
     Ok(unset)
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{AccessLogEntry, AccessLogRequest, ProxyNode};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use time::format_description::well_known::Rfc3339;
 
 use crate::error::Error;
@@ -58,7 +58,7 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
                 note(&escape::line(&format!("WARNING: the requests on {hostname} are missing: {error}")));
             }
         }
-        entries.sort_by_key(|(_, entry)| entry.time.0);
+        entries.indirect_sort_by_key(|(_, entry)| entry.time.0);
         let skipped = entries.len().saturating_sub(tail.take().unwrap_or(usize::MAX));
         let rows = entries[skipped..].iter().map(|(node, entry)| row(node, entry, &style)).collect();
         print_formatted(&listing(rows).render(&style)?)?;

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{Service, TaskEndpoint};
+use shoal_collections::IndirectSort;
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::print_formatted;
@@ -44,7 +45,7 @@ async fn fetch(client: &Client, service: &str) -> Result<Vec<TaskEndpoint>, Erro
 
 fn listing(mut endpoints: Vec<TaskEndpoint>, active_only: bool) -> Listing {
     endpoints.retain(|endpoint| !active_only || endpoint.state == "active");
-    endpoints.sort_by(|left, right| natural(&left.name, &right.name));
+    endpoints.indirect_sort_by(|left, right| natural(&left.name, &right.name));
     Listing {
         table: vec![
             ("Name", "NAME"),

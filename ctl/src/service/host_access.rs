@@ -2,6 +2,7 @@
 //! the keys of stack files become container labels.
 
 use shoal_api::types::{ServiceSpec, StringMap, SystemInfo};
+use shoal_collections::IndirectSort;
 use shoal_syntax::host_access::{self, Device, HostAccess, HostAccessError};
 use shoal_syntax::label::{DEVICES, PRIVILEGED, SHM_SIZE};
 
@@ -40,7 +41,7 @@ pub(crate) fn merge_devices(labels: &mut StringMap, add: &[Device], remove: &[St
         devices.push(device.clone());
     }
     // Sort, so that the same set gives the same label and replaces no task.
-    devices.sort_by(|left, right| left.key().cmp(right.key()));
+    devices.indirect_sort_by(|left, right| left.key().cmp(right.key()));
     let list: Vec<String> = devices.iter().map(ToString::to_string).collect();
     set_label(labels, DEVICES, (!list.is_empty()).then(|| list.join(",")));
     Ok(())

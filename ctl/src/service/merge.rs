@@ -6,7 +6,7 @@ use shoal_api::types::{
     ContainerSpec, DnsConfig, GenericResource, Mount, PlacementPreference, PortConfig, ServiceSpec, SpreadOver,
     TaskSpec, Ulimit,
 };
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_syntax::host_access::Device;
 
 use super::create::{generic_resource, ulimit};
@@ -237,7 +237,7 @@ impl MergeFlags {
         }
         by_target.retain(|target, _| !self.mount_rm.contains(target));
         let mut mounts: Vec<Mount> = by_target.into_values().collect();
-        mounts.sort_by(|left, right| (&left.source, &left.target).cmp(&(&right.source, &right.target)));
+        mounts.indirect_sort_by(|left, right| (&left.source, &left.target).cmp(&(&right.source, &right.target)));
         Ok(mounts)
     }
 
@@ -302,6 +302,6 @@ fn merge_sorted(list: &mut Vec<String>, add: &[String], remove: &[String]) {
     }
     list.extend(add.iter().cloned());
     list.retain(|entry| !remove.contains(entry));
-    list.sort();
+    list.indirect_sort();
     list.dedup();
 }

@@ -5,7 +5,7 @@ use shoal_api::types::{
     Config, ConfigReference, ContainerSpec, DistributionInspect, FileTarget, NetworkAttachmentConfig, NetworkResource,
     OciPlatform, Placement, Platform, Secret, SecretReference, ServiceSpec,
 };
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 
 use super::flags::RegistryFlags;
 use super::spec::container;
@@ -31,7 +31,7 @@ pub(crate) async fn attach_networks(
     for flag in flags {
         networks.push(attachment(flag, network_id(client, &flag.target).await?));
     }
-    networks.sort_by(|left, right| left.target.cmp(&right.target));
+    networks.indirect_sort_by(|left, right| left.target.cmp(&right.target));
     Ok(())
 }
 

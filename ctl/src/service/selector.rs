@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_syntax::reason::ErrorCode;
 
 use super::progress::is_by_node;
@@ -133,7 +133,7 @@ impl Selection {
     /// Returns the distinct slots of `tasks`, in order.
     fn slots<'a>(&self, tasks: impl Iterator<Item = &'a Task>) -> Vec<String> {
         let mut slots: Vec<String> = tasks.map(|task| self.slot(task)).collect();
-        slots.sort_by(|left, right| natural(left, right));
+        slots.indirect_sort_by(|left, right| natural(left, right));
         slots.dedup();
         slots
     }

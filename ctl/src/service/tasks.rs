@@ -3,7 +3,7 @@
 
 use clap::Args;
 use shoal_api::types::{Node, Service, ServiceMode, Task};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use time::OffsetDateTime;
 
 use super::progress::is_by_node;
@@ -147,7 +147,7 @@ struct DisplayOptions {
 
 fn listing(tasks: Vec<Task>, names: &Names, options: &DisplayOptions) -> Listing {
     let mut named: Vec<(String, Task)> = tasks.into_iter().map(|task| (names.task(&task), task)).collect();
-    named.sort_by(|(left_name, left), (right_name, right)| {
+    named.indirect_sort_by(|(left_name, left), (right_name, right)| {
         natural(left_name, right_name).then_with(|| right.created_at.cmp(&left.created_at))
     });
     let mut rows = Vec::new();

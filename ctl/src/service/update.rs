@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
+use shoal_collections::IndirectSort;
 use shoal_syntax::label::AUTOSCALE;
 
 use super::api::{Credentials, UpdateOptions, fetch, send};
@@ -179,7 +180,7 @@ impl ReferenceFlags {
             }
             networks.push(references::attachment(flag, id));
         }
-        networks.sort_by(|left, right| left.target.cmp(&right.target));
+        networks.indirect_sort_by(|left, right| left.target.cmp(&right.target));
         Ok(())
     }
 }

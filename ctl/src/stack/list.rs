@@ -2,7 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{Service, Task};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 
 use super::members::stack_filters;
 use super::name::name;
@@ -47,7 +47,7 @@ fn listing(services: &[Service]) -> Listing {
         *counts.entry(stack).or_default() += 1;
     }
     let mut stacks: Vec<(&str, usize)> = counts.into_iter().collect();
-    stacks.sort_by(|(left, _), (right, _)| natural(left, right));
+    stacks.indirect_sort_by(|(left, _), (right, _)| natural(left, right));
     let row = |(stack, count): (&str, usize)| Row::default().with("Name", stack).with("Services", count.to_string());
     Listing {
         table: vec![("Name", "NAME"), ("Services", "SERVICES")],

@@ -3,7 +3,7 @@
 use shoal_api::types::{
     NetworkResource, ReleaseRequest, ReleaseService, ReplicatedService, Secret, SecretSpec, ServiceMode, ServiceSpec,
 };
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
@@ -86,7 +86,7 @@ fn with_environment(service: StackService, variables: &Variables) -> Result<Serv
     }
     all.extend(with_values(&container.env, variables));
     container.env = environment(&[] as &[&str], &all)?;
-    container.env.sort_unstable();
+    container.env.indirect_sort();
     Ok(spec)
 }
 

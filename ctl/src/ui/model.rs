@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use bytes::Bytes;
 use serde::Serialize;
 use shoal_api::types::{EventMessage, NodeRole, TaskState, User};
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 
 use super::history::{Event, History};
 use super::stale::{Selection, Stale, TaskSelection};
@@ -119,7 +119,7 @@ impl Model {
         }
         let mut waiting: Vec<&Task> =
             self.tasks.objects.values().filter(|task| task.state < TaskState::Running).collect();
-        waiting.sort_by_key(|task| Reverse(task.since));
+        waiting.indirect_sort_by_key(|task| Reverse(task.since));
         waiting.into_iter().take(UI_POLLED_TASKS_MAX).for_each(|task| self.stale.tasks.insert(&task.id, &task.service));
     }
 

@@ -15,7 +15,7 @@ mod spares;
 
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     HeldImage, ImageDigest, ImageGrant, ImageReport, ImageRequest, ImageSource, Node, NodeDescription, NodeId,
@@ -175,7 +175,7 @@ impl Distribution {
             self.add_images_by_domain(survival, tables);
         }
         for domain in &mut survival.domains {
-            domain.images.sort_unstable();
+            domain.images.indirect_sort();
             domain.images.truncate(LOSSES_MAX);
         }
     }

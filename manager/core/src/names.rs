@@ -1,5 +1,6 @@
 //! How messages name nodes, tasks and times, and how they shorten long text.
 
+use shoal_collections::IndirectSort;
 use shoal_proto::model::{Node, NodeId, Task, Timestamp};
 
 use crate::limits::{OUTDATED_NODES_NAMED, PROBLEM_BYTES};
@@ -33,7 +34,7 @@ pub(crate) fn task_name(task: &Task) -> String {
 
 /// Sorts and joins node names, and shortens a long list.
 pub(crate) fn name_list(mut names: Vec<String>) -> String {
-    names.sort_unstable();
+    names.indirect_sort();
     let omitted = names.len().saturating_sub(OUTDATED_NODES_NAMED);
     names.truncate(OUTDATED_NODES_NAMED);
     if omitted == 0 { names.join(", ") } else { format!("{} and {omitted} more", names.join(", ")) }

@@ -11,6 +11,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use shoal_collections::IndirectSort;
 use shoal_manager_core::{LogEntry, Persist, Restored, SnapshotRecord};
 
 use super::record::Record;
@@ -391,8 +392,8 @@ fn list(directory: &Path) -> Result<DirectoryListing, LogError> {
             names.snapshots.push(index);
         }
     }
-    names.segments.sort_unstable();
-    names.snapshots.sort_unstable();
+    names.segments.indirect_sort();
+    names.snapshots.indirect_sort();
     Ok(names)
 }
 

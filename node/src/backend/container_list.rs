@@ -6,7 +6,7 @@ use std::path::Path;
 
 use shoal_api::types::{ContainerInspect, ContainerSummary, Filters, GraphDriver, PortSummary};
 use shoal_api::{ApiError, ContainerListQuery};
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_engine::{ContainerSpec, ContainerView, HealthStatus, Owner, RunState};
 use shoal_proto::model::Timestamp;
 
@@ -62,7 +62,7 @@ impl Containers {
         let (engine, now) = (self.worker.containers(), crate::swarm::now());
         let filter = self.list_filter(query)?;
         let mut views = engine.list();
-        views.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
+        views.indirect_sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
         let mut link_names: SortedMap<String, Vec<String>> = SortedMap::new();
         let mut summaries = Vec::new();
         for view in &views {

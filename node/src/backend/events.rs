@@ -4,7 +4,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::{EventActor, EventMessage, Timestamp};
 use shoal_api::{ApiError, EventFeed};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_engine::events::{LocalEvent, LocalEventKind};
 use shoal_syntax::human::counted;
 use shoal_worker::WorkerHandle;
@@ -30,7 +30,7 @@ pub(super) async fn event_feed(
         }
     };
     past.extend(local.past.into_iter().map(local_message));
-    past.sort_by_key(|event| event.time_nano);
+    past.indirect_sort_by_key(|event| event.time_nano);
     let live = stream::select(messages(local.live, local_message), messages(swarm, |event| *event)).boxed();
     Ok(EventFeed { past, live })
 }

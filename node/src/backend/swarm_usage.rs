@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 
 use nix::sys::statvfs::statvfs;
 
@@ -74,7 +74,7 @@ impl SwarmUsageBackend for SwarmUsage {
         };
         let samples = if listed { engine.usage(is_selected).await.map_err(container_error)? } else { Vec::new() };
         let mut tasks: Vec<_> = samples.iter().map(convert::task_stats).collect();
-        tasks.sort_by(|a, b| a.name.cmp(&b.name));
+        tasks.indirect_sort_by(|a, b| a.name.cmp(&b.name));
         let running_tasks = engine.owned().iter().filter(|(_, _, state)| state.is_running()).count() as u64;
         let ((node_id, hostname), data_root) = (self.own_names(), self.settings.data_root.clone());
         let read_host = move || {

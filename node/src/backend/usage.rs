@@ -11,7 +11,7 @@ use shoal_api::{
     ApiError, BuildCachePruneQuery, ContainerBackend as _, ContainerListQuery, DiskUsageQuery, ImageBackend as _,
     ImageListQuery, PruneQuery, UsageBackend,
 };
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerError, ContainerView, Owner, log_size};
 use shoal_image::{CacheEntry, CachePrune};
@@ -190,7 +190,7 @@ impl Usage {
         let mut logs: Vec<LogUsage> = measured.map_err(|error| ApiError::from_source(&error))?;
         logs.push(LogUsage { size: bytes(self.worker.archived_log_size().await), ..LogUsage::default() });
         logs.retain(|log| log.size > 0);
-        logs.sort_by_key(|log| std::cmp::Reverse(log.size));
+        logs.indirect_sort_by_key(|log| std::cmp::Reverse(log.size));
         Ok(logs)
     }
 }

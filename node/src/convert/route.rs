@@ -1,7 +1,7 @@
 //! Describes HTTP routes, their certificates and their traffic in the API's types.
 
 use shoal_api::types::{self, AccessLogEntry, NodeTraffic, RouteCertificate, RouteList, RouteTask, RouteTraffic};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_engine::events::now;
 use shoal_manager::routes::{CertificateSource, Leaf, certificate_source, settings};
 use shoal_manager::{Tables, route_backends};
@@ -65,8 +65,8 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
             });
         }
     }
-    list.routes.sort_by(|a, b| (&a.host, &a.url).cmp(&(&b.host, &b.url)));
-    list.tasks.sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
+    list.routes.indirect_sort_by(|a, b| (&a.host, &a.url).cmp(&(&b.host, &b.url)));
+    list.tasks.indirect_sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
     list
 }
 

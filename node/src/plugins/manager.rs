@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use shoal_api::types::PluginConfig;
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_fs::chain;
 use shoal_image::{Reference, StagedPlugin};
 use shoal_plugin::Plugins;
@@ -87,7 +87,7 @@ impl ManagedPlugins {
     /// Returns all plugins, sorted by name.
     pub(crate) fn list(&self) -> Vec<Installed> {
         let mut plugins: Vec<Installed> = lock(&self.0.slots).values().map(|slot| slot.plugin.clone()).collect();
-        plugins.sort_by(|left, right| left.name().cmp(right.name()));
+        plugins.indirect_sort_by(|left, right| left.name().cmp(right.name()));
         plugins
     }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 
 use super::error::FileError;
 use super::flags::{FLAGS, Kind};
@@ -164,7 +164,7 @@ impl<'a> Members<'a> {
     /// Returns the last occurrence of each key, in the order of the file.
     fn without_repeats(self) -> Vec<(String, &'a RawValue)> {
         let mut members = Vec::from_iter(SortedMap::from_iter(self.0));
-        members.sort_by_key(|(_, raw)| raw.get().as_ptr().addr());
+        members.indirect_sort_by_key(|(_, raw)| raw.get().as_ptr().addr());
         members
     }
 }

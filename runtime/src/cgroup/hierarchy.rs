@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 use shoal_fs::mount_table::{self, MountEntry};
 
 /// The host's hierarchies.
@@ -62,7 +62,7 @@ impl Hierarchy {
                 _ => {}
             }
         }
-        v1.sort_by(|a, b| a.names.cmp(&b.names));
+        v1.indirect_sort_by(|a, b| a.names.cmp(&b.names));
         if v1.iter().any(|tree| tree.names.iter().any(|name| name == "memory" || name == "pids" || name == "cpu")) {
             return Ok(Self::V1(v1));
         }

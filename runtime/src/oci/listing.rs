@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::process::Command;
 
 use serde_json::{Value, json};
+use shoal_collections::IndirectSort;
 
 use crate::cgroup;
 use crate::oci::arguments::{Format, Global};
@@ -52,7 +53,7 @@ pub(super) fn list(global: &Global, format: Format, quiet: bool) -> Result<()> {
             directories.filter_map(|entry| ContainerId::new(entry.file_name().to_str()?).ok()).collect()
         }
     };
-    ids.sort();
+    ids.indirect_sort();
     let mut states = Vec::new();
     for id in ids {
         match Container::open(&global.root, id) {

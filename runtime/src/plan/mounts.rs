@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use shoal_collections::IndirectSort;
+
 use super::mount_steps::{
     HARDENED, IdMap, PlannedBind, PlannedDevice, PlannedFilesystem, PlannedKind, PlannedMount, cgroup_mounts,
     check_proc, propagation,
@@ -24,7 +26,7 @@ pub(super) fn plan_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Resu
         }
         requested.push(planned);
     }
-    requested.sort_by_key(|mount| mount.target.components().count());
+    requested.indirect_sort_by_key(|mount| mount.target.components().count());
     let replaced = |target: &Path| requested.iter().any(|mount| target.starts_with(&mount.target));
     let mut all: Vec<PlannedMount> =
         default_mounts(spec, cgroup).into_iter().filter(|mount| !replaced(&mount.target)).collect();

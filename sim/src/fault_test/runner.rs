@@ -6,6 +6,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use shoal_collections::IndirectSort;
+
 use super::{FaultMode, Violation, WorldConfig};
 use crate::world::World;
 
@@ -90,7 +92,7 @@ pub fn run_seeds(seeds: Range<u64>, fault_mode: FaultMode, on_result: impl Fn(&R
         }
     });
     let mut failed = failed.into_inner().unwrap_or_default();
-    failed.sort_by_key(|result| result.config.seed);
+    failed.indirect_sort_by_key(|result| result.config.seed);
     failed
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_manager_core::{AddressBook, ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId};
 use shoal_proto::model::{Role, Timestamp};
 
@@ -125,7 +125,7 @@ impl ManagerProcess {
             Leadership::Follower { leader } => leader.as_ref().map(|leader| leader.raft_id),
         };
         let mut members: Vec<&Member> = self.members.iter().collect();
-        members.sort_by_key(|member| Some(member.raft_id) != leader);
+        members.indirect_sort_by_key(|member| Some(member.raft_id) != leader);
         members.into_iter().map(|member| member.address.clone()).collect()
     }
 

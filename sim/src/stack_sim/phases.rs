@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_manager_core::{dry_run, explain};
 use shoal_proto::model::{
     CANARY, ControlReply, ControlRequest, DomainSurvival, NodeId, NodeSpec, NodeState, Rollback, Service, ServiceId,
@@ -96,7 +96,7 @@ impl Runner {
         let mut left: Vec<HostId> = self.world.hosts.iter().map(|host| host.id).collect();
         let mut chosen: Vec<HostId> =
             (0..count.min(left.len())).map(|_| left.remove(self.rng.index(left.len()))).collect();
-        chosen.sort_unstable();
+        chosen.indirect_sort();
         chosen
     }
 
@@ -110,7 +110,7 @@ impl Runner {
         let hosts = |domain: &DomainSurvival| -> Vec<HostId> {
             let mut hosts: Vec<HostId> =
                 domain.hosts.iter().filter_map(|host| host_ids.get(&host.node)).copied().collect();
-            hosts.sort_unstable();
+            hosts.indirect_sort();
             hosts
         };
         let weight = |domain: &&DomainSurvival| {

@@ -8,6 +8,7 @@ use std::fmt;
 use std::io::{self, Read};
 use std::time::SystemTime;
 
+use shoal_collections::IndirectSort;
 use shoal_image::archive::{Entry, EntryKind, clean_path};
 use shoal_syntax::dockerignore::{self, Matcher};
 use shoal_syntax::human::byte_size;
@@ -66,7 +67,7 @@ impl Context {
             if node.item.entry.kind != EntryKind::Directory && !node.children.is_empty() {
                 return Err(malformed(&node.item.entry, "it has entries below it, but is not a directory"));
             }
-            node.children.sort_unstable();
+            node.children.indirect_sort();
         }
         Ok(context)
     }

@@ -1,6 +1,6 @@
 //! The images that this host can serve, and the bounded selection of them that the leader is told about.
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{AssignmentSet, HeldImage, ImageDigest, Platform, REPORTED_IMAGES_MAX};
 
 /// The image store's contents, as last reported by the shell.
@@ -55,7 +55,7 @@ impl Holdings {
         let used: SortedSet<ImageDigest> =
             of_tasks.chain(&assignments.kept_images).filter_map(|image| ImageDigest::of_reference(image)).collect();
         let mut ranked: Vec<_> = self.images.iter().collect();
-        ranked.sort_by_key(|(digest, _)| !used.contains(digest));
+        ranked.indirect_sort_by_key(|(digest, _)| !used.contains(digest));
         let selection: SortedMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();
         if self.reported.as_ref() == Some(&selection) {
             return None;

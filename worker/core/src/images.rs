@@ -4,7 +4,7 @@
 //! [`Search`] and the leader chooses its sources. Any other pull goes straight to the image store. The tasks handle the
 //! result.
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentSet, ContainerSpec, HeldImage, ImageAnswer, ImageDigest, ImageGrant, ImageReport, ImageRequest,
@@ -308,7 +308,7 @@ impl Images {
         let held = self.holdings.as_mut()?.take_report(assignments);
         let searches = self.pulls.values().filter_map(|pull| Some((pull.search.as_ref()?, pull.is_spare())));
         let mut due: Vec<_> = searches.filter(|(search, is_spare)| !is_spare || search.since <= now).collect();
-        due.sort_by_key(|(search, is_spare)| (search.is_waiting(), *is_spare));
+        due.indirect_sort_by_key(|(search, is_spare)| (search.is_waiting(), *is_spare));
         let mut requests = SortedMap::new();
         for (search, _) in due.into_iter().take(REPORTED_IMAGES_MAX) {
             requests.entry(search.digest).or_insert_with(|| search.request.clone());

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_proto::model::ContainerKey;
 use tokio::sync::{OwnedMutexGuard, watch};
 
@@ -317,7 +317,7 @@ impl Containers {
 
     pub(crate) fn list(&self) -> Vec<ContainerView> {
         let mut all = self.all();
-        all.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
+        all.indirect_sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
         all
     }
 

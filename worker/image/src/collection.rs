@@ -8,7 +8,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 
 use super::{
     cache::CachePrune,
@@ -100,7 +100,7 @@ impl Inner {
         let keep: SortedSet<ImageId> = keep.iter().filter_map(find).collect();
         let images = snapshot.images.values().map(|image| &image.stored);
         let mut candidates: Vec<_> = images.filter(|image| image.collectible && !keep.contains(&image.id)).collect();
-        candidates.sort_by_key(|image| image.last_tag_time);
+        candidates.indirect_sort_by_key(|image| image.last_tag_time);
         for candidate in candidates {
             let mut writer = self.index.write();
             // Hold the lock so that no container starts using the image.

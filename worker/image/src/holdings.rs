@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 use tokio::sync::watch;
 
 use super::{
@@ -32,7 +32,7 @@ impl ImageStore {
     pub fn held(&self) -> Vec<HeldImage> {
         let snapshot = self.snapshot();
         let mut images: Vec<_> = snapshot.images.values().filter(|image| image.has_archives()).collect();
-        images.sort_by_key(|image| std::cmp::Reverse(image.stored.last_tag_time));
+        images.indirect_sort_by_key(|image| std::cmp::Reverse(image.stored.last_tag_time));
         let (mut held, in_registry) = (Vec::new(), snapshot.registry_digests());
         for image in images {
             for digest in image.stored.documents() {

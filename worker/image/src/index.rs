@@ -11,7 +11,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_fs::chain;
 use shoal_fs::state_file::unreadable;
 use tokio::sync::watch;
@@ -191,8 +191,8 @@ impl Snapshot {
         record.parent = image.stored.parent.clone().filter(|parent| self.contains(parent));
         record.repo_tags = tagged.into_iter().map(Reference::familiar).collect();
         record.repo_digests = digested.into_iter().map(Reference::familiar).collect();
-        record.repo_tags.sort();
-        record.repo_digests.sort();
+        record.repo_tags.indirect_sort();
+        record.repo_digests.indirect_sort();
         Some(record)
     }
 

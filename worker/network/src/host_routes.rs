@@ -1,5 +1,6 @@
 //! Lists the host's non-default routes, so that swarm networks can avoid those address ranges.
 
+use shoal_collections::IndirectSort;
 use shoal_proto::model::HostRoute;
 
 use super::limits::{HOST_ROUTES_MAX, HOST_ROUTES_PERIOD};
@@ -17,7 +18,7 @@ pub fn host_routes() -> Vec<HostRoute> {
         );
         Vec::new()
     });
-    routes.sort_unstable_by_key(|route| (route.subnet.prefix, *route));
+    routes.indirect_sort_by_key(|route| (route.subnet.prefix, *route));
     routes.dedup();
     routes.truncate(HOST_ROUTES_MAX);
     routes

@@ -2,7 +2,7 @@
 
 use std::ops::AddAssign;
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::PortProtocol;
 
 use crate::firewall::{PortGroup, PortKey};
@@ -43,7 +43,7 @@ impl AddAssign for PortCounters {
 /// Returns the ports to count. The smallest groups come first, so that a large range cannot displace other services.
 pub(crate) fn counted_ports(groups: &SortedMap<PortKey, PortGroup>) -> SortedSet<PortKey> {
     let mut groups: Vec<_> = groups.iter().collect();
-    groups.sort_by_key(|(_, group)| group.ports.len());
+    groups.indirect_sort_by_key(|(_, group)| group.ports.len());
     let ports = groups.into_iter().flat_map(|(id, group)| group.ports.keys().map(|port| (id.0, *port)));
     ports.take(COUNTED_PORTS_MAX).collect()
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
     HostRecord, LoadReport, ProxySettings, Route, RouteBackend, RouteKey, RouteRecord, RouteSpec, RouteTable,
     ServiceId, ServiceRecord, Side, TaskId,
@@ -114,7 +114,7 @@ impl Table {
                 next.default_key = next.default_key.or_else(|| host.key.clone());
             }
         }
-        next.hosts.values_mut().for_each(|host| host.rules.sort_by_key(|rule| Reverse(rule.route.path.len())));
+        next.hosts.values_mut().for_each(|host| host.rules.indirect_sort_by_key(|rule| Reverse(rule.route.path.len())));
         for (id, service) in &self.services {
             for (port, upstream) in &service.upstreams {
                 if !next.services.get(id).is_some_and(|kept| kept.upstreams.contains_key(port)) {

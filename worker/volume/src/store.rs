@@ -9,6 +9,7 @@ use std::{fmt, io};
 
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
+use shoal_collections::IndirectSort;
 use shoal_fs::disk::directory_size;
 use shoal_fs::state_file::{self, Durability};
 use shoal_fs::{descriptor_path, remove_tree, sync_directory};
@@ -169,7 +170,7 @@ impl Volumes {
     /// Fails if the directory cannot be read.
     pub fn list(&self) -> Result<Vec<Volume>, VolumeError> {
         let mut volumes: Vec<Volume> = self.names()?.iter().filter_map(|name| self.inspect(name).ok()).collect();
-        volumes.sort_by(|one, other| one.name.cmp(&other.name));
+        volumes.indirect_sort_by(|one, other| one.name.cmp(&other.name));
         Ok(volumes)
     }
 

@@ -4,7 +4,7 @@
 //! Nodes that already hold the image come first, so that a copy is never released for one that does not exist yet.
 //! Otherwise managers are preferred, because they are replaced less often and every node can reach them.
 
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 use shoal_proto::model::{ImageDigest, NodeId};
 
 use super::records::{Image, NodeImages, Nodes};
@@ -61,7 +61,7 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
     let holders =
         image.copies(digest, nodes).map(|(id, node, _)| (id, node)).filter(|(id, node)| has_room(image, *id, node));
     let mut ranked: Vec<_> = holders.map(rank).collect();
-    ranked.sort_unstable();
+    ranked.indirect_sort();
     let is_short = ranked.len() < IMAGE_COPIES;
     if is_short {
         let can_fetch = |node: &NodeImages| {
@@ -70,7 +70,7 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
         let others = nodes.iter().map(|(id, node)| (*id, node)).filter(|(id, _)| !image.holders.contains(id));
         let mut others: Vec<_> =
             others.filter(|(id, node)| has_room(image, *id, node) && can_fetch(node)).map(rank).collect();
-        others.sort_unstable();
+        others.indirect_sort();
         ranked.extend(others);
     }
     let keepers = ranked.into_iter().take(IMAGE_COPIES).map(|(.., id)| id).collect();

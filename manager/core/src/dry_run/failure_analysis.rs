@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
     ControlError, ControlErrorKind, DomainSurvival, HostName, NodeId, ServiceId, ServiceLoss, ServiceMode, Stage,
     Survival, Task, TaskState,
@@ -119,7 +119,7 @@ impl FailureAnalysis {
         self.sandbox.replace_lost(cache, budget);
         let mut losses: Vec<ServiceLoss> =
             before.into_iter().filter_map(|(id, before)| self.loss(id, before)).collect();
-        losses.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
+        losses.indirect_sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let omitted = losses.len().saturating_sub(LOSSES_MAX) as u64;
         losses.truncate(LOSSES_MAX);
         DomainSurvival {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
     Availability, ControlError, ControlErrorKind, ControlRequest, Forecast, HostName, NodeId, NodeSpec, Rollback,
     Service, ServiceForecast, ServiceId, ServiceSpec, Task, TaskChange, TaskExplanation, TaskForecast, TaskId,
@@ -87,7 +87,7 @@ impl PlanRun {
         let forecasts =
             pairs.filter_map(|((before, after), (id, counts))| service_forecast(*id, *counts, (before, after)));
         let mut services: Vec<ServiceForecast> = forecasts.collect();
-        services.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
+        services.indirect_sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let tables = self.sandbox.tables();
         left.retain(|record| tables.volume_record(record.id).is_none_or(|before| before.is_current));
         if !left.is_empty() {

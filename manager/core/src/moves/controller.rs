@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_collections::IndirectSort;
 use shoal_proto::model::{
     Availability, Move, MovePhase, NodeId, NodeState, ServiceId, Task, TaskReason, TaskState, Timestamp,
 };
@@ -60,7 +61,7 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, record: &Move, no
 /// Plans the deletion of the oldest finished moves.
 pub(crate) fn decide_history(tables: &Tables) -> Plan {
     let mut closed: Vec<&Arc<Move>> = tables.moves().filter(|record| !is_open(record)).collect();
-    closed.sort_by_key(|record| record.meta.updated_at);
+    closed.indirect_sort_by_key(|record| record.meta.updated_at);
     closed.truncate(closed.len().saturating_sub(FINISHED_MOVES_KEPT));
     Plan { steps: closed.iter().map(|record| Step::DeleteMove { id: record.id }).collect(), wake: None }
 }

@@ -6,6 +6,7 @@ use raft::eraftpb::{
     ConfChange, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot,
 };
 use raft::{RawNode, Ready, SnapshotStatus, StateRole};
+use shoal_collections::IndirectSort;
 
 use super::effect::{Committed, Effect};
 use super::log::{MemoryLog, decode, log_entry};
@@ -477,6 +478,6 @@ impl RaftNode {
 
 fn sorted(ids: &[u64]) -> Vec<u64> {
     let mut ids = ids.to_vec();
-    ids.sort_unstable();
+    ids.indirect_sort();
     ids
 }

@@ -1,6 +1,6 @@
 //! Handlers for the volumes that the nodes list, the managers' records of them, and the two combined.
 
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_syntax::access::Right;
 
 use super::app::App;
@@ -80,7 +80,7 @@ fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_no
         add_to_node(&mut node, records);
         nodes.push(node);
     }
-    nodes.sort_by(|left, right| left.hostname.cmp(&right.hostname));
+    nodes.indirect_sort_by(|left, right| left.hostname.cmp(&right.hostname));
 }
 
 fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
@@ -95,7 +95,7 @@ fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
         let driver = "local".to_owned();
         node.volumes.push(NodeVolume { name, driver, records, unlisted: true, ..NodeVolume::default() });
     }
-    node.volumes.sort_by(|left, right| left.name.cmp(&right.name));
+    node.volumes.indirect_sort_by(|left, right| left.name.cmp(&right.name));
 }
 
 fn is_match(filters: &Filters, volume: &NodeVolume) -> bool {

@@ -1,7 +1,7 @@
 //! Steady-state checks: no task violates its constraints, no task history is too long, and every service has exactly
 //! the virtual IPs that it needs.
 
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_manager_core::store::Slot;
 use shoal_proto::model::{Availability, EndpointMode, NetworkId, Service, Task, TaskState};
 
@@ -36,8 +36,8 @@ fn check_virtual_ips(committed: &CommittedState, service: &Service) -> Option<St
     let mut wanted: Vec<NetworkId> = requested.filter(|id| has_own && committed.networks.contains_key(id)).collect();
     let mut held: Vec<NetworkId> = service.endpoint.virtual_ips.iter().map(|held| held.network).collect();
     held.retain(|id| committed.networks.contains_key(id));
-    wanted.sort_unstable();
-    held.sort_unstable();
+    wanted.indirect_sort();
+    held.indirect_sort();
     (wanted != held).then(|| format!("service {} has addresses on {held:?}, expected {wanted:?}", service.spec.name))
 }
 

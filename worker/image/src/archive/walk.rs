@@ -16,6 +16,7 @@ use rustix::{
     fs::{Dir, FileType, Mode, OFlags, Stat},
     io::Errno,
 };
+use shoal_collections::IndirectSort;
 use shoal_fs::descriptor_path;
 
 use super::{
@@ -194,7 +195,7 @@ fn portable_xattrs(handle: impl AsFd) -> Result<Xattrs, Errno> {
     for key in names.split(|&byte| byte == 0).filter(is_portable) {
         xattrs.extend(xattr(&handle, key)?.map(|value| (key.to_vec(), value)));
     }
-    xattrs.sort();
+    xattrs.indirect_sort();
     Ok(xattrs)
 }
 
@@ -238,7 +239,7 @@ pub(super) fn list(directory: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
     let names = Dir::new(opened)?.map(|entry| entry.map(|entry| entry.file_name().to_bytes().to_vec()));
     let mut names = names.collect::<Result<Vec<_>, _>>()?;
     names.retain(|name| name != b"." && name != b"..");
-    names.sort_unstable();
+    names.indirect_sort();
     Ok(names)
 }
 

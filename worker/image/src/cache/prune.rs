@@ -1,6 +1,6 @@
 //! Lists the build cache and prunes it, least recently used first, with BuildKit's rules for how much to keep.
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_fs::disk::directory_size;
 
 use super::{
@@ -184,7 +184,7 @@ impl Inner {
             };
             items.push(Item { entry, name, is_listed: true });
         }
-        items.sort_by_key(|item| item.entry.last_used);
+        items.indirect_sort_by_key(|item| item.entry.last_used);
         Ok(items)
     }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 
 use super::Usage;
 use crate::{
@@ -187,7 +187,7 @@ impl Steps {
     /// Drops the least recently used records beyond the limit.
     fn evict_surplus(&mut self) {
         let mut by_age: Vec<_> = self.by_key.values().map(|step| (step.usage.last_used, step.key.clone())).collect();
-        by_age.sort();
+        by_age.indirect_sort();
         for (_, key) in &by_age[..by_age.len().saturating_sub(limits::CACHE_STEPS_MAX)] {
             self.by_key.remove(key);
         }

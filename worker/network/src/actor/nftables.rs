@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::DataPath;
@@ -299,7 +299,7 @@ impl DataPath<'_> {
             (port, backends.iter().map(|address| (*address, target)).collect())
         };
         let mut desired: SortedMap<FamilyPort, Vec<Target>> = self.rules.rules.service_ports().map(targets).collect();
-        desired.values_mut().for_each(|targets| targets.sort_unstable());
+        desired.values_mut().for_each(|targets| targets.indirect_sort());
         let mut differences = compare(&desired, &services, name, target);
         let desired = self.rules.rules.host_ports.iter().map(|(key, target)| (*key, vec![*target])).collect();
         differences.extend(compare(&desired, &container_ports, |(_, port_key)| name(port_key), target));

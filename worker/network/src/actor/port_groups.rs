@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{NodeId, PortProtocol};
 
 use crate::config::stable_hash;
@@ -28,7 +28,7 @@ pub(super) fn port_groups(
             by_protocol.entry(port.protocol).or_default().insert(port.published, port.target);
         }
         let mut tasks: Vec<_> = service.backends.iter().map(|backend| (backend.task_id, backend.address)).collect();
-        tasks.sort_unstable();
+        tasks.indirect_sort();
         for (protocol, ports) in by_protocol {
             let Some(&lowest) = ports.keys().next() else { continue };
             let mut backends: Vec<IpAddr> = tasks.iter().map(|(_, address)| *address).collect();

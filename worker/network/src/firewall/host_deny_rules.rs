@@ -11,7 +11,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{FamilyPort, IpFamily};
@@ -115,7 +115,7 @@ pub(crate) fn verdicts(tables: &[FoundTable], port_key: FamilyPort) -> Vec<PortV
 
 /// Sorts by descending prefix length and removes duplicates.
 fn sort_by_prefix_length(subnets: &mut Vec<Cidr>) {
-    subnets.sort_by_key(|subnet| (std::cmp::Reverse(subnet.prefix), subnet.address));
+    subnets.indirect_sort_by_key(|subnet| (std::cmp::Reverse(subnet.prefix), subnet.address));
     subnets.dedup();
 }
 

@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{AssignmentSet, Cidr, Id, NetworkId, PortProtocol, Timestamp};
 use tokio::sync::{OnceCell, watch};
 
@@ -176,7 +176,7 @@ impl HostNetworks {
     pub fn list(&self) -> Vec<LocalNetworkView> {
         let state = self.state();
         let mut all: Vec<LocalNetworkView> = state.networks.values().map(|record| state.view(record)).collect();
-        all.sort_by(|one, other| one.record.spec.name.cmp(&other.record.spec.name));
+        all.indirect_sort_by(|one, other| one.record.spec.name.cmp(&other.record.spec.name));
         all
     }
 

@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_proto::model::{AddressFamilies, Cidr, IpamConfig, Labels, LocalDriver, NetworkId, Timestamp};
 
 use super::driver_options::DriverOptions;
@@ -104,7 +104,7 @@ impl LocalNetworkSpec {
     pub fn specified_subnets(&self) -> Vec<IpamConfig> {
         let first = self.subnet.map(|subnet| IpamConfig { subnet, range: self.range, gateway: self.gateway });
         let mut specified: Vec<IpamConfig> = first.into_iter().chain(self.extra_subnets.iter().cloned()).collect();
-        specified.sort_by_key(|config| config.subnet.address.is_ipv6());
+        specified.indirect_sort_by_key(|config| config.subnet.address.is_ipv6());
         specified
     }
 

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::task::JoinSet;
@@ -199,7 +199,7 @@ impl UpstreamFailures {
         let timeouts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let is_dead = |(at, times): &(Instant, u32)| *times >= UPSTREAM_FAILURES_MAX && now - *at < UPSTREAM_DEMOTION;
-        servers.sort_by_key(|server| timeouts.get(server).is_some_and(is_dead));
+        servers.indirect_sort_by_key(|server| timeouts.get(server).is_some_and(is_dead));
         servers
     }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_manager_core::store::occupies;
 use shoal_proto::model::{
     AttachmentAllocation, NetworkId, NetworkService, NetworkTask, Node, NodeId, PeerEndpoints, PeerTable, PublishMode,
@@ -226,7 +226,7 @@ impl Swarm<'_> {
                 peers.entry((network, host.node)).or_insert_with(empty).addresses.push(address);
             }
         }
-        peers.values_mut().for_each(|peer| peer.addresses.sort_unstable());
+        peers.values_mut().for_each(|peer| peer.addresses.indirect_sort());
         peers.into_iter().map(|(key, peer)| (key, Arc::new(peer))).collect::<SortedMap<_, _>>().into()
     }
 }

@@ -13,7 +13,7 @@ use netlink_packet_netfilter::nftables::{
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use nix::libc::ENOENT;
-use shoal_collections::SortedMap;
+use shoal_collections::{IndirectSort, SortedMap};
 use shoal_proto::model::PortProtocol;
 
 use super::super::attribute::values;
@@ -122,7 +122,7 @@ fn read_backends<K: Ord>(
             Entry::Vacant(slot) => {
                 let found = elements(channel, table, map)?.into_iter().filter_map(|(_, data)| address_of(&data?));
                 let addresses = slot.insert(found.collect());
-                addresses.sort_unstable();
+                addresses.indirect_sort();
                 addresses
             }
         };
