@@ -62,7 +62,7 @@ pub(crate) async fn ui(args: UiArgs, client: &Client) -> Result<u8, Error> {
     let connection = client.endpoint().address();
     let session = Session { connection, read_only: args.read_only, version: env!("CARGO_PKG_VERSION") };
     let (hub, credentials) = (Arc::new(Hub::new(session)), Arc::new(Credentials::new()?));
-    tokio::spawn(feed::follow(client.clone(), Arc::clone(&hub)));
+    shoal_spawn::spawn(feed::follow(client.clone(), Arc::clone(&hub)));
 
     print_link(&credentials, port)?;
     note("The link works once. Press Enter for another link, or Ctrl-C to stop the dashboard.");

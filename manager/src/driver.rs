@@ -26,6 +26,7 @@ use shoal_manager_core::{
     SnapshotOutcome, removal_target_exists,
 };
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeId, Role};
+use shoal_spawn::spawn_blocking;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -367,7 +368,7 @@ impl Driver {
     fn start_snapshot(&mut self, snapshot: Snapshot) -> Result<(), LogError> {
         let mut writer = self.log.begin_snapshot(snapshot.index)?;
         let (done, saving) = oneshot::channel();
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             priority::lower();
             let written = snapshot.record().map_err(LogError::Encode).and_then(|record| {
                 let saved = Input::SnapshotSaved { index: record.index, bytes: record.bytes.len() };

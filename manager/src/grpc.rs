@@ -25,6 +25,7 @@ use shoal_proto::grpc::dispatcher_server::DispatcherServer;
 use shoal_proto::grpc::logs_server::LogsServer;
 use shoal_proto::grpc::raft_server::RaftServer;
 use shoal_proto::model::{ControlError, NodeId, Role};
+use shoal_spawn::boxed;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -75,7 +76,7 @@ impl GrpcServer {
         let (rejections, peers) = (Arc::new(RejectionLog::default()), PeerRuntime::start()?);
         let (listener, connections) =
             Listener::new(listener, config, (Arc::clone(&rejections), peers.handle()), stop.clone());
-        let listening = tokio::spawn(listener.run());
+        let listening = shoal_spawn::spawn(listener.run());
         Ok(Self { connections, peers, rejections, listening, stop: stop.drop_guard() })
     }
 
@@ -97,7 +98,7 @@ impl GrpcServer {
                 served.await
             }
         };
-        let manager_server = self.peers.handle().spawn(serve(managers, KEEP_ALIVE_INTERVAL));
+        let manager_server = self.peers.handle().spawn(boxed(serve(managers, KEEP_ALIVE_INTERVAL)));
         let serving = async {
             let (worker_server, manager_server) =
                 tokio::join!(serve(others, WORKER_KEEP_ALIVE_INTERVAL), manager_server);

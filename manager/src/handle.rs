@@ -248,7 +248,7 @@ impl ManagerHandle {
         options: LogOptions,
     ) -> Result<LogLines, ControlError> {
         let (subscription, lines) = SubscriptionTask::new(self.clone(), target, service, options).await?;
-        tokio::spawn(subscription.run());
+        shoal_spawn::spawn(subscription.run());
         Ok(lines)
     }
 

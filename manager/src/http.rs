@@ -18,6 +18,7 @@ use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+use shoal_spawn::spawn_blocking;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -41,7 +42,7 @@ pub fn set_outgoing_proxy(choose: impl Fn(&Uri) -> Option<Intercept> + Send + Sy
 /// `extra_roots` is PEM.
 pub(crate) async fn https_connector(extra_roots: &str) -> io::Result<Connector> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?.certs);
+    roots.add_parsable_certificates(spawn_blocking(rustls_native_certs::load_native_certs).await?.certs);
     for root in CertificateDer::pem_slice_iter(extra_roots.as_bytes()) {
         roots.add(root.map_err(io::Error::other)?).map_err(io::Error::other)?;
     }

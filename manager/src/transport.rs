@@ -14,6 +14,7 @@ use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{AddressBook, Member, SnapshotOutcome};
 use shoal_proto::model::{NodeId, Timestamp};
+use shoal_spawn::boxed;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -152,8 +153,8 @@ impl Peers {
             snapshots: snapshot_queue,
             events: self.events.clone(),
         };
-        self.runtime.spawn(stop.clone().run_until_cancelled_owned(peer.run()));
-        self.runtime.spawn(stop.clone().run_until_cancelled_owned(install.run()));
+        self.runtime.spawn(boxed(stop.clone().run_until_cancelled_owned(peer.run())));
+        self.runtime.spawn(boxed(stop.clone().run_until_cancelled_owned(install.run())));
         PeerHandle { member, messages, snapshots, stop }
     }
 }

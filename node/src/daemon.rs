@@ -12,6 +12,7 @@ use shoal_api::{Backend, Caller, ListenAccess, Listener, ServerTls};
 use shoal_network::{gateway_bridge_capacity, host_routes};
 use shoal_plugin::{Directories, Plugins};
 use shoal_proto::model::NodeDescription;
+use shoal_spawn::boxed;
 use shoal_worker::csi::CsiPlugins;
 use shoal_worker::{Worker, WorkerConfig, WorkerError, WorkerHandle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -172,7 +173,7 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let plugins = LoadedPlugins::open(&settings.data_root, &settings.exec_root, config.plugins.clone())?;
     let (runner, worker, events) = Worker::start(config).await?;
     let managed_plugins = plugins.start(worker.containers().keeper().clone());
-    let runner = tokio::spawn(runner.run());
+    let runner = shoal_spawn::spawn(runner.run());
     worker.containers().set_api_sockets(mountable).await;
     let config = SwarmNodeConfig {
         directory: settings.data_root.join("swarm"),
@@ -181,28 +182,28 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         peers: peers.clone(),
     };
     let (node, swarm) = SwarmNode::new(config, worker.clone(), events);
-    let node = tokio::spawn(node.run());
+    let node = shoal_spawn::spawn(node.run());
     let (watcher, events) = SwarmEvents::new(swarm.clone(), settings.exec_root.join("events"));
-    let watcher = tokio::spawn(watcher.run());
+    let watcher = shoal_spawn::spawn(watcher.run());
     let components = Components { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events, peers };
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), components));
     let stopping = CancellationToken::new();
     let itself = Arc::new(Caller::host("(shoal)"));
-    let images = tokio::spawn(
+    let images = shoal_spawn::spawn(
         stopping.clone().run_until_cancelled_owned(itself.clone().scope(Arc::clone(&backend).watch_images())),
     );
     let volumes =
         Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone(), worker.plugins().clone()));
-    let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(itself.scope(volumes)));
+    let volumes = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(itself.scope(volumes)));
     let image_store = worker.images().clone();
     shoal_manager::set_outgoing_proxy(move |url| image_store.proxy_for(url));
     let clients = serve_clients(listeners, backend.api(), swarm.clone(), notifier.clone(), stopping.clone());
-    let api = requests.spawn(clients);
-    requests.spawn(serve_nodes(Arc::clone(&backend), stopping.clone()));
-    requests.spawn(stopping.clone().run_until_cancelled_owned(serve_users(Arc::clone(&backend))));
-    requests.spawn(stopping.clone().run_until_cancelled_owned(routes::maintain_certificates(swarm.clone())));
+    let api = requests.spawn(boxed(clients));
+    requests.spawn(boxed(serve_nodes(Arc::clone(&backend), stopping.clone())));
+    requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(serve_users(Arc::clone(&backend)))));
+    requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(routes::maintain_certificates(swarm.clone()))));
     let metrics = metrics::serve(Arc::clone(&settings), swarm.clone(), worker.clone(), backend.image_checks());
-    requests.spawn(stopping.clone().run_until_cancelled_owned(metrics));
+    requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(metrics)));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
         reloader.reload(&worker);

@@ -30,9 +30,9 @@ use shoal_manager::LeaderSnapshot;
 use shoal_network::PortTraffic;
 use shoal_proto::model::Role;
 use shoal_proxy::control::Request;
+use shoal_spawn::spawn_blocking;
 use shoal_syntax::access::{Rights, UserRole, WHOLE_SWARM};
 use shoal_worker::WorkerHandle;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::convert;

@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shoal_peer::Stream;
+use shoal_spawn::spawn_blocking;
 use shoal_transfer::TransferError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
@@ -52,8 +53,7 @@ impl Connection {
     ) -> Result<(Self, T), TransferError> {
         let guard = self.cancel.clone().drop_guard();
         let mut stream = BlockingStream::new(self);
-        let copied =
-            tokio::task::spawn_blocking(move || copy(&mut stream).map(|value| (stream.connection, value))).await;
+        let copied = spawn_blocking(move || copy(&mut stream).map(|value| (stream.connection, value))).await;
         guard.disarm();
         copied.unwrap_or(Err(TransferError::Cancelled))
     }
@@ -104,5 +104,5 @@ pub(crate) async fn unless_cancelled<T>(cancel: &CancellationToken, future: impl
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StepError> + Send + 'static,
 ) -> Result<T, StepError> {
-    tokio::task::spawn_blocking(work).await?
+    spawn_blocking(work).await?
 }

@@ -16,8 +16,8 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 use shoal_collections::IndirectSort;
 use shoal_engine::{ContainerError, LogQuery, read_log_file, rotated_log_path};
 use shoal_proto::model::LOG_FILES_MAX;
+use shoal_spawn::spawn_blocking;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 
 use crate::limits::{
     LOG_ARCHIVE_AGE, LOG_ARCHIVE_BYTES, LOG_ARCHIVE_FREE_BYTES, LOG_ARCHIVE_FREE_PERCENT, LOG_ARCHIVE_INTERVAL,

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use shoal_engine::{ContainerError, Engine, MoveContent, Owner};
+use shoal_spawn::boxed;
 
 use shoal_image::ImageStore;
 use shoal_network::HostNetworks;
@@ -148,7 +149,7 @@ impl Moves for Mover {
         }
         let (mover, transfer) = (self.clone(), Arc::clone(self.transfers().entry(id).or_default()));
         // A step is not interrupted when the node leaves the swarm, because it may be writing files.
-        let running = self.steps.spawn(async move {
+        let running = self.steps.spawn(boxed(async move {
             let name = step.to_string();
             let result = mover.perform(id, step, &transfer, &inputs).await.map_err(|StepError(reason)| reason);
             match &result {
@@ -156,7 +157,7 @@ impl Moves for Mover {
                 Err(reason) => tracing::warn!(%id, step = name, ?reason, "a step of a move failed"),
             }
             Input::Move(MoveInput::Done { id, result })
-        });
+        }));
         running.map(|done| done.into_iter().collect()).boxed()
     }
 }

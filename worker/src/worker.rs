@@ -15,6 +15,7 @@ use shoal_plugin::Plugins;
 use shoal_proto::model::{AssignmentSet, LoadReport, NodeDescription, NodeId, Repository};
 use shoal_runtime::client::{Keeper, KeeperOptions};
 use shoal_runtime::spec::UserNamespace;
+use shoal_spawn::{boxed, spawn_blocking};
 use shoal_volume::Volumes;
 use shoal_worker_core::CoreConfig;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
@@ -87,7 +88,7 @@ impl Worker {
     /// swarm events that the node must handle.
     pub async fn start(config: WorkerConfig) -> Result<(Self, WorkerHandle, mpsc::Receiver<WorkerEvent>), WorkerError> {
         let settings = config.clone();
-        let opened = tokio::task::spawn_blocking(move || Parts::open(&settings)).await;
+        let opened = spawn_blocking(move || Parts::open(&settings)).await;
         let (parts, supervisor, proxy) = opened.map_err(|_| WorkerError::Stopped)??;
         parts.networks.apply_bridge_settings().await.map_err(WorkerError::LocalNetworks)?;
         let (requests_in, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
@@ -230,14 +231,14 @@ impl Membership {
             events: self.events.clone(),
         };
         let (actor, driver) = Driver::new(parts, saved);
-        self.driver.spawn(actor.run());
+        self.driver.spawn(boxed(actor.run()));
         if let Err(error) = driver.serve(session).await {
             // This fails only if the network thread has exited, in which case the scope is already closed.
             let _stopped = scope.close().await;
             return Err(error);
         }
         let mut collector = self.spawn_collector(downloaded, load);
-        collector.spawn(watch_disks(self.config.data_root.clone(), is_disk_full));
+        collector.spawn(boxed(watch_disks(self.config.data_root.clone(), is_disk_full)));
         self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: collector });
         Ok(())
     }
@@ -269,15 +270,15 @@ impl Membership {
     fn spawn_collector(&self, downloaded: Arc<Notify>, reports: broadcast::Sender<LoadReport>) -> JoinSet<()> {
         let (store, assignments) = (self.parts.images.clone(), self.parts.assignments.subscribe());
         let collector = ImageCollector { store, threshold: self.config.image_gc_threshold, assignments, downloaded };
-        let mut tasks = JoinSet::from_iter([collector.run()]);
-        tasks.spawn(self.parts.archive.clone().run());
+        let mut tasks = JoinSet::from_iter([boxed(collector.run())]);
+        tasks.spawn(boxed(self.parts.archive.clone().run()));
         let sampler = LoadSampler {
             engine: self.parts.containers.clone(),
             proxy: self.parts.proxy.clone(),
             assignments: self.parts.assignments.subscribe(),
             reports,
         };
-        tasks.spawn(sampler.run());
+        tasks.spawn(boxed(sampler.run()));
         tasks
     }
 

@@ -16,6 +16,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::{Frame, Incoming};
 use shoal_collections::IndirectSort;
+use shoal_spawn::spawn_blocking;
 use shoal_syntax::dockerignore::Matcher;
 use tar::{Builder, Header};
 use tokio::sync::mpsc;
@@ -44,7 +45,7 @@ pub(crate) fn produce(
     write: impl FnOnce(&mut dyn Write) -> Result<(), Error> + Send + 'static,
 ) -> impl Stream<Item = Result<Bytes, Error>> {
     let (sender, mut chunks) = mpsc::channel(UPLOAD_CHUNKS_MAX);
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         let mut out = BufWriter::with_capacity(UPLOAD_CHUNK_BYTES, ChunkWriter(sender.clone()));
         if let Err(error) = write(&mut out) {
             // If the connection has ended, the response or the transport error gives the reason.

@@ -11,6 +11,7 @@ use futures_util::TryStreamExt;
 use http_body_util::BodyExt;
 use hyper::{Method, Response};
 use shoal_api::types::PathStat;
+use shoal_spawn::spawn_blocking;
 use shoal_syntax::dockerignore::Matcher;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
@@ -120,7 +121,7 @@ async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, local: &s
     let (directory, name) = placement(source, is_dir, &destination, existing)?;
     let (directory, name, keep_owners) = (PathBuf::from(directory), name.to_owned(), flags.archive);
     let archive = SyncIoBridge::new(StreamReader::new(body.into_data_stream().map_err(io::Error::other)));
-    let extracted = tokio::task::spawn_blocking(move || extract(archive, &directory, &name, keep_owners));
+    let extracted = spawn_blocking(move || extract(archive, &directory, &name, keep_owners));
     extracted.await.map_err(|error| failed(error.into()))?
 }
 

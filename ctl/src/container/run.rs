@@ -4,6 +4,7 @@
 
 use clap::Args;
 use shoal_api::types::{ContainerConfig, ContainerInspect, ContainerWaitResponse};
+use shoal_spawn::boxed;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 
@@ -164,7 +165,7 @@ impl Foreground<'_> {
         // These are tasks of their own, so that they work while this one is blocked on a full standard output.
         let mut forwarders = JoinSet::new();
         for (signal, name) in signals {
-            forwarders.spawn(forward(signal, name, client.endpoint().clone(), path("kill")));
+            forwarders.spawn(boxed(forward(signal, name, client.endpoint().clone(), path("kill"))));
         }
 
         let streams =

@@ -75,7 +75,9 @@ impl Session {
             .query("shoal.contexts", serde_json::json!(self.contexts).to_string());
         let session = Arc::new(self);
         let service = hyper::service::service_fn(move |request| Arc::clone(&session).respond(request));
-        tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(connection.into_inner(), service));
+        shoal_spawn::spawn(
+            http2::Builder::new(TokioExecutor::new()).serve_connection(connection.into_inner(), service),
+        );
         Ok(build)
     }
 

@@ -14,7 +14,7 @@ use crate::transport::stdin::stdin;
 pub(crate) async fn dial_stdio(endpoint: &Endpoint) -> Result<u8, Error> {
     let (mut from_daemon, mut to_daemon) = split(endpoint.dial().await?);
     let mut input = stdin()?;
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         // If the daemon stops reading, its response still has to be relayed, so errors here are not fatal.
         let _copied = copy(&mut input, &mut to_daemon).await;
         let _closed = to_daemon.shutdown().await;

@@ -111,7 +111,7 @@ impl Client {
             handshake(TokioIo::new(self.endpoint.dial().await?)).await.map_err(transport_error)?;
         // The request is queued before the driver starts, so that even an immediate failure reaches it with its cause.
         let response = connection.send_request(request);
-        tokio::spawn(driver.with_upgrades());
+        shoal_spawn::spawn(driver.with_upgrades());
         Ok((response.await.map_err(transport_error)?, connection))
     }
 

@@ -98,6 +98,6 @@ async fn can_serve(endpoint: &Endpoint, host: &Host) -> Result<bool, Error> {
     let ping = Request::head("/_ping").header("host", host.header()).body(Empty::<bytes::Bytes>::new());
     let response =
         connection.send_request(ping.map_err(|source| Error::Request { action: "reach the daemon", source })?);
-    tokio::spawn(driver);
+    shoal_spawn::spawn(driver);
     Ok(response.await.map_err(failed)?.headers().contains_key(UserCredentials::MANAGERS_HEADER))
 }

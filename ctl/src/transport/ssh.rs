@@ -31,7 +31,7 @@ impl SshStream {
         let mut child = command.kill_on_drop(true).spawn()?;
         let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).ok_or(io::ErrorKind::BrokenPipe)?;
         let stdin = child.stdin.take();
-        Ok(Self { stdin, stdout, exit: Some(Box::pin(wait(child, tokio::spawn(drain(stderr))))) })
+        Ok(Self { stdin, stdout, exit: Some(Box::pin(wait(child, shoal_spawn::spawn(drain(stderr))))) })
     }
 }
 

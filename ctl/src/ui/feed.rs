@@ -48,7 +48,7 @@ async fn follow_once(client: &Client, hub: &Arc<Hub>) -> Result<Infallible, Erro
     let events = patiently(hub, subscribe(client, hub)).await?;
     let wake = Arc::new(Notify::new());
     // A task of its own keeps reading while a long list is decoded.
-    let reader = AbortOnDropHandle::new(tokio::spawn(read_events(events, Arc::clone(hub), Arc::clone(&wake))));
+    let reader = AbortOnDropHandle::new(shoal_spawn::spawn(read_events(events, Arc::clone(hub), Arc::clone(&wake))));
     tokio::select! {
         ended = reader => ended.unwrap_or_else(|error| Err(stream_error(&error.to_string()))),
         failed = keep_current(client, hub, &wake) => failed,

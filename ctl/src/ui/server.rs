@@ -13,6 +13,7 @@ use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use shoal_spawn::boxed;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -39,7 +40,7 @@ pub(super) async fn serve(listener: TcpListener, app: App) -> Infallible {
         let service = TowerToHyperService::new(router.clone());
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(UI_HEADER_TIMEOUT);
-        connections.spawn(builder.serve_connection(TokioIo::new(stream), service));
+        connections.spawn(boxed(builder.serve_connection(TokioIo::new(stream), service)));
     }
 }
 

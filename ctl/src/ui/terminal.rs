@@ -86,7 +86,7 @@ pub(super) async fn open(
     };
     // Spawned, so that the watchdog starts even if the browser cancels this request.
     let start = Shell::start(app.client.clone(), container.container_id, size, slot);
-    let Ok(Ok(started)) = tokio::spawn(timeout(UI_READ_TIMEOUT, start)).await else {
+    let Ok(Ok(started)) = shoal_spawn::spawn(timeout(UI_READ_TIMEOUT, start)).await else {
         return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "the shell did not start in time"));
     };
     let shell = started?;

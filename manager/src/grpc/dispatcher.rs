@@ -32,7 +32,7 @@ impl Dispatcher for Services {
             frames,
             stop: self.stop.clone(),
         };
-        tokio::spawn(session.run(request.into_inner()));
+        shoal_spawn::spawn(session.run(request.into_inner()));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }

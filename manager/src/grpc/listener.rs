@@ -119,7 +119,7 @@ impl Listener {
                     peers: self.peers.clone(),
                     accepted: self.accepted.clone(),
                 };
-                tokio::spawn(async move {
+                shoal_spawn::spawn(async move {
                     handshake.run(stream).await;
                     drop(permit);
                 });

@@ -8,6 +8,7 @@ use shoal_proto::model::{
     ControlError, ControlErrorKind, ControlReply, ControlRequest, LogOptions, LogRequest, LogRequestId, LogResume,
     LogTarget, NodeId, NodeView, ServiceId, Task, TaskFilter, TaskId,
 };
+use shoal_spawn::boxed;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
@@ -125,12 +126,12 @@ impl SubscriptionTask {
             resume,
         };
         let manager = self.manager.clone();
-        self.requests.spawn(async move {
+        self.requests.spawn(boxed(async move {
             if let Err(error) = manager.request_logs(node, &request).await {
                 // The request is retried before the node counts as missing.
                 tracing::debug!(%node, reason = &error as &dyn std::error::Error, "failed to send a log request to a node");
             }
-        });
+        }));
     }
 
     fn warning_line(&self, node: NodeId, task: TaskId, text: String) -> LogLine {

@@ -43,7 +43,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
     let (leadership, leadership_receiver) = watch::channel(Leadership::Follower { leader: None });
     let (changes, _) = broadcast::channel(CHANGES_KEPT);
     let (plugins, calls) = Plugins::new(config.plugins.clone(), mailbox.clone());
-    tokio::spawn(calls.run());
+    shoal_spawn::spawn(calls.run());
     let state = DriverState::default();
     let handle = ManagerHandle(Arc::new(Shared {
         node: config.node,
@@ -78,7 +78,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
         handle: handle.clone(),
         stop: stop.clone(),
     };
-    Ok(Manager { handle, address, stop, supervisor: tokio::spawn(supervisor.run()) })
+    Ok(Manager { handle, address, stop, supervisor: shoal_spawn::spawn(supervisor.run()) })
 }
 
 /// Runs the driver on a dedicated thread, where it may block.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use shoal_manager_core::{Member, SnapshotOutcome};
 use shoal_proto::grpc::SnapshotChunk;
 use shoal_proto::grpc::raft_client::RaftClient;
+use shoal_spawn::spawn_blocking;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -45,7 +46,7 @@ impl InstallJob {
     async fn install(&self, snapshot: OutgoingSnapshot) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let OutgoingSnapshot { message, store } = snapshot;
         // Encoding takes seconds for a large swarm, so use a blocking thread.
-        let data = tokio::task::spawn_blocking(move || store.encode()).await??;
+        let data = spawn_blocking(move || store.encode()).await??;
         let expected_peer = self.certificates.expected_peer(self.member.node);
         let channel = self.connector.connect_member(&self.member.address, expected_peer).await?;
         RaftClient::new(channel).install(tokio_stream::iter(chunks(message, data.into()))).await?;

@@ -10,6 +10,7 @@ use shoal_api::{ApiError, AuditBackend, AuditQuery, Caller};
 use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::Node;
+use shoal_spawn::spawn_blocking;
 use tokio::sync::watch;
 
 use super::remote::NodeQueries;
@@ -137,9 +138,7 @@ impl AuditBackend for Audit {
 
     async fn node_entries(&self, query: AuditQuery) -> Result<AuditLog, ApiError> {
         let histories = self.files().histories(query.with_copies).map_err(|error| ApiError::from_source(&error))?;
-        tokio::task::spawn_blocking(move || search(histories, &query))
-            .await
-            .map_err(|error| ApiError::from_source(&error))
+        spawn_blocking(move || search(histories, &query)).await.map_err(|error| ApiError::from_source(&error))
     }
 
     async fn swarm_entries(&self, query: AuditQuery, encoded: &str) -> Result<AuditLog, ApiError> {

@@ -7,7 +7,7 @@ use shoal_api::ApiError;
 use shoal_api::types::{BackupRequest, BackupSummary, RestoreQuery};
 use shoal_manager::backup::{self, Backup, BackupError};
 use shoal_proto::model::Sensitive;
-use tokio::task::spawn_blocking;
+use shoal_spawn::spawn_blocking;
 
 use super::control::to_api_error as control_error;
 use super::swarm::membership_error;

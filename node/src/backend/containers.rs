@@ -14,9 +14,9 @@ use shoal_api::{
 use shoal_engine::{self as container, ContainerError, ExecRequest, LogQuery};
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;
+use shoal_spawn::spawn_blocking;
 use shoal_volume::VolumeError;
 use shoal_worker::WorkerHandle;
-use tokio::task::spawn_blocking;
 
 use super::images::{bytes, image_error};
 use super::logs::nanoseconds;

@@ -10,6 +10,7 @@ use shoal_api::ApiError;
 use shoal_collections::SortedMap;
 use shoal_manager::{Change, ChangeSet};
 use shoal_proto::model::{ControlRequest, VolumeId, VolumeOutcome};
+use shoal_spawn::boxed;
 use shoal_worker::csi::CsiPlugins;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::task::JoinSet;
@@ -80,12 +81,12 @@ impl CsiController {
             // Rotate through the operations, so that one that keeps failing for a node does not block the others.
             let (volume, operation) = operations[attempt.failures as usize % operations.len()].clone();
             let (control, plugins) = (self.control.clone(), self.plugins.clone());
-            self.calls.spawn(async move {
+            self.calls.spawn(boxed(async move {
                 let outcome = Box::new(plugins.control(&volume, operation).await);
                 let succeeded = !matches!(*outcome, VolumeOutcome::Rejected(_) | VolumeOutcome::Failed(_));
                 // If the report does not reach the managers, the operation is retried.
                 (id, control.execute(ControlRequest::ReportVolume { volume: id, outcome }).await.is_ok() && succeeded)
-            });
+            }));
         }
         Ok(())
     }

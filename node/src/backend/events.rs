@@ -6,6 +6,7 @@ use shoal_api::types::{EventActor, EventMessage, Timestamp};
 use shoal_api::{ApiError, EventFeed};
 use shoal_collections::{IndirectSort, SortedMap};
 use shoal_engine::events::{LocalEvent, LocalEventKind};
+use shoal_spawn::spawn_blocking;
 use shoal_syntax::human::counted;
 use shoal_worker::WorkerHandle;
 use tokio::sync::broadcast;
@@ -25,7 +26,7 @@ pub(super) async fn event_feed(
         None => (Vec::new(), swarm.live),
         Some(since) => {
             let since_nanos = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
-            let read = tokio::task::spawn_blocking(move || swarm.since(since_nanos)).await;
+            let read = spawn_blocking(move || swarm.since(since_nanos)).await;
             read.map_err(|error| read_error(&error))?
         }
     };

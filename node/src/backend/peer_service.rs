@@ -10,6 +10,7 @@ use std::sync::Arc;
 use shoal_api::PeerServer;
 use shoal_peer::{Caller, Handler, PausableStream, Stream};
 use shoal_proto::model::{NodeId, TaskState};
+use shoal_spawn::boxed;
 use shoal_syntax::label::API;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -48,7 +49,7 @@ async fn serve_all(
     while let Some(Some(mut stream)) = stop.run_until_cancelled(accepted.recv()).await {
         while streams.try_join_next().is_some() {}
         if streams.len() < FORWARDED_STREAMS_MAX {
-            streams.spawn(serve(server.clone(), stream));
+            streams.spawn(boxed(serve(server.clone(), stream)));
         } else {
             let reason = format!(
                 "it already serves {FORWARDED_STREAMS_MAX} streams; end some execs, followed logs or forwarded \

@@ -12,6 +12,7 @@ use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_image::{Reference, RemotePlugin, StagedPlugin};
 use shoal_plugin::Capability;
 use shoal_proto::model::{LOG_DRIVERS, LogDriver};
+use shoal_spawn::spawn_blocking;
 use shoal_worker::WorkerHandle;
 use tokio_util::io::StreamReader;
 
@@ -180,7 +181,7 @@ impl Plugins {
         work: impl FnOnce(&ManagedPlugins) -> Result<T, ManagedPluginError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let plugins = self.managed.clone();
-        let outcome = tokio::task::spawn_blocking(move || work(&plugins)).await;
+        let outcome = spawn_blocking(move || work(&plugins)).await;
         Ok(outcome.map_err(|error| ApiError::from_source(&error))??)
     }
 

@@ -7,6 +7,7 @@ use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
 use shoal_manager::{ManagerHandle, backup, backups};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, ProtectionRequest, Timestamp};
+use shoal_spawn::spawn_blocking;
 use shoal_worker::{BackupEntry, WorkerHandle, list_backups_on};
 
 use super::backup::SNAPSHOT_TIMEOUT;
@@ -35,7 +36,7 @@ async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>
         manager.tables().await.and_then(|tables| Some(tables.cluster()?.id)).ok_or("this manager has no state yet")?;
     let snapshot = manager.snapshot(SNAPSHOT_TIMEOUT).await.map_err(|error| error.to_string())?;
     // restic encrypts it.
-    let written = tokio::task::spawn_blocking(move || backup::write(&snapshot, now(), None)).await;
+    let written = spawn_blocking(move || backup::write(&snapshot, now(), None)).await;
     Ok((cluster.to_string(), written.map_err(|error| error.to_string())?.map_err(|error| shoal_fs::chain(&error))?))
 }
 

@@ -89,7 +89,7 @@ impl ReleaseBackend for Releases {
         let (id, _) = control.create_service(request).await?;
         let (guard, dropped) = oneshot::channel::<()>();
         let job = id.clone();
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             let _closed = dropped.await;
             if let Err(error) = control.with_all_rights().remove_service(&job).await
                 && error.kind != ErrorKind::NotFound

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
+use shoal_spawn::spawn_blocking;
 
 use nix::sys::statvfs::statvfs;
 
@@ -19,7 +20,6 @@ use shoal_proto::model::{Node, NodeState, TaskFilter, TaskState};
 use shoal_syntax::access::Right;
 use shoal_volume::Volume;
 use shoal_worker::WorkerHandle;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::containers::container_error;

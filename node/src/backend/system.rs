@@ -13,6 +13,7 @@ use shoal_api::{SwarmMembership, SystemBackend};
 use shoal_plugin::Capability;
 use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeStatus, NodeView};
 use shoal_runtime::host::HostSupport;
+use shoal_spawn::spawn_blocking;
 use shoal_syntax::label::Object;
 use shoal_worker::WorkerHandle;
 use tokio::runtime::Handle;
@@ -94,7 +95,7 @@ impl SystemBackend for System {
         let swarm = self.swarm_info().await;
         let proxies = self.worker.images().proxies();
         let engine = self.worker.containers().clone();
-        let devices = tokio::task::spawn_blocking(move || engine.cdi_devices()).await;
+        let devices = spawn_blocking(move || engine.cdi_devices()).await;
         let devices = devices.map_err(|error| ApiError::system(format!("failed to list CDI devices: {error}")))?;
         Ok(SystemInfo {
             id: self.engine_id.to_string(),
@@ -142,7 +143,7 @@ impl SystemBackend for System {
 
     async fn doctor(&self) -> Result<DoctorReport, ApiError> {
         let settings = Arc::clone(&self.settings);
-        let host = tokio::task::spawn_blocking(move || doctor::host_checks(&settings));
+        let host = spawn_blocking(move || doctor::host_checks(&settings));
         let swarm = self.doctor.checks().await;
         let mut checks = host.await.map_err(|error| ApiError::system(format!("failed to check the host: {error}")))?;
         checks.extend(swarm);

@@ -16,9 +16,9 @@ use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerError, ContainerView, Owner, log_size};
 use shoal_image::{CacheEntry, CachePrune};
 use shoal_proto::model::Timestamp;
+use shoal_spawn::spawn_blocking;
 use shoal_volume::{VolumeError, is_kept_copy};
 use shoal_worker::WorkerHandle;
-use tokio::task::spawn_blocking;
 
 use super::containers::{Containers, container_error};
 use super::control::bad_request;

@@ -107,6 +107,10 @@ async fn start(
     let own = [daemon.nodes.swarm.view().address.clone(), hostname, "localhost".to_owned(), "127.0.0.1".to_owned()];
     let config = users::server_config(&user_ca(manager).await?, settings.names.iter().cloned().chain(own).collect())?;
     let stop = CancellationToken::new();
-    tokio::spawn(shoal_api::serve(vec![Listener::Users(socket, ServerTls::new(config))], daemon.api(), stop.clone()));
+    shoal_spawn::spawn(shoal_api::serve(
+        vec![Listener::Users(socket, ServerTls::new(config))],
+        daemon.api(),
+        stop.clone(),
+    ));
     Ok(stop.drop_guard())
 }

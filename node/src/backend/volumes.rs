@@ -6,9 +6,9 @@ use shoal_api::{ApiError, ErrorKind, VolumeBackend};
 use shoal_collections::SortedSet;
 use shoal_plugin::{PluginError, short_name};
 use shoal_proto::model::{ControlRequest, Timestamp, Version};
+use shoal_spawn::spawn_blocking;
 use shoal_volume::{self as volumes, DriverOptions, PluginVolumeView, VolumeError};
 use shoal_worker::WorkerHandle;
-use tokio::task::spawn_blocking;
 
 use super::containers::container_error;
 use super::control::bad_request;

@@ -13,6 +13,7 @@ use shoal_collections::SortedMap;
 use shoal_engine::events::now;
 use shoal_engine::{ContainerError, ContainerUsage, Engine, HostCpu, HostMemory, InterfaceCounters, host_interfaces};
 use shoal_proto::model::Timestamp;
+use shoal_spawn::spawn_blocking;
 use tokio::time::timeout;
 
 use super::family::{Family, NO_LABELS, unix_seconds};
@@ -37,7 +38,7 @@ impl ContainerMetrics {
         let samples = samples.and_then(logged).unwrap_or_default();
         let read = now();
         let services = self.0.lock().unwrap_or_else(PoisonError::into_inner).update(&samples, read);
-        let host = tokio::task::spawn_blocking(Host::read).await.ok().and_then(logged);
+        let host = spawn_blocking(Host::read).await.ok().and_then(logged);
         ContainerSeries { samples, services, host, read }
     }
 }

@@ -16,9 +16,10 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
+use shoal_spawn::{boxed, spawn_blocking};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::Mutex;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::format::Format;
@@ -76,7 +77,7 @@ pub(super) async fn serve(listener: TcpListener, source: impl Source) {
         tokio::select! {
             Some(_) = connections.join_next() => {}
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((stream, _)) => drop(connections.spawn(serve_connection(stream, Arc::clone(&scraper)))),
+                Ok((stream, _)) => drop(connections.spawn(boxed(serve_connection(stream, Arc::clone(&scraper))))),
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a metrics connection");
                     sleep(ACCEPT_RETRY).await;
@@ -113,7 +114,7 @@ async fn respond(request: Request<Incoming>, scraper: Arc<Mutex<Scraper>>) -> Re
     let format = Format::negotiate(request.headers().get(ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default());
     // The task keeps the lock even if this client disconnects, so that scrapes never overlap.
     let mut scraper = scraper.lock_owned().await;
-    match tokio::spawn(async move { scraper.scrape(format).await }).await {
+    match shoal_spawn::spawn(async move { scraper.scrape(format).await }).await {
         Ok(Some(body)) => response(StatusCode::OK, format.content_type(), body),
         _ => response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, "failed to collect metrics: see the daemon's log\n"),
     }

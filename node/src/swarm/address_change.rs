@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use shoal_collections::IndirectSort;
 use shoal_manager::ManagerHandle;
 use shoal_proto::model::Role;
+use shoal_spawn::boxed;
 
 use super::actor::SwarmNode;
 use super::address::host_addresses;
@@ -54,10 +55,10 @@ impl SwarmNode {
         let Some(manager) = member.manager.as_ref().map(shoal_manager::Manager::handle) else { return };
         let own = member.state.advertise.to_string();
         let others: Vec<String> = member.state.managers.iter().filter(|other| **other != own).cloned().collect();
-        self.discovery_task.spawn(async move {
+        self.discovery_task.spawn(boxed(async move {
             contact_managers(&manager, others).await;
             Vec::new()
-        });
+        }));
     }
 
     /// Starts LAN discovery of managers, unless it is already running.
@@ -73,14 +74,14 @@ impl SwarmNode {
         let holder = member.identity.current().holder;
         let requester = discovery::Requester { cluster: holder.cluster, node: holder.node };
         let manager = member.manager.as_ref().map(shoal_manager::Manager::handle);
-        self.discovery_task.spawn(async move {
+        self.discovery_task.spawn(boxed(async move {
             let found = discovery::discover(requester, &ports, &host_addresses()).await;
             tracing::info!(?found, "no leader is reachable; ran LAN discovery of managers");
             if let Some(manager) = manager {
                 contact_managers(&manager, found.iter().map(ToString::to_string)).await;
             }
             found
-        });
+        }));
     }
 
     /// Puts newly discovered managers first in the list that the worker connects to.

@@ -16,6 +16,7 @@ use nix::net::if_::if_nametoindex;
 use shoal_collections::IndirectSort;
 use shoal_manager::ManagerHandle;
 use shoal_proto::model::{ClusterId, NodeId};
+use shoal_spawn::boxed;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -46,9 +47,9 @@ impl Responder {
             Err(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).await?,
         };
         let mut task = JoinSet::new();
-        task.spawn(
-            async move { respond(socket, manager.cluster(), port, |node| manager.has_node_connected(node)).await },
-        );
+        task.spawn(boxed(async move {
+            respond(socket, manager.cluster(), port, |node| manager.has_node_connected(node)).await
+        }));
         Ok(Self { _task: task })
     }
 }

@@ -11,6 +11,7 @@ use shoal_manager::{Manager, ManagerConfig, ManagerError, ManagerExit};
 use shoal_peer::Peers;
 use shoal_plugin::Plugins;
 use shoal_proto::model::Role;
+use shoal_spawn::spawn_blocking;
 use shoal_worker::Authority;
 use tokio::time::{Instant, sleep_until};
 
@@ -250,7 +251,7 @@ impl Member {
     async fn remove_log(&self) -> bool {
         let directory = self.raft_directory();
         let path = directory.clone();
-        let removed = tokio::task::spawn_blocking(move || remove_directory(&path)).await;
+        let removed = spawn_blocking(move || remove_directory(&path)).await;
         let removed = removed.unwrap_or_else(|error| Err(error.into()));
         if let Err(error) = &removed {
             tracing::warn!(path = %directory.display(), %error, "failed to delete the former manager's Raft log");

@@ -9,6 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use shoal_engine::Engine;
 use shoal_image::{ImageId, ImageStore, NewImage, Reference};
+use shoal_spawn::boxed;
 use tokio::sync::mpsc;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 use tokio_util::sync::CancellationToken;
@@ -67,7 +68,8 @@ impl Builder {
     ) -> Result<Built, BuildError> {
         let (name, cancel) = (request.dockerfile_name.clone(), self.stop.child_token());
         let _cancel_on_drop = cancel.clone().drop_guard();
-        let build = self.host.tasks.spawn(execute::build(Arc::clone(&self.host), request, session, events, cancel));
+        let build =
+            self.host.tasks.spawn(boxed(execute::build(Arc::clone(&self.host), request, session, events, cancel)));
         joined(build.await).map_err(|error| error.in_file(&name))
     }
 

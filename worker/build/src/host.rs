@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use shoal_engine::Engine;
 use shoal_image::{Digest, Downloaded, ImageStore, LayerChain};
+use shoal_spawn::spawn_blocking;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
@@ -83,7 +84,7 @@ impl Host {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BuildError> + Send + 'static,
 ) -> Result<T, BuildError> {
-    joined(tokio::task::spawn_blocking(work).await)
+    joined(spawn_blocking(work).await)
 }
 
 pub(crate) fn joined<T>(outcome: Result<Result<T, BuildError>, tokio::task::JoinError>) -> Result<T, BuildError> {

@@ -36,7 +36,7 @@ impl AgentSocket {
         let directory = host.images.temp_dir()?;
         let handle = File::open(directory.path()).map_err(BuildError::io(CREATE))?;
         let listener = UnixListener::bind(short_path(&handle)).map_err(BuildError::io(CREATE))?;
-        let forwarder = tokio::spawn(forward(listener, client, id.to_owned()));
+        let forwarder = shoal_spawn::spawn(forward(listener, client, id.to_owned()));
         Ok(Some(Self { directory, handle, _forwarder: AbortOnDropHandle::new(forwarder) }))
     }
 

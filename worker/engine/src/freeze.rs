@@ -41,7 +41,7 @@ impl Frozen {
             return Err(if began.elapsed() >= limit { limit_error(limit) } else { error });
         }
         let (release, released) = oneshot::channel();
-        let outcome = tokio::spawn(async move {
+        let outcome = shoal_spawn::spawn(async move {
             let is_in_time = if writers.is_empty() {
                 released.await.is_ok()
             } else {

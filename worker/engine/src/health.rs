@@ -11,6 +11,7 @@ use std::time::Duration;
 use shoal_collections::SortedMap;
 use shoal_image::ContainerConfig;
 use shoal_proto::model::Timestamp;
+use shoal_spawn::spawn_blocking;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -136,7 +137,7 @@ impl HealthChecks {
         self.set(id, health.clone());
         let checks = Arc::downgrade(self);
         let monitor = Monitor { checks, record: view.record, check, state, health, since: Instant::now() };
-        tokio::spawn(monitor.run());
+        shoal_spawn::spawn(monitor.run());
     }
 
     fn set(&self, id: &str, health: Health) {
@@ -226,7 +227,7 @@ impl Monitor {
         if self.record.owner == Owner::Client {
             let notifier = checks.notifier.clone();
             let key = self.record.key;
-            let _notified = tokio::task::spawn_blocking(move || notifier.notify(key, notification)).await;
+            let _notified = spawn_blocking(move || notifier.notify(key, notification)).await;
         }
     }
 }

@@ -76,7 +76,7 @@ impl HeldSockets {
         }
         // The daemon's start does not wait, because a bind source may be on an unreachable file server.
         let this = self.clone();
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             let hold = |this: &Arc<Self>| {
                 this.for_each_live(Self::hold_api_sockets);
                 Ok(())

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use shoal_collections::SortedSet;
 use shoal_network::{ContainerRef, HostNetworks};
+use shoal_spawn::boxed;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -55,7 +56,7 @@ impl Supervisor {
         for id in exited {
             if let Some((exit, delay)) = restarter.handle_exit(&id).await {
                 active.insert(id.clone());
-                handlers.spawn(restarter.clone().restart_after(id, exit, delay));
+                handlers.spawn(boxed(restarter.clone().restart_after(id, exit, delay)));
             }
         }
         let live = restarter.containers.all().into_iter().filter(|view| view.state.has_process());
@@ -65,11 +66,11 @@ impl Supervisor {
         while let Some(id) = exits.recv().await {
             while handlers.try_join_next().is_some() {}
             let restarter = restarter.clone();
-            handlers.spawn(async move {
+            handlers.spawn(boxed(async move {
                 if let Some((exit, delay)) = restarter.handle_exit(&id).await {
                     restarter.restart_after(id, exit, delay).await;
                 }
-            });
+            }));
         }
     }
 }

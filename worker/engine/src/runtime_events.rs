@@ -12,6 +12,7 @@ use shoal_network::HostNetworks;
 use shoal_proto::model::Timestamp;
 use shoal_runtime::client::{Events, Keeper, Takeover};
 use shoal_runtime::state::Event;
+use shoal_spawn::boxed;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -150,7 +151,7 @@ impl KeeperEvents {
         let (done, finished) = std::sync::mpsc::sync_channel(1);
         let networks = self.networks.clone();
         let id = id.to_owned();
-        let release = self.runtime.spawn(async move { drop(done.send(networks.close_endpoint(&id).await)) });
+        let release = self.runtime.spawn(boxed(async move { drop(done.send(networks.close_endpoint(&id).await)) }));
         if finished.recv_timeout(ENDPOINT_RELEASE_WAIT).is_err() {
             release.abort();
         }

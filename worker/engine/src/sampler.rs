@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use rustix::process::{Resource, getrlimit};
 use shoal_proto::model::Timestamp;
 use shoal_runtime::meter::{CgroupUsage, Cgroups};
+use shoal_spawn::spawn_blocking;
 use tokio::task::AbortHandle;
 
 use crate::containers::Containers;
@@ -36,9 +37,9 @@ pub(crate) struct Sampler {
 impl Sampler {
     /// Calls `release` on a thread that may block, unless this is called again within [`METER_IDLE_TIMEOUT`].
     pub(crate) fn when_idle(&self, release: impl FnOnce() + Send + 'static) {
-        let timer = tokio::spawn(async move {
+        let timer = shoal_spawn::spawn(async move {
             tokio::time::sleep(METER_IDLE_TIMEOUT).await;
-            tokio::task::spawn_blocking(release);
+            spawn_blocking(release);
         });
         let previous = self.idle_timer.lock().unwrap_or_else(PoisonError::into_inner).replace(timer.abort_handle());
         if let Some(previous) = previous {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use shoal_spawn::spawn_blocking;
 use tokio::sync::Semaphore;
 
 use crate::ContainerError;
@@ -61,7 +62,7 @@ impl Threads {
 pub(crate) async fn unbounded<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ContainerError> + Send + 'static,
 ) -> Result<T, ContainerError> {
-    match tokio::task::spawn_blocking(work).await {
+    match spawn_blocking(work).await {
         Ok(outcome) => outcome,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(ContainerError::Stopped),

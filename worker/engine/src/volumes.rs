@@ -122,7 +122,7 @@ impl Mounts {
         let Ok(mut state) = self.containers.watch(id) else { return };
         if view.state.is_running() && view.record.mounts.iter().any(|mount| !mount.driver.is_empty()) {
             let volumes = self.volumes.clone();
-            tokio::spawn(async move {
+            shoal_spawn::spawn(async move {
                 let exit = state.wait_for(|state| *state != view.state);
                 let is_stuck = tokio::time::timeout(HUNG_VOLUME_WAIT, exit).await.is_err();
                 if is_stuck {

@@ -15,6 +15,7 @@ use std::{
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use futures_util::{Stream, StreamExt as _, stream};
+use shoal_spawn::spawn_blocking;
 
 use super::limits::{UPLOAD_BLOCK_BYTES, UPLOAD_BLOCKS_MAX};
 
@@ -26,7 +27,7 @@ pub(super) fn blocks(path: PathBuf, size: u64, compress: bool) -> impl Stream<It
     let path = Arc::new(path);
     let jobs = stream::iter(0..size.div_ceil(UPLOAD_BLOCK_BYTES).max(1)).map(move |index| {
         let path = Arc::clone(&path);
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             let start = index * UPLOAD_BLOCK_BYTES;
             let end = size.min(start + UPLOAD_BLOCK_BYTES);
             let mut block = vec![0; (end - start) as usize];

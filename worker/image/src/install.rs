@@ -11,6 +11,7 @@ use std::{
 };
 
 use shoal_fs::{Durability, state_file};
+use shoal_spawn::{boxed, spawn_blocking_in};
 use shoal_syntax::human::byte_size;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufWriter},
@@ -89,7 +90,7 @@ impl ImageStore {
     ) -> Result<T, ImageError> {
         let cancel = self.inner.stop.child_token();
         let _guard = cancel.clone().drop_guard();
-        match self.inner.jobs.spawn(Installer::run(self.clone(), cancel, job)).await {
+        match self.inner.jobs.spawn(boxed(Installer::run(self.clone(), cancel, job))).await {
             Ok(outcome) => outcome,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(ImageError::Cancelled),
@@ -140,7 +141,7 @@ impl Installer {
         let (reply, result) = oneshot::channel();
         // If the receiver is gone, the result and its temporary files are dropped on the thread, before it counts as
         // finished.
-        let thread = self.threads.spawn_blocking(move || drop(reply.send(work(&inner))));
+        let thread = spawn_blocking_in(&self.threads, move || drop(reply.send(work(&inner))));
         match thread.await {
             Ok(()) => result.await.unwrap_or(Err(ImageError::Cancelled)),
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

@@ -10,6 +10,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use shoal_spawn::boxed;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::DropGuard;
 
@@ -144,12 +145,12 @@ impl ImageStore {
         let running =
             Arc::new(RunningPull { progress: progress_sender.clone(), outcome, _cancel: cancel.clone().drop_guard() });
         let store = self.clone();
-        self.inner.jobs.spawn(async move {
+        self.inner.jobs.spawn(boxed(async move {
             let job =
                 Installer::run(store, cancel, |installer| Pull { installer, progress: progress_sender, key }.run());
             let result = job.await;
             sender.send_replace(Some(result));
-        });
+        }));
         running
     }
 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use serde_json::{Value, json};
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_spawn::spawn_blocking;
 use tokio::sync::mpsc;
 
 use super::{
@@ -60,7 +61,7 @@ impl ImageStore {
         }
         let (chunks, mut receiver) = mpsc::channel(limits::SAVE_CHUNKS_MAX);
         let store = self.clone();
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             match write_archive(&store.inner.paths, &images, ChunkWriter { chunk: Vec::new(), chunks: &chunks }) {
                 Ok(()) => images.iter().for_each(|(image, _)| store.inner.emit("save", &image.id)),
                 // This fails only if the client is gone.

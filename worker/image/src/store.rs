@@ -8,6 +8,7 @@ use std::{
 };
 
 use shoal_collections::SortedSet;
+use shoal_spawn::spawn_blocking;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
@@ -207,7 +208,7 @@ impl ImageStore {
         work: impl FnOnce(&Inner) -> Result<T, ImageError> + Send + 'static,
     ) -> Result<T, ImageError> {
         let inner = Arc::clone(&self.inner);
-        match tokio::task::spawn_blocking(move || work(&inner)).await {
+        match spawn_blocking(move || work(&inner)).await {
             Ok(outcome) => outcome,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(ImageError::Cancelled),

@@ -2,6 +2,7 @@
 
 use shoal_collections::IndirectSort;
 use shoal_proto::model::HostRoute;
+use shoal_spawn::spawn_blocking;
 
 use super::limits::{HOST_ROUTES_MAX, HOST_ROUTES_PERIOD};
 use super::netlink::RouteChannel;
@@ -29,7 +30,7 @@ pub async fn host_routes_changed_from(known: &[HostRoute]) {
     loop {
         tokio::time::sleep(HOST_ROUTES_PERIOD).await;
         // If the blocking task cannot run, assume that nothing changed.
-        if tokio::task::spawn_blocking(host_routes).await.is_ok_and(|routes| routes != known) {
+        if spawn_blocking(host_routes).await.is_ok_and(|routes| routes != known) {
             return;
         }
     }

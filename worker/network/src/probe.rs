@@ -118,7 +118,7 @@ impl Prober {
             ticks: 0,
             reported: PathFaults::default(),
         };
-        tokio::spawn(actor.run());
+        shoal_spawn::spawn(actor.run());
         Self { targets }
     }
 

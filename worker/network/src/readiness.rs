@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{AddressFamilies, Listening};
+use shoal_spawn::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::limits::{LISTEN_PAUSE_FIRST, LISTEN_PAUSE_MAX, LISTEN_SETTLE};
@@ -29,7 +30,7 @@ pub struct PortReadiness {
 pub async fn await_listeners(namespace: &Path, ports: &SortedSet<u16>, limit: Duration) -> io::Result<PortReadiness> {
     let deadline = Instant::now() + limit;
     let namespace = namespace.to_owned();
-    let mut listeners = tokio::task::spawn_blocking(move || Listeners::open(&namespace)).await??;
+    let mut listeners = spawn_blocking(move || Listeners::open(&namespace)).await??;
     let (mut pause, mut settled) = (LISTEN_PAUSE_FIRST, false);
     loop {
         // The kernel replies synchronously, so this does not block the thread.

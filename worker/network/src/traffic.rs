@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use nix::sched::{CloneFlags, setns};
 use shoal_collections::SortedMap;
 use shoal_proto::model::{TaskId, TaskTraffic};
+use shoal_spawn::spawn_blocking;
 
 use super::netlink::on_temporary_thread;
 
 /// Reads the traffic counters of these tasks from their namespaces. Tasks that no longer exist are omitted.
 pub async fn count_traffic(namespaces: SortedMap<TaskId, PathBuf>) -> SortedMap<TaskId, TaskTraffic> {
     // One thread visits all of them.
-    let counting = tokio::task::spawn_blocking(move || on_temporary_thread(|| Ok(count_all(&namespaces))));
+    let counting = spawn_blocking(move || on_temporary_thread(|| Ok(count_all(&namespaces))));
     match counting.await {
         Ok(Ok(counted)) => counted,
         Ok(Err(error)) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
+use shoal_spawn::boxed;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -34,7 +35,7 @@ impl Listener {
         let socket = TcpListener::bind(address).await?;
         let address = socket.local_addr()?;
         let mut task = JoinSet::new();
-        task.spawn(accept(socket, TlsAcceptor::from(Arc::new(tls)), peers));
+        task.spawn(boxed(accept(socket, TlsAcceptor::from(Arc::new(tls)), peers)));
         Ok(Self { address, task })
     }
 
@@ -67,10 +68,10 @@ async fn accept(socket: TcpListener, acceptor: TlsAcceptor, peers: Peers) {
             }
         };
         let (handshake, peers) = (timeout(OPEN_TIMEOUT, acceptor.accept(connection)), peers.clone());
-        handshakes.spawn(async move {
+        handshakes.spawn(boxed(async move {
             if let Ok(Ok(connection)) = handshake.await {
                 peers.accept(connection);
             }
-        });
+        }));
     }
 }

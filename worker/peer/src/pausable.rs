@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 
 use rustix::net::{Shutdown, shutdown, sockopt};
 use shoal_collections::SortedMap;
+use shoal_spawn::boxed;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
@@ -38,13 +39,13 @@ impl PausableStream {
     pub fn opened(stream: Stream) -> io::Result<Self> {
         let mut stream = Self::new(stream)?;
         let (address, socket) = (stream.socket().peer_addr()?, stream.socket().as_fd().try_clone_to_owned()?);
-        stream.probes.spawn(async move {
+        stream.probes.spawn(boxed(async move {
             let (probe, mut last) = (Probe::shared(address), Instant::now());
             while let Ok(next) = timeout_at(last + PROBE_TIMEOUT, probe.response_after(last)).await {
                 last = next;
             }
             let _already_closed = shutdown(socket, Shutdown::Both);
-        });
+        }));
         Ok(stream)
     }
 

@@ -165,7 +165,7 @@ impl Peers {
         let Ok(source) = stream.peer_address() else { return };
         let Ok(permit) = Arc::clone(&self.0.streams).try_acquire_owned() else { return };
         let peers = self.clone();
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             if let Ok(Ok(Some(handler))) = timeout(OPEN_TIMEOUT, peers.select_service(&mut stream)).await {
                 handler.handle(Caller { holder, source: source.ip(), peers }, stream).await;
             }

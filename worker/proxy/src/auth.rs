@@ -7,6 +7,7 @@ use base64::Engine;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use ring::digest::{SHA256, digest};
+use shoal_spawn::spawn_blocking;
 use tokio::sync::Semaphore;
 
 use crate::limits::PASSWORD_CHECKS_MAX;
@@ -50,7 +51,7 @@ impl Users {
         // An unknown user takes as long as a known one.
         let hash = self.hashes.get(user).or(self.hashes.values().next()).cloned().unwrap_or_default();
         let password = password.to_owned();
-        match tokio::task::spawn_blocking(move || (bcrypt::verify(password, &hash), turn)).await {
+        match spawn_blocking(move || (bcrypt::verify(password, &hash), turn)).await {
             Ok((Ok(true), _turn)) if self.hashes.contains_key(user) => {
                 lock(&self.admitted).insert(user.to_owned(), digest.as_ref().to_vec());
                 Ok(())

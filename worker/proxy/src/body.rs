@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use shoal_spawn::boxed;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -72,7 +73,7 @@ impl<G> Drop for Body<G> {
             && let Some(stream) = self.stream.take_if(|stream| !stream.is_end_stream())
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(timeout(DISCARD_TIME, discard(stream)));
+            runtime.spawn(boxed(timeout(DISCARD_TIME, discard(stream))));
         }
     }
 }

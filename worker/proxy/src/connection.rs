@@ -46,13 +46,13 @@ pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> 
         Some(tls) => {
             let tls = if settings.trusts(peer.origin.address) { tls.trusted } else { tls.public };
             let stream = timeout_at(deadline, tls.accept(stream)).await.ok()?.ok()?;
-            tokio::spawn(serve(Box::new(stream), Arc::clone(&peer), permit, closing))
+            shoal_spawn::spawn(serve(Box::new(stream), Arc::clone(&peer), permit, closing))
         }
-        None => tokio::spawn(serve(stream, Arc::clone(&peer), permit, closing)),
+        None => shoal_spawn::spawn(serve(stream, Arc::clone(&peer), permit, closing)),
     };
     let connection = serving.abort_handle();
     // A task of its own, so that its timers are not polled for each request.
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         tokio::select! {
             _ = serving => {}
             () = watch(&peer, deadline, close, connection) => {}

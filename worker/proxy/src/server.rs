@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 use shoal_proto::model::RouteTable;
+use shoal_spawn::boxed;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
@@ -167,10 +168,10 @@ impl Acceptor {
         for (thread, handle) in self.threads.iter().enumerate().cycle() {
             let permit = Arc::clone(&self.connections).acquire_owned().await.map_err(io::Error::other)?;
             match listener.accept().await.and_then(|(stream, address)| Ok((stream.into_std()?, address.ip()))) {
-                Ok((stream, address)) => drop(handle.spawn(connection::open(
+                Ok((stream, address)) => drop(handle.spawn(boxed(connection::open(
                     Arc::clone(&self.shared),
                     Accepted { stream, address, tls: tls.clone(), thread, permit },
-                ))),
+                )))),
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             }
         }

@@ -149,7 +149,7 @@ impl Backend {
     pub(crate) fn retire(self: Arc<Self>) {
         self.is_removed.store(true, Relaxed);
         self.close_idle(Duration::ZERO);
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             sleep(PROBE_TIME / 10).await;
             if self.requests.load(Relaxed) + self.tunnels.load(Relaxed) == 0 {
                 return;
@@ -166,7 +166,7 @@ impl Backend {
     pub(crate) fn penalize(self: &Arc<Self>) {
         if !self.has_failed.swap(true, Relaxed) {
             let backend = Arc::clone(self);
-            tokio::spawn(async move {
+            shoal_spawn::spawn(async move {
                 sleep(PENALTY_TIME).await;
                 backend.has_failed.store(false, Relaxed);
             });
@@ -179,7 +179,7 @@ impl Backend {
             drivers.retain(|driver| !driver.is_finished());
         }
         drivers.push(
-            tokio::spawn(async {
+            shoal_spawn::spawn(async {
                 drop(connection.await);
             })
             .abort_handle(),

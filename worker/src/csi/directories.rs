@@ -16,6 +16,7 @@ use shoal_collections::SortedSet;
 use shoal_fs::{mount_table, sync_directory};
 use shoal_plugin::Registration;
 use shoal_proto::model::{VolumeAssignment, VolumeId};
+use shoal_spawn::spawn_blocking;
 
 use super::plugins::{CsiError, CsiPlugins, MountPaths};
 
@@ -77,12 +78,11 @@ impl VolumeDirectory {
             DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         }
         let owner = format!("{}={}", volume.0.spec.driver, volume.0.info.handle);
-        tokio::task::spawn_blocking(move || write_record(&record, &owner)).await.map_err(io::Error::from)??;
+        spawn_blocking(move || write_record(&record, &owner)).await.map_err(io::Error::from)??;
         plugins.mount(volume, &at).await?;
         // This blocks for as long as the server of a network file system does not answer.
         let target = on_host.published.clone();
-        let is_visible =
-            tokio::task::spawn_blocking(move || is_published(&target)).await.map_err(io::Error::from)??;
+        let is_visible = spawn_blocking(move || is_published(&target)).await.map_err(io::Error::from)??;
         if !is_visible {
             return Err(CsiError::Invisible(on_host.published));
         }
@@ -125,7 +125,7 @@ impl VolumeDirectory {
 async fn check_confined(managed: Option<&Registration>, on_host: &MountPaths) -> io::Result<()> {
     let Some(managed) = managed.cloned() else { return Ok(()) };
     let paths = [on_host.staged.clone(), on_host.published.clone()];
-    tokio::task::spawn_blocking(move || paths.iter().try_for_each(|path| managed.check_confined(path))).await?
+    spawn_blocking(move || paths.iter().try_for_each(|path| managed.check_confined(path))).await?
 }
 
 /// Never removes recursively: anything left in a mount point would be the volume's data.

@@ -14,6 +14,7 @@ use shoal_proto::model::{
     AssignmentDiff, BindOptions, MountKind, PublicationState, ReleasedVolumes, Revision, Task, Version,
     VolumeAssignment, VolumeId,
 };
+use shoal_spawn::boxed;
 use shoal_worker_core::{Failure, FailureKind};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -263,7 +264,7 @@ impl Mounter {
         }
         state.is_busy = true;
         let plugins = self.plugins.clone();
-        self.calls.spawn(async move {
+        self.calls.spawn(boxed(async move {
             match wanted {
                 Some(volume) => {
                     let plugin = plugins.registry().acquire(&volume.0.spec.driver);
@@ -272,7 +273,7 @@ impl Mounter {
                 }
                 None => (id, directory.unmount(&plugins).await.map(|()| None)),
             }
-        });
+        }));
     }
 
     fn record_outcome(&mut self, id: VolumeId, outcome: Result<Option<MountedVolume>, CsiError>) {

@@ -204,7 +204,7 @@ pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>
         let id = task.record.id.clone();
         let lock = Arc::clone(&lock);
         // The command outlives a cancelled job, so it keeps its timeout and the lock.
-        let running = tokio::spawn(async move {
+        let running = shoal_spawn::spawn(async move {
             let _lock = lock;
             engine.run_command(&id, args, SNAPSHOT_COMMAND_TIMEOUT).await
         });

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use shoal_collections::SortedMap;
 use shoal_peer::{Caller, Handler, Stream};
 use shoal_proto::model::{DataJobId, DataJobSuccess, DataWork, StagedCopy, Tree};
+use shoal_spawn::spawn_blocking;
 use shoal_transfer::{Replica, Sink, Size, Snapshotter, TransferError, check_space, measure};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -59,7 +60,7 @@ pub(super) fn send(job: &Job, senders: &Arc<Senders>, to: StagedCopy) -> Result<
     senders.all().insert(to.id, sent);
     let senders = Arc::clone(senders);
     let kept = job.assignment.snapshot.interval * 2 + DATA_JOB_ARRIVAL;
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         tokio::time::sleep(kept).await;
         senders.all().retain(|_, sent| sent.manifest.job != id);
     });
@@ -146,7 +147,7 @@ impl Handler for Receiver {
             return;
         };
         let mut stream = BlockingStream::new(Connection { stream, cancel: job.cancel.clone() });
-        let _gone = tokio::task::spawn_blocking(move || {
+        let _gone = spawn_blocking(move || {
             let mut received = job.received.lock().unwrap_or_else(PoisonError::into_inner);
             let result = match received.clone() {
                 Some(earlier) => Err(earlier),

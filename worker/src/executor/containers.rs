@@ -10,6 +10,7 @@ use shoal_engine::{
     ContainerError, ContainerRecord, Engine, ExitInfo, HealthStatus, LogQuery, Notification, Owner, RunState,
 };
 use shoal_proto::model::{AssignmentSet, Confinement, LogTarget, STACK_LABEL, TaskExit, TaskId, container_id};
+use shoal_spawn::spawn_blocking;
 use shoal_worker_core::{AdoptedState, ContainerExit, Failure, Input};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
@@ -40,7 +41,7 @@ impl TaskContainers {
         let volumes = self.volumes.clone();
         let names = names.to_vec();
         let assignments = Arc::clone(assignments);
-        let checked = tokio::task::spawn_blocking(move || local_volumes::check(&volumes, &names, &assignments));
+        let checked = spawn_blocking(move || local_volumes::check(&volumes, &names, &assignments));
         checked.await.map_err(|error| temporary(&error))?
     }
 }

@@ -10,6 +10,7 @@ use shoal_proto::grpc::Departure;
 use shoal_proto::model::{
     AssignmentDiff, AssignmentSet, LoadReport, NodeDescription, Revision, Timestamp, VolumeReport,
 };
+use shoal_spawn::{boxed, spawn_blocking};
 use shoal_worker_core::{Action, CoreConfig, Input, MoveInput, PersistedState, PullId, WorkerCore, WriteQueue};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -274,8 +275,8 @@ impl Driver {
                     events: self.events.clone(),
                     authority: std::sync::Mutex::default(),
                 };
-                self.session.spawn(publisher.run());
-                self.session.spawn(Session::new(parts, session.managers).run());
+                self.session.spawn(boxed(publisher.run()));
+                self.session.spawn(boxed(Session::new(parts, session.managers).run()));
                 vec![Input::SessionDown]
             }
             Command::Leave(reply) => {
@@ -326,7 +327,7 @@ impl Driver {
         }
         if !update.is_empty() {
             let state = self.state.clone();
-            match tokio::task::spawn_blocking(move || state.save_volatile(&update)).await {
+            match spawn_blocking(move || state.save_volatile(&update)).await {
                 Ok(Ok(())) => {}
                 // This matters only if the daemon is killed before the synced save completes.
                 Ok(Err(error)) => {
@@ -396,14 +397,18 @@ impl Driver {
             Action::ReportPathFaults(faults) => self.outgoing.path_faults(faults),
             Action::ReportAttachments(requests) => self.outgoing.attachments(requests),
             Action::ReportMoves(reports) => self.outgoing.moves(reports),
-            Action::Move { id, step } => drop(self.performing.spawn(self.moves.begin(id, step, self.inputs.clone()))),
-            Action::BeginDataJob(job) => drop(self.performing.spawn(self.data_jobs.begin(job, self.inputs.clone()))),
+            Action::Move { id, step } => {
+                self.performing.spawn(boxed(self.moves.begin(id, step, self.inputs.clone())));
+            }
+            Action::BeginDataJob(job) => {
+                self.performing.spawn(boxed(self.data_jobs.begin(job, self.inputs.clone())));
+            }
             Action::CancelDataJob(id) => self.data_jobs.cancel(id),
             Action::ReportDataJobs(reports) => self.outgoing.data_jobs(reports),
             Action::ReportVerification(verification) => self.outgoing.verified(verification),
             Action::RenewLease { number } => self.outgoing.renew(number),
             Action::HoldLease { until } => {
-                self.performing.spawn(self.runner.clone().extend_lease(self.clock.boot_time(until)));
+                self.performing.spawn(boxed(self.runner.clone().extend_lease(self.clock.boot_time(until))));
             }
             Action::AnnounceShutdown => self.announcer.announce(Departure::Shutdown),
             Action::Resync => self.outgoing.resync(),
@@ -424,7 +429,7 @@ impl Driver {
             Action::ReportImages(report) => self.outgoing.images(report),
             action => {
                 tracing::debug!(%action, "begin");
-                self.performing.spawn(self.runner.clone().perform(action));
+                self.performing.spawn(boxed(self.runner.clone().perform(action)));
             }
         }
     }
@@ -432,7 +437,7 @@ impl Driver {
     fn start_pull(&mut self, request: PullRequest) {
         tracing::debug!(image = request.image, "pull");
         let pull = request.pull;
-        let running = self.performing.spawn(self.runner.clone().pull(request, self.inputs.clone()));
+        let running = self.performing.spawn(boxed(self.runner.clone().pull(request, self.inputs.clone())));
         self.pulls.retain(|_, running| !running.is_finished());
         self.pulls.insert(pull, running);
     }

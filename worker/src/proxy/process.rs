@@ -22,6 +22,7 @@ use shoal_runtime::spec::{
     BindMount, ContainerId, ContainerSpec, Layers, LogSpec, Mount, MountKind, ProcessSpec, RootFs,
 };
 use shoal_runtime::state::ContainerState;
+use shoal_spawn::spawn_blocking;
 use tokio::net::{TcpSocket, UnixStream};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -138,7 +139,7 @@ impl Processes {
     /// Returns the proxies that run, and takes over their sockets. Deletes those that have exited.
     async fn running(&mut self) -> io::Result<Vec<ContainerState>> {
         let keeper = self.keeper.clone();
-        let mut all = tokio::task::spawn_blocking(move || keeper.list()).await?.map_err(io::Error::other)?;
+        let mut all = spawn_blocking(move || keeper.list()).await?.map_err(io::Error::other)?;
         all.retain(|state| state.id.plugin().is_some_and(|name| name.starts_with(PREFIX)));
         for state in &all {
             if state.pid.is_none() {
@@ -236,7 +237,7 @@ impl Processes {
     ) -> io::Result<T> {
         let keeper = self.keeper.clone();
         let id = id.clone();
-        tokio::task::spawn_blocking(move || call(&keeper, &id)).await?.map_err(io::Error::other)
+        spawn_blocking(move || call(&keeper, &id)).await?.map_err(io::Error::other)
     }
 }
 

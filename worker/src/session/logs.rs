@@ -16,6 +16,7 @@ use shoal_engine::{ContainerError, LogQuery, LogRecord};
 use shoal_proto::grpc::LogBatch;
 use shoal_proto::grpc::logs_client::LogsClient;
 use shoal_proto::model::{LogRequest, LogRequestId, LogTarget, TaskId};
+use shoal_spawn::boxed;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -103,13 +104,13 @@ impl LogPublisher {
             return;
         }
         let (source, connect) = (Arc::clone(&self.source), Arc::clone(&self.connect));
-        publications.spawn(async move {
+        publications.spawn(boxed(async move {
             if let Err(error) = publish(source, connect, &request).await {
                 let reason = &error as &dyn std::error::Error;
                 tracing::debug!(manager = %request.manager, reason, "stopped publishing logs");
             }
             request.id
-        });
+        }));
     }
 }
 

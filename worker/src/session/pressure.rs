@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use shoal_fs::disk::space::{Disk, disks_of};
 use shoal_proto::model::NodePressure;
+use shoal_spawn::spawn_blocking;
 use tokio::sync::watch;
 
 use crate::limits::DISK_SPACE_INTERVAL;
@@ -65,7 +66,7 @@ impl PressureGauge {
 pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>) {
     loop {
         let root = data_root.clone();
-        if let Ok(Ok(disks)) = tokio::task::spawn_blocking(move || disks_of(&root)).await {
+        if let Ok(Ok(disks)) = spawn_blocking(move || disks_of(&root)).await {
             is_full.send_modify(|is_full| {
                 *is_full =
                     if *is_full { !disks.iter().all(Disk::has_recovered) } else { disks.iter().any(Disk::is_full) };

@@ -18,6 +18,7 @@ use shoal_proto::model::{
     self, AssignmentDiff, HostRoute, LoadReport, NodeDescription, ReleasedVolumes, Role, TaskId, TunnelKey,
     VolumeReport,
 };
+use shoal_spawn::spawn_blocking;
 use shoal_worker_core::Input;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -130,7 +131,7 @@ impl Stream {
     async fn register(channel: Channel, parts: &SessionParts) -> Result<Self, SessionEnd> {
         let (frames, outbound) = mpsc::channel(FRAME_QUEUE_CAPACITY);
         let registered_keys = parts.tunnel_keys.current();
-        let routes = tokio::task::spawn_blocking(host_routes).await.map_err(|_| SessionEnd::Stopped)?;
+        let routes = spawn_blocking(host_routes).await.map_err(|_| SessionEnd::Stopped)?;
         let mut plugins = parts.volumes.node_info();
         let NodePlugins { csi, drivers } = plugins.borrow_and_update().clone();
         let mut hostname = parts.hostname.clone();

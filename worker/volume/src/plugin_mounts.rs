@@ -15,6 +15,7 @@ use serde_json::json;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::chain;
 use shoal_plugin::{Plugin, PluginError};
+use shoal_spawn::{boxed, spawn_blocking};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -78,7 +79,7 @@ impl Volumes {
         let mut attempt = Attempt(self, Some(spec.container.clone()));
         // A task of its own sees the call through, so that an `Unmount` does not overtake it.
         let volumes = self.clone();
-        let mounting = tokio::spawn(async move { volumes.mount_once(&volume, &key).await });
+        let mounting = shoal_spawn::spawn(async move { volumes.mount_once(&volume, &key).await });
         let mounted = async { mounting.await.map_err(|error| VolumeError::file("mount", &link, error.into()))? };
         if within(PLUGIN_ATTACH_TIMEOUT, &driver, MOUNT, mounted).await? || spec.content.is_some() {
             self.read_and_populate(link, spec).await?;
@@ -162,7 +163,7 @@ impl Volumes {
     /// Retries until the plugin has answered, or the volume is used again or removed.
     fn unmount_in_background(&self, key: MountKey) {
         let (volumes, Some(runtime)) = (self.clone(), &self.shared.runtime) else { return };
-        runtime.spawn(async move {
+        runtime.spawn(boxed(async move {
             for attempt in 0_u64.. {
                 let Err(error) = volumes.unmount_if_unused(&key).await else { return };
                 if attempt == 0 {
@@ -170,7 +171,7 @@ impl Volumes {
                 }
                 sleep(PLUGIN_UNMOUNT_RETRY).await;
             }
-        });
+        }));
     }
 
     /// Returns false if the mount has a user.
@@ -245,7 +246,7 @@ async fn unmount(plugin: &Plugin, (volume, container): &MountKey, link: &Path) -
 
 async fn set_link(link: &Path, target: Option<PathBuf>) -> Result<(), VolumeError> {
     let path = link.to_owned();
-    let written = async { tokio::task::spawn_blocking(move || write_link(&path, target.as_deref())).await? };
+    let written = async { spawn_blocking(move || write_link(&path, target.as_deref())).await? };
     written.await.map_err(|error: io::Error| VolumeError::file("write", link, error))
 }
 

@@ -18,6 +18,7 @@ use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::chain;
 use shoal_plugin::{Capability, Plugin, PluginError, short_name};
 use shoal_proto::model::Labels;
+use shoal_spawn::{boxed, spawn_blocking};
 use tokio::time::timeout;
 
 use super::store::{ANONYMOUS_LABEL, now, random_name};
@@ -282,18 +283,18 @@ impl Volumes {
     pub fn discard_plugin_volume(&self, name: &str) {
         let (Ok(Some(volume)), Some(runtime)) = (self.plugin_volume(name), &self.shared.runtime) else { return };
         let (volumes, (done, finished)) = (self.clone(), mpsc::sync_channel::<()>(0));
-        runtime.spawn(async move {
+        runtime.spawn(boxed(async move {
             if let Err(error) = volumes.remove_from_plugin(&volume.name, &volume.driver, false).await {
                 tracing::warn!(volume = volume.name, error = chain(&error), "keeping an anonymous volume");
             }
             drop(done);
-        });
+        }));
         let _finished_or_slow = finished.recv_timeout(PLUGIN_SURVEY_TIMEOUT);
     }
 
     async fn record(&self, volume: PluginVolume) -> Result<(), VolumeError> {
         let (volumes, directory) = (self.clone(), self.shared.records.directory(&volume.name));
-        let saved = tokio::task::spawn_blocking(move || {
+        let saved = spawn_blocking(move || {
             let _names = volumes.lock_names();
             volumes.check_not_local(&volume.name)?;
             volumes.shared.records.save(&volume)
@@ -304,7 +305,7 @@ impl Volumes {
     async fn forget(&self, name: &str) -> Result<(), VolumeError> {
         let volumes = self.clone();
         let owned_name = name.to_owned();
-        let deleted = tokio::task::spawn_blocking(move || volumes.shared.records.delete(&owned_name)).await;
+        let deleted = spawn_blocking(move || volumes.shared.records.delete(&owned_name)).await;
         deleted.map_err(|error| VolumeError::file("remove", self.shared.records.directory(name), error.into()))?
     }
 

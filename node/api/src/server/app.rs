@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use shoal_spawn::boxed;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -60,6 +61,6 @@ impl App {
     fn spawn_boxed<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> JoinHandle<Option<T>> {
         let abort = self.abort.clone();
         let work = Caller::current().scope(work);
-        self.tasks.spawn(async move { abort.run_until_cancelled(work).await })
+        self.tasks.spawn(boxed(async move { abort.run_until_cancelled(work).await }))
     }
 }

@@ -57,7 +57,7 @@ pub(super) async fn send(node: &dyn RemoteNode, mut request: Request<Body>) -> R
     request.headers_mut().insert(header::HOST, HeaderValue::from_static("shoal"));
     let socket = TokioIo::new(node.connect().await?);
     let (mut sender, connection) = http1::handshake(socket).await.map_err(|_| connection_lost(node))?;
-    tokio::spawn(connection.with_upgrades());
+    shoal_spawn::spawn(connection.with_upgrades());
     sender.send_request(request).await.map_err(|_| connection_lost(node))
 }
 

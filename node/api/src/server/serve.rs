@@ -15,6 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::sys::socket::{setsockopt, sockopt};
+use shoal_spawn::boxed;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -52,7 +53,7 @@ pub async fn serve_with_idle_timeout(
             limit: ConnectionLimit::new(),
             idle_timeout,
         };
-        app.tasks.spawn(acceptor.run());
+        app.tasks.spawn(boxed(acceptor.run()));
     }
     app.shutdown.cancelled().await;
     app.tasks.close();

@@ -15,6 +15,7 @@ use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
+use shoal_spawn::boxed;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -100,11 +101,11 @@ impl TlsSocket {
     /// Shuts the TCP socket down when `revoked` resolves, which ends any stream, whichever task owns it by then.
     pub(super) fn close_when(&mut self, revoked: BoxFuture<'static, ()>) -> io::Result<()> {
         let socket = std::net::TcpStream::from(self.0.get_ref().0.as_fd().try_clone_to_owned()?);
-        self.1.spawn(async move {
+        self.1.spawn(boxed(async move {
             revoked.await;
             tokio::time::sleep(REVOCATION_DELAY).await;
             socket.shutdown(std::net::Shutdown::Both)
-        });
+        }));
         Ok(())
     }
 }

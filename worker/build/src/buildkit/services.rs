@@ -189,7 +189,7 @@ impl Control for Services {
         let connection = tokio::io::join(StreamReader::new(incoming), writer);
         let sessions = self.shared.sessions.clone();
         // The task ends with the call, whose end closes the connection.
-        tokio::spawn(async move { client::serve(&sessions, id, shared_key, connection).await });
+        shoal_spawn::spawn(async move { client::serve(&sessions, id, shared_key, connection).await });
         let chunks = ReaderStream::with_capacity(outgoing, CHUNK_BYTES).map_ok(|data| Chunk { data });
         Ok(Response::new(chunks.map_err(Status::from).boxed()))
     }

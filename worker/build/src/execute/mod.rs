@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use futures_util::future::{join, join_all};
 use shoal_image::{Digest, HistoryEntry, ImageConfig, ImageId, LayerChain, timestamp_now};
+use shoal_spawn::boxed;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -59,14 +60,14 @@ pub(crate) async fn build(
     let tasks = job.host.tasks.clone();
     drop(job);
     if may_leave_garbage {
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             if let Err(error) = images.collect_garbage().await {
                 tracing::warn!(
                     error = &error as &dyn std::error::Error,
                     "failed to remove unused layers after a build"
                 );
             }
-        });
+        }));
     }
     built.and_then(|built| saved.map(|()| built).map_err(BuildError::from))
 }

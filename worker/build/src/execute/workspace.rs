@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use shoal_image::archive::{Root, Upper};
 use shoal_image::{LayerChain, TempDir};
+use shoal_spawn::spawn_blocking_in;
 use tokio_util::task::TaskTracker;
 
 use super::job::Job;
@@ -61,7 +62,7 @@ impl Workspace {
 impl Drop for Workspace {
     fn drop(&mut self) {
         let directory = self.directory.take();
-        self.tasks.spawn_blocking(move || drop(directory));
+        spawn_blocking_in(&self.tasks, move || drop(directory));
     }
 }
 

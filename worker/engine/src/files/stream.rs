@@ -7,6 +7,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, future};
 use shoal_image::archive::{ArchiveError, TarWriter, Walk};
 use shoal_runtime::spec::IdMappings;
+use shoal_spawn::spawn_blocking;
 use tokio::sync::mpsc;
 
 use super::access::Access;
@@ -24,7 +25,7 @@ pub(super) fn send_archive(
     name: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + 'static,
 ) -> ArchiveStream {
     let (chunks, mut received) = mpsc::channel(COPY_CHUNKS);
-    let work = tokio::task::spawn_blocking(move || {
+    let work = spawn_blocking(move || {
         let out = BufWriter::with_capacity(COPY_CHUNK_BYTES, ToClient { access: &access, chunks });
         write_archive(walk, name, access.mappings(), out).map_err(|error| access.archive_error(error))
     });

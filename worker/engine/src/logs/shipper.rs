@@ -17,6 +17,7 @@ use shoal_fs::chain;
 use shoal_fs::state_file::{self, Durability, unreadable};
 use shoal_plugin::{Capability, PluginError, Plugins, short_name};
 use shoal_proto::model::{LogAddress, LogConfig, LogDriver, LogFormat, Timestamp};
+use shoal_spawn::spawn_blocking;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
 use tokio::sync::watch;
@@ -137,7 +138,7 @@ impl Shippers {
         let plugin = if let Sink::Plugin(sink) = &shipper.sink { Some(sink.driver.clone()) } else { None };
         let mut all = self.running();
         all.retain(|_, running| !running.task.is_finished());
-        all.insert(id.to_owned(), Running { task: tokio::spawn(shipper.run()), plugin });
+        all.insert(id.to_owned(), Running { task: shoal_spawn::spawn(shipper.run()), plugin });
     }
 
     fn running(&self) -> MutexGuard<'_, HashMap<String, Running>> {
@@ -240,7 +241,7 @@ impl Shipper {
     async fn save(&self, cursor: Cursor) -> Cursor {
         let path = self.log.with_file_name(CURSOR);
         let write = move || state_file::replace(&path, &serde_json::to_vec(&cursor)?, Durability::Unsynced);
-        let written = async { tokio::task::spawn_blocking(write).await? };
+        let written = async { spawn_blocking(write).await? };
         if let Err(error) = written.await {
             tracing::debug!(container = self.container, %error, "failed to save the log cursor");
         }

@@ -33,6 +33,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{AssignmentSet, Cidr, Id, NetworkId, PortProtocol, Timestamp};
+use shoal_spawn::spawn_blocking;
 use tokio::sync::{OnceCell, watch};
 
 use crate::resolver::{LocalNames, Resolver};
@@ -353,7 +354,7 @@ impl HostNetworks {
     async fn running(&self) -> Result<&Running, NetworkError> {
         let start = async || {
             let config = self.inner.config.clone();
-            let actor = tokio::task::spawn_blocking(move || NetworkActor::start(config)).await;
+            let actor = spawn_blocking(move || NetworkActor::start(config)).await;
             let actor = actor.map_err(|_| NetworkError::Stopped)??;
             Ok(Running { actor, resolver: Resolver::spawn(self.inner.config.nameservers.clone()) })
         };

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NodeId;
+use shoal_spawn::boxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
@@ -32,7 +33,7 @@ impl TcpProbes {
     pub(super) fn spawn(listener: std::net::TcpListener) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let own = listener.local_addr()?;
-        let server = JoinSet::from_iter([serve(TcpListener::from_std(listener)?)]);
+        let server = JoinSet::from_iter([boxed(serve(TcpListener::from_std(listener)?))]);
         Ok(Self { own, trials: JoinSet::new(), failed: SortedMap::new(), _server: server })
     }
 
@@ -45,7 +46,7 @@ impl TcpProbes {
         self.failed.retain(|node, _| hosts.contains_key(node));
         for (&node, &address) in hosts {
             let (own, to) = (self.own.ip(), SocketAddr::new(address, self.own.port()));
-            self.trials.spawn(async move { (node, trial(own, to).await) });
+            self.trials.spawn(boxed(async move { (node, trial(own, to).await) }));
         }
     }
 
@@ -85,7 +86,7 @@ async fn serve(listener: TcpListener) {
             // Close excess connections at once. Leaving them waiting would look like a black hole, which anyone could
             // trigger.
             Ok(_) if served.len() >= TCP_PROBES_SERVED_MAX => {}
-            Ok((stream, _)) => drop(served.spawn(timeout(TCP_PROBE_TIMEOUT, answer(stream)))),
+            Ok((stream, _)) => drop(served.spawn(boxed(timeout(TCP_PROBE_TIMEOUT, answer(stream))))),
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
             Err(error) => return tracing::warn!(%error, "stopped accepting TCP probes from other hosts"),
         }

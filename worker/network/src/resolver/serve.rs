@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use shoal_proto::model::NetworkId;
+use shoal_spawn::boxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{mpsc, watch};
@@ -71,7 +72,7 @@ impl Resolver {
         zones.set_swarm(None);
         let shared = Arc::new(Shared { zones: watch::Sender::new(zones), upstream, rotation: AtomicUsize::new(0) });
         let server = Server { inbox, shared: Arc::clone(&shared), containers: HashMap::new(), serving: JoinSet::new() };
-        tokio::spawn(server.run());
+        shoal_spawn::spawn(server.run());
         Self { commands, shared }
     }
 
@@ -143,7 +144,7 @@ impl Server {
                     sockets,
                 });
                 let (queries, connections) = (JoinSet::new(), JoinSet::new());
-                let served = self.serving.spawn(Container { udp, tcp, lookup, queries, connections }.run());
+                let served = self.serving.spawn(boxed(Container { udp, tcp, lookup, queries, connections }.run()));
                 if let Some(before) = self.containers.insert(container, served) {
                     before.abort();
                 }
@@ -277,22 +278,22 @@ impl Container {
             Verdict::Forward if self.queries.len() >= QUERIES_PER_CONTAINER => {}
             Verdict::Forward => {
                 let (udp, lookup, query) = (Arc::clone(&self.udp), Arc::clone(&self.lookup), query.to_vec());
-                self.queries.spawn(async move {
+                self.queries.spawn(boxed(async move {
                     if let Verdict::Answer(bytes) = lookup.forward(&query, Transport::Udp).await {
                         send(&udp, &bytes, client).await;
                     }
-                });
+                }));
             }
         }
     }
 
     fn connect(&mut self, stream: TcpStream) {
         let lookup = Arc::clone(&self.lookup);
-        self.connections.spawn(async move {
+        self.connections.spawn(boxed(async move {
             if let Err(error) = serve_connection(stream, &lookup).await {
                 tracing::trace!(%error, "a DNS connection failed");
             }
-        });
+        }));
     }
 }
 

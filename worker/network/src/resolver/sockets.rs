@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nix::sched::{CloneFlags, setns};
+use shoal_spawn::spawn_blocking;
 
 use crate::firewall::ResolverPorts;
 use crate::netlink::{cookie_of, on_temporary_thread};
@@ -96,7 +97,7 @@ impl ResolverSockets {
         self: Arc<Self>,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        tokio::task::spawn_blocking(move || enter(&self.namespace, work)).await?
+        spawn_blocking(move || enter(&self.namespace, work)).await?
     }
 }
 

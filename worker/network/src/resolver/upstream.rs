@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use shoal_collections::{IndirectSort, SortedSet};
+use shoal_spawn::boxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::task::JoinSet;
@@ -130,7 +131,7 @@ impl Upstream {
                     Some(known) => nxdomain = Some((rank, known)),
                     None => {
                         unanswered.insert(rank);
-                        running.spawn(async move { (rank, exchange.run().await, exchange) });
+                        running.spawn(boxed(async move { (rank, exchange.run().await, exchange) }));
                     }
                 }
                 next_at = Instant::now() + stagger;
