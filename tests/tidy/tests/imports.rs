@@ -33,7 +33,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("worker/peer", &["shoal-proto"]),
     ("worker/plugin", &["shoal-syntax"]),
     ("worker/proxy", &["shoal-proto"]),
-    ("worker/transfer", &[]),
+    ("worker/transfer", &["shoal-proto"]),
     ("worker/volume", &["shoal-proto", "shoal-plugin", "shoal-syntax"]),
     (
         "worker",

@@ -112,7 +112,8 @@ pub(crate) enum Message {
 
 impl Message {
     pub(crate) fn write(&self, stream: &mut impl Write) -> Result<(), TransferError> {
-        let body = rmp_serde::to_vec_named(self).map_err(|error| TransferError::Connection(io::Error::other(error)))?;
+        let body =
+            shoal_proto::codec::encode(self).map_err(|error| TransferError::Connection(io::Error::other(error)))?;
         let written = stream.write_all(&(body.len() as u32).to_be_bytes()).and_then(|()| stream.write_all(&body));
         written.map_err(TransferError::Connection)
     }
@@ -126,7 +127,7 @@ impl Message {
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body).map_err(TransferError::Connection)?;
-        rmp_serde::from_slice(&body).map_err(|_| TransferError::Protocol("a message cannot be decoded"))
+        shoal_proto::codec::decode(&body).map_err(|_| TransferError::Protocol("a message cannot be decoded"))
     }
 }
 
