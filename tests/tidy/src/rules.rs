@@ -17,6 +17,7 @@ pub const RULES: &[Rule] = &[
     Rule { name: "names", check: check_file_name },
     Rule { name: "unbounded", check: check_unbounded_channels },
     Rule { name: "remove-tree", check: check_recursive_removal },
+    Rule { name: "code-size", check: check_large_generics },
     Rule { name: "sleep-in-test", check: check_sleep_in_test },
     Rule { name: "debug-assert", check: check_debug_assertions },
     Rule { name: "unfinished", check: check_unfinished_markers },
@@ -59,6 +60,22 @@ fn check_recursive_removal(source: &Source) -> Vec<String> {
         return Vec::new();
     }
     vec!["uses remove_dir_all, which crosses mounts; use shoal_fs::remove_tree".to_owned()]
+}
+
+/// Each use of these with a new type compiles about a hundred functions.
+fn check_large_generics(source: &Source) -> Vec<String> {
+    let is_exempt = ["tests", "collections", "spawn"].iter().any(|directory| source.path.starts_with(directory));
+    if is_exempt || source.is_test() {
+        return Vec::new();
+    }
+    let replacements = [
+        ("BTreeMap", "shoal_collections::SortedMap"),
+        ("BTreeSet", "shoal_collections::SortedSet"),
+        ("tokio::spawn(", "shoal_spawn::spawn"),
+        ("task::spawn_blocking", "shoal_spawn::spawn_blocking"),
+    ];
+    let used = replacements.iter().filter(|(name, _)| source.without_tests().contains(name));
+    used.map(|(name, replacement)| format!("uses {name}, which compiles slowly; use {replacement}")).collect()
 }
 
 fn check_sleep_in_test(source: &Source) -> Vec<String> {

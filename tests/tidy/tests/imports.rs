@@ -8,7 +8,9 @@ use std::path::Path;
 
 /// Each crate's directory and the workspace crates that it may depend on.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("collections", &[]),
     ("fs", &[]),
+    ("spawn", &[]),
     ("proto/template", &[]),
     ("proto/syntax", &[]),
     ("proto", &["shoal-template", "shoal-syntax"]),
@@ -87,8 +89,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tests/tidy", &[]),
 ];
 
-/// Crates that may not use `shoal-fs`, because they do no I/O. Every other crate may.
-const WITHOUT_FILES: &[&str] = &["proto", "proto/template", "proto/syntax", "manager/core", "worker/core"];
+/// Crates that may not use `shoal-fs` or `shoal-spawn`, because they do no I/O. Every other crate may.
+const WITHOUT_IO: &[&str] = &["collections", "proto", "proto/template", "proto/syntax", "manager/core", "worker/core"];
 
 /// Crates that the sans-I/O cores may not depend on, mostly because they have side effects.
 const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];
@@ -115,8 +117,11 @@ fn dependencies(manifest: &str) -> BTreeSet<String> {
 #[test]
 fn crates_depend_only_on_allowed_crates() {
     for (directory, allowed) in ALLOWED_DEPENDENCIES {
-        let is_allowed =
-            |name: &str| allowed.contains(&name) || name == "shoal-fs" && !WITHOUT_FILES.contains(directory);
+        let is_allowed = |name: &str| match name {
+            "shoal-collections" => true,
+            "shoal-fs" | "shoal-spawn" => !WITHOUT_IO.contains(directory),
+            _ => allowed.contains(&name),
+        };
         let ours = |name: &String| name.starts_with("shoal") && !is_allowed(name);
         let wrong: Vec<String> = dependencies(&manifest(directory)).into_iter().filter(ours).collect();
         assert!(wrong.is_empty(), "{directory} may not depend on {wrong:?}");

@@ -1,6 +1,7 @@
 //! gRPC client for CSI plugins. Each call opens a new connection because a plugin may restart at any time. All calls
 //! are idempotent. As CSI requires, a call that returned `UNIMPLEMENTED` is not repeated until the plugin has restarted.
 
+// tidy: allow code-size: the generated protobuf types have B-trees
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
