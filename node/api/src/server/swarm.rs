@@ -60,10 +60,9 @@ pub(super) async fn unlock(app: &App, call: &Call) -> HandlerResult {
 /// nodes out.
 fn rotation(params: &Params, name: &str) -> Result<bool, ApiError> {
     match params.text(name) {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        other => {
-            Err(ApiError::invalid_parameter(format!("invalid value for {name}: {other:?}; expected true or false")))
-        }
+        "" => Ok(false),
+        text => shoal_syntax::boolean::parse(text).ok_or_else(|| {
+            ApiError::invalid_parameter(format!("invalid value for {name}: {text:?}; expected true or false"))
+        }),
     }
 }
