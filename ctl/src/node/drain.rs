@@ -42,7 +42,11 @@ pub(super) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> 
         // Wait a while before failing, because a suitable node may be about to return.
         if stuck_since.is_some_and(|since| since.elapsed() >= STABLE_FOR) {
             let mut wanted = status.all.iter().filter(|task| task.desired_state <= TaskState::Running);
-            let is_kept_by_volume = wanted.any(|task| daemon_text::waits_for_volume(&task.status));
+            let is_remaining = |task: &Task| {
+                status.remaining.iter().any(|old| old.service_id == task.service_id && old.slot == task.slot)
+            };
+            let is_kept_by_volume =
+                wanted.any(|task| is_remaining(task) && daemon_text::waits_for_volume(&task.status));
             return Err(Error::NotDrained { node: name.to_owned(), reason: status.message, is_kept_by_volume });
         }
         follow.pause().await?;
