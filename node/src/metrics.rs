@@ -23,8 +23,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use async_trait::async_trait;
 use prometheus_client::registry::Registry;
+use shoal_async_trait::async_trait;
 use shoal_fs::disk::space::{Disk, disks_of};
 use shoal_manager::LeaderSnapshot;
 use shoal_network::PortTraffic;

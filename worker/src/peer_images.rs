@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 use shoal_collections::SortedSet;
 use shoal_image::{Digest, ImageId, ImageStore, Progress, PullOrigin, Reference, WantedImage};
 use shoal_peer::{Caller, Handler, Peers, Stream};

@@ -24,9 +24,9 @@ mod usage;
 use std::fmt;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use shoal_async_trait::async_trait;
 
 use crate::error::ApiError;
 use crate::types::{

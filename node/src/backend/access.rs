@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures_util::FutureExt;
 use shoal_api::{AccessBackend, ApiError, Caller, CallerKind, Credential, Identity, RemoteNode};
+use shoal_async_trait::async_trait;
 use shoal_engine::{ExecView, RunState};
 use shoal_manager::access::authorize_task;
 use shoal_manager::users::Holder;

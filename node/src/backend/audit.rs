@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use async_trait::async_trait;
 use shoal_api::types::{AuditEntry, AuditLog, AuditResult};
 use shoal_api::{ApiError, AuditBackend, AuditQuery, Caller};
+use shoal_async_trait::async_trait;
 use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::Node;

@@ -6,7 +6,6 @@ mod session;
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::json;
 use shoal_api::types::{EndpointSettings, HostConfig, ProgressMessage};
 use shoal_api::{ApiError, BuildBackend, BuildClient, BuildQuery};
+use shoal_async_trait::async_trait;
 use shoal_build::buildkit::{BuildKit, PostedBuild, Report};
 use shoal_build::{BuildError, BuildRequest, Builder, CacheMode, ClientServices, ErrorKind, NamedContext};
 use shoal_engine::ContainerSpec;

@@ -1,7 +1,7 @@
 //! Hands the upgraded connections of buildx clients to the builder's gRPC services.
 
-use async_trait::async_trait;
 use shoal_api::{BuildKitBackend, BuildSession, UpgradedConnection};
+use shoal_async_trait::async_trait;
 
 use super::build::Builds;
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures_util::{StreamExt, TryFutureExt};
 use shoal_api::types::{
     ContainerInspect, ContainerSummary, ExecCreateRequest, ExecInspect, ExecProcessConfig, ExecStartRequest,
@@ -11,6 +10,7 @@ use shoal_api::{
     ApiError, ContainerBackend, ContainerListQuery, ErrorKind, ExecOutput, ExecStarted, ExecStreams, LogFeed,
     LogRecord, LogsQuery, OutputStream, TerminalSize,
 };
+use shoal_async_trait::async_trait;
 use shoal_engine::{self as container, ContainerError, ExecRequest, LogQuery};
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;

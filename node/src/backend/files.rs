@@ -2,12 +2,12 @@
 
 use std::io;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_api::types::{FilesystemChange, PathStat, Timestamp};
 use shoal_api::{ApiError, CommitRequest, ExtractQuery, FilesBackend};
+use shoal_async_trait::async_trait;
 use shoal_collections::IndirectSort;
 use shoal_engine::{CommitOptions, CopyOptions};
 use shoal_image::archive::Change;

@@ -2,12 +2,12 @@
 
 use std::io;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_api::types::{ProgressMessage, SearchResult};
 use shoal_api::{ApiError, ImageTransferBackend, ImportRequest, PushRequest, SearchQuery};
+use shoal_async_trait::async_trait;
 use shoal_image::{
     HistoryEntry, ImageConfig, ImageStore, ImportSource, LoadedImage, Platform, Progress, PushOptions, Reference,
     Status,

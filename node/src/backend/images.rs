@@ -4,7 +4,6 @@ mod pinning;
 
 use std::path::PathBuf;
 
-use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{
@@ -12,6 +11,7 @@ use shoal_api::types::{
     ProgressMessage,
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
+use shoal_async_trait::async_trait;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::chain;
 use shoal_image::{

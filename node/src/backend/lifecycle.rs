@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use shoal_api::types::{
@@ -14,6 +13,7 @@ use shoal_api::{
     ApiError, AttachQuery, AttachTarget, AttachedContainer, ContainerCreateQuery, ContainerRemoveQuery, ErrorKind,
     LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
 };
+use shoal_async_trait::async_trait;
 use shoal_engine::{ContainerError, ContainerSpec, Engine, Owner, WaitFor};
 use shoal_network::AttachmentNetwork;
 use shoal_worker::WorkerHandle;

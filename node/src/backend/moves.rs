@@ -1,9 +1,9 @@
 //! API backend for moves. The managers do not know standalone containers, so it asks the nodes where one is.
 
-use async_trait::async_trait;
 use futures_util::future::join_all;
 use shoal_api::types::Move;
 use shoal_api::{ApiError, MoveBackend};
+use shoal_async_trait::async_trait;
 use shoal_proto::model::{ControlRequest, MovePhase, MoveRequest, MoveSubject, MoveView, Node, NodeId, NodeState};
 use shoal_worker::{FoundContainer, WorkerHandle, find_container, find_local_container};
 

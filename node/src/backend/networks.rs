@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use shoal_api::types::{
     EndpointResource, Filters, HostVerification, IpamConfig, NetworkCreateRequest, NetworkCreateResponse,
     NetworkPruneResponse, NetworkResource,
 };
 use shoal_api::{ApiError, Caller, ErrorKind, NetworkBackend, NetworkInspectQuery, PruneQuery};
+use shoal_async_trait::async_trait;
 use shoal_network::{AttachmentNetwork, HostNetworkError, NetworkError};
 use shoal_proto::model::{Cidr, ControlRequest, LocalDriver, Network, NetworkAssignment, NetworkId, TaskFilter};
 use shoal_syntax::access::Right;

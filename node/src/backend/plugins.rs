@@ -3,11 +3,11 @@
 use std::io;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{AuthConfig, Plugin, PluginConfig, PluginPrivilege, PluginRootFs, ProgressMessage};
 use shoal_api::{ApiError, ErrorKind, PluginBackend, PluginPullRequest};
+use shoal_async_trait::async_trait;
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_image::{Reference, RemotePlugin, StagedPlugin};
 use shoal_plugin::Capability;

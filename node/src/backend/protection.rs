@@ -1,9 +1,9 @@
 //! API backend for backups and standby copies. It also gives the worker this manager's state to back up.
 
-use async_trait::async_trait;
 use futures_util::FutureExt;
 use shoal_api::types::{Protection, StoredBackup};
 use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
+use shoal_async_trait::async_trait;
 use shoal_manager::{ManagerHandle, backup, backups};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, ProtectionRequest, Timestamp};

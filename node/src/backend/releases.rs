@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use shoal_api::types::{
     NetworkCreateRequest, OneOffSpec, ReleaseOptions, ReleaseRequest, ReleaseService, Revision, RollbackRequest,
 };
 use shoal_api::{ApiError, Caller, ErrorKind, ReleaseBackend, RunGuard};
+use shoal_async_trait::async_trait;
 use shoal_proto::model::{
     ControlRequest, Id, NetworkSpec, OneOff, Release, ReleaseTarget, RevisionId, SecretOrConfigId, SecretOrConfigKind,
     ServiceSpec, StackSpecs, Version,

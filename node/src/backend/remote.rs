@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use serde::de::DeserializeOwned;
 use shoal_api::{ApiError, Caller, NodeError, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection, types};
+use shoal_async_trait::async_trait;
 use shoal_collections::IndirectSort;
 use shoal_engine::{ContainerError, Owner};
 use shoal_manager::Tables;

@@ -1,8 +1,8 @@
 //! API backend for HTTP routes. It reads this manager's copy of the store, so it works without a quorum.
 
-use async_trait::async_trait;
 use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
 use shoal_api::{ApiError, Caller, NodeError, RouteBackend};
+use shoal_async_trait::async_trait;
 use shoal_collections::SortedSet;
 use shoal_manager::access::may_see_named;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};

@@ -1,8 +1,8 @@
 //! API backend for secrets and configs.
 
-use async_trait::async_trait;
 use shoal_api::types::{Config, ConfigSpec, Filters, Secret, SecretSpec};
 use shoal_api::{ApiError, SecretBackend};
+use shoal_async_trait::async_trait;
 use shoal_proto::model::{ControlRequest, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Version};
 
 use super::control::bad_request;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use base64::Engine;
 use shoal_api::types::{
     AuthConfig, DistributionInspect, Filters, Forecast, PlanRequest, Service, ServiceCreateResponse,
@@ -12,6 +11,7 @@ use shoal_api::{
     ApiError, Caller, ImageBackend, LogFeed, LogsQuery, RegistryAuthFrom, ServiceBackend, ServiceCreateQuery,
     ServiceListQuery, ServiceUpdateQuery,
 };
+use shoal_async_trait::async_trait;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager::rotation;
 use shoal_proto::model::{

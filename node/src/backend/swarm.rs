@@ -1,12 +1,12 @@
 //! API backend for the swarm, its nodes and this node's membership.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use rand::Rng;
 use shoal_api::types::{
     BackupRequest, BackupSummary, Filters, InitRequest, JoinRequest, Node, NodeSpec, RestoreQuery, Swarm, SwarmSpec,
 };
 use shoal_api::{ApiError, SwarmBackend, SwarmUpdateQuery};
+use shoal_async_trait::async_trait;
 use shoal_manager::MemberStatus;
 use shoal_manager::ca::{JoinToken, TokenSecret};
 use shoal_manager::keys::UnlockKey;

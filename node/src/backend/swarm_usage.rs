@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_spawn::spawn_blocking;
 

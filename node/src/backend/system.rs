@@ -3,13 +3,13 @@
 use std::fs;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use shoal_api::types::{
     AddressPool, AuthConfig, AuthStatus, DeviceInfo, DoctorReport, IndexConfig, LocalNodeState, Peer, PluginsInfo,
     RegistryConfig, RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent, VersionPlatform,
 };
 use shoal_api::{ApiError, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
+use shoal_async_trait::async_trait;
 use shoal_plugin::Capability;
 use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeStatus, NodeView};
 use shoal_runtime::host::HostSupport;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use shoal_api::types::{
     self, BuildCachePruneResponse, BuildCacheRecord, ContainerStats, ContainersPruneResponse, DiskUsage,
     ImagesPruneResponse, LogUsage, ProcessList, StringMap, VolumesPruneResponse,
@@ -11,6 +10,7 @@ use shoal_api::{
     ApiError, BuildCachePruneQuery, ContainerBackend as _, ContainerListQuery, DiskUsageQuery, ImageBackend as _,
     ImageListQuery, PruneQuery, UsageBackend,
 };
+use shoal_async_trait::async_trait;
 use shoal_collections::{IndirectSort, SortedSet};
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerError, ContainerView, Owner, log_size};

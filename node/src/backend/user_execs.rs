@@ -192,7 +192,7 @@ impl Permits {
 }
 
 /// Any node may ask, because it learns only about the users who have run a command on it.
-#[async_trait::async_trait]
+#[shoal_async_trait::async_trait]
 impl Handler for Permits {
     async fn handle(&self, _: shoal_peer::Caller, mut stream: Stream) {
         let exchange = async {

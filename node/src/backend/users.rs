@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use shoal_api::types::{self, LoginRequest, UserCredentials};
 use shoal_api::{ApiError, Caller, UserBackend, UserChange};
+use shoal_async_trait::async_trait;
 use shoal_manager::users::{self, Issuers, TokenError};
 use shoal_manager::{ManagerHandle, Tables};
 use shoal_proto::model::{AccessRequest, ControlRequest, Id, Issued, Meta, Timestamp, User, UserId, UserKey, UserPort};

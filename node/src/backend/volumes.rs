@@ -1,8 +1,8 @@
 //! API backend for volumes.
 
-use async_trait::async_trait;
 use shoal_api::types::{Filters, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
 use shoal_api::{ApiError, ErrorKind, VolumeBackend};
+use shoal_async_trait::async_trait;
 use shoal_collections::SortedSet;
 use shoal_plugin::{PluginError, short_name};
 use shoal_proto::model::{ControlRequest, Timestamp, Version};

@@ -97,7 +97,7 @@ impl SwarmNode {
 #[derive(Debug)]
 struct LockedConnector;
 
-#[async_trait::async_trait]
+#[shoal_async_trait::async_trait]
 impl shoal_worker::Connect for LockedConnector {
     async fn connect(
         &self,

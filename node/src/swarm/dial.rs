@@ -32,7 +32,7 @@ pub(super) struct Connector {
     pub(super) role: Role,
 }
 
-#[async_trait::async_trait]
+#[shoal_async_trait::async_trait]
 impl shoal_worker::Connect for Connector {
     async fn connect(
         &self,

@@ -8,6 +8,7 @@ use std::path::Path;
 
 /// Each crate's directory and the workspace crates that it may depend on.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("async-trait", &[]),
     ("collections", &[]),
     ("fs", &[]),
     ("spawn", &[]),
@@ -89,7 +90,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tests/tidy", &[]),
 ];
 
-/// Crates that may not use `shoal-fs` or `shoal-spawn`, because they do no I/O. Every other crate may.
+/// Crates that may not use the shared crates for files and tasks, because they do no I/O. Every other crate may.
 const WITHOUT_IO: &[&str] = &["collections", "proto", "proto/template", "proto/syntax", "manager/core", "worker/core"];
 
 /// Crates that the sans-I/O cores may not depend on, mostly because they have side effects.
@@ -119,7 +120,7 @@ fn crates_depend_only_on_allowed_crates() {
     for (directory, allowed) in ALLOWED_DEPENDENCIES {
         let is_allowed = |name: &str| match name {
             "shoal-collections" => true,
-            "shoal-fs" | "shoal-spawn" => !WITHOUT_IO.contains(directory),
+            "shoal-async-trait" | "shoal-fs" | "shoal-spawn" => !WITHOUT_IO.contains(directory),
             _ => allowed.contains(&name),
         };
         let ours = |name: &String| name.starts_with("shoal") && !is_allowed(name);

@@ -5,9 +5,9 @@
 
 use std::{fs::File, path::Path, sync::Arc};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use shoal_async_trait::async_trait;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{

@@ -8,8 +8,8 @@ use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use shoal_async_trait::async_trait;
 use shoal_spawn::boxed;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::DropGuard;

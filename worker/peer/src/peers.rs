@@ -29,7 +29,7 @@ pub struct CertificateHolder {
 }
 
 /// A service that other nodes can call.
-#[async_trait::async_trait]
+#[shoal_async_trait::async_trait]
 pub trait Handler: Send + Sync + 'static {
     /// Authorizes the caller and serves its stream.
     async fn handle(&self, caller: Caller, stream: Stream);

@@ -1,7 +1,7 @@
 //! Lets a manager list a repository's backups through the node that writes them, which is known to reach it.
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
+use shoal_async_trait::async_trait;
 use shoal_peer::{Caller, Handler, Peers, Stream};
 use shoal_proto::model::{Node, Repository};
 use tokio::time::timeout;

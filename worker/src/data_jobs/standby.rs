@@ -8,8 +8,8 @@ use std::io::{BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
+use shoal_async_trait::async_trait;
 use shoal_collections::SortedMap;
 use shoal_peer::{Caller, Handler, Stream};
 use shoal_proto::model::{DataJobId, DataJobSuccess, DataWork, StagedCopy, Tree};

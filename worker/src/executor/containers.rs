@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::stream::{BoxStream, StreamExt, unfold};
+use shoal_async_trait::async_trait;
 use shoal_engine::events::LocalEventKind;
 use shoal_engine::{
     ContainerError, ContainerRecord, Engine, ExitInfo, HealthStatus, LogQuery, Notification, Owner, RunState,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_image::{ImageError, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth};
 use shoal_proto::model::{HeldImage, ImageDigest, ImageGrant, ImagePeer, Platform, PullCredentials};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 use shoal_engine::{FinalState, MoveContent, MoveManifest};
 use shoal_fs::chain;
 use shoal_image::Digest;

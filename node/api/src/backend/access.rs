@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use shoal_async_trait::async_trait;
 use shoal_syntax::access::{Allowances, Right, Rights};
 
 use crate::types::{AuditEntry, AuditLog, AuditResult, LoginRequest, Timestamp, User, UserCredentials};

@@ -2,9 +2,9 @@
 
 use std::{fmt, io};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use shoal_async_trait::async_trait;
 use shoal_collections::SortedMap;
 
 use crate::ApiError;

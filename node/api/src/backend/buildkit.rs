@@ -1,7 +1,7 @@
 //! The backend trait for BuildKit's gRPC protocol, which buildx and Compose use to build. The server only upgrades the
 //! connections; the backend speaks HTTP/2 on them.
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Serves upgraded connections. Each call lasts as long as its connection, and is cancelled when the daemon stops.

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{ContainerConfig, FilesystemChange, PathStat};

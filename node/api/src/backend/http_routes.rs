@@ -1,6 +1,6 @@
 //! The backend trait for the HTTP routes of services.
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use shoal_async_trait::async_trait;
 
 use crate::types::{
     ContainerCreateRequest, ContainerCreateResponse, HostConfig, NetworkConnectRequest, NetworkDisconnectRequest,

@@ -1,6 +1,6 @@
 //! The backend trait for moves of containers, and of tasks with their volumes, between nodes.
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::Move;

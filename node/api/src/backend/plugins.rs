@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{AuthConfig, Plugin, PluginPrivilege, ProgressMessage};

@@ -1,6 +1,6 @@
 //! The backend trait for backups and standby copies.
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{Protection, StoredBackup, Timestamp};

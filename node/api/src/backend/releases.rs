@@ -1,6 +1,6 @@
 //! The backend trait for stack revisions and one-off tasks.
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{OneOffSpec, ReleaseRequest, Revision, RollbackRequest};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 
 use crate::types::Task;
 use crate::{ApiError, UpgradedConnection};

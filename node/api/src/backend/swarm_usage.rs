@@ -1,6 +1,6 @@
 //! The backend trait for the resource usage and the volumes of all nodes of a swarm.
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{NodeStats, NodeVolumes, SwarmStats, SwarmVolumes, VolumeForgetResponse, VolumeRecord};

@@ -1,6 +1,6 @@
 //! The backend trait for resource usage and pruning on this node.
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{

@@ -49,7 +49,7 @@ mod tests {
     #[derive(Debug)]
     struct Unreachable;
 
-    #[async_trait::async_trait]
+    #[shoal_async_trait::async_trait]
     impl RemoteNode for Unreachable {
         fn name(&self) -> &'static str {
             "node"

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use serde_json::Value;
 use shoal_api::types::{ContainerInspect, ExecInspect, IdResponse, decode};
 use shoal_api::{ApiError, RemoteNode, UpgradedConnection, get_from_node};
+use shoal_async_trait::async_trait;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 

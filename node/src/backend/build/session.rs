@@ -4,10 +4,10 @@
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use shoal_api::types::AuthConfig;
+use shoal_async_trait::async_trait;
 use shoal_build::{BuildError, Builder, ClientServices, Context, ErrorKind, Session, Source};
 use shoal_collections::SortedMap;
 use shoal_image::RegistryAuth;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
@@ -12,6 +11,7 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::http::uri::PathAndQuery;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
+use shoal_async_trait::async_trait;
 use shoal_image::RegistryAuth;
 use shoal_proto::model::SensitiveBytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use tokio::sync::{OnceCell, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::{ReaderStream, StreamReader};
+use tonic::async_trait;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::client::{self, Client};

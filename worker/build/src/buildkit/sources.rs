@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use rustix::fs::{MemfdFlags, memfd_create};
+use shoal_async_trait::async_trait;
 use shoal_image::archive::EntryKind;
 use shoal_image::{CacheKind, RegistryAuth};
 use shoal_syntax::dockerignore;

@@ -1,7 +1,7 @@
 //! The receiving side of an image transfer: another host as the source of a fetch.
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use shoal_async_trait::async_trait;
 use shoal_syntax::human::byte_size;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
+use shoal_async_trait::async_trait;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::PortReadiness;
 use shoal_proto::model::{

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use shoal_api::types::{AuditEntry, AuditLog};
 use shoal_api::{AccessBackend, ApiError, AuditBackend, AuditQuery, Caller, Credential, Identity, RemoteNode};
+use shoal_async_trait::async_trait;
 use shoal_syntax::access::Right;
 
 use super::Fake;

@@ -1,11 +1,11 @@
 //! The fake's builder. It records the request, and reports the context's size.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::ProgressMessage;
 use shoal_api::{ApiError, BuildBackend, BuildQuery};
+use shoal_async_trait::async_trait;
 
 use super::Fake;
 

@@ -1,7 +1,7 @@
 //! The fake's side of BuildKit's upgraded connections. It echoes its arguments and closes the connection.
 
-use async_trait::async_trait;
 use shoal_api::{BuildKitBackend, BuildSession, UpgradedConnection};
+use shoal_async_trait::async_trait;
 use tokio::io::AsyncWriteExt as _;
 
 use super::Fake;

@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::sync::{Arc, Weak};
 
-use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use shoal_api::types::{
     ContainerInspect, ContainerState, ContainerSummary, ExecCreateRequest, ExecInspect, ExecStartRequest, PortSummary,
@@ -15,6 +14,7 @@ use shoal_api::{
     ApiError, ByteReader, ByteWriter, ContainerBackend, ContainerListQuery, ExecOutput, ExecStarted, ExecStreams,
     LogFeed, LogRecord, LogsQuery, OutputStream, TerminalSize,
 };
+use shoal_async_trait::async_trait;
 use tokio::process::{Child, Command};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;

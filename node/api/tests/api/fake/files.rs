@@ -2,12 +2,12 @@
 
 use std::io;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_api::types::{FilesystemChange, PathStat};
 use shoal_api::{ApiError, CommitRequest, ExtractQuery, FilesBackend};
+use shoal_async_trait::async_trait;
 
 use super::{Fake, no_such, time};
 

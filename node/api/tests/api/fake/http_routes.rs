@@ -1,8 +1,8 @@
 //! A swarm without HTTP routes.
 
-use async_trait::async_trait;
 use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
 use shoal_api::{ApiError, RouteBackend};
+use shoal_async_trait::async_trait;
 
 use super::Fake;
 

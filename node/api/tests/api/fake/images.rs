@@ -1,6 +1,5 @@
 //! A single fake image, and a fake registry that has almost every name.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
@@ -12,6 +11,7 @@ use shoal_api::{
     ApiError, ImageBackend, ImageListQuery, ImageRemoveQuery, ImageTransferBackend, ImportRequest, PullRequest,
     PushRequest, SearchQuery,
 };
+use shoal_async_trait::async_trait;
 
 use super::{Fake, time};
 

@@ -1,6 +1,5 @@
 //! Records the calls for standalone containers.
 
-use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_api::types::{
@@ -10,6 +9,7 @@ use shoal_api::{
     ApiError, AttachQuery, AttachTarget, AttachedContainer, ContainerCreateQuery, ContainerRemoveQuery, ErrorKind,
     ExecOutput, ExecStreams, LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
 };
+use shoal_async_trait::async_trait;
 
 use super::{CONTAINER_ID, Fake};
 

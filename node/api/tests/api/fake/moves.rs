@@ -1,8 +1,8 @@
 //! Moves that stay in their first phase.
 
-use async_trait::async_trait;
 use shoal_api::types::{Move, MovePhase};
 use shoal_api::{ApiError, MoveBackend};
+use shoal_async_trait::async_trait;
 
 use super::{Fake, no_such};
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::{AuthConfig, Plugin, PluginPrivilege, ProgressMessage};
 use shoal_api::{ApiError, PluginBackend, PluginPullRequest};
+use shoal_async_trait::async_trait;
 
 use super::Fake;
 

@@ -1,8 +1,8 @@
 //! A swarm without backups and standby copies.
 
-use async_trait::async_trait;
 use shoal_api::types::{Protection, StoredBackup};
 use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
+use shoal_async_trait::async_trait;
 
 use super::Fake;
 

@@ -1,8 +1,8 @@
 //! Records the requests for revisions and one-off tasks.
 
-use async_trait::async_trait;
 use shoal_api::types::{OneOffSpec, ReleaseRequest, Revision, RollbackRequest};
 use shoal_api::{ApiError, ReleaseBackend, RunGuard};
+use shoal_async_trait::async_trait;
 
 use super::Fake;
 

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use shoal_api::types::Task;
 use shoal_api::{ApiError, PeerServer, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection};
+use shoal_async_trait::async_trait;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::{CONTAINER_ID, Fake};

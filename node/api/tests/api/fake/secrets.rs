@@ -1,8 +1,8 @@
 //! In-memory secrets and configs. Calls are recorded with the size of their data, not the data itself.
 
-use async_trait::async_trait;
 use shoal_api::types::{Config, ConfigSpec, Filters, Secret, SecretSpec};
 use shoal_api::{ApiError, SecretBackend};
+use shoal_async_trait::async_trait;
 
 use super::{Fake, find, no_such, time};
 

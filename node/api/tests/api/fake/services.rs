@@ -1,6 +1,5 @@
 //! Fake services, whose tasks are running as soon as they are desired.
 
-use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use shoal_api::types::{
     DomainSurvival, Endpoint, Filters, Forecast, NodeFilterResult, PlanRequest, ReplicatedService, Service,
@@ -11,6 +10,7 @@ use shoal_api::{
     ApiError, LogFeed, LogRecord, LogsQuery, OutputStream, ServiceBackend, ServiceCreateQuery, ServiceListQuery,
     ServiceUpdateQuery,
 };
+use shoal_async_trait::async_trait;
 
 use super::{Fake, NODE_ID, State, find, no_such, task_name, time};
 

@@ -1,6 +1,5 @@
 //! A fake swarm with one manager.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use shoal_api::types::{
     BackupRequest, BackupSummary, EngineDescription, Filters, HostVerification, InitRequest, JoinRequest, JoinTokens,
@@ -11,6 +10,7 @@ use shoal_api::types::{
 use shoal_api::{
     ApiError, NetworkBackend, NetworkInspectQuery, PruneQuery, SwarmBackend, SwarmUpdateQuery, VolumeBackend,
 };
+use shoal_async_trait::async_trait;
 
 use super::{Fake, NODE_ID, no_such, time};
 

@@ -1,10 +1,10 @@
 //! The usage and volumes of one node that responds and one that is down.
 
-use async_trait::async_trait;
 use shoal_api::types::{
     NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, TaskStats, VolumeForgetResponse, VolumeRecord,
 };
 use shoal_api::{ApiError, SwarmUsageBackend, TaskStatsQuery};
+use shoal_async_trait::async_trait;
 
 use super::Fake;
 

@@ -1,12 +1,12 @@
 //! Fake daemon information and events.
 
-use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use shoal_api::types::{
     AuthConfig, AuthStatus, Commit, DoctorCheck, DoctorReport, DoctorStatus, LocalNodeState, Peer, PluginsInfo,
     RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent,
 };
 use shoal_api::{ApiError, EventFeed, SwarmMembership, SystemBackend};
+use shoal_async_trait::async_trait;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{Fake, NODE_ID};

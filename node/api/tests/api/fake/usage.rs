@@ -1,11 +1,11 @@
 //! Records the calls for stats, disk usage and pruning.
 
-use async_trait::async_trait;
 use shoal_api::types::{
     BuildCachePruneResponse, ContainerStats, ContainersPruneResponse, CpuStats, CpuUsage, DiskUsage,
     ImagesPruneResponse, MemoryStats, ProcessList, VolumesPruneResponse,
 };
 use shoal_api::{ApiError, BuildCachePruneQuery, DiskUsageQuery, PruneQuery, UsageBackend};
+use shoal_async_trait::async_trait;
 
 use super::{CONTAINER_ID, Fake, no_such, time};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use shoal_api::types::{LoginRequest, User, UserCredentials};
 use shoal_api::{ApiError, UserBackend, UserChange};
+use shoal_async_trait::async_trait;
 use shoal_syntax::access::Allowances;
 
 use super::Fake;
