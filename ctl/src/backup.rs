@@ -197,7 +197,9 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
             };
             if !args.yes && !agrees(&question)? {
                 return Err(Error::Activity {
-                    message: "the failover was not confirmed: answer y, or use --yes".to_owned(),
+                    message:
+                        "the failover was not confirmed: answer y or pass --yes, or use --force to also skip its checks"
+                            .to_owned(),
                 });
             }
             is_forced = slot.node_up || !slot.fence_reason.is_empty();
