@@ -100,7 +100,7 @@ impl Dispatcher for Service {
         };
         let session = LeaderSession {
             frames,
-            receiver_task: tokio::spawn(receiver.run()),
+            receiver_task: shoal_spawn::spawn(receiver.run()),
             replies,
             known: AssignmentSet::default(),
             revision: Revision(0),
@@ -131,7 +131,7 @@ impl FakeManager {
             sessions: sessions_in,
         };
         let server = Server::builder().add_service(DispatcherServer::new(service));
-        let serving = tokio::spawn(async move {
+        let serving = shoal_spawn::spawn(async move {
             server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
         });
         Self { address, leader, rejects_all_nodes, heartbeat_ms, sessions, serving }

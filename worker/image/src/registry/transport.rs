@@ -22,10 +22,8 @@ use hyper::{
 };
 use hyper_util::client::proxy::matcher::Intercept;
 use rustls::{ClientConfig, pki_types::CertificateDer};
-use tokio::{
-    sync::{Notify, OnceCell},
-    task::spawn_blocking,
-};
+use shoal_spawn::spawn_blocking;
+use tokio::sync::{Notify, OnceCell};
 
 use super::{
     connector::{self, HttpClient, ProxyError},
