@@ -1,13 +1,14 @@
 //! A real registry (Debian's docker-registry) on the test network, and the images that tests run.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::Lan;
 use crate::run::{run, wait_for};
+use crate::{Lan, in_netns};
 
 /// A registry in a namespace of its own.
 #[derive(Debug)]
@@ -75,9 +76,9 @@ impl Registry {
 
     fn wait_ready(&self) {
         wait_for("the registry responds", Duration::from_secs(20), || {
-            let url = format!("http://{}/", self.address);
-            let output = run(self.command("curl").args(["-sf", "--noproxy", "*", &url]), Duration::from_secs(5));
-            if output.code == 0 { Ok(()) } else { Err(output.err) }
+            let address = self.address.as_str();
+            let connect = || TcpStream::connect(address).map(drop).map_err(|error| error.to_string());
+            in_netns(&self.lan.namespace(self.number), connect)
         });
     }
 

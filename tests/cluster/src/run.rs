@@ -2,9 +2,13 @@
 
 use std::fmt::Debug;
 use std::io::Read;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 /// A command's exit status and output.
 #[derive(Debug, Clone)]
@@ -52,20 +56,14 @@ pub fn run(command: &mut Command, limit: Duration) -> CommandOutput {
     let (out, err) = (child.stdout.take(), child.stderr.take());
     let out = std::thread::spawn(move || read_all(out));
     let err = std::thread::spawn(move || read_all(err));
-    let started = Instant::now();
-    let status = loop {
-        match child.try_wait() {
-            Ok(Some(status)) => break status,
-            Ok(None) if started.elapsed() > limit => {
-                drop(child.kill());
-                drop(child.wait());
-                let (out, err) = (out.join().unwrap_or_default(), err.join().unwrap_or_default());
-                panic!("{text} did not exit within {limit:?}\n{out}\n{err}");
-            }
-            Ok(None) => std::thread::park_timeout(Duration::from_millis(3)),
-            Err(error) => panic!("failed to wait for {text}: {error}"),
-        }
-    };
+    if !exits_within(&child, limit) {
+        drop(child.kill());
+        drop(child.wait());
+        let out = out.join().unwrap_or_default();
+        let err = err.join().unwrap_or_default();
+        panic!("{text} did not exit within {limit:?}\n{out}\n{err}");
+    }
+    let status = child.wait().unwrap_or_else(|error| panic!("failed to wait for {text}: {error}"));
     let signal = std::os::unix::process::ExitStatusExt::signal(&status).unwrap_or(0);
     CommandOutput {
         code: status.code().unwrap_or(128 + signal),
@@ -136,6 +134,13 @@ pub fn hold_for(time: Duration, mut check: impl FnMut()) {
 /// Selects the size of a long test: `short` by default, or `full` if `SHOAL_WHOLE` is set.
 pub fn sized<T>(short: T, full: T) -> T {
     if std::env::var_os("SHOAL_WHOLE").is_some() { full } else { short }
+}
+
+fn exits_within(child: &Child, limit: Duration) -> bool {
+    let process = pidfd_open(Pid::from_child(child), PidfdFlags::empty()).expect("failed to open a pidfd");
+    let timeout = Timespec::try_from(limit).expect("the limit is too long");
+    let wait = || poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&timeout));
+    retry_on_intr(wait).expect("failed to poll the pidfd") > 0
 }
 
 fn read_all(pipe: Option<impl Read>) -> String {
