@@ -32,6 +32,8 @@ pub enum Object {
     Container,
     StandaloneContainer,
     Swarm,
+    /// A volume that a service mounts.
+    Volume,
     /// An earlier version of a rotated secret or config.
     OldVersion,
 }

@@ -42,6 +42,9 @@ table! {
     /// A deploy waits for these services before it starts or replaces tasks. In a stack, names get its prefix.
     DEPENDS_ON = "shoal.depends-on", [Service], User, Checked, 7/1,
         List("`SERVICE`, `SERVICE:healthy` or `SERVICE:completed`");
+    /// Keeps the service on one node, with the others that have this label and share its volumes, host paths or
+    /// namespaces. `shoal up` sets it for a service with state. Use `false` for a shared file system.
+    HOME = "shoal.home", [Service], User, Allowed, 13/1, Boolean;
     /// Moves running tasks to spread them evenly. Default: the swarm's label.
     REBALANCE = "shoal.rebalance", [Service, Swarm], User, Allowed, 1/1, Boolean;
     /// Delays replacing the tasks of a node that is down. Only for replicated services that are not at-most-one.
@@ -59,6 +62,8 @@ table! {
     /// Adds the devices. Permissions default to `rwm`.
     DEVICES = "shoal.devices", [Container], User, Refused, 1/1,
         List("`HOST_PATH[:CONTAINER_PATH][:PERMISSIONS]` and CDI names");
+    /// Runs the tasks in a `network`, `pid` or `ipc` namespace of the host or of a service with the same home.
+    NAMESPACES = "shoal.namespaces", [Container], User, Checked, 13/13, List("`KIND=host` and `KIND=service:NAME`");
     /// Makes the tasks privileged.
     PRIVILEGED = "shoal.privileged", [Container], User, Checked, 1/1, Boolean;
     /// The size of `/dev/shm`. Default: the daemon's.
@@ -188,6 +193,14 @@ table! {
     /// On a deployer's service, whose tasks can then mount only those and the stack's own volumes. An administrator
     /// can remove it.
     CONFINED = "shoal.confined", [Service], Shoal, Allowed, 1/10, Text("`true`, and the allowed volumes");
+    /// On a volume that stands for an anonymous one. It takes over the anonymous volume of the task before.
+    ANONYMOUS = "shoal.anonymous", [Volume], Shoal, Allowed, 13/13, Boolean;
+    /// On a volume, which gets that image's files when it is created.
+    FILL_FROM = "shoal.fill-from", [Volume], Shoal, Allowed, 13/13, Text("an image");
+    /// On a service that mounts paths of its project's directory: the node that has them.
+    HOME_PATHS_ON = "shoal.home.paths-on", [Service], Shoal, Allowed, 13/1, Text("a node's ID");
+    /// On a service that uses its host: the node that becomes its home if no node has its data.
+    HOME_PREFER = "shoal.home.prefer", [Service], Shoal, Allowed, 13/1, Text("a node's ID");
     /// On the job of a `pre_start` step or of `service run`. You cannot set it.
     ONE_OFF_OF = "shoal.one-off-of", [Service], Shoal, Allowed, 1/1, Text("a service's name");
     /// On a service, so that a change of its `pre_start` steps runs them again.
