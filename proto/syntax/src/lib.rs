@@ -14,6 +14,7 @@ pub mod host_access;
 pub mod human;
 pub mod json_keys;
 pub mod label;
+pub mod namespaces;
 pub mod reason;
 pub mod reference;
 pub mod size;
