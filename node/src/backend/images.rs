@@ -375,6 +375,7 @@ fn image_config(config: image::ContainerConfig) -> types::ImageConfig {
 
 fn distribution(found: image::Distribution) -> DistributionInspect {
     DistributionInspect {
+        volumes: None,
         descriptor: descriptor(found.descriptor),
         platforms: found.platforms.into_iter().map(platform).collect(),
     }

@@ -149,6 +149,19 @@ pub struct OciPlatform {
 pub struct DistributionInspect {
     pub descriptor: Descriptor,
     pub platforms: Vec<OciPlatform>,
+    /// The paths of the image's `VOLUME`s, if the client has asked for them and they are known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<Vec<String>>,
+}
+
+/// The response to `GET` and `PUT /shoal/stacks/{name}/files/{digest}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ProjectFiles {
+    /// The pinned reference of the image that has, or would have, these files.
+    pub image: String,
+    /// A release can use the image without sending the files.
+    pub present: bool,
 }
 
 /// An entry in the response to `DELETE /images/{name}`. Exactly one field is set.

@@ -80,7 +80,7 @@ pub use files::{FilesystemChange, PathStat};
 pub use filters::{FilterError, Filters};
 pub use image::{
     Descriptor, DistributionInspect, ImageConfig, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageMetadata,
-    ImageSummary, OciPlatform, RootFs, SearchResult,
+    ImageSummary, OciPlatform, ProjectFiles, RootFs, SearchResult,
 };
 pub use info::{AddressPool, Commit, DeviceInfo, IndexConfig, PluginsInfo, RegistryConfig, RuntimeInfo, SystemInfo};
 pub use json::{DecodeError, decode, decode_exact, decode_partial, invalid_enum_message};

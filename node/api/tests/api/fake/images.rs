@@ -98,6 +98,7 @@ impl ImageBackend for Fake {
         let media_type = "application/vnd.oci.image.manifest.v1+json".into();
         let platform = OciPlatform { architecture: "amd64".into(), os: "linux".into(), ..OciPlatform::default() };
         Ok(DistributionInspect {
+            volumes: None,
             descriptor: Descriptor { media_type, digest: DIGEST.into(), size: 528, ..Descriptor::default() },
             platforms: vec![platform],
         })
