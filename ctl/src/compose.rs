@@ -56,6 +56,7 @@ use crate::error::StackError;
 pub(crate) struct Stack {
     pub(crate) name: String,
     pub(crate) directory: PathBuf,
+    pub(crate) dialect: Dialect,
     /// The stack's own networks that its services use.
     pub(crate) networks: Vec<NetworkCreateRequest>,
     /// The external networks that its services use.
@@ -99,6 +100,9 @@ pub(crate) struct StackService {
     pub(crate) build: Option<Build>,
     /// It is a job only because another service waits for it to complete.
     pub(crate) is_implied_job: bool,
+    /// The file sets the order of updates.
+    pub(crate) has_order: bool,
+    pub(crate) has_rollback_order: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -150,6 +154,7 @@ pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Sta
         configs: decode_section("configs", section("configs"))?,
     };
     let mut stack = Stack { name: context.stack.to_owned(), directory: context.directory.into(), ..Stack::default() };
+    stack.dialect = context.dialect;
     let mut used = SortedSet::new();
     for (name, mut value) in services {
         let path = format!("services.{name}");
@@ -165,8 +170,8 @@ pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Sta
         let container: ContainerFile = decode_at(&path, value.clone())?;
         let service: ServiceFile = decode_at(&path, value)?;
         used.extend(service.networks.names());
-        let mut service =
-            StackService { pre_start, build, is_implied_job, ..service.into_spec(&name, container, &scope)? };
+        let service = service.into_spec(&name, container, &scope)?;
+        let mut service = StackService { pre_start, build, is_implied_job, has_order, has_rollback_order, ..service };
         order::set_label(&name, &mut service.spec, &dependencies, context.stack);
         one_host::set_security_options(&path, &late_keys[&name]["security_opt"], &mut service.spec)?;
         if context.dialect.is_atomic() {

@@ -35,7 +35,7 @@ pub(crate) use failure_logs::print_task_tail;
 pub(crate) use flags::{HealthFlags, RegistryFlags};
 pub(crate) use host_access::{check_host_access, merge_devices, set_privileged_and_shm_size};
 pub(crate) use list::list_services;
-pub(crate) use references::{pin_image, with_tag};
+pub(crate) use references::{look_up_image, pin_image, with_tag};
 pub(crate) use tasks::{TaskListFlags, render_tasks};
 pub(crate) use update::set_replicas;
 pub(crate) use watch::watch_without_progress;

@@ -16,6 +16,7 @@ mod project;
 mod release;
 mod remove;
 mod request;
+mod state;
 
 pub(crate) use command::StackCommand;
 pub(crate) use history::request_rollback;

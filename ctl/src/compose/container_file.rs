@@ -196,7 +196,7 @@ pub(super) struct LongMount {
     #[serde(default)]
     pub(super) consistency: String,
     #[serde(default)]
-    pub(super) bind: BindFile,
+    pub(super) bind: Option<BindFile>,
     #[serde(default)]
     pub(super) volume: VolumePartFile,
     #[serde(default)]
@@ -209,6 +209,8 @@ pub(super) struct LongMount {
 #[serde(default)]
 pub(super) struct BindFile {
     pub(super) propagation: String,
+    #[serde(deserialize_with = "truth")]
+    pub(super) create_host_path: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]

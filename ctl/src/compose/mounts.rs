@@ -2,8 +2,8 @@
 
 use shoal_api::types::{BindOptions, Driver, Empty, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
-use super::container_file::{LongMount, MountFile};
-use super::scope::{Named, Scope};
+use super::container_file::{BindFile, LongMount, MountFile};
+use super::scope::{Dialect, Named, Scope};
 use crate::error::StackError;
 use crate::flags::quantity::Bytes;
 
@@ -28,9 +28,17 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
     match kind {
         MountType::Bind => {
             mount.source = scope.path(&file.source).display().to_string();
-            let propagation = file.bind.propagation;
-            mount.bind_options =
-                (!propagation.is_empty()).then(|| BindOptions { propagation, ..BindOptions::default() });
+            let mut options = BindOptions::default();
+            if let Some(bind) = file.bind {
+                options.propagation = bind.propagation;
+                if scope.context.dialect == Dialect::Project {
+                    // Only a request: `stack::state` decides whether and where the path is created.
+                    options.create_mountpoint = bind.create_host_path.unwrap_or(true);
+                } else if bind.create_host_path.is_some() {
+                    ignore("create_host_path");
+                }
+            }
+            mount.bind_options = (options != BindOptions::default()).then_some(options);
         }
         MountType::Volume => {
             let options =
@@ -72,7 +80,10 @@ fn mount_type(file: &LongMount, ignore: impl Fn(&str)) -> Result<MountType, Stri
         _ => return Err(format!("invalid mount type {name:?}: use volume, bind, tmpfs, image or cluster")),
     };
     let groups = [
-        ("bind", !file.bind.propagation.is_empty()),
+        (
+            "bind",
+            file.bind.as_ref().is_some_and(|bind| !bind.propagation.is_empty() || bind.create_host_path.is_some()),
+        ),
         ("volume", file.volume.nocopy || !file.volume.subpath.is_empty()),
         ("image", !file.image.subpath.is_empty()),
         ("tmpfs", file.tmpfs.size.is_some()),
@@ -123,6 +134,7 @@ fn parse_short_syntax(text: &str, ignore: impl Fn(&str)) -> Result<LongMount, St
         kind: if is_path { "bind" } else { "volume" }.to_owned(),
         source: source.to_owned(),
         target: target.to_owned(),
+        bind: is_path.then(BindFile::default),
         ..LongMount::default()
     };
     for option in parts.next().unwrap_or_default().split(',').map(str::trim) {
@@ -132,7 +144,7 @@ fn parse_short_syntax(text: &str, ignore: impl Fn(&str)) -> Result<LongMount, St
             "nocopy" => mount.volume.nocopy = true,
             "cached" | "consistent" | "delegated" => mount.consistency = option.to_owned(),
             "shared" | "rshared" | "slave" | "rslave" | "private" | "rprivate" => {
-                mount.bind.propagation = option.to_owned();
+                mount.bind.get_or_insert_default().propagation = option.to_owned();
             }
             // Services support neither relabeling nor mount flags.
             "z" | "Z" | "U" | "bind" | "rbind" | "exec" | "noexec" | "nosuid" | "nodev" => ignore(option),

@@ -292,7 +292,7 @@ const MOUNT: Shape = Fields(&[
     ("read_only", BOOL),
     (
         "bind",
-        Fields(&[("propagation", Text), ("create_host_path", Ignored), ("recursive", Ignored), ("selinux", Ignored)]),
+        Fields(&[("propagation", Text), ("create_host_path", BOOL), ("recursive", Ignored), ("selinux", Ignored)]),
     ),
     ("volume", Fields(&[("nocopy", BOOL), ("subpath", Text), ("labels", Ignored)])),
     ("image", Fields(&[("subpath", Text)])),

@@ -101,32 +101,49 @@ fn not_found(kind: &'static str, flag: &FileFlag) -> Error {
 /// Adds the default tag to the image and, if the registry or the manager has it, its digest and platforms, so that every
 /// task runs the same image. Otherwise, prints a warning and continues.
 pub(crate) async fn pin_image(client: &Client, registry: RegistryFlags, spec: &mut ServiceSpec) -> Result<(), Error> {
+    look_up_image(client, registry, spec, false).await.map(drop)
+}
+
+/// Like [`pin_image`]. With `with_volumes`, it also returns the paths of the image's volumes, if the daemon finds them.
+pub(crate) async fn look_up_image(
+    client: &Client,
+    registry: RegistryFlags,
+    spec: &mut ServiceSpec,
+    with_volumes: bool,
+) -> Result<Option<Vec<String>>, Error> {
     let task = &mut spec.task_template;
     let image = container(task).image.clone();
-    if image.is_empty() || image.contains('@') {
-        return Ok(());
+    let is_pinned = image.contains('@');
+    if image.is_empty() || is_pinned && !with_volumes {
+        return Ok(None);
     }
     let tagged = with_tag(&image);
     container(task).image.clone_from(&tagged);
     if registry.no_resolve_image {
-        return Ok(());
+        return Ok(None);
     }
     let mut call = client.get(format!("/distribution/{tagged}/json"), "find the image").query("service", "1");
+    if with_volumes {
+        call = call.query("volumes", "1");
+    }
     if registry.with_registry_auth {
         call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &image)?);
     }
     match call.fetch::<DistributionInspect>().await {
+        Ok(found) if is_pinned => return Ok(found.volumes),
+        Err(Error::Api { .. }) if is_pinned => {}
         Ok(found) if !found.descriptor.digest.is_empty() => {
             container(task).image = format!("{tagged}@{}", found.descriptor.digest);
             let placement: &mut Placement = task.placement.get_or_insert_default();
             placement.platforms = found.platforms.into_iter().map(platform).collect();
+            return Ok(found.volumes);
         }
         Ok(_) | Err(Error::Api { .. }) => format!(
             "image {tagged} could not be accessed on a registry to record\nits digest. Each node will access {tagged} independently,\npossibly leading to different nodes running different\nversions of the image.\n"
 ).split('\n').for_each(note),
         Err(other) => return Err(other),
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Appends `:latest` to a reference that has no tag.

@@ -12,6 +12,7 @@ use super::load::FileFlags;
 use super::members::StackObjects;
 use super::name::name;
 use super::release::{self, ReleaseFlags, revisions_path};
+use super::state::State;
 use super::{one_by_one, request};
 use crate::compose::{Dialect, Stack};
 use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
@@ -64,8 +65,10 @@ impl DeployFlags {
         let mut request = request::prepare(client, stack, &known).await?;
         request.prune = self.prune;
         request.options = options;
+        let state = State::plan(client, stack, &known).await?;
         let built = images::build(client, stack, flags.dry_run, flags.wait.quiet).await?;
-        self.images.pin(client, &mut request, &known, built).await?;
+        let volumes = self.images.pin(client, &mut request, &known, built, state.needs_image_volumes()).await?;
+        state.apply(client, &mut request, &volumes, flags.wait.quiet).await?;
         let call = client.post(revisions_path(&stack.name), "release the stack").json(&request);
         let admitted = call.fetch::<Revision>().await.map_err(Error::or_unsupported);
         if is_atomic || flags.dry_run {

@@ -20,7 +20,7 @@ use crate::input;
 use crate::limits::{CONCURRENT_BUILDS_MAX, CONCURRENT_LOOKUPS_MAX, FAILURE_LOG_LINES, SPEC_BYTES_MAX};
 use crate::output::console::{is_terminal, note, print_line};
 use crate::output::screen::{Line, Screen};
-use crate::service::{RegistryFlags, pin_image, with_tag};
+use crate::service::{RegistryFlags, look_up_image, with_tag};
 use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug)]
@@ -47,16 +47,22 @@ enum Resolve {
 pub(super) struct Pin {
     image: String,
     platforms: Vec<Platform>,
+    /// The paths of its `VOLUME` instructions, if they are known.
+    volumes: Option<Vec<String>>,
 }
 
 /// By name and tag.
 type Pins = SortedMap<String, Pin>;
+
+/// The `VOLUME` paths of each service's image, by the service's name. Those that are unknown have no entry.
+pub(super) type ImageVolumes = SortedMap<String, Vec<String>>;
 
 impl Pin {
     fn of(spec: &ServiceSpec) -> Self {
         Self {
             image: image(spec).to_owned(),
             platforms: spec.task_template.placement.clone().unwrap_or_default().platforms,
+            volumes: None,
         }
     }
 }
@@ -69,7 +75,8 @@ impl ImageFlags {
         request: &mut ReleaseRequest,
         known: &StackObjects,
         mut pins: Pins,
-    ) -> Result<(), Error> {
+        with_volumes: bool,
+    ) -> Result<ImageVolumes, Error> {
         let unchanged = |spec: &ServiceSpec| {
             known.service(&spec.name).filter(|known| known.spec.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL))
         };
@@ -88,9 +95,11 @@ impl ImageFlags {
         let lookups = names.difference(&built).map(async |name| {
             let mut spec = ServiceSpec::default();
             spec.task_template.container_spec.get_or_insert_default().image.clone_from(name);
-            pin_image(client, flags, &mut spec).await.map(|()| (name.clone(), Pin::of(&spec)))
+            let volumes = look_up_image(client, flags, &mut spec, with_volumes).await?;
+            Ok::<_, Error>((name.clone(), Pin { volumes, ..Pin::of(&spec) }))
         });
         pins.extend(stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS_MAX).try_collect::<Pins>().await?);
+        let mut image_volumes = ImageVolumes::new();
         for ReleaseService { spec, pre_start, registry_auth: auth } in &mut request.services {
             let name = with_tag(image(spec));
             let pin = match (pins.get(&name), unchanged(spec)) {
@@ -99,7 +108,8 @@ impl ImageFlags {
                 (_, Some(existing)) if !name.contains('@') => Some(Pin::of(&existing.spec)),
                 (found, _) => found.cloned(),
             };
-            if let Some(Pin { image, platforms }) = pin {
+            if let Some(Pin { image, platforms, volumes }) = pin {
+                image_volumes.extend(volumes.map(|paths| (spec.name.clone(), paths)));
                 spec.task_template.container_spec.get_or_insert_default().image = image;
                 spec.task_template.placement.get_or_insert_default().platforms = platforms;
             }
@@ -117,7 +127,7 @@ impl ImageFlags {
                     .insert(PRE_START.to_owned(), digest[..8].iter().map(|byte| format!("{byte:02x}")).collect());
             }
         }
-        Ok(())
+        Ok(image_volumes)
     }
 }
 
@@ -144,7 +154,9 @@ pub(super) async fn build(client: &Client, stack: &Stack, is_dry_run: bool, quie
                 names.join(", "),
                 build.context
             ))?;
-            pins.extend(names.into_iter().map(|image| (image.clone(), Pin { image, platforms: Vec::new() })));
+            pins.extend(
+                names.into_iter().map(|image| (image.clone(), Pin { image, platforms: Vec::new(), volumes: None })),
+            );
         }
         return Ok(pins);
     }
@@ -247,9 +259,8 @@ async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>
     let id = built?;
     let found: ImageInspect = client.get(format!("/images/{id}/json"), "inspect the image").fetch().await?;
     let platforms = vec![Platform { architecture: found.architecture, os: found.os }];
-    Ok(job
-        .names
-        .iter()
-        .map(|name| (name.clone(), Pin { image: format!("{name}@{id}"), platforms: platforms.clone() }))
-        .collect())
+    let volumes: Vec<String> = found.config.volumes.unwrap_or_default().into_keys().collect();
+    let pin =
+        |name| Pin { image: format!("{name}@{id}"), platforms: platforms.clone(), volumes: Some(volumes.clone()) };
+    Ok(job.names.iter().map(|name| (name.clone(), pin(name))).collect())
 }

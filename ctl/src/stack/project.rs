@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use shoal_api::types::{MountType, Node, ServiceSpec};
 use shoal_syntax::label::{self, Value};
 
 use super::deploy::DeployFlags;
@@ -14,7 +13,6 @@ use crate::compose::{self, Dialect, Stack, StackService};
 use crate::error::Error;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::output::console::note;
 use crate::transport::Client;
 
 const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
@@ -60,7 +58,6 @@ pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
     let files = FileFlags { profile: args.profile, ..files };
     let mut stack = files.load(&name, Dialect::Project, !args.no_build)?;
     remove_unused_data(&mut stack);
-    check_bind_mounts(client, &stack).await?;
     args.deploy.run(client, &stack, true).await
 }
 
@@ -176,46 +173,4 @@ fn normalized(name: &str) -> String {
     let kept: String =
         name.to_lowercase().chars().filter(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_')).collect();
     kept.trim_start_matches(['-', '_']).to_owned()
-}
-
-/// The project's files are only on this machine. Mounting them is refused unless the task may well run here.
-async fn check_bind_mounts(client: &Client, stack: &Stack) -> Result<(), Error> {
-    const ADVICE: &str = "copy code into the image, and use configs for files and a named volume for data";
-    if stack.directory.parent().is_none() {
-        // Every path is below a project in the root directory.
-        return Ok(());
-    }
-    let mut problems = Vec::new();
-    for StackService { spec, .. } in &stack.services {
-        let Some(container) = &spec.task_template.container_spec else { continue };
-        for mount in &container.mounts {
-            if mount.kind == Some(MountType::Bind) && Path::new(&mount.source).starts_with(&stack.directory) {
-                problems.push((spec, &mount.source));
-            }
-        }
-    }
-    if problems.is_empty() {
-        return Ok(());
-    }
-    let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
-    let mut failures = Vec::new();
-    for (spec, source) in problems {
-        let problem = format!(
-            "service {} has a bind mount of {source} from the project directory, which other hosts do not have",
-            spec.name
-        );
-        if is_pinned(spec) || nodes.len() == 1 {
-            note(&format!("WARNING: {problem}: {ADVICE}"));
-        } else {
-            let hint = format!("{ADVICE}; or add a constraint for the nodes that have the path");
-            failures.push(Error::usage(problem, hint));
-        }
-    }
-    Error::all(failures)
-}
-
-/// Returns whether a constraint limits the service to certain nodes. One on the platform does not count.
-fn is_pinned(spec: &ServiceSpec) -> bool {
-    let Some(placement) = &spec.task_template.placement else { return false };
-    placement.constraints.iter().any(|constraint| !constraint.starts_with("node.platform"))
 }

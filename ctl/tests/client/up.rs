@@ -24,6 +24,7 @@ fn run(files: &[(&str, &str)], arguments: &str) -> Outcome {
     let fake = FakeDaemon::start(|request| {
         ok(match request.path() {
             "/nodes" => json!([{}, {}]),
+            "/info" => json!({"FormatVersion": 13}),
             "/build" => json!({"aux": {"ID": "sha256:built"}}),
             path if path.starts_with("/distribution") => json!({"Descriptor": {"digest": "sha256:found"}}),
             path if path.starts_with("/images") || path.starts_with("/shoal") => json!({}),
