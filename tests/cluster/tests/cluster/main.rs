@@ -3,6 +3,7 @@
 mod access_matrix;
 mod addresses;
 mod api_tls;
+mod applications;
 mod at_most_one;
 mod attachable;
 mod autolock;

@@ -1,0 +1,3 @@
+FROM debian-packages
+WORKDIR /app
+COPY archive.py .

@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Runs five real applications from Compose projects through a growing swarm, an update, a drain and a restore.
+# As root, with micromamba. Their programs come from Debian and conda-forge, and are kept in target/applications.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+[ $# = 0 ] || { echo "usage: tests/applications/run.sh" >&2; exit 2; }
+
+tests/scripts/install-packages.sh
+tests/applications/fetch.sh target/applications
+# shellcheck source=tests/scripts/build-settings.sh
+source tests/scripts/build-settings.sh
+cargo build --workspace --all-targets --locked
+SHOAL_APPLICATIONS=$PWD/target/applications cargo test --workspace --locked --test cluster -- --ignored --nocapture applications::
