@@ -11,11 +11,12 @@ use crate::measurement::{WAIT_TIMEOUT, wait_containers};
 use crate::table::Row;
 
 const UNCHANGED: Row = Row { name: "build and deploy 10 unchanged services", unit: "s", target: "half of Docker's" };
+const FILES: Row = Row { name: "up of an unchanged project with 10,000 files", unit: "s", target: "under 1" };
 const FEW: Row = Row { name: "manager CPU to release 10 services", unit: "s", target: "" };
 const MANY: Row = Row { name: "manager CPU to release 100 services", unit: "s", target: "12 times that of 10" };
 
 pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
-    let mut rows = vec![(UNCHANGED, unchanged(engine))];
+    let mut rows = vec![(UNCHANGED, unchanged(engine)), (FILES, unchanged_files(engine))];
     if engine == Engine::Shoal {
         rows.extend([(FEW, manager_cpu(10)), (MANY, manager_cpu(100))]);
     }
@@ -44,35 +45,61 @@ fn in_project(swarm: &Swarm, client: Client, arguments: &str) {
     run(command.current_dir(&directory).env("DOCKER_CONFIG", &directory).args(arguments.split(' ')), WAIT_TIMEOUT).ok();
 }
 
+fn enable_compose(swarm: &Swarm) {
+    let plugins = std::env::var("SHOAL_DOCKER_PLUGINS").expect("SHOAL_DOCKER_PLUGINS is not set");
+    write(swarm, "config.json", &format!(r#"{{"cliPluginsExtraDirs": ["{plugins}/bin"]}}"#));
+}
+
+/// Deploys once, and returns the median time of five more deploys, with which Shoal must restart nothing.
+fn redeploy(swarm: &Swarm, engine: Engine, containers: usize, deploy: &dyn Fn()) -> f64 {
+    deploy();
+    wait_containers(&swarm.hosts[0], containers);
+    let before = swarm.cli_ok("ps -aq");
+    let mut times = [(); 5].map(|()| {
+        let start = Instant::now();
+        deploy();
+        start.elapsed().as_secs_f64()
+    });
+    assert!(engine == Engine::Docker || swarm.cli_ok("ps -aq") == before, "tasks were restarted");
+    times.sort_by(f64::total_cmp);
+    times[2]
+}
+
+/// Compose mounts the directory without reading it.
+fn unchanged_files(engine: Engine) -> f64 {
+    let swarm = Swarm::with_engine(engine, Client::Docker, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_idle("idle", "1");
+    enable_compose(&swarm);
+    for number in 0..10_000 {
+        write(&swarm, &format!("site/{}/{number}", number % 100), &format!("{number:1000}"));
+    }
+    write_services(&swarm, 1, |_| format!("image: '{image}', volumes: ['./site:/site:ro']"));
+    redeploy(&swarm, engine, 1, &|| match engine {
+        Engine::Docker => in_project(&swarm, Client::Docker, "compose up -d"),
+        Engine::Shoal => in_project(&swarm, Client::Shoal, "up --monitor 0"),
+    })
+}
+
 /// Docker is spared the lookup of its images, and does not wait for its services.
 fn unchanged(engine: Engine) -> f64 {
     let swarm = Swarm::with_engine(engine, Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     let base = registry.push_idle("idle", "1");
     swarm.cli_ok(&format!("pull {base}"));
-    let plugins = std::env::var("SHOAL_DOCKER_PLUGINS").expect("SHOAL_DOCKER_PLUGINS is not set");
-    write(&swarm, "config.json", &format!(r#"{{"cliPluginsExtraDirs": ["{plugins}/bin"]}}"#));
+    enable_compose(&swarm);
     write_services(&swarm, 10, |number| {
         write(&swarm, &format!("s{number}/Dockerfile"), &format!("FROM {base}\nCOPY Dockerfile /{number}\n"));
         format!("image: '{}/s{number}', build: s{number}", swarm.registry())
     });
-    let deploy = || {
-        let start = Instant::now();
+    redeploy(&swarm, engine, 10, &|| {
         if engine == Engine::Docker {
             in_project(&swarm, Client::Docker, "compose build");
             in_project(&swarm, Client::Docker, "stack deploy --resolve-image never -c compose.yaml shop");
         } else {
             in_project(&swarm, Client::Shoal, "up --monitor 0");
         }
-        start.elapsed().as_secs_f64()
-    };
-    deploy();
-    wait_containers(&swarm.hosts[0], 10);
-    let containers = swarm.cli_ok("ps -aq");
-    let mut times = [(); 5].map(|()| deploy());
-    assert!(engine == Engine::Docker || swarm.cli_ok("ps -aq") == containers, "tasks were restarted");
-    times.sort_by(f64::total_cmp);
-    times[2]
+    })
 }
 
 /// Updates every service. All depend on the first, and run on another host.
