@@ -8,9 +8,11 @@ packages=(git gunicorn mariadb-server nginx-light php-fpm php-mysql php-xml prom
 mkdir -p "$out/context"
 if [ ! -e "$out/debian.tar" ]; then
     command -v mmdebstrap >/dev/null || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends mmdebstrap
+    # shellcheck disable=SC2016 # mmdebstrap gives the hook its argument.
     mmdebstrap --quiet --variant=essential --format=tar --include="${packages[*]}" \
         --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' \
-        --dpkgopt='path-exclude=/usr/share/locale/*' bookworm "$out/debian.part"
+        --dpkgopt='path-exclude=/usr/share/locale/*' \
+        --customize-hook='chroot "$1" rm -r /usr/share/javascript /usr/bin/promtool /var/lib/mysql' bookworm "$out/debian.part"
     mv "$out/debian.part" "$out/debian.tar"
 fi
 for program in gitea mongodb; do

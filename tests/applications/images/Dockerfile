@@ -6,7 +6,7 @@ STOPSIGNAL SIGQUIT
 CMD ["nginx", "-g", "daemon off; error_log stderr;"]
 
 FROM debian-packages AS mariadb
-RUN rm -r /var/lib/mysql && install -d -o mysql /var/lib/mysql /run/mysqld
+RUN install -d -o mysql /var/lib/mysql /run/mysqld
 COPY --chmod=755 <<'END' /entrypoint
 #!/bin/sh -e
 if [ ! -d /var/lib/mysql/mysql ]; then
