@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Runs what CI cannot, before a release: upgrades from earlier releases, a virtual machine with only cgroup v2, and the
-# package on a virtual machine with systemd. As root, on an otherwise idle x86-64 host with Debian 12 and Rust.
+# Runs what CI cannot, before a release: the slow tests, upgrades from earlier releases, a virtual machine with only
+# cgroup v2, and the package on a virtual machine with systemd. As root, on an otherwise
+# idle x86-64 host with Debian 12 and Rust.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# = 0 ] || { echo "usage: tests/release.sh" >&2; exit 2; }
@@ -12,6 +13,7 @@ step() {
     "$@" || failed+=("$*")
 }
 
+step tests/run.sh --all
 step tests/upgrade.sh
 # The virtual machines run the programs that users get.
 cargo build --release --locked

@@ -4,15 +4,18 @@
 #
 # With --quick, runs only the format check, Clippy and the fast tests that need no privileges (see
 # tests/scripts/quick-filter.sh). It installs nothing, and shares its build artifacts with the full run.
+# With --all, also runs the slow tests that .config/nextest.toml lists.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source tests/scripts/build-settings.sh
 
+quick=false
 case "$*" in
-"") quick=false ;;
+"") [ -n "${SHOAL_WHOLE:-}" ] || export NEXTEST_PROFILE=short ;;
+--all) ;;
 --quick) quick=true ;;
 *)
-    echo "usage: tests/run.sh [--quick]" >&2
+    echo "usage: tests/run.sh [--quick|--all]" >&2
     exit 2
     ;;
 esac

@@ -1,5 +1,7 @@
 //! Checks that a seed always produces the same run, and that no seed in a range violates an invariant.
 
+use std::ops::Range;
+
 use shoal_sim::fault_test::runner::{run_seed, run_seeds};
 use shoal_sim::fault_test::{FaultMode, WorldConfig};
 
@@ -15,12 +17,19 @@ fn runs_are_deterministic_per_seed() {
     }
 }
 
-/// The number of seeds that every change is tested with. They take two minutes on two CPUs.
-const SEEDS: u64 = 150;
+fn check(seeds: Range<u64>) {
+    let failed = run_seeds(seeds, FaultMode::Faulty, |_| {});
+    let failures: Vec<String> = failed.iter().map(ToString::to_string).collect();
+    assert!(failed.is_empty(), "{} seeds failed:\n{}", failed.len(), failures.join("\n"));
+}
 
 #[test]
 fn no_seed_violates_an_invariant() {
-    let failed = run_seeds(0..SEEDS, FaultMode::Faulty, |_| {});
-    let failures: Vec<String> = failed.iter().map(ToString::to_string).collect();
-    assert!(failed.is_empty(), "{} of {SEEDS} seeds failed:\n{}", failed.len(), failures.join("\n"));
+    check(0..40);
+}
+
+/// Only `tests/run.sh --all` has time for these.
+#[test]
+fn no_further_seed_violates_an_invariant() {
+    check(40..150);
 }

@@ -22,7 +22,7 @@ shoal/client)
     ;;
 shoal/shoal | shoal-sim/shoal_sim) ;;
 shoal-sim/seeds)
-    filters=(--skip no_seed_violates_an_invariant)
+    filters=(--skip _violates_an_invariant)
     ;;
 shoal-conformance/*)
     # The tests that start no daemons.
