@@ -73,7 +73,7 @@ pub use network_inspect::{assigned_network, is_used, network_containers, network
 pub use node::{node, node_spec};
 pub use protection::protection;
 pub use ps::{PsContext, process_list};
-pub use release::{api_revision, one_off, release_policy};
+pub use release::{api_home, api_revision, one_off, release_policy};
 pub(crate) use release::{changed_fields, changed_service_fields};
 pub(crate) use route::{access_log_entry, add_traffic, judge_traffic, node_traffic, route_list};
 pub use secret::{config, config_spec, secret, secret_spec};

@@ -22,6 +22,7 @@ mod endpoint_options;
 mod explanation;
 mod generic_resource;
 mod given_parts;
+mod home;
 mod id;
 mod image_distribution;
 mod lease;
@@ -84,8 +85,9 @@ pub use endpoint_options::{EndpointOptionError, EndpointOptions, InterfaceSysctl
 pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceExplanation, Stage, TaskExplanation};
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
+pub use home::{Home, HomeView};
 pub use id::{
-    AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, Id, IdError, MoveId, NetworkId, NodeId,
+    AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, HomeId, Id, IdError, MoveId, NetworkId, NodeId,
     ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId, ServiceId, StackPolicyId, TaskId, UserId, VolumeId,
     VolumeRecordId,
 };

@@ -106,6 +106,7 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::RevisionEntry(difference) => {
             format!("revision entry {:?}", difference.after.as_ref().map(|it| (&it.name, it.stage)))
         }
+        Change::Home(difference) => format!("home {:?}", difference.after),
         Change::User(difference) => format!("user {:?}", difference.after),
         Change::StackPolicy(difference) => format!("policy {:?}", difference.after),
         Change::Protection(difference) => format!("protection {:?}", difference.after),

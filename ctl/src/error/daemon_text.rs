@@ -22,10 +22,10 @@ pub(crate) fn error_code(status: u16, message: &str) -> Option<ErrorCode> {
     }
 }
 
-/// Returns whether a task waits for its local volumes.
+/// Returns whether a task waits for its local volumes or its home node.
 pub(crate) fn waits_for_volume(status: &TaskStatus) -> bool {
     match status.reason {
-        Some(reason) => reason == TaskReason::LocalVolume,
+        Some(reason) => matches!(reason, TaskReason::LocalVolume | TaskReason::Home),
         None => status.err.starts_with("its volume "),
     }
 }

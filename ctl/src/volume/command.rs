@@ -25,6 +25,9 @@ pub(crate) enum VolumeCommand {
     /// The volume stays on the node, but no task waits for it or returns to it. If it was a task's current copy, that
     /// task gets its previous copy, or starts with an empty volume.
     Forget {
+        /// Take the name as a service, and give up its group's home with the volumes and host paths there
+        #[arg(long)]
+        home: bool,
         /// The name or ID of the node that has the copy, which may have been removed from the swarm
         #[arg(long, value_name = "node")]
         node: String,
@@ -79,7 +82,7 @@ impl VolumeCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         let done = match self {
             Self::Create(args) => create(*args, client).await,
-            Self::Forget { node, volume } => forget(client, &volume, &node).await,
+            Self::Forget { home, node, volume } => forget(client, home, &volume, &node).await,
             Self::Inspect { format, volumes } => inspect(client, format.as_deref(), &volumes).await,
             Self::Ls(args) => list(args, client).await,
             Self::Prune { force: false, .. } if !confirmed("WARNING! This will remove unused volumes.")? => Ok(()),
@@ -91,10 +94,14 @@ impl VolumeCommand {
     }
 }
 
-async fn forget(client: &Client, name: &str, node: &str) -> Result<(), Error> {
+async fn forget(client: &Client, is_home: bool, name: &str, node: &str) -> Result<(), Error> {
     let node = resolve(client, node).await?;
-    let call = client.delete(format!("/shoal/volume-records/{name}"), "forget the volume").query("node", node);
-    let response: VolumeForgetResponse = call.fetch().await.map_err(Error::or_unsupported)?;
+    let call = if is_home {
+        client.delete(format!("/shoal/services/{name}/home"), "forget the home")
+    } else {
+        client.delete(format!("/shoal/volume-records/{name}"), "forget the volume")
+    };
+    let response: VolumeForgetResponse = call.query("node", node).fetch().await.map_err(Error::or_unsupported)?;
     response.notes.iter().for_each(|text| note(text));
     print_line(name)
 }

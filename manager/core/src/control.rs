@@ -1,6 +1,7 @@
 //! Handles control API requests. Reads use the committed state; writes go to the leader's pending state.
 
 mod delete_retry;
+mod homes;
 mod read;
 mod volume_records;
 mod volumes;

@@ -12,6 +12,7 @@ use crate::predicates::exited_on_its_own;
 use crate::reconcile::scheduler::is_rebalance_enabled;
 use crate::store::mounts::has_local_volumes;
 use crate::store::{Change, Difference, Slot, SlotKey, Tables};
+use crate::volumes::groups::Group;
 
 /// The objects and reconcilers that may have work to do.
 #[derive(Debug, Default)]
@@ -28,6 +29,8 @@ pub(crate) struct Dirty {
     pub(crate) volumes: SortedSet<VolumeId>,
     /// Nodes whose volume records may differ from their reports.
     pub(crate) volume_nodes: SortedSet<NodeId>,
+    /// The names of services whose home may be wrong or obsolete, or whose tasks may be on another node.
+    pub(crate) homes: SortedSet<String>,
     /// Check whether the swarm should begin to store volume records.
     pub(crate) volume_upgrade: bool,
     /// Run the allocator.
@@ -51,6 +54,7 @@ impl Dirty {
             && self.nodes.is_empty()
             && self.volumes.is_empty()
             && self.volume_nodes.is_empty()
+            && self.homes.is_empty()
             && !self.volume_upgrade
             && !self.allocate
             && !self.schedule
@@ -88,12 +92,21 @@ impl Dirty {
             Change::VolumeRecord(record) => {
                 // A drain keeps a task running only while its record says that the data is there.
                 let user = record.id(|record| record.user.clone()).flatten();
-                self.services.extend(user.and_then(|user| tables.service_named(&user.service_name)).map(|it| it.id));
+                if let Some(user) = user {
+                    self.mark_named(&user.service_name, tables);
+                }
+                self.schedule = true;
+            }
+            Change::Home(home) => {
+                if let Some(name) = home.id(|home| home.service.clone()) {
+                    self.mark_named(&name, tables);
+                }
                 self.schedule = true;
             }
             Change::StackRevision(revision) => {
                 // The services that a release left waiting go on by themselves.
-                if revision.before.as_ref().is_some_and(|it| it.state.is_active()) {
+                if let Some(before) = revision.before.as_ref().filter(|it| it.state.is_active()) {
+                    self.homes.extend(tables.stack_homes(&before.stack).map(|home| home.service.clone()));
                     self.services.extend(tables.services().filter(|service| service.is_held).map(|service| service.id));
                 }
             }
@@ -124,6 +137,27 @@ impl Dirty {
                     self.slots.extend(tables.services().flat_map(|service| tables.slots_of(service.id)));
                 }
             }
+        }
+    }
+
+    fn mark_named(&mut self, name: &str, tables: &Tables) {
+        let service = tables.service_named(name);
+        self.services.extend(service.map(|service| service.id));
+        if tables.home_of(name).is_some() || service.is_some_and(|service| service.spec.has_home()) {
+            self.homes.insert(name.to_owned());
+        }
+    }
+
+    /// Marks the groups that a service has left and joined.
+    fn mark_groups(&mut self, difference: &Difference<Service>, tables: &Tables) {
+        let versions = || difference.before.iter().chain(&difference.after).map(|service| &service.spec);
+        let has_home = versions().any(|spec| spec.has_home() || tables.home_of(&spec.name).is_some());
+        if !has_home || difference.before.as_ref().map(|it| &it.spec) == difference.after.as_ref().map(|it| &it.spec) {
+            return;
+        }
+        for spec in versions() {
+            self.homes.insert(spec.name.clone());
+            self.services.extend(Group::around(tables, spec).services().map(|member| member.id));
         }
     }
 
@@ -199,6 +233,7 @@ impl Dirty {
     fn mark_service(&mut self, difference: &Difference<Service>, tables: &Tables) {
         let Some(id) = difference.id(|service| service.id) else { return };
         self.services.insert(id);
+        self.mark_groups(difference, tables);
         let is_updating = |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|it| it.is_updating());
         if is_updating(&difference.before) && !is_updating(&difference.after) {
             // The update kept these tasks beyond the history limit.
@@ -238,6 +273,8 @@ impl Sweep {
                 Self::Services(last) => match tables.service_after(*last) {
                     Some(service) => {
                         dirty.services.insert(service);
+                        let spec = tables.service(service).map(|service| &service.spec);
+                        dirty.homes.extend(spec.filter(|spec| spec.has_home()).map(|spec| spec.name.clone()));
                         (dirty.allocate, dirty.schedule) = (true, true);
                         Self::Slots((service, Slot::FIRST))
                     }

@@ -6,9 +6,9 @@ pub(crate) mod tasks;
 use std::fmt;
 
 use shoal_proto::model::{
-    AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, Move, MoveId, NetworkAttachment, NodeId, NodeState,
-    Protection, ProtectionId, Publication, ReleaseFailure, RevisionId, Service, ServiceId, TaskId, TaskReason,
-    TaskState, Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord, VolumeRecordId,
+    AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, Home, HomeId, Move, MoveId, NetworkAttachment,
+    NodeId, NodeState, Protection, ProtectionId, Publication, ReleaseFailure, RevisionId, Service, ServiceId, TaskId,
+    TaskReason, TaskState, Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord, VolumeRecordId,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -157,6 +157,11 @@ pub enum Step {
     DeleteVolumeRecord {
         id: VolumeRecordId,
     },
+    /// Creates or replaces the home of the service that it names, whatever its ID.
+    SetHome(Box<Home>),
+    DeleteHome {
+        id: HomeId,
+    },
     /// Lets a service that waited for its dependencies start or replace tasks.
     EndHold {
         service: ServiceId,
@@ -294,6 +299,8 @@ impl fmt::Display for Step {
                 write!(out, "set volume {} on {} current={}", record.name, record.node, record.is_current)
             }
             Step::DeleteVolumeRecord { id } => write!(out, "delete volume record {id}"),
+            Step::SetHome(home) => write!(out, "set home of {} to {}", home.service, home.node),
+            Step::DeleteHome { id } => write!(out, "delete home {id}"),
             Step::EndHold { service } => write!(out, "end the hold of {service}"),
             Step::DeleteService { service } => write!(out, "delete service {service}"),
             Step::SetService(service) => write!(out, "set service {}", service.id),

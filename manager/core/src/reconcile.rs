@@ -13,6 +13,7 @@ mod execute;
 pub mod failure_detector;
 pub mod global;
 pub(crate) mod holds;
+pub(crate) mod homes;
 pub mod job;
 pub mod leader_cache;
 pub mod liveness;

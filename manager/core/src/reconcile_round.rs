@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Move, NodeId, Service, ServiceId, ServiceMode, Timestamp, Volume, VolumeId};
 
 use crate::dirty::Dirty;
@@ -15,7 +15,7 @@ use crate::plan::Plan;
 use crate::reconcile::allocator::{self, AllocatorCursor};
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::{
-    constraint_enforcer, cron, global, holds, job, reaper, replicated, restart, scheduler, update, volumes,
+    constraint_enforcer, cron, global, holds, homes, job, reaper, replicated, restart, scheduler, update, volumes,
 };
 use crate::store::{SlotKey, Tables};
 use crate::volumes::{changes, reports, upgrade};
@@ -90,6 +90,7 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
     }
     dirty.moves = false;
     reconcile_moves(target)?;
+    reconcile_homes(target, std::mem::take(&mut dirty.homes), needs_scheduling)?;
     // Release before scheduling and unpublish after it, so that a volume stays on its node for a replacement task
     // there.
     let changed_volumes = std::mem::take(&mut dirty.volumes);
@@ -121,6 +122,7 @@ pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: SortedS
         }
     }
     run_allocator(target, allocator::decide_tasks)?;
+    reconcile_homes(target, SortedSet::new(), true)?;
     loop {
         let waiting = |target: &F| target.tables().unplaced_tasks().filter(|task| task.has_cluster_volumes()).count();
         let (before, plan) = (waiting(target), scheduler::decide(target.tables(), target.cache(), target.now()));
@@ -140,6 +142,24 @@ fn reconcile_volume_records<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirt
     }
     while let Some(node) = dirty.volume_nodes.pop_first() {
         let plan = reports::decide(target.tables(), &target.cache().volumes, node);
+        target.perform(plan)?;
+    }
+    Ok(())
+}
+
+/// Reconciles the homes of these services, and of those whose tasks are about to be scheduled. They are decided one by
+/// one, so that the members of a group get the same.
+fn reconcile_homes<F: ReconcileTarget>(
+    target: &mut F,
+    changed: SortedSet<String>,
+    schedules: bool,
+) -> Result<(), F::Stop> {
+    let mut services = if schedules { homes::unassigned(target.tables()) } else { SortedMap::new() };
+    for name in changed {
+        services.entry(name).or_default();
+    }
+    for (name, waiting) in services {
+        let plan = homes::decide(target.tables(), &target.cache().volumes, &name, &waiting);
         target.perform(plan)?;
     }
     Ok(())

@@ -11,6 +11,7 @@ mod apply;
 pub(crate) mod canary;
 pub(crate) mod direct;
 pub(crate) mod history;
+mod homes;
 pub(crate) mod one_off;
 mod progress;
 pub(crate) mod services;

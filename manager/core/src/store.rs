@@ -8,6 +8,7 @@
 mod change;
 mod command;
 mod cow_map;
+mod homes;
 mod index;
 mod kinds;
 pub(crate) mod mounts;

@@ -6,6 +6,8 @@
 
 pub(crate) mod advice;
 pub(crate) mod changes;
+pub(crate) mod evidence;
+pub(crate) mod groups;
 pub(crate) mod identity;
 pub(crate) mod protected;
 pub(crate) mod records;

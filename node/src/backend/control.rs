@@ -8,9 +8,9 @@ use shoal_collections::SortedMap;
 use shoal_manager::{LogLines, ManagerHandle, Tables, check_request_version, needs_version_check};
 use shoal_proto::model::{
     Actor, ActorKind, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, ErrorCode,
-    Forecast, HostVerification, Id, LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView, ProtectionView,
-    RevisionView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView,
-    Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter, UserId, UserKey, Volume, VolumeOperation,
+    Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView,
+    ProtectionView, RevisionView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId,
+    ServiceView, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter, UserId, UserKey, Volume, VolumeOperation,
     VolumeRecordView, VolumeSpec, WhatIf,
 };
 use shoal_syntax::access::Right;
@@ -233,6 +233,16 @@ impl ControlClient {
     /// Returns the notes for the user.
     pub(super) async fn forget_volume(&self, name: &str, node: &str) -> Result<Vec<String>, ApiError> {
         let request = ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() };
+        call!(self, request, ControlReply::VolumeForgotten { notes } => notes)
+    }
+
+    pub(super) async fn homes(&self, stack: &str) -> Result<Vec<HomeView>, ApiError> {
+        call!(self, ControlRequest::ListHomes { stack: stack.to_owned() }, ControlReply::Homes(views) => views)
+    }
+
+    /// Returns the notes for the user.
+    pub(super) async fn forget_home(&self, service: &str, node: &str) -> Result<Vec<String>, ApiError> {
+        let request = ControlRequest::ForgetHome { service: service.to_owned(), node: node.to_owned() };
         call!(self, request, ControlReply::VolumeForgotten { notes } => notes)
     }
 

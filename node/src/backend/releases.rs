@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use shoal_api::types::{
-    NetworkCreateRequest, OneOffSpec, ReleaseOptions, ReleaseRequest, ReleaseService, Revision, RollbackRequest,
+    Home, NetworkCreateRequest, OneOffSpec, ReleaseOptions, ReleaseRequest, ReleaseService, Revision, RollbackRequest,
+    VolumeForgetResponse,
 };
 use shoal_api::{ApiError, Caller, ErrorKind, ReleaseBackend, RunGuard};
 use shoal_async_trait::async_trait;
@@ -32,11 +33,11 @@ pub(super) struct Releases {
 #[async_trait]
 impl ReleaseBackend for Releases {
     async fn release(&self, stack: &str, request: ReleaseRequest) -> Result<Revision, ApiError> {
-        let ReleaseRequest { options, services, networks, secrets, configs, prune, keep } = request;
+        let ReleaseRequest { options, services, networks, secrets, configs, prune, keep, external_volumes } = request;
         if services.is_empty() {
             return Err(ApiError::invalid_parameter("the release has no services: list them in Services"));
         }
-        let mut specs = StackSpecs { prune: prune.then_some(keep), ..StackSpecs::default() };
+        let mut specs = StackSpecs { prune: prune.then_some(keep), external_volumes, ..StackSpecs::default() };
         for network in networks {
             specs.networks.push(self.stack_network(network)?);
         }
@@ -76,6 +77,14 @@ impl ReleaseBackend for Releases {
 
     async fn remove_revisions(&self, stack: &str) -> Result<(), ApiError> {
         self.swarm.control()?.execute(ControlRequest::RemoveRevisions { stack: stack.to_owned() }).await
+    }
+
+    async fn homes(&self, stack: &str) -> Result<Vec<Home>, ApiError> {
+        Ok(self.swarm.control()?.homes(stack).await?.into_iter().map(convert::api_home).collect())
+    }
+
+    async fn forget_home(&self, service: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
+        Ok(VolumeForgetResponse { notes: self.swarm.control()?.forget_home(service, node).await? })
     }
 
     async fn create_one_off(&self, service: &str, spec: OneOffSpec) -> Result<(String, RunGuard), ApiError> {

@@ -50,6 +50,7 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         Change::StackRevision(_)
         | Change::RevisionEntry(_)
         | Change::Certificate(_)
+        | Change::Home(_)
         | Change::User(_)
         | Change::StackPolicy(_) => None,
         Change::Protection(difference) => unprotected_event(difference, now).or_else(|| protection_event(difference)),

@@ -6,7 +6,7 @@ use serde_json::Value;
 use shoal_api::types::{self, FieldChange, OneOffSpec, ReleaseOptions};
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
-    DEPENDS_ON, EntryStage, GivenParts, OneOff, ReleasePolicy, RevisionEntry, RevisionOrigin, RevisionState,
+    DEPENDS_ON, EntryStage, GivenParts, HomeView, OneOff, ReleasePolicy, RevisionEntry, RevisionOrigin, RevisionState,
     RevisionView, ServiceSpec,
 };
 use shoal_syntax::label::SCHEDULE;
@@ -32,7 +32,7 @@ pub fn one_off(spec: OneOffSpec) -> OneOff {
 
 #[must_use]
 pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
-    let RevisionView { revision, entries, networks, actions, warnings } = view;
+    let RevisionView { revision, entries, networks, actions, warnings, homes } = view;
     let ran_job = |entry: &RevisionEntry| {
         let is_job = entry.after.as_ref().is_some_and(|spec| spec.mode.is_job() && !spec.labels.contains_key(SCHEDULE));
         (is_job && entry.is_applied()) || (!entry.hooks.is_empty() && entry.stage != EntryStage::Waiting)
@@ -84,6 +84,19 @@ pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
         services: entries.into_iter().map(service).collect(),
         actions,
         warnings,
+        homes: homes.into_iter().map(api_home).collect(),
+    }
+}
+
+#[must_use]
+pub fn api_home(view: HomeView) -> types::Home {
+    let HomeView { home, is_node_removed } = view;
+    types::Home {
+        service: home.service,
+        node_id: home.node.to_string(),
+        hostname: home.hostname,
+        node_removed: is_node_removed,
+        paths: home.paths,
     }
 }
 

@@ -18,6 +18,7 @@ pub(super) fn reason(task: &Task) -> Option<&'static str> {
         TaskReason::HostPort => "host_port",
         TaskReason::MaxReplicas => "max_replicas",
         TaskReason::ClusterVolume | TaskReason::LocalVolume => "volume",
+        TaskReason::Home | TaskReason::NoHome => "home",
         TaskReason::AtMostOne | TaskReason::Evicted | TaskReason::Moved | TaskReason::Unknown => "unknown",
     })
 }

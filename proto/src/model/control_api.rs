@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AccessRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec, CronStatus, CsiVolume, ErrorCode,
-    Forecast, HostVerification, MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff,
-    ProtectionRequest, ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId,
-    SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Survival, Task,
-    TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome,
-    VolumeRecordView, VolumeSpec, WhatIf,
+    Forecast, HomeView, HostVerification, MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId,
+    NodeSpec, OneOff, ProtectionRequest, ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig,
+    SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec,
+    Survival, Task, TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation,
+    VolumeOutcome, VolumeRecordView, VolumeSpec, WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -122,6 +122,10 @@ pub enum ControlRequest {
     ListVolumeRecords,
     /// Drops the records of a local volume on a node, which may have been removed. Reply: `VolumeForgotten`.
     ForgetVolume { name: String, node: Reference },
+    /// Reply: `Homes`.
+    ListHomes { stack: String },
+    /// Drops the home of a service and its group, which must be on this node. Reply: `VolumeForgotten`.
+    ForgetHome { service: String, node: Reference },
     /// Admits a revision of a stack. If nothing would change, the reply's revision is not stored. Reply: `Revisions`.
     Release { release: Box<Release> },
     /// Like `Release`, but changes nothing.
@@ -237,6 +241,8 @@ pub enum ControlReply {
     Move(Box<MoveView>),
     /// Sorted by volume, node and user.
     VolumeRecords(Vec<VolumeRecordView>),
+    /// Sorted by service.
+    Homes(Vec<HomeView>),
     /// The notes say which copy each slot gets instead.
     VolumeForgotten {
         notes: Vec<String>,

@@ -161,6 +161,8 @@ identifiers! {
     VolumeId,
     /// Identifies a record of a local volume.
     VolumeRecordId,
+    /// Identifies the record of a service's home node.
+    HomeId,
     /// Identifies the record of a slot's backups and standby copy.
     ProtectionId,
     /// Identifies a data job, or a copy that data jobs create. Never reused.

@@ -10,8 +10,8 @@ use shoal_collections::SortedMap;
 use shoal_syntax::label::{self, DEPENDS_ON, LabelError, ONE_OFF_OF};
 
 use super::{
-    Meta, NetworkSpec, RevisionEntryId, RevisionId, SecretOrConfigKind, SecretOrConfigSpec, ServiceId, ServiceSpec,
-    TaskId, Timestamp,
+    HomeView, Meta, NetworkSpec, RevisionEntryId, RevisionId, SecretOrConfigKind, SecretOrConfigSpec, ServiceId,
+    ServiceSpec, TaskId, Timestamp,
 };
 
 /// Names the stack that an object belongs to.
@@ -166,6 +166,9 @@ pub struct StackSpecs {
     pub services: Vec<(ServiceSpec, Vec<OneOff>)>,
     /// Removes the stack's other services, except for those named here.
     pub prune: Option<Vec<String>>,
+    /// The volumes that must exist on some node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub external_volumes: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -178,6 +181,9 @@ pub struct RevisionView {
     /// The names of the networks in the specs, by ID.
     pub networks: SortedMap<String, String>,
     pub warnings: Vec<String>,
+    /// In the reply to a release: the homes of the stack's services.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub homes: Vec<HomeView>,
 }
 
 /// What a service waits for in another.

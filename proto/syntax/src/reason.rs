@@ -25,6 +25,10 @@ pub enum TaskReason {
     ClusterVolume,
     /// It waits for its local volumes: for their node, or for a move, a restore or another task to release them.
     LocalVolume,
+    /// It has no local volumes, and waits for the home node of its group.
+    Home,
+    /// No node can be the home of its group, because their data is on several nodes or none can run them all.
+    NoHome,
     /// It waits until the previous task of its at-most-one service is known to have stopped.
     AtMostOne,
     /// It is being replaced because its node no longer meets its constraints or reservations.

@@ -86,6 +86,7 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
             .retain(|service| tables.service_named(&service.name).is_none_or(|it| sees(&it.spec.labels))),
         // The API shows no values from the specs in revisions. The others are public, or their request was checked.
         ControlReply::Revisions(_)
+        | ControlReply::Homes(_)
         | ControlReply::Done
         | ControlReply::Nodes(_)
         | ControlReply::Node(_)

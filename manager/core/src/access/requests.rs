@@ -112,6 +112,7 @@ impl Check<'_> {
             | Request::ListVolumeOperations
             | Request::ReportVolume { .. }
             | Request::ForgetVolume { .. }
+            | Request::ForgetHome { .. }
             | Request::DrainWithVolumes { .. }
             | Request::CreateMove { subject: MoveRequest::Container { .. }, .. }
             | Request::PutCertificate { .. }
@@ -136,7 +137,7 @@ impl Check<'_> {
             Request::Plan { what_if } => self.plan(what_if),
             Request::PromoteService { reference, version: _ } => self.promote(find_service(tables, reference)?),
             Request::Release { release } | Request::CheckRelease { release } => self.release(release),
-            Request::ListRevisions { stack, .. } => self.stack(Right::View, stack),
+            Request::ListRevisions { stack, .. } | Request::ListHomes { stack } => self.stack(Right::View, stack),
             Request::RemoveRevisions { stack } => self.stack(Right::Deploy, stack),
             Request::CreateNetwork { spec } => {
                 self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.network(spec))
@@ -312,7 +313,14 @@ impl Check<'_> {
     fn release(&self, release: &mut Release) -> Checked {
         let Release { stack, target, id: _, policy: _ } = release;
         self.stack(Right::Deploy, stack)?;
-        if let ReleaseTarget::Specs(StackSpecs { networks, secrets_and_configs, services, prune: _ }) = target {
+        if let ReleaseTarget::Specs(StackSpecs {
+            networks,
+            secrets_and_configs,
+            services,
+            prune: _,
+            external_volumes: _,
+        }) = target
+        {
             self.allowed(stack, |list| {
                 networks.iter().for_each(|spec| list.network(spec));
                 secrets_and_configs.iter().for_each(|(kind, spec)| list.secret_or_config(*kind, spec));

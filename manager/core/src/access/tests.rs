@@ -78,7 +78,7 @@ impl Swarm {
     }
 
     fn apply(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
-        write(&mut self.0, &mut self.1, &Default::default(), request)
+        write(&mut self.0, &mut self.1, &Default::default(), &Default::default(), request)
     }
 
     fn allow(&mut self, text: &str) -> Result<ControlReply, ControlError> {

@@ -5,7 +5,7 @@ use shoal_proto::model::{
     AT_MOST_ONE, ControlError, ControlErrorKind, EndpointOptions, NetworkDriver, PublishMode, Service, ServiceId,
     ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use shoal_syntax::label::{RESCHEDULE_AFTER, SCHEDULE};
+use shoal_syntax::label::{HOME, RESCHEDULE_AFTER, SCHEDULE};
 
 use super::Problems;
 use super::control_characters::check_control_characters;
@@ -34,6 +34,9 @@ pub(crate) fn check_service(
     check_schedule(spec, &mut problems);
     check_at_most_one(spec, &mut problems);
     check_reschedule_after(spec, &mut problems);
+    problems.add_if(spec.mode.is_global() && spec.labels.get(HOME).is_some_and(|value| value == "true"), || {
+        format!("label {HOME}=true keeps a service on one node, but a global service runs on all: remove the label")
+    });
     problems.0.extend(check_watched_tag(spec).err().map(String::from));
     check_update("update", &spec.update, &mut problems);
     check_update("rollback", &spec.rollback, &mut problems);

@@ -21,6 +21,8 @@ use crate::reconcile::volumes;
 use crate::releases::{admit, view};
 use crate::store::Tables;
 use crate::traffic::controller::Controller;
+use crate::volumes::groups;
+use crate::volumes::reports::ReportedVolumes;
 use crate::{backups, moves};
 
 /// Returns whether `Reader` serves the request.
@@ -42,6 +44,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ListVolumes
         | Request::ListVolumeOperations
         | Request::ListVolumeRecords
+        | Request::ListHomes { .. }
         | Request::ListMoves
         | Request::ListProtections { .. }
         | Request::CheckRelease { .. }
@@ -66,6 +69,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::RemoveVolume { .. }
         | Request::ReportVolume { .. }
         | Request::ForgetVolume { .. }
+        | Request::ForgetHome { .. }
         | Request::CreateMove { .. }
         | Request::Protect { .. }
         | Request::Access { .. }
@@ -89,6 +93,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) tables: &'a Tables,
     pub(crate) members: &'a MembersView,
     pub(crate) moves: &'a ReportedMoves,
+    pub(crate) volumes: &'a ReportedVolumes,
     pub(crate) data_jobs: &'a DataJobReports,
     pub(crate) traffic: &'a Controller,
     pub(crate) now: Timestamp,
@@ -151,7 +156,8 @@ impl Reader<'_> {
                 ControlReply::VolumeOperations(volumes::controller_operations(tables))
             }
             ControlRequest::ListVolumeRecords => ControlReply::VolumeRecords(volume_records::list(tables)),
-            ControlRequest::CheckRelease { release } => admit::check(tables, self.now, release)?,
+            ControlRequest::ListHomes { stack } => ControlReply::Homes(groups::list(tables, stack)),
+            ControlRequest::CheckRelease { release } => admit::check(tables, self.volumes, self.now, release)?,
             ControlRequest::ListRevisions { stack, number } => {
                 view::list(tables, &|service| self.traffic.with_evidence(service), stack, *number)?
             }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{
-    Availability, ControlError, ControlErrorKind, ControlReply, NodeId, NodeState, Task, TaskState, VolumeFault,
-    VolumeRecord, VolumeRecordView, WaitForVolumes,
+    Availability, ControlError, ControlErrorKind, ControlReply, NodeId, NodeState, VolumeFault, VolumeRecord,
+    VolumeRecordView, WaitForVolumes,
 };
 use shoal_syntax::label::STANDBY;
 
@@ -16,7 +16,7 @@ use crate::plan::Step;
 use crate::predicates::is_live;
 use crate::random::Random;
 use crate::reconcile::execute_all;
-use crate::store::{PendingState, Slot, Tables};
+use crate::store::{PendingState, Tables};
 use crate::volumes::reports::is_being_moved;
 use crate::volumes::waiting::wait_policy;
 use crate::volumes::{advice, changes, records};
@@ -108,7 +108,7 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
         if is_serving && !has_fault && changes::earlier_copy(tables, record).is_none() {
             return Err(format!("task {} uses it: scale the service down, or drain the node", task.name()));
         }
-        steps.extend(replace(tables, task));
+        steps.extend(changes::replace(tables, task));
     }
     Ok(steps)
 }
@@ -116,17 +116,6 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
 fn is_replaced(tables: &Tables, record: &VolumeRecord) -> bool {
     let is_up = tables.node(record.node).is_some_and(|node| node.status.state == NodeState::Ready);
     is_up && record.is_current && record.fault == Some(VolumeFault::Replaced)
-}
-
-fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
-    let slot = Slot::of(task);
-    let mut steps = vec![Step::SetDesired { task: task.id, state: TaskState::Shutdown }];
-    let has_successor =
-        tables.slot_tasks((task.service, slot)).iter().any(|other| other.id != task.id && is_live(other));
-    if task.slot > 0 && !has_successor {
-        steps.push(Step::Create { service: task.service, slot, run: task.job_iteration, desired: TaskState::Ready });
-    }
-    steps
 }
 
 /// Says which copy the slot gets instead of a current one that was forgotten.

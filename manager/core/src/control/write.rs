@@ -5,7 +5,7 @@ use shoal_proto::model::{
     NodeSpec, Role, Rotation, Version,
 };
 
-use super::{volume_records, volumes};
+use super::{homes, volume_records, volumes};
 use crate::access::users;
 use crate::admission::{
     check_at_most_one_tasks, check_cluster_update, check_network_removal, check_node_removal, check_node_update,
@@ -18,6 +18,7 @@ use crate::reconcile::membership::MembersView;
 use crate::releases::{admit, direct, history, one_off, services};
 use crate::store::{PendingState, required};
 use crate::versions::{check_managers, check_new_manager, in_use};
+use crate::volumes::reports::ReportedVolumes;
 use crate::{ObjectKey, backups, moves};
 
 /// Validates and applies a write request.
@@ -25,11 +26,12 @@ pub(crate) fn write(
     pending_state: &mut PendingState,
     random: &mut Random,
     members: &MembersView,
+    reports: &ReportedVolumes,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
     let (in_use, required) = (in_use(pending_state.tables()), required::for_request(&request));
     check_managers(pending_state.tables(), in_use, required)?;
-    let reply = apply(pending_state, random, members, request)?;
+    let reply = apply(pending_state, random, members, reports, request)?;
     // Keep older nodes from becoming managers, even if they could decode what the request wrote.
     if required > in_use {
         pending_state.change_cluster(|cluster| cluster.format_version = required);
@@ -41,6 +43,7 @@ fn apply(
     pending_state: &mut PendingState,
     random: &mut Random,
     members: &MembersView,
+    reports: &ReportedVolumes,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
     match request {
@@ -83,11 +86,12 @@ fn apply(
             moves::requests::cancel(pending_state, random, &reference, force)
         }
         ControlRequest::ForgetVolume { name, node } => volume_records::forget(pending_state, random, &name, &node),
+        ControlRequest::ForgetHome { service, node } => homes::forget(pending_state, random, &service, &node),
         ControlRequest::Protect { reference, request } => {
             backups::requests::apply(pending_state, random, &reference, &request)
         }
         ControlRequest::Access { request } => users::apply(pending_state, random, *request),
-        ControlRequest::Release { release } => admit::release(pending_state, random, &release),
+        ControlRequest::Release { release } => admit::release(pending_state, random, reports, &release),
         ControlRequest::RunTask { reference, suffix, one_off } => {
             let parent = find_service(pending_state.tables(), &reference)?.clone();
             one_off::create_waiting(pending_state, random, parent.stable_spec().0, &suffix, &one_off)

@@ -179,12 +179,12 @@ fn assigned_tasks(tables: &Tables, id: ServiceId) -> impl Iterator<Item = &Task>
     tables.service_tasks(id).map(AsRef::as_ref).filter(move |task| is_live(task) && host(tables, task).is_some())
 }
 
-/// Lists the local volumes of services whose data is only on these nodes, each as `VOLUME of TASK`.
+/// Lists the data that services have only on these nodes, as `VOLUME of TASK` and `PATH of SERVICE`.
 #[must_use]
 pub fn local_volumes_on(tables: &Tables, lost: &SortedSet<NodeId>) -> Vec<String> {
     let mut data = records::service_data_on(tables, lost);
     data.retain(|record| risk::recovery(tables, record, lost).is_none());
-    advice::volume_list(tables, &data)
+    [advice::volume_list(tables, &data), advice::path_list(tables, lost)].concat()
 }
 
 fn recoverable_volumes(tables: &Tables, lost: &SortedSet<NodeId>) -> Vec<String> {

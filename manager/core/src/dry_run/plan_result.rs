@@ -26,7 +26,7 @@ use crate::reconcile::membership::MembersView;
 use crate::reconcile::migration::is_paused;
 use crate::releases::canary;
 use crate::store::{Slot, Tables};
-use crate::volumes::advice::volume_list;
+use crate::volumes::advice::{path_list, volume_list};
 use crate::volumes::records::{self, Records};
 
 /// A change that is being simulated in a sandbox.
@@ -168,12 +168,15 @@ fn evacuation_warnings(tables: &Tables, what_if: &WhatIf) -> Result<Vec<String>,
              shoal node update --availability drain --move-volumes NODE"
         )
     });
+    let paths = path_list(tables, &nodes).join(", ");
+    let paths =
+        (!paths.is_empty()).then(|| format!("these host paths stay on their host, and no move copies them: {paths}"));
     let runs_on_nodes = |service: &Service| nodes.iter().any(|node| tables.active_on(service.id, *node) > 0);
     let paused = tables.services().filter(|service| is_paused(service) && runs_on_nodes(service)).map(|service| {
         let name = &service.spec.name;
         format!("the update of {name} is paused, and tasks that move get the version that failed: roll it back first")
     });
-    Ok(data.into_iter().chain(paused).collect())
+    Ok(data.into_iter().chain(paths).chain(paused).collect())
 }
 
 /// Applies the change with the same validation as a real request. Returns notes for the user.
@@ -205,7 +208,7 @@ fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Resu
         let node = find_node(sandbox.tables(), reference)?;
         let spec = NodeSpec { availability, ..node.spec.clone() };
         let request = ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec };
-        write(&mut sandbox.pending_state, &mut sandbox.random, members, request)?;
+        write(&mut sandbox.pending_state, &mut sandbox.random, members, &Default::default(), request)?;
     }
     let lost = find_nodes(sandbox.tables(), what_if.lose.iter())?;
     let quorum = Quorum::without(sandbox.tables(), members, &lost);
@@ -235,7 +238,7 @@ fn apply_spec(sandbox: &mut Sandbox, spec: &ServiceSpec, members: &MembersView) 
             (request, format!("service {name} is updated"))
         }
     };
-    write(&mut sandbox.pending_state, &mut sandbox.random, members, request)?;
+    write(&mut sandbox.pending_state, &mut sandbox.random, members, &Default::default(), request)?;
     Ok(note)
 }
 

@@ -158,6 +158,7 @@ fn recent_failure_note(tables: &Tables, service: &Service, now: Timestamp) -> Op
 
 fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> Vec<String> {
     let mut notes = advice::problems_of(tables, service);
+    notes.extend(advice::home_note(tables, service));
     notes.extend(crate::backups::view::notes(tables, service, now));
     if service.is_held {
         notes.push(match dependencies(tables, &service.spec) {

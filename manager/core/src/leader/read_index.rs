@@ -107,6 +107,7 @@ impl LeaderState {
             tables,
             members,
             moves: &self.cache.moves,
+            volumes: &self.cache.volumes,
             data_jobs: &self.protection.reports,
             traffic: &self.traffic,
             now: self.now,

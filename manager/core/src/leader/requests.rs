@@ -56,7 +56,7 @@ impl LeaderState {
         }
         let awaited = AwaitedChange::for_request(&request, self.pending_state.tables());
         self.pending_state.author = actor.map(|actor| Author { name: actor.name, is_admin: rights.is_none() });
-        let written = control::write(&mut self.pending_state, &mut self.random, members, request);
+        let written = control::write(&mut self.pending_state, &mut self.random, members, &self.cache.volumes, request);
         self.pending_state.author = None;
         match written {
             Ok(reply) => {

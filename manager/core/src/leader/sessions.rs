@@ -119,6 +119,8 @@ impl LeaderState {
             self.cache.volumes.record(self.pending_state.tables(), node, report);
             self.dirty.volume_nodes.insert(node);
             self.dirty.volume_upgrade = true;
+            // The choice of a home may have waited for this report.
+            self.dirty.schedule |= self.pending_state.tables().has_groups();
         }
         rejection
     }

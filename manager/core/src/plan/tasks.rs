@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    GenericResources, Id, Meta, ONE_OFF_OF, PublishMode, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp,
-    Version,
+    GenericResources, Id, Meta, ONE_OFF_OF, PublishMode, ServiceId, ServiceSpec, Task, TaskId, TaskState, TaskStatus,
+    Timestamp, Version,
 };
 
 use super::backoff;
@@ -70,4 +70,15 @@ pub(crate) fn next_task(tables: &Tables, service: ServiceId, service_name: &str,
         failures: 0,
         generic: Default::default(),
     })
+}
+
+/// Returns a task of the first slot with this spec, which its service need not have yet.
+pub(crate) fn sample_task(tables: &Tables, spec: &ServiceSpec) -> Task {
+    let host_ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+    Task {
+        spec: Arc::new(spec.task.clone()),
+        service_labels: spec.labels.clone(),
+        host_ports: host_ports.cloned().collect(),
+        ..next_task(tables, ServiceId::from_random(0), &spec.name, 1)
+    }
 }

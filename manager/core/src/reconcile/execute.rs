@@ -1,8 +1,9 @@
 //! Applies plan steps to the leader's pending state.
 
 use shoal_proto::model::{
-    Cluster, CronState, GenericResources, Meta, Move, NextRootCa, Node, NodeId, NodeState, RootCa, Service, ServiceId,
-    Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp, UpdateReason, UpdateStatus, Version, VolumeRecord,
+    Cluster, CronState, GenericResources, Home, Meta, Move, NextRootCa, Node, NodeId, NodeState, RootCa, Service,
+    ServiceId, Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp, UpdateReason, UpdateStatus, Version,
+    VolumeRecord,
 };
 
 use super::{scale, scheduler};
@@ -24,6 +25,7 @@ pub(crate) fn execute_all(pending: &mut PendingState, random: &mut Random, steps
 /// Applies one step. New tasks get their IDs here.
 pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Step) {
     let now = pending.now();
+    let created = Meta { created_at: now, ..Meta::default() };
     match step {
         Step::Create { service, slot, run, desired } => {
             let id = fresh_id(pending, random);
@@ -47,10 +49,9 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             execute_all(pending, random, with);
         }
         Step::DeleteMove { id } => pending.remove(ObjectKey::Move(id)),
-        Step::CreateVolumeRecord(record) => {
-            let meta = Meta { created_at: now, ..Meta::default() };
-            pending.put(VolumeRecord { id: random.id(), meta, ..*record });
-        }
+        Step::SetHome(home) => put_home(pending, random, *home),
+        Step::DeleteHome { id } => pending.remove(ObjectKey::Home(id)),
+        Step::CreateVolumeRecord(record) => pending.put(VolumeRecord { id: random.id(), meta: created, ..*record }),
         Step::SetVolumeRecord(record) => pending.put(*record),
         Step::DeleteVolumeRecord { id } => pending.remove(ObjectKey::VolumeRecord(id)),
         Step::EndHold { service } => pending.change(service, |service| service.is_held = false),
@@ -144,6 +145,14 @@ fn restore_previous_spec(service: &mut Service, status: UpdateStatus) {
         scale::follow_spec(service, 0);
         service.update_status = Some(UpdateStatus { abandoned_image, ..status.caused_by(reason) });
     }
+}
+
+fn put_home(pending: &mut PendingState, random: &mut Random, home: Home) {
+    let home = match pending.tables().home_of(&home.service) {
+        Some(known) => Home { id: known.id, meta: known.meta, ..home },
+        None => Home { id: random.id(), meta: Meta { created_at: pending.now(), ..Meta::default() }, ..home },
+    };
+    pending.put(home);
 }
 
 /// Replaces a move, and makes the volume records follow it in the same log entry.

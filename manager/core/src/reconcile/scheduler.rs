@@ -9,6 +9,7 @@ mod conflicts;
 mod filter;
 mod filter_reasons;
 mod filter_results;
+mod home;
 mod move_target;
 mod node_set;
 mod rebalance;
@@ -31,10 +32,11 @@ use crate::store::Tables;
 use crate::store::mounts::has_local_volumes;
 
 use node_set::NodeSet;
-use volume_affinity::VolumeAffinity;
+use volume_affinity::{VolumeAffinity, lacks_home};
 
 pub(crate) use conflicts::{capacity_conflict, exclusive_conflict, fits_after};
 pub(crate) use filter_results::evaluate_filters;
+pub(crate) use home::{NoHome, Occasion, can_host, choose_home};
 pub(crate) use move_target::{MoveTargets, rejection};
 pub use rebalance::{is_rebalance_enabled, rebalance};
 pub(crate) use spread::label_value;
@@ -117,9 +119,18 @@ fn place_with_data<'a>(
     taken_over: &mut SortedSet<String>,
     plan: &mut Plan,
 ) -> bool {
+    if lacks_home(tables, task) {
+        return true;
+    }
     let wait = |error: &str, plan: &mut Plan| {
-        // A task without volumes is tied to a node by its bind mounts.
-        let reason = if has_local_volumes(&task.spec) { TaskReason::LocalVolume } else { TaskReason::NodeUnavailable };
+        let reason = if has_local_volumes(&task.spec) {
+            TaskReason::LocalVolume
+        } else if tables.service(task.service).is_some_and(|service| service.spec.has_home()) {
+            TaskReason::Home
+        } else {
+            // Its bind mounts tie it to a node.
+            TaskReason::NodeUnavailable
+        };
         set_error(task, reason, error, plan);
     };
     let data = match VolumeAffinity::for_task(tables, task) {

@@ -12,25 +12,28 @@ use super::apply::{self, Direction};
 use super::canary::UpdateKind;
 use super::services::{create_service, update_service};
 use super::target::{self, Target};
-use super::{advance, direct, history, one_off, view};
+use super::{advance, direct, history, homes, one_off, view};
 use crate::admission::check_all_certificates;
 use crate::limits::REVISION_BYTES;
 use crate::predicates::baseline;
 use crate::random::Random;
 use crate::rotation::{canary_warning, returning_secrets};
 use crate::store::{PendingState, Tables};
+use crate::volumes::reports::ReportedVolumes;
 
 /// Validates a release, stores it and takes its first steps. A repeated request gets the stored revision.
 pub(crate) fn release(
     pending: &mut PendingState,
     random: &mut Random,
+    reports: &ReportedVolumes,
     release: &Release,
 ) -> Result<ControlReply, ControlError> {
     if let Some(known) = pending.tables().revision(release.id) {
         return Ok(ControlReply::Revisions(vec![view::of(pending.tables(), known)]));
     }
-    try_out(pending.fork(), random.clone(), release)?;
+    try_out(pending.fork(), random.clone(), reports, release)?;
     let mut admitted = store(pending, random, release)?;
+    homes::settle(pending, random, reports, release, &mut admitted)?;
     for (entry, _) in &admitted.entries {
         admitted.warnings.extend(create_held(pending, random, entry));
     }
@@ -39,9 +42,14 @@ pub(crate) fn release(
 }
 
 /// Validates a release without storing anything, and returns the revision that it would become.
-pub(crate) fn check(tables: &Tables, now: Timestamp, release: &Release) -> Result<ControlReply, ControlError> {
+pub(crate) fn check(
+    tables: &Tables,
+    reports: &ReportedVolumes,
+    now: Timestamp,
+    release: &Release,
+) -> Result<ControlReply, ControlError> {
     let copy = PendingState::new(tables.clone(), tables.index() + 1, now);
-    Ok(ControlReply::Revisions(vec![try_out(copy, Random::new(Default::default()), release)?]))
+    Ok(ControlReply::Revisions(vec![try_out(copy, Random::new(Default::default()), reports, release)?]))
 }
 
 /// Returns the store with the release's networks, secrets and configs, and the resolved spec of each service and step.
@@ -58,9 +66,15 @@ pub(crate) fn preview_release(tables: &Tables, release: &Release) -> Result<(Tab
 }
 
 /// Applies the whole release to a copy.
-fn try_out(mut copy: PendingState, mut random: Random, release: &Release) -> Result<RevisionView, ControlError> {
+fn try_out(
+    mut copy: PendingState,
+    mut random: Random,
+    reports: &ReportedVolumes,
+    release: &Release,
+) -> Result<RevisionView, ControlError> {
     let before = copy.tables().clone();
-    let admitted = store(&mut copy, &mut random, release)?;
+    let mut admitted = store(&mut copy, &mut random, release)?;
+    homes::settle(&mut copy, &mut random, reports, release, &mut admitted)?;
     let in_service = |name: &str, error: ControlError| ControlError {
         message: format!("service {name}: {}", error.message),
         ..error

@@ -9,7 +9,7 @@ use shoal_proto::model::{
     OneOff, ResourceReservations, RestartCondition, RestartPolicy, STACK_LABEL, Service, ServiceId, ServiceMode,
     ServiceSpec, WAIT_FOR_VOLUMES,
 };
-use shoal_syntax::label::PRIVILEGED;
+use shoal_syntax::label::{HOME, PRIVILEGED};
 
 use super::apply;
 use super::canary::UpdateKind;
@@ -128,7 +128,9 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
         (ONE_OFF_OF.to_owned(), parent.name.clone()),
         (WAIT_FOR_VOLUMES.to_owned(), "always".to_owned()),
     ]);
-    labels.extend(parent.labels.get(CONFINED).map(|value| (CONFINED.to_owned(), value.clone())));
+    for label in [CONFINED, HOME] {
+        labels.extend(parent.labels.get(label).map(|value| (label.to_owned(), value.clone())));
+    }
     labels.extend(parent.stack().map(|stack| (STACK_LABEL.to_owned(), stack.to_owned())));
     ServiceSpec {
         name,

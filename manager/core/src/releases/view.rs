@@ -51,7 +51,14 @@ pub(super) fn of(tables: &Tables, revision: &StackRevision) -> RevisionView {
     let attachments = entries.iter().flat_map(|(entry, _)| entry.specs()).flat_map(|spec| &spec.task.networks);
     let with_name = |target: &String| Some((target.clone(), tables.resolve_network(target)?.spec.name.clone()));
     let networks = attachments.filter_map(|attachment| with_name(&attachment.target)).collect();
-    RevisionView { revision: revision.clone(), entries, networks, actions: Vec::new(), warnings: Vec::new() }
+    RevisionView {
+        revision: revision.clone(),
+        entries,
+        networks,
+        actions: Vec::new(),
+        warnings: Vec::new(),
+        homes: Vec::new(),
+    }
 }
 
 fn status(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> String {

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use shoal_proto::model::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState, Version};
+use shoal_syntax::label::HOME;
 
 use super::cow_map::CowMap;
 use super::mounts::has_local_volumes;
@@ -184,7 +185,15 @@ fn if_bound(task: &Task) -> Option<TaskId> {
 }
 
 fn if_unplaced(task: &Task) -> Option<(bool, ServiceId, Version, u64, TaskId)> {
-    let key = || (!has_local_volumes(&task.spec), task.service, task.spec_version, task.slot, task.id);
+    let key = || {
+        (
+            !has_local_volumes(&task.spec) && !task.service_labels.contains_key(HOME),
+            task.service,
+            task.spec_version,
+            task.slot,
+            task.id,
+        )
+    };
     (awaits_scheduling(task) && task.node.is_none()).then(key)
 }
 

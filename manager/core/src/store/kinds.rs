@@ -65,6 +65,9 @@ macro_rules! with_kinds {
                 list: "protections", get: protection, all: protections, set: set_protection,
                 weight: SERVICE_WEIGHT, order: 5
             }
+            Home(HomeId) {
+                list: "homes", get: home, all: homes, set: set_home, weight: VOLUME_RECORD_WEIGHT, order: 5
+            }
             User(UserId) {
                 list: "users", get: user, all: users, set: set_user,
                 weight: SERVICE_WEIGHT, order: 5

@@ -1,7 +1,11 @@
-//! The local volumes that a task spec mounts, and their names on a node.
+//! What a task spec uses of its node: local volumes with their names there, host paths and other services' namespaces.
+
+use std::path::Path;
 
 use shoal_proto::model::{Mount, MountKind, NodeDescription, NodeId, Task, TaskSpec, VolumeRecord, VolumeStorage};
 use shoal_proto::template::{Budget, Scope, TaskContext, Template};
+use shoal_syntax::label::ANONYMOUS;
+use shoal_syntax::namespaces::Namespaces;
 
 use super::Tables;
 
@@ -81,4 +85,59 @@ pub(crate) fn is_mounted(tables: &Tables, task: &Task, record: &VolumeRecord) ->
 pub(crate) fn volume_name(task: &Task, node: &NodeDescription, source: &str) -> String {
     let expand = |template: Template| template.expand(&TaskContext::new(task, node), &mut Budget::for_spec());
     Template::parse(source, Scope::Spec).and_then(expand).unwrap_or_else(|_| source.to_owned())
+}
+
+/// Returns the mounts of local volumes that have the same name for every task.
+pub(crate) fn shared_volumes(spec: &TaskSpec) -> impl Iterator<Item = LocalMount<'_>> {
+    local_mounts(spec).filter(|mount| !mount.source.contains("{{"))
+}
+
+/// Returns whether the spec mounts a named volume that takes over an anonymous one.
+pub(crate) fn has_anonymous_volume(spec: &TaskSpec) -> bool {
+    spec.container.mounts.iter().any(|mount| match &mount.kind {
+        MountKind::Volume { options, .. } => options.labels.get(ANONYMOUS).is_some_and(|value| value == "true"),
+        _ => false,
+    })
+}
+
+/// Returns the names of the services whose namespaces the tasks join.
+pub(crate) fn namespace_owners(spec: &TaskSpec) -> impl Iterator<Item = &str> {
+    Namespaces::from_labels(&spec.container.labels).unwrap_or_default().services()
+}
+
+/// Each host has its own of these, so they tie a service to no node and to no other service.
+const SYSTEM_PATHS: [&str; 6] = ["/etc/localtime", "/etc/timezone", "/etc/machine-id", "/lib/modules", "/proc", "/sys"];
+
+/// These hold devices and sockets.
+const RUNTIME_PATHS: [&str; 4] = ["/dev", "/run", "/var/run", "/tmp/.X11-unix"];
+
+/// A bind mount.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HostPath<'a> {
+    pub(crate) source: &'a str,
+    pub(crate) is_writable: bool,
+}
+
+/// Returns the spec's bind mounts, except for those of the host's root and its system files.
+pub(crate) fn host_paths(spec: &TaskSpec) -> impl Iterator<Item = HostPath<'_>> {
+    spec.container.mounts.iter().filter_map(|mount| {
+        let MountKind::Bind { source, .. } = &mount.kind else { return None };
+        let is_system = source == "/" || SYSTEM_PATHS.iter().any(|path| Path::new(source).starts_with(path));
+        (!is_system).then_some(HostPath { source, is_writable: !mount.read_only })
+    })
+}
+
+/// Returns the host paths in which tasks may keep data. The managers know a socket or a device only by its name.
+pub(crate) fn data_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
+    let is_runtime = |source: &str| {
+        // Desktops mount removable disks in /run/media.
+        let is_below = |path: &str| Path::new(source).starts_with(path);
+        source.ends_with(".sock") || (RUNTIME_PATHS.into_iter().any(is_below) && !is_below("/run/media"))
+    };
+    host_paths(spec).filter(move |path| path.is_writable && !is_runtime(path.source)).map(|path| path.source)
+}
+
+/// Returns whether two paths are the same, or one is inside the other.
+pub(crate) fn overlap(one: &str, other: &str) -> bool {
+    Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
 }

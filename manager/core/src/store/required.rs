@@ -10,7 +10,7 @@ mod fields;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions, Labels, MountKind,
-    NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings, ReleaseTarget, Resources, Rollback,
+    NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings, Release, ReleaseTarget, Resources, Rollback,
     SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec,
     TmpfsOptions, VolumeSpec, WaitForVolumes,
 };
@@ -33,6 +33,7 @@ const V9: FormatVersion = FormatVersion::V9;
 const V10: FormatVersion = FormatVersion::V10;
 const V11: FormatVersion = FormatVersion::V11;
 const V12: FormatVersion = FormatVersion::V12;
+const V13: FormatVersion = FormatVersion::V13;
 
 /// Returns the newest version in one column of the table of labels, among the labels that apply to the object.
 fn for_rows(labels: &Labels, object: Object, column: fn(&Label) -> u32) -> FormatVersion {
@@ -67,15 +68,10 @@ fn for_swarm_labels(labels: &Labels) -> FormatVersion {
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        Request::ListHomes { .. } | Request::ForgetHome { .. } => V13,
         // An older leader would restore the old secrets.
         Request::UpdateService { rollback: Rollback::KeepSecrets, .. } => V12,
-        Request::Release { release } | Request::CheckRelease { release } if release.policy.keeps_secrets => V12,
-        Request::Release { release } | Request::CheckRelease { release } => match &release.target {
-            ReleaseTarget::Specs(specs) => {
-                specs.services.iter().map(|(spec, _)| for_service_labels(spec)).fold(V7, Ord::max)
-            }
-            ReleaseTarget::Revision(_) => V7,
-        },
+        Request::Release { release } | Request::CheckRelease { release } => for_release(release),
         Request::PromoteService { .. } => V11,
         // An older leader would treat every client as an administrator.
         Request::Access { .. } => V10,
@@ -134,10 +130,18 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     }
 }
 
+fn for_release(release: &Release) -> FormatVersion {
+    let for_policy = if release.policy.keeps_secrets { V12 } else { V7 };
+    let ReleaseTarget::Specs(specs) = &release.target else { return for_policy };
+    let for_volumes = if specs.external_volumes.is_empty() { V7 } else { V13 };
+    specs.services.iter().map(|(spec, _)| for_service_labels(spec)).fold(for_policy.max(for_volumes), Ord::max)
+}
+
 /// The version that a manager needs to apply a write.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
         Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => V11,
+        Write::Home { .. } => V13,
         Write::User { .. } | Write::StackPolicy { .. } => V10,
         Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
         Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
@@ -171,6 +175,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             | ObjectKey::Volume(_) => V1,
             ObjectKey::Move(_) => FormatVersion::V5,
             ObjectKey::VolumeRecord(_) => V6,
+            ObjectKey::Home(_) => V13,
             ObjectKey::Certificate(_) => V8,
             ObjectKey::Protection(_) => V9,
             ObjectKey::User(_) | ObjectKey::StackPolicy(_) => V10,

@@ -9,6 +9,7 @@ use shoal_proto::model::{
 };
 
 use super::cow_map::CowMap;
+use super::homes::Homes;
 use super::index::{Addresses, TaskIndex};
 use super::moves::Moves;
 use super::networks::Networks;
@@ -32,6 +33,7 @@ pub struct Tables {
     networks: Networks,
     pub(super) secrets_and_configs: SecretsAndConfigs,
     pub(super) volumes: Volumes,
+    pub(super) homes: Homes,
     pub(super) moves: Moves,
     pub(super) protections: Protections,
     pub(super) users: Users,
@@ -443,6 +445,7 @@ impl Tables {
         self.routes.set_service(id, service.as_deref());
         self.record_write_time(service.as_ref().map(|service| service.meta));
         let before = self.services.set(id, service.clone());
+        self.homes.set_service(id, before.as_deref(), service.as_deref());
         let addresses = &mut self.task_index.addresses;
         for vip in before.iter().flat_map(|service| &service.endpoint.virtual_ips) {
             addresses.release(vip.network, vip.address.address);

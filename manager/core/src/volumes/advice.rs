@@ -5,17 +5,20 @@ use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{
-    Protection, Service, ServiceMode, Task, VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes,
+    Home, NodeId, Protection, Service, ServiceMode, ServiceSpec, Task, UpdateOrder, VolumeFault, VolumeRecord,
+    WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 use shoal_syntax::human::counted;
+use shoal_syntax::label::SNAPSHOT_BINDS;
 
+use super::groups::{self, Group};
 use super::protected::ProtectedSlot;
 use super::records::{self, host_name, user_name};
 use super::waiting::{chosen_setting, wait_policy};
 use crate::limits::LOSSES_MAX;
 use crate::names::utc;
 use crate::store::Tables;
-use crate::store::mounts::local_mounts;
+use crate::store::mounts::{data_paths, local_mounts};
 
 /// Joins the remedies that apply into one message.
 pub(crate) fn join(remedies: impl IntoIterator<Item = Option<String>>) -> String {
@@ -44,6 +47,11 @@ pub(crate) fn give_up(tables: &Tables, records: &[Arc<VolumeRecord>]) -> String 
     }
     let commands: Vec<String> = records.iter().map(|record| forget_command(tables, record)).collect();
     format!("to lose the data and start with an empty volume: {}", commands.join(", and "))
+}
+
+/// Says how to let a group start without its home.
+pub(crate) fn give_up_home(tables: &Tables, home: &Home) -> String {
+    format!("to start on another node, without any data on this one: {}", groups::forget_command(tables, home))
 }
 
 /// Describes what is wrong with a copy, if anything, and how to resolve that.
@@ -125,6 +133,48 @@ pub(crate) fn creation_warning(tables: &Tables, service: &Service) -> Option<Str
             spec.name
         )
     })
+}
+
+/// Warns about a service whose updates run two tasks on the same data.
+pub(crate) fn overlap_warning(spec: &ServiceSpec) -> Option<String> {
+    let starts_first = [&spec.update, &spec.rollback].iter().any(|config| config.order == UpdateOrder::StartFirst);
+    if !starts_first || spec.mode != (ServiceMode::Replicated { replicas: 1 }) {
+        return None;
+    }
+    let mut data = local_mounts(&spec.task).find(|mount| mount.is_writable).map(|mount| mount.source);
+    if spec.has_home() {
+        data = data.or_else(|| data_paths(&spec.task).next());
+    }
+    Some(format!(
+        "service {} has the order start-first, so two of its tasks write to {} at once during an update, which can \
+         corrupt a database: use stop-first unless the program allows this",
+        spec.name, data?
+    ))
+}
+
+/// Names a service's home, and the others that share it.
+pub(crate) fn home_note(tables: &Tables, service: &Service) -> Option<String> {
+    let home = groups::required_home(tables, service)?;
+    Some(format!("its home is {}{}", groups::host_name(tables, home.node), sharers(tables, &home.service)))
+}
+
+/// Ends a sentence about a service's home with the other members of its group, if it has any.
+pub(crate) fn sharers(tables: &Tables, service: &str) -> String {
+    let Some(mut group) = Group::of(tables, service) else { return String::new() };
+    group.members.retain(|spec| spec.name != service);
+    if group.members.is_empty() { String::new() } else { format!("; it shares that node with {}", group.names()) }
+}
+
+/// Lists the host paths that services have only on these nodes, each as `PATH of SERVICE`.
+pub(crate) fn path_list(tables: &Tables, nodes: &SortedSet<NodeId>) -> Vec<String> {
+    let mut all = SortedSet::new();
+    for home in nodes.iter().flat_map(|node| tables.node_homes(*node)) {
+        let Some(spec) = tables.service_named(&home.service).map(|service| &service.spec) else { continue };
+        if spec.has_home() && !spec.labels.contains_key(SNAPSHOT_BINDS) {
+            all.extend(data_paths(&spec.task).map(|path| format!("{path} of {}", spec.name)));
+        }
+    }
+    all.into_iter().take(LOSSES_MAX).collect()
 }
 
 /// Says how a task whose node is lost can start with a copy of its data.

@@ -13,7 +13,7 @@ use crate::names::node_name;
 use crate::plan::Step;
 use crate::predicates::is_live;
 use crate::store::mounts::{LocalMount, has_local_volumes, is_mounted, local_mounts};
-use crate::store::{SlotKey, Tables};
+use crate::store::{Slot, SlotKey, Tables};
 
 /// Makes the copies on the task's new node current, and marks those that it leaves behind.
 pub(crate) fn for_assignment(tables: &Tables, task: &Task, node: NodeId) -> Vec<Step> {
@@ -126,6 +126,18 @@ pub(crate) fn earlier_copy<'a>(tables: &'a Tables, record: &VolumeRecord) -> Opt
     let user = record.user.as_ref()?;
     let of_slot = tables.slot_volume_records(&user.service_name, user.slot);
     of_slot.filter(|other| other.name == record.name && other.is_left_behind()).max_by_key(|other| other.meta.version)
+}
+
+/// Stops a task, and creates the next one unless its slot has that already.
+pub(crate) fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
+    let slot = Slot::of(task);
+    let mut steps = vec![Step::SetDesired { task: task.id, state: TaskState::Shutdown }];
+    let has_successor =
+        tables.slot_tasks((task.service, slot)).iter().any(|other| other.id != task.id && is_live(other));
+    if task.slot > 0 && !has_successor {
+        steps.push(Step::Create { service: task.service, slot, run: task.job_iteration, desired: TaskState::Ready });
+    }
+    steps
 }
 
 fn set(record: VolumeRecord) -> Step {

@@ -9,7 +9,7 @@ use super::upgrade;
 use crate::names::display_name;
 use crate::plan::tasks::new_task;
 use crate::store::mounts::{has_local_volumes, is_mounted};
-use crate::store::{Slot, Tables};
+use crate::store::{Slot, SlotKey, Tables};
 
 /// A list of volume records.
 pub(crate) type Records = Vec<Arc<VolumeRecord>>;
@@ -92,6 +92,14 @@ pub(crate) fn is_in_use(tables: &Tables, record: &VolumeRecord) -> bool {
 pub(crate) fn tasks_on_copy<'a>(tables: &'a Tables, record: &'a VolumeRecord) -> impl Iterator<Item = &'a Arc<Task>> {
     let is_open = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
     tables.node_tasks(record.node).filter(move |task| is_open(task) && is_mounted(tables, task, record))
+}
+
+/// Returns the slot's last task that has started or is starting.
+pub(crate) fn last_started(tables: &Tables, slot: SlotKey) -> Option<&Arc<Task>> {
+    tables.slot_tasks(slot).into_iter().rfind(|task| {
+        let status = &task.status;
+        status.running_since().is_some() || status.exit.is_some() || status.state == TaskState::Starting
+    })
 }
 
 /// Returns whether the copy is current, and a task may have written to it.

@@ -5,6 +5,7 @@
 //! includes every volume that it created.
 
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Id, Meta, Node, NodeId, NodeState, VolumeRecord, VolumeRecordId, VolumeReport, VolumeStorage,
 };
@@ -39,6 +40,23 @@ impl ReportedVolumes {
     /// Drops a node's report, which may be out of date by the time of its next session.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.reports.remove(&node);
+    }
+
+    /// Returns a node whose report is due. That of a node that is down cannot be waited for.
+    pub(crate) fn missing(&self, tables: &Tables) -> Option<NodeId> {
+        let is_due =
+            |node: &Node| node.status.state != NodeState::Down && node.description.format_version >= FormatVersion::V6;
+        tables.nodes().find(|node| is_due(node) && !self.reports.contains_key(&node.id)).map(|node| node.id)
+    }
+
+    /// Returns the nodes that have reported a volume of this name.
+    pub(crate) fn copies<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (NodeId, VolumeStorage)> {
+        self.reports.iter().filter_map(move |(node, report)| Some((*node, *report.volumes.get(name)?)))
+    }
+
+    /// Returns false if every report proves that its node has no such volume.
+    pub(crate) fn may_have(&self, name: &str) -> bool {
+        self.reports.values().any(|report| !report.lacks(name))
     }
 
     /// Returns the nodes that have reported.

@@ -23,6 +23,9 @@ pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -
     if let Some(own) = setting(&service.spec.labels) {
         return own;
     }
+    if service.spec.has_home() {
+        return WaitForVolumes::Always;
+    }
     // A slot that has its own volume cannot do without it, whatever the swarm's default is.
     let is_per_slot = local_mounts(spec).any(|mount| mount.device.is_none() && mount.source.contains(".Task.Slot"));
     // Sleep frees its room on the node, which must not cost it its data.
@@ -38,6 +41,6 @@ pub(crate) fn may_leave_data(service: &Service) -> bool {
 }
 
 /// Admission refuses an invalid value, but an earlier release stored any label of the swarm.
-fn setting(labels: &Labels) -> Option<WaitForVolumes> {
+pub(super) fn setting(labels: &Labels) -> Option<WaitForVolumes> {
     WaitForVolumes::from_labels(labels).unwrap_or_default()
 }

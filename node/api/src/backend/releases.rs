@@ -3,7 +3,7 @@
 use shoal_async_trait::async_trait;
 
 use crate::ApiError;
-use crate::types::{OneOffSpec, ReleaseRequest, Revision, RollbackRequest};
+use crate::types::{Home, OneOffSpec, ReleaseRequest, Revision, RollbackRequest, VolumeForgetResponse};
 
 /// Dropping it removes the job of a one-off task.
 pub type RunGuard = Box<dyn Send>;
@@ -20,6 +20,12 @@ pub trait ReleaseBackend: Send + Sync + 'static {
 
     /// Drops the history of a stack that has no services.
     async fn remove_revisions(&self, stack: &str) -> Result<(), ApiError>;
+
+    /// Sorted by service.
+    async fn homes(&self, stack: &str) -> Result<Vec<Home>, ApiError>;
+
+    /// Drops the home of a service and its group. The node may have been removed.
+    async fn forget_home(&self, service: &str, node: &str) -> Result<VolumeForgetResponse, ApiError>;
 
     /// Creates a one-off job whose task stays in the state `ready`, and returns the job's ID.
     async fn create_one_off(&self, service: &str, spec: OneOffSpec) -> Result<(String, RunGuard), ApiError>;

@@ -94,6 +94,8 @@ endpoints! {
     DELETE "/shoal/stacks/{name}/revisions" Deploy Stacks => releases::remove;
     GET    "/shoal/stacks/{name}/revisions/{number}" View Stacks => releases::inspect;
     POST   "/shoal/stacks/{name}/rollback" Deploy Stacks => releases::roll_back;
+    GET    "/shoal/stacks/{name}/homes" View Stacks => releases::homes;
+    DELETE "/shoal/services/{id}/home" Administer Swarm => releases::forget_home;
 
     // Secrets and configs
     GET    "/secrets" View Stacks => secrets::list_secrets;

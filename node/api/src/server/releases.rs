@@ -40,6 +40,17 @@ pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
     response::empty(StatusCode::NO_CONTENT)
 }
 
+pub(super) async fn homes(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.releases.homes(call.object()).await?)
+}
+
+pub(super) async fn forget_home(app: &App, call: &Call) -> HandlerResult {
+    match call.params.text("node") {
+        "" => Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the home")),
+        node => response::json(&app.backend.releases.forget_home(call.object(), node).await?),
+    }
+}
+
 /// The response has one line and stays open. The job is removed when the client disconnects.
 pub(super) async fn run(app: &App, call: &Call) -> HandlerResult {
     let spec: OneOffSpec = call.json()?;

@@ -103,8 +103,8 @@ pub use port::{PortConfig, PortProtocol, PublishMode};
 pub use progress::{ErrorDetail, ErrorResponse, IdResponse, ProgressDetail, ProgressMessage, UpperIdResponse};
 pub use protection::{EndedActivity, Protection, RecoveryPoint, RunningActivity, StoredBackup};
 pub use release::{
-    FieldChange, OneOffSpec, ReleaseFailure, ReleaseOptions, ReleaseRequest, ReleaseService, Revision, RevisionService,
-    RevisionState, RollbackRequest,
+    FieldChange, Home, OneOffSpec, ReleaseFailure, ReleaseOptions, ReleaseRequest, ReleaseService, Revision,
+    RevisionService, RevisionState, RollbackRequest,
 };
 pub use resources::{
     DiscreteGenericResource, GenericResource, Limit, NamedGenericResource, ResourceRequirements, Resources,

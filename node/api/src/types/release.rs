@@ -16,6 +16,9 @@ pub struct ReleaseRequest {
     /// Removes the stack's other services, except for those in `keep`.
     pub prune: bool,
     pub keep: Vec<String>,
+    /// The release is refused if a service mounts one of these volumes and no node has it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub external_volumes: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -86,6 +89,23 @@ pub struct Revision {
     /// In the response to a release: what it does to networks, secrets and configs.
     pub actions: Vec<String>,
     pub warnings: Vec<String>,
+    /// In the response to a release: the homes of the stack's services.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub homes: Vec<Home>,
+}
+
+/// An entry of `GET /shoal/stacks/{name}/homes`: the node on which a service runs with its state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Home {
+    /// The service may have been removed.
+    pub service: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub hostname: String,
+    pub node_removed: bool,
+    /// The host paths on that node in which the service keeps data, followed by those of earlier specs, newest first.
+    pub paths: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

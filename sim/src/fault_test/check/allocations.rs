@@ -156,6 +156,7 @@ impl CommittedState {
             | Change::StackRevision(_)
             | Change::RevisionEntry(_)
             | Change::Protection(_)
+            | Change::Home(_)
             | Change::User(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_) => {}
@@ -187,6 +188,7 @@ impl CommittedState {
             | Change::StackRevision(_)
             | Change::RevisionEntry(_)
             | Change::Protection(_)
+            | Change::Home(_)
             | Change::User(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_)

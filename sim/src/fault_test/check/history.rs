@@ -122,6 +122,7 @@ impl History {
             Change::Move(difference) => difference.after.as_deref().map(digest),
             Change::StackRevision(difference) => difference.after.as_deref().map(digest),
             Change::RevisionEntry(difference) => difference.after.as_deref().map(digest),
+            Change::Home(difference) => difference.after.as_deref().map(digest),
             Change::User(difference) => difference.after.as_deref().map(digest),
             Change::StackPolicy(difference) => difference.after.as_deref().map(digest),
             Change::Protection(difference) => difference.after.as_deref().map(digest),

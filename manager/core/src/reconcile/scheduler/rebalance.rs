@@ -98,6 +98,7 @@ fn stable_tasks<'a>(
         is_stable &= first.status.state == TaskState::Running
             && may_start_first(service, &first.spec)
             && !has_data(tables, first)
+            && !service.spec.has_home()
             && !is_presumed_running(tables, service, first)
             && !first.node.is_some_and(|node| is_disconnected(tables, node))
             && is_current(tables, service, first);

@@ -1,15 +1,15 @@
 //! Decides from the volume records where a task with local volumes may run.
 //!
 //! A task goes to the node that has the volumes which its slot has written. If the slot has none, it goes to a copy that
-//! no service uses. `shoal.wait-for-volumes` says whether it waits if that node cannot take it. A move that holds the
-//! slot overrides this: the task may run only on the move's home, even if that is drained.
+//! no service uses. `shoal.wait-for-volumes` says whether it waits if that node cannot take it. A service with a
+//! home runs only there. A move that holds the slot overrides this: the task may run only on the move's home, even if that is drained.
 
 use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{
-    Availability, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, Task, TaskState, UpdateOrder,
-    VolumeRecord, WaitForVolumes,
+    Availability, Home, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, Task, TaskReason,
+    TaskState, UpdateOrder, VolumeRecord, WaitForVolumes,
 };
 use shoal_syntax::label::STANDBY;
 
@@ -20,9 +20,10 @@ use crate::constraint::satisfies_all;
 use crate::limits::VOLUME_RECORDS_MAX;
 use crate::names::{display_name, node_name, task_name};
 use crate::predicates::{ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_live, is_stopped, may_start_first};
-use crate::store::mounts::{has_local_volumes, is_mounted, local_mounts};
+use crate::store::mounts::{has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
-use crate::volumes::advice;
+use crate::volumes::advice::{self, give_up_home};
+use crate::volumes::groups::{self, Group, earlier_home, required_home};
 use crate::volumes::protected::{home_of_binds, lacks_volume};
 use crate::volumes::records::{self, Records};
 use crate::volumes::reports::is_being_moved;
@@ -52,6 +53,15 @@ pub(super) struct DataNode<'a> {
     pub(super) copies: Records,
     /// The move that holds the slot.
     held_by: Option<&'a Move>,
+    tie: Tie<'a>,
+}
+
+/// What ties a task to a node, besides the copies of its volumes.
+#[derive(Debug, Clone, Copy)]
+enum Tie<'a> {
+    Binds,
+    AnonymousVolumes,
+    Home(&'a Home),
 }
 
 impl<'a> VolumeAffinity<'a> {
@@ -67,12 +77,14 @@ impl<'a> VolumeAffinity<'a> {
         if let Some(switch) = switch.filter(|switch| switch.stops_slot()) {
             return *Self::blocked(format!("a {} is replacing its data", switch.activity()), "see shoal backup status");
         }
-        if held_by.is_none() && !has_local_volumes(&task.spec) && home_of_binds(tables, task).is_none() {
+        let has_binds = || home_of_binds(tables, task).or_else(|| earlier_home(tables, task)).is_some();
+        if held_by.is_none() && !service.spec.has_home() && !has_local_volumes(&task.spec) && !has_binds() {
             return Self::Anywhere;
         }
         let search = Search { tables, service, task, policy: wait_policy(tables, service, &task.spec) };
         let found = match held_by {
             Some(holder) => search.at_home_of(holder),
+            None if service.spec.has_home() => search.at_home(),
             None => search.find_data(),
         };
         found.and_then(|found| search.check_start(found)).unwrap_or_else(|blocked| *blocked)
@@ -135,7 +147,12 @@ impl<'a> Search<'a, '_> {
                 VolumeAffinity::blocked(format!("its bind mounts are on the removed node {home}"), self.give_up(&own))
             };
             let node = self.tables.node(home).ok_or_else(removed)?;
-            return Ok(Some(DataNode { node, is_required: true, is_takeover: false, copies: own, held_by: None }));
+            return Ok(Some(DataNode::new(node, own, Tie::Binds)));
+        }
+        if let Some(node) = earlier_home(self.tables, self.task).and_then(|node| self.tables.node(node))
+            && self.will_fit(node)
+        {
+            return Ok(Some(DataNode::new(node, own, Tie::Binds)));
         }
         let unused = self.unused_copies();
         if !unused.is_empty() {
@@ -143,10 +160,69 @@ impl<'a> Search<'a, '_> {
             return Ok(self.newest(unused)?.map(|found| DataNode { is_takeover: true, ..found }));
         }
         self.check_no_standby()?;
+        if let Some(node) = self.node_of_anonymous_volumes() {
+            let is_required = self.waits() || self.will_fit(node);
+            return Ok(Some(DataNode { is_required, ..DataNode::new(node, own, Tie::AnonymousVolumes) }));
+        }
         // Keep the slot's volumes on one node, in case a later spec mounts them together.
         let mut others = records::slot_data(self.tables, self.task);
         others.retain(|copy| self.tables.node(copy.node).is_some());
         Ok(self.newest(others)?.map(|found| DataNode { is_required: false, ..found }))
+    }
+
+    /// Returns the node of the slot's last task, if this one is the first to take its anonymous volumes over.
+    fn node_of_anonymous_volumes(&self) -> Option<&'a Node> {
+        let Self { tables, task, .. } = *self;
+        if !has_anonymous_volume(&task.spec) {
+            return None;
+        }
+        let last = records::last_started(tables, (task.service, Slot::of(task)))?;
+        let node = tables.node(last.node?)?;
+        (!has_anonymous_volume(&last.spec) && satisfies_all(&task.spec.placement.constraints, node)).then_some(node)
+    }
+
+    /// Returns the home of the task's group, once no member runs on another node.
+    fn at_home(&self) -> Found<'a> {
+        let Self { tables, task, .. } = *self;
+        if lacks_home(tables, task) {
+            let (reason, remedy) = task.status.error.split_once("; ").unwrap_or((&task.status.error, ""));
+            return Err(VolumeAffinity::blocked(reason.to_owned(), remedy));
+        }
+        let Some(home) = tables.home_of(&task.service_name) else {
+            return Err(VolumeAffinity::blocked("its home has not been chosen yet".to_owned(), ""));
+        };
+        let Some(node) = tables.node(home.node) else {
+            let reason =
+                format!("its home is the removed node {}{}", home.hostname, advice::sharers(tables, &home.service));
+            let remedy = advice::join([advice::remedy(tables, task), Some(give_up_home(tables, home))]);
+            return Err(VolumeAffinity::blocked(
+                reason,
+                format!("if the host still has the data, join it again first; {remedy}"),
+            ));
+        };
+        let own = records::needed_by(tables, task);
+        // The home is for the service's newest spec, which may mount other volumes.
+        if own.iter().any(|copy| copy.node != node.id) {
+            let reason = format!("{}, but its home is {}", self.locations(&own), display_name(node));
+            return Err(VolumeAffinity::blocked(reason, format!("finish the update; {}", self.give_up(&own))));
+        }
+        if lacks_volume(tables, task) || (own.is_empty() && home_of_binds(tables, task).is_none()) {
+            self.check_no_standby()?;
+        }
+        if let Some(away) = self.member_away_from(node.id) {
+            return Err(VolumeAffinity::blocked(format!("waiting for task {} to stop on another node", away.id), ""));
+        }
+        Ok(Some(DataNode::new(node, own, Tie::Home(home))))
+    }
+
+    /// Returns a task of the group that may still run on an earlier home.
+    fn member_away_from(&self, home: NodeId) -> Option<&'a Arc<Task>> {
+        let tables = self.tables;
+        let group = Group::of(tables, &self.task.service_name)?;
+        let is_released =
+            |service: &&Arc<Service>| groups::awaited_spec(tables, service.spec.stack(), &service.spec.name).is_none();
+        let mut tasks = group.services().filter(is_released).flat_map(|service| tables.service_tasks(service.id));
+        tasks.find(|task| task.node != Some(home) && !is_stopped(tables, task))
     }
 
     /// Returns the node of the copy that was recorded last.
@@ -159,7 +235,7 @@ impl<'a> Search<'a, '_> {
             let remedy = format!("if the host still has the data, join it again first; {}", self.give_up(&copies));
             return Err(VolumeAffinity::blocked(self.locations(&copies), remedy));
         };
-        Ok(Some(DataNode { node, is_required: self.waits(), is_takeover: false, copies, held_by: None }))
+        Ok(Some(DataNode { is_required: self.waits(), ..DataNode::new(node, copies, Tie::Binds) }))
     }
 
     /// Returns the copies that the task may take over. Its constraints choose among them.
@@ -218,17 +294,19 @@ impl<'a> Search<'a, '_> {
             })
     }
 
-    /// Returns the slot's other tasks on the node, and those of removed services that mount one of its volumes.
+    /// Returns the slot's other tasks on the node, and those of removed services that use its data.
     fn earlier_tasks(&self, node: NodeId) -> impl Iterator<Item = &'a Arc<Task>> {
         let Self { tables, task, .. } = *self;
         let names: SortedSet<String> =
             local_mounts(&task.spec).map(|mount| mount.name_on(tables, task, node)).collect();
+        let has_home = self.service.spec.has_home();
         tables.node_tasks(node).filter(move |other| {
             if other.service == task.service {
                 return other.slot == task.slot && other.job_iteration == task.job_iteration;
             }
             tables.service(other.service).is_none()
-                && local_mounts(&other.spec).any(|mount| names.contains(&mount.name_on(tables, other, node)))
+                && (local_mounts(&other.spec).any(|mount| names.contains(&mount.name_on(tables, other, node)))
+                    || (has_home && groups::write_same_data(&task.spec, &other.spec)))
         })
     }
 
@@ -252,7 +330,7 @@ impl<'a> Search<'a, '_> {
             }
             copies = records::slot_data(tables, task);
             copies.retain(|copy| copy.node == node.id);
-            return Ok(Some(DataNode { node, is_required: true, is_takeover: false, copies, held_by: Some(holder) }));
+            return Ok(Some(DataNode { held_by: Some(holder), ..DataNode::new(node, copies, Tie::Binds) }));
         };
         Err(VolumeAffinity::blocked(reason, SEE_MOVES))
     }
@@ -261,7 +339,9 @@ impl<'a> Search<'a, '_> {
     fn check_start(&self, found: Option<DataNode<'a>>) -> Result<VolumeAffinity<'a>, Box<VolumeAffinity<'a>>> {
         let Self { tables, task, .. } = *self;
         let has_record = found.as_ref().is_some_and(|found| found.is_required && !found.is_takeover);
-        if !has_record && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
+        let is_home = found.as_ref().is_some_and(|found| matches!(found.tie, Tie::Home(_)));
+        let is_first = found.as_ref().is_none_or(|found| found.copies.is_empty()) && has_local_volumes(&task.spec);
+        if (!has_record || is_first) && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
             let reason = format!("the swarm has reached its limit of {VOLUME_RECORDS_MAX} volume records");
             return Err(VolumeAffinity::blocked(
                 reason,
@@ -273,7 +353,8 @@ impl<'a> Search<'a, '_> {
         }
         let Some(found) = found else { return Ok(VolumeAffinity::Anywhere) };
         let mounted: Records = found.copies.iter().filter(|copy| is_mounted(tables, task, copy)).cloned().collect();
-        if found.held_by.is_some() || mounted.is_empty() || found.node.status.state == NodeState::Down {
+        let is_shared = is_home || !mounted.is_empty() || matches!(found.tie, Tie::AnonymousVolumes);
+        if found.held_by.is_some() || !is_shared || found.node.status.state == NodeState::Down {
             return Ok(VolumeAffinity::Node(found));
         }
         if mounted.iter().any(|copy| is_being_moved(tables, copy)) {
@@ -283,7 +364,7 @@ impl<'a> Search<'a, '_> {
         if let Some(earlier) = self.earlier_tasks(found.node.id).find(|earlier| self.must_wait_for(earlier)) {
             let is_worth_waiting = accepts_tasks(found.node) && (!is_live(earlier) || self.will_fit(found.node));
             if is_worth_waiting {
-                let reason = format!("{}: waiting for task {} to stop", self.locations(&mounted), earlier.id);
+                let reason = format!("{}: waiting for task {} to stop", found.location(tables, &mounted), earlier.id);
                 return Err(VolumeAffinity::blocked(reason, ""));
             }
         }
@@ -342,7 +423,30 @@ fn locations(tables: &Tables, copies: &Records) -> String {
     Vec::from_iter(all).join(", and ")
 }
 
-impl DataNode<'_> {
+/// Returns whether the reconciler of homes has found none for the task.
+pub(super) fn lacks_home(tables: &Tables, task: &Task) -> bool {
+    task.status.stored_reason == Some(TaskReason::NoHome)
+        && tables.service(task.service).is_some_and(|service| service.spec.has_home())
+        && tables.move_holding(task).is_none()
+}
+
+impl<'a> DataNode<'a> {
+    fn new(node: &'a Node, copies: Records, tie: Tie<'a>) -> Self {
+        Self { node, is_required: true, is_takeover: false, copies, held_by: None, tie }
+    }
+
+    /// Says what the task has on the node.
+    fn location(&self, tables: &Tables, copies: &Records) -> String {
+        let host = display_name(self.node);
+        match self.tie {
+            _ if !copies.is_empty() => locations(tables, copies),
+            _ if self.held_by.is_some() => format!("a move keeps it on {host}"),
+            Tie::Binds => format!("its bind mounts are on {host}"),
+            Tie::AnonymousVolumes => format!("its anonymous volumes are on {host}"),
+            Tie::Home(_) => format!("its home is {host}"),
+        }
+    }
+
     /// Returns whether the task goes to the node despite this rejection. A failed move restarts what it stopped.
     pub(super) fn overrides(&self, reason: &FilterReason<'_>) -> bool {
         self.held_by.is_some() && matches!(reason, FilterReason::Drained | FilterReason::Paused)
@@ -359,11 +463,7 @@ impl DataNode<'_> {
             // The tasks that were placed earlier in this pass are not in the tables yet.
             None => "which cannot run it".to_owned(),
         };
-        match locations(tables, &self.copies).as_str() {
-            "" if self.held_by.is_none() => format!("its bind mounts are on {}, {obstacle}", display_name(self.node)),
-            "" => format!("a move keeps it on {}, {obstacle}", display_name(self.node)),
-            locations => format!("{locations}, {obstacle}"),
-        }
+        format!("{}, {obstacle}{}", self.location(tables, &self.copies), advice::sharers(tables, &task.service_name))
     }
 
     /// Lists every way to start a task that the node has rejected. The one that loses the data comes last.
@@ -374,7 +474,11 @@ impl DataNode<'_> {
         }
         // For a node that is down, the safe remedy has named the copies already.
         let copies = advice::remedy(tables, task).filter(|remedy| !safe.contains(remedy));
-        advice::join([Some(safe), copies, Some(advice::give_up(tables, &self.copies))])
+        let give_up = match self.tie {
+            Tie::Home(home) => give_up_home(tables, home),
+            Tie::Binds | Tie::AnonymousVolumes => advice::give_up(tables, &self.copies),
+        };
+        advice::join([Some(safe), copies, Some(give_up)])
     }
 
     /// Says how to start the task with its data. Fixes that involve another node would lose the data.
@@ -392,7 +496,17 @@ impl DataNode<'_> {
         {
             return format!("wait for {host}; or, {remedy}");
         }
+        let can_move = match self.tie {
+            Tie::Home(home) => Group::of(tables, &home.service).is_some_and(|group| group.paths().is_empty()),
+            Tie::AnonymousVolumes => false,
+            Tie::Binds => true,
+        };
         match rejection {
+            Some(FilterReason::Down) if !can_move && is_assumed_lost(self.node) => {
+                "back up the data, or use shared storage".to_owned()
+            }
+            Some(reason) if !can_move && reason.filter() == PlacementFilter::Ready => reason.remedy(self.node),
+            _ if !can_move => format!("make the task fit on {host}"),
             Some(FilterReason::Down) if is_assumed_lost(self.node) => {
                 format!("back up the data, or use shared storage; before planned work, {move_it}")
             }
@@ -420,5 +534,7 @@ pub(crate) fn is_pinned_by_data(tables: &Tables, service: &Service, task: &Task)
             && records::needed_by(tables, task).iter().any(|copy| Some(copy.node) == task.node)
     };
     matches!(task.status.state, TaskState::Starting | TaskState::Running)
-        && (has_volumes_here() || home_of_binds(tables, task).is_some_and(|home| Some(home) == task.node))
+        && (required_home(tables, service).is_some_and(|home| Some(home.node) == task.node)
+            || has_volumes_here()
+            || home_of_binds(tables, task).is_some_and(|home| Some(home) == task.node))
 }

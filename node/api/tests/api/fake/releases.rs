@@ -1,6 +1,6 @@
 //! Records the requests for revisions and one-off tasks.
 
-use shoal_api::types::{OneOffSpec, ReleaseRequest, Revision, RollbackRequest};
+use shoal_api::types::{Home, OneOffSpec, ReleaseRequest, Revision, RollbackRequest, VolumeForgetResponse};
 use shoal_api::{ApiError, ReleaseBackend, RunGuard};
 use shoal_async_trait::async_trait;
 
@@ -26,6 +26,16 @@ impl ReleaseBackend for Fake {
     async fn remove_revisions(&self, stack: &str) -> Result<(), ApiError> {
         self.record(format!("remove_revisions({stack})"));
         Ok(())
+    }
+
+    async fn homes(&self, stack: &str) -> Result<Vec<Home>, ApiError> {
+        self.record(format!("homes({stack})"));
+        Ok(vec![Home { service: format!("{stack}_db"), paths: vec!["/srv/db".into()], ..Home::default() }])
+    }
+
+    async fn forget_home(&self, service: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
+        self.record(format!("forget_home({service}, {node})"));
+        Ok(VolumeForgetResponse::default())
     }
 
     async fn create_one_off(&self, service: &str, spec: OneOffSpec) -> Result<(String, RunGuard), ApiError> {

@@ -1,0 +1,92 @@
+//! Keeps the home records right, and the tasks of each group on its home. It runs before the scheduler, which only
+//! reads the records.
+
+use std::sync::Arc;
+
+use shoal_collections::SortedMap;
+use shoal_proto::model::{Home, TaskId, TaskReason};
+
+use super::readiness::release_stage;
+use super::scheduler::{NoHome, Occasion, choose_home};
+use crate::names::truncate_middle;
+use crate::plan::{Plan, Step};
+use crate::predicates::is_live;
+use crate::store::{Tables, occupies};
+use crate::volumes::changes;
+use crate::volumes::groups::{Group, awaited_spec, required_home};
+use crate::volumes::reports::ReportedVolumes;
+
+/// Returns the tasks that need a home, by the name of their service. A move places the tasks that it holds.
+pub(crate) fn unassigned(tables: &Tables) -> SortedMap<String, Vec<TaskId>> {
+    let mut waiting: SortedMap<String, Vec<TaskId>> = SortedMap::new();
+    if !tables.has_groups() && tables.home_count() == 0 {
+        return waiting;
+    }
+    for task in tables.unassigned_tasks() {
+        let has_home = tables.service(task.service).is_some_and(|service| service.spec.has_home());
+        if has_home && tables.move_holding(task).is_none() {
+            waiting.entry(task.service_name.clone()).or_default().push(task.id);
+        }
+    }
+    waiting
+}
+
+/// Records the home of a service's group, or tells its `waiting` tasks why it has none.
+pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, waiting: &[TaskId]) -> Plan {
+    let mut plan = Plan::default();
+    let home = tables.home_of(name);
+    // A release creates a service late if it takes over another's port.
+    let awaited = || Some(Group::around(tables, awaited_spec(tables, Some(&home?.stack), name)?));
+    let Some(group) = Group::of(tables, name).or_else(awaited) else {
+        plan.steps.extend(home.filter(|home| is_obsolete(tables, home)).map(|home| Step::DeleteHome { id: home.id }));
+        return plan;
+    };
+    let has_tasks = group.services().any(|service| tables.nodes_with(service.id).next().is_some());
+    if waiting.is_empty() && !has_tasks && home.is_none() {
+        return plan;
+    }
+    let is_switching =
+        group.members.iter().any(|spec| tables.service_protections(&spec.name).any(|slot| slot.switch.is_some()));
+    let occasion = if waiting.is_empty() || is_switching { Occasion::Change } else { Occasion::Task };
+    let mut error = String::new();
+    match choose_home(&group, reports, occasion) {
+        Ok(steps) if steps.is_empty() => plan.steps = evict(tables, name),
+        Ok(steps) => plan.steps = steps,
+        Err(_) if is_at_home(group, reports, name) => {}
+        Err(NoHome::Conflict(text) | NoHome::NoRoom(text) | NoHome::NoReport(text)) => error = truncate_middle(text),
+    }
+    for task in waiting.iter().filter_map(|id| tables.task(*id)) {
+        let was_undecided = task.status.reason() == Some(TaskReason::NoHome);
+        if !error.is_empty() && task.status.error != error {
+            plan.push(Step::SetError { task: task.id, reason: TaskReason::NoHome, error: error.clone() });
+        } else if error.is_empty() && was_undecided {
+            plan.push(Step::SetError { task: task.id, reason: TaskReason::Home, error: String::new() });
+        }
+    }
+    plan
+}
+
+/// Returns whether the member finds all that it mounts on its own home, so that another's problem need not stop it.
+fn is_at_home(mut group: Group<'_>, reports: &ReportedVolumes, name: &str) -> bool {
+    group.members.retain(|spec| spec.name.eq_ignore_ascii_case(name));
+    group.home().is_some() && choose_home(&group, reports, Occasion::Change).is_ok_and(|steps| steps.is_empty())
+}
+
+/// A record without a group is kept for its host paths, and for as long as a removed service has volumes.
+fn is_obsolete(tables: &Tables, home: &Arc<Home>) -> bool {
+    let is_removed = tables.service_named(&home.service).is_none();
+    home.paths.is_empty() && !(is_removed && tables.service_volume_records(&home.service).next().is_some())
+}
+
+/// Replaces the service's tasks on other nodes than its home. Those of a job may finish.
+fn evict(tables: &Tables, name: &str) -> Vec<Step> {
+    let Some(service) = tables.service_named(name) else { return Vec::new() };
+    let Some(home) = required_home(tables, service) else { return Vec::new() };
+    // The home was chosen for the spec that a release has yet to apply.
+    if service.spec.mode.is_job() || release_stage(tables, service.spec.stack(), name).is_some() {
+        return Vec::new();
+    }
+    let placed = tables.service_tasks(service.id).filter(|task| is_live(task) && occupies(task));
+    let away = placed.filter(|task| task.node != Some(home.node) && tables.move_holding(task).is_none());
+    away.flat_map(|task| changes::replace(tables, task)).collect()
+}

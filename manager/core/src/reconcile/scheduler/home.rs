@@ -1,0 +1,239 @@
+//! Chooses the home of a group: the node that has its data, or else one that can run every member.
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{Node, NodeId, ServiceSpec, Task, WaitForVolumes};
+use shoal_syntax::label::{HOME_PATHS_ON, HOME_PREFER};
+
+use super::candidate::Candidate;
+use super::filter::rejections;
+use super::filter_reasons::FilterReason;
+use crate::limits::HOMES_MAX;
+use crate::names::{display_name, node_name};
+use crate::plan::Step;
+use crate::plan::tasks::sample_task;
+use crate::predicates::is_live;
+use crate::store::{Tables, occupies};
+use crate::versions::can_store;
+use crate::volumes::advice::give_up_home;
+use crate::volumes::evidence::Evidence;
+use crate::volumes::groups::{Group, host_name};
+use crate::volumes::reports::ReportedVolumes;
+
+/// Why a home is chosen now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// A release is being admitted, and can still be refused.
+    Release,
+    /// A task needs a node. Only this makes a group leave its data.
+    Task,
+    Change,
+}
+
+/// Why a group gets no home. Each message has the problem, and then the remedies after a semicolon.
+#[derive(Debug)]
+pub(crate) enum NoHome {
+    /// Only the user can resolve it.
+    Conflict(String),
+    /// No node has room at the moment.
+    NoRoom(String),
+    /// A node may have a copy that it has yet to report.
+    NoReport(String),
+}
+
+impl NoHome {
+    pub(crate) fn no_report(tables: &Tables, node: NodeId) -> Self {
+        Self::NoReport(format!("node {} has yet to report its volumes", node_name(tables, node)))
+    }
+}
+
+/// Returns the steps that record the group's home, which are none if it has the right one.
+pub(crate) fn choose_home(
+    group: &Group<'_>,
+    reports: &ReportedVolumes,
+    occasion: Occasion,
+) -> Result<Vec<Step>, NoHome> {
+    let tables = group.tables;
+    if !can_store(tables, FormatVersion::V13) {
+        return Err(NoHome::Conflict("a home requires format version 13 on every manager; upgrade them".to_owned()));
+    }
+    if tables.home_count() >= HOMES_MAX && group.members.iter().any(|spec| tables.home_of(&spec.name).is_none()) {
+        let remedy = "forget those of removed services: shoal volume forget --home SERVICE --node NODE";
+        return Err(NoHome::Conflict(format!("the swarm has reached its limit of {HOMES_MAX} homes; {remedy}")));
+    }
+    let evidence = Evidence::gather(group, reports).map_err(|node| NoHome::no_report(tables, node))?;
+    let needs = Needs::new(group);
+    let id = if evidence.has_data() {
+        needs.locate(&evidence)?
+    } else if let Some(home) = group.homes().find(|home| evidence.allows(home.node) && needs.suit(home.node)) {
+        home.node
+    } else {
+        return Ok(group.set_home(needs.best_node(&|node| evidence.allows(node))?));
+    };
+    let node = tables.node(id);
+    let leaves = match node {
+        Some(node) => group.may_leave() && needs.obstacle(node, is_lasting).is_some(),
+        None => group.policy() != WaitForVolumes::Always,
+    };
+    if leaves {
+        if occasion != Occasion::Task {
+            return Ok(Vec::new());
+        }
+        if let Ok(next) = needs.best_node(&|_| true) {
+            return Ok([group.leave(id), group.set_home(next)].concat());
+        }
+    } else if occasion == Occasion::Release {
+        needs.check_release(&evidence, node.map(AsRef::as_ref))?;
+    }
+    Ok(group.set_home(id))
+}
+
+/// Returns whether every member could be placed on the node now.
+pub(crate) fn can_host(group: &Group<'_>, node: &Node) -> bool {
+    Needs::new(group).obstacle(node, |_| true).is_none()
+}
+
+/// The specs rule the node out, whatever else runs on it.
+fn is_mismatch(reason: &FilterReason<'_>) -> bool {
+    matches!(reason, FilterReason::Constraint { .. } | FilterReason::Platform { .. } | FilterReason::Outdated { .. })
+}
+
+fn is_lasting(reason: &FilterReason<'_>) -> bool {
+    !matches!(reason, FilterReason::Paused | FilterReason::Unreachable | FilterReason::DaemonAway)
+}
+
+/// What a group asks of its home.
+struct Needs<'a, 'g> {
+    group: &'g Group<'a>,
+    /// A task of each member.
+    tasks: Vec<(&'a ServiceSpec, Task)>,
+}
+
+impl<'a, 'g> Needs<'a, 'g> {
+    fn new(group: &'g Group<'a>) -> Self {
+        Self { group, tasks: group.members.iter().map(|spec| (*spec, sample_task(group.tables, spec))).collect() }
+    }
+
+    fn suit(&self, node: NodeId) -> bool {
+        self.group.tables.node(node).is_some_and(|node| self.mismatch(node).is_none())
+    }
+
+    /// Like `obstacle` for [`is_mismatch`], without the cost of the node's load.
+    fn mismatch(&self, node: &Node) -> Option<String> {
+        let empty = Candidate::new(self.group.tables, node, None);
+        self.tasks.iter().find_map(|(_, task)| Some(describe(task, node, &rejections(task, &empty).find(is_mismatch)?)))
+    }
+
+    /// Describes the first rejection that counts, when the node gets one task of each member.
+    fn obstacle(&self, node: &Node, counts: fn(&FilterReason<'_>) -> bool) -> Option<String> {
+        let tables = self.group.tables;
+        let mut load = tables.load(node.id);
+        for task in tables.node_tasks(node.id).filter(|task| occupies(task) && self.gives_way(task)) {
+            load.subtract(task);
+        }
+        let mut candidate = Candidate::new(tables, node, Some(&load));
+        for (spec, task) in &self.tasks {
+            // A cluster volume may be in use by the member's own task.
+            let applies = |reason: &FilterReason<'_>| counts(reason) && !matches!(reason, FilterReason::Volume(_));
+            if let Some(reason) = rejections(task, &candidate).find(applies) {
+                return Some(describe(task, node, &reason));
+            }
+            if spec.mode.replicas().is_some_and(|replicas| replicas > 0) {
+                candidate.add_task(task);
+                candidate.reset_service();
+            }
+        }
+        None
+    }
+
+    /// Returns whether the task is the group's own or is about to stop, so that its ports and reservations are free.
+    fn gives_way(&self, task: &Task) -> bool {
+        let tables = self.group.tables;
+        let Some(service) = tables.service(task.service) else { return true };
+        let release = service.spec.stack().and_then(|stack| tables.active_revision(stack));
+        let entry = release.and_then(|release| tables.entry_named(release.id, &service.spec.name));
+        !is_live(task) || self.group.contains(&task.service_name) || entry.is_some_and(|entry| entry.after.is_none())
+    }
+
+    /// Returns the one node that has all the data. The constraints choose among unused copies.
+    fn locate(&self, evidence: &Evidence<'_>) -> Result<NodeId, NoHome> {
+        let mut nodes = evidence.nodes();
+        if let Some(home) = self.group.homes().find(|home| nodes.contains(&home.node)) {
+            return Ok(home.node);
+        }
+        if nodes.iter().any(|node| self.suit(*node)) {
+            nodes.retain(|node| self.suit(*node));
+        }
+        let remedy = match nodes[..] {
+            [node] => return Ok(node),
+            [] => evidence.remedy(),
+            [first, ..] => format!(
+                "compare the copies with `shoal volume ls --swarm`, and choose one with a constraint such as \
+                 node.hostname=={}",
+                host_name(self.group.tables, first)
+            ),
+        };
+        Err(NoHome::Conflict(format!(
+            "{} must run on one node, but {}; {remedy}",
+            self.group.names(),
+            evidence.locations()
+        )))
+    }
+
+    /// Refuses a release whose tasks could never start on the node that has their data.
+    fn check_release(&self, evidence: &Evidence<'_>, node: Option<&Node>) -> Result<(), NoHome> {
+        let problem = match node.map(|node| self.mismatch(node)) {
+            Some(None) => return Ok(()),
+            Some(Some(mismatch)) => format!(", but {mismatch}; {}", evidence.remedy()),
+            None => {
+                let at_once = self.group.home().map(|home| give_up_home(self.group.tables, home));
+                let give_up = at_once.unwrap_or_else(|| evidence.give_up());
+                format!("; if the host still has the data, join it again first; {give_up}")
+            }
+        };
+        Err(NoHome::Conflict(format!("{}{problem}", evidence.locations())))
+    }
+
+    /// Returns a node that has room for every member: the preferred one, one that they have used, or the least loaded.
+    fn best_node(&self, is_allowed: &dyn Fn(NodeId) -> bool) -> Result<NodeId, NoHome> {
+        let Group { tables, members } = self.group;
+        let mut preferred: Vec<NodeId> = Vec::new();
+        for label in [HOME_PATHS_ON, HOME_PREFER] {
+            preferred.extend(members.iter().filter_map(|spec| spec.labels.get(label)?.parse::<NodeId>().ok()));
+        }
+        preferred.extend(members.iter().filter_map(|spec| tables.home_of(&spec.name)).map(|home| home.node));
+        preferred.extend(self.group.services().flat_map(|service| tables.nodes_with(service.id)).map(|(node, _)| node));
+        let mut ranked = Vec::new();
+        for (id, node, load) in tables.loaded_nodes().filter(|(id, ..)| is_allowed(*id)) {
+            let preference = preferred.iter().position(|other| *other == id).unwrap_or(usize::MAX);
+            // The groups that were given this node may have no task yet.
+            let tasks = load.map_or(0, |load| load.active) + tables.node_homes(id).count() as u64;
+            ranked.push((preference, node.status.pressure.is_any(), tasks, id));
+        }
+        ranked.sort_unstable();
+        let mut mismatch = None;
+        let mut obstacle = None;
+        for node in ranked.into_iter().filter_map(|(.., id)| tables.node(id)) {
+            if let Some(found) = self.mismatch(node) {
+                mismatch.get_or_insert(found);
+            } else if let Some(found) = self.obstacle(node, |_| true) {
+                obstacle.get_or_insert(found);
+            } else {
+                return Ok(node.id);
+            }
+        }
+        let problem = format!("no node can be the home of {}", self.group.names());
+        Err(match (obstacle, mismatch) {
+            (Some(obstacle), _) => NoHome::NoRoom(format!("{problem}: {obstacle}; make room there, or add a node")),
+            (None, Some(mismatch)) => NoHome::Conflict(format!(
+                "{problem}: {mismatch}; make their constraints and platforms agree on one node"
+            )),
+            (None, None) => {
+                NoHome::Conflict(format!("{problem}: none has all of their volumes; create them on one node"))
+            }
+        })
+    }
+}
+
+fn describe(task: &Task, node: &Node, reason: &FilterReason<'_>) -> String {
+    format!("{} cannot run on {} ({})", task.service_name, display_name(node), reason.detail())
+}

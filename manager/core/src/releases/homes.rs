@@ -1,0 +1,102 @@
+//! The part of a release's admission that concerns data: external volumes, the homes of its groups, and renamed services.
+
+use shoal_collections::SortedSet;
+use shoal_proto::model::{
+    ControlError, ControlErrorKind, EntryStage, MountKind, PublishMode, Release, ReleaseTarget, RevisionEntry,
+    RevisionView, ServiceSpec, StackSpecs,
+};
+
+use super::apply;
+use crate::names::node_name;
+use crate::random::Random;
+use crate::reconcile::execute_all;
+use crate::reconcile::scheduler::{NoHome, Occasion, choose_home};
+use crate::store::{PendingState, Tables};
+use crate::volumes::advice::overlap_warning;
+use crate::volumes::groups::{self, Group, write_same_data};
+use crate::volumes::reports::ReportedVolumes;
+
+/// Records the homes of the groups that a stored revision changes, and adds the stack's homes to its view.
+///
+/// Deciding now takes every member into account, although they are released one by one.
+pub(super) fn settle(
+    pending: &mut PendingState,
+    random: &mut Random,
+    reports: &ReportedVolumes,
+    release: &Release,
+    view: &mut RevisionView,
+) -> Result<(), ControlError> {
+    if let ReleaseTarget::Specs(specs) = &release.target {
+        check_external_volumes(pending.tables(), reports, specs)?;
+    }
+    let entries = || view.entries.iter().map(|(entry, _)| entry);
+    let mut settled = SortedSet::new();
+    for spec in entries().filter_map(|entry| entry.after.as_deref()) {
+        view.warnings.extend(overlap_warning(spec));
+        if !spec.has_home() || settled.contains(&spec.name) {
+            continue;
+        }
+        let group = Group::around(pending.tables(), spec);
+        settled.extend(group.members.iter().map(|member| member.name.clone()));
+        match choose_home(&group, reports, Occasion::Release) {
+            Ok(steps) => execute_all(pending, random, steps),
+            Err(NoHome::NoRoom(text)) => view.warnings.push(text),
+            Err(NoHome::NoReport(text)) => return Err(unavailable(&text)),
+            Err(NoHome::Conflict(text)) => return Err(refusal(text)),
+        }
+    }
+    for old in entries().filter(|old| !old.is_applied() && entries().any(|new| replaces(new, old))) {
+        apply::remove(pending, &old.name);
+        let stage = EntryStage::Applied(pending.now());
+        pending.change(old.id, |entry| entry.stage = stage);
+    }
+    view.homes = groups::list(pending.tables(), &release.stack);
+    Ok(())
+}
+
+/// Returns whether a new service takes over the data or a host port of one that the release removes, as after a rename.
+/// The old one cannot stay until the release has succeeded, because both would run on the same node.
+fn replaces(new: &RevisionEntry, old: &RevisionEntry) -> bool {
+    let (None, Some(new), Some(old), None) = (&new.before, &new.after, &old.before, &old.after) else { return false };
+    let host_ports = |spec: &ServiceSpec| {
+        let ports =
+            spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host && port.published_port != 0);
+        ports.map(|port| (port.protocol, port.published_port)).collect::<Vec<_>>()
+    };
+    let share_port = || host_ports(new).iter().any(|port| host_ports(old).contains(port));
+    new.has_home() && (write_same_data(&new.task, &old.task) || share_port())
+}
+
+/// Only the volumes that the release mounts are checked, so a deployer learns nothing about others.
+fn check_external_volumes(tables: &Tables, reports: &ReportedVolumes, specs: &StackSpecs) -> Result<(), ControlError> {
+    for mount in specs.services.iter().flat_map(|(spec, _)| &spec.task.container.mounts) {
+        let MountKind::Volume { source, .. } = &mount.kind else { continue };
+        if !specs.external_volumes.contains(source) || may_exist(tables, reports, source) {
+            continue;
+        }
+        return Err(match reports.missing(tables) {
+            Some(node) => unavailable(&format!("node {} has yet to report its volumes", node_name(tables, node))),
+            None => refusal(format!(
+                "external volume {source:?} not found on any node that is up: correct its name, or create it with \
+                 `shoal volume create`"
+            )),
+        });
+    }
+    Ok(())
+}
+
+/// A node does not report the volumes that exist only in its plugins.
+fn may_exist(tables: &Tables, reports: &ReportedVolumes, name: &str) -> bool {
+    let mut plugins = tables.nodes().flat_map(|node| &node.description.plugins);
+    tables.named_volume_records(name).next().is_some()
+        || reports.may_have(name)
+        || plugins.any(|plugin| plugin.kind == "Volume" && plugin.name != "local")
+}
+
+fn refusal(text: String) -> ControlError {
+    ControlError::new(ControlErrorKind::FailedPrecondition, text)
+}
+
+fn unavailable(problem: &str) -> ControlError {
+    ControlError::new(ControlErrorKind::Unavailable, format!("{problem}: try again in a moment"))
+}

@@ -1,0 +1,119 @@
+//! Homes by ID, by service, by stack and by node, and the services with a home by what they may share with others.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{Home, HomeId, Id, NodeId, Service, ServiceId, ServiceSpec};
+
+use super::cow_map::CowMap;
+use super::mounts::{host_paths, namespace_owners, shared_volumes};
+use super::{Tables, fold_case};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Homes {
+    by_id: CowMap<HomeId, Arc<Home>>,
+    by_service: CowMap<String, HomeId>,
+    by_stack: CowMap<(String, HomeId), ()>,
+    by_node: CowMap<(NodeId, HomeId), ()>,
+    services_by_link: CowMap<(Link, ServiceId), ()>,
+}
+
+/// Two services can be joined only if they have a link in common.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Link {
+    Volume(String),
+    PathsOfStack(String),
+    NamespacesOf(String),
+}
+
+fn links(spec: &ServiceSpec) -> Vec<Link> {
+    if !spec.has_home() || spec.is_one_off() {
+        return Vec::new();
+    }
+    let mut links = vec![Link::NamespacesOf(fold_case(&spec.name))];
+    links.extend(namespace_owners(&spec.task).map(|name| Link::NamespacesOf(fold_case(name))));
+    links.extend(shared_volumes(&spec.task).map(|mount| Link::Volume(mount.source.to_owned())));
+    if host_paths(&spec.task).next().is_some() {
+        links.push(Link::PathsOfStack(spec.stack().unwrap_or_default().to_owned()));
+    }
+    links
+}
+
+impl Homes {
+    pub(super) fn set_service(&mut self, id: ServiceId, before: Option<&Service>, after: Option<&Service>) {
+        for link in before.map(|service| links(&service.spec)).unwrap_or_default() {
+            self.services_by_link.remove(&(link, id));
+        }
+        for link in after.map(|service| links(&service.spec)).unwrap_or_default() {
+            self.services_by_link.insert((link, id), ());
+        }
+    }
+}
+
+impl Tables {
+    #[must_use]
+    pub fn home(&self, id: HomeId) -> Option<&Arc<Home>> {
+        self.homes.by_id.get(&id)
+    }
+
+    /// Returns all homes in ID order.
+    pub fn homes(&self) -> impl Iterator<Item = &Arc<Home>> {
+        self.homes.by_id.values()
+    }
+
+    pub(crate) fn home_count(&self) -> usize {
+        self.homes.by_id.len()
+    }
+
+    /// Returns the recorded home of the service with this name, which may have been removed or lost its label.
+    #[must_use]
+    pub fn home_of(&self, service: &str) -> Option<&Arc<Home>> {
+        // This is called for every task, and many swarms have no record.
+        if self.home_count() == 0 {
+            return None;
+        }
+        self.home(*self.homes.by_service.get(&fold_case(service))?)
+    }
+
+    pub(crate) fn stack_homes<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Arc<Home>> {
+        let from = self.homes.by_stack.iter_from((stack.to_owned(), HomeId::from_random(0)));
+        from.take_while(move |(key, ())| key.0 == stack).filter_map(|(key, ())| self.home(key.1))
+    }
+
+    pub(crate) fn node_homes(&self, node: NodeId) -> impl Iterator<Item = &Arc<Home>> {
+        let from = self.homes.by_node.iter_from((node, HomeId::from_random(0)));
+        from.take_while(move |(key, ())| key.0 == node).filter_map(|(key, ())| self.home(key.1))
+    }
+
+    /// Returns whether any service has the label `shoal.home=true`.
+    pub(crate) fn has_groups(&self) -> bool {
+        self.homes.services_by_link.len() > 0
+    }
+
+    /// Returns the services with a home that may be joined to this spec. One may be listed several times.
+    pub(crate) fn linked_services(&self, spec: &ServiceSpec) -> Vec<&Arc<Service>> {
+        let mut services = Vec::new();
+        for link in links(spec) {
+            let from = self.homes.services_by_link.iter_from((link.clone(), ServiceId::from_random(0)));
+            services.extend(from.take_while(|(key, ())| key.0 == link).filter_map(|(key, ())| self.service(key.1)));
+        }
+        services
+    }
+
+    /// Sets or removes a home and returns the previous value.
+    pub(super) fn set_home(&mut self, id: HomeId, home: Option<Arc<Home>>) -> Option<Arc<Home>> {
+        let Homes { by_id, by_service, by_stack, by_node, .. } = &mut self.homes;
+        let before = by_id.remove(&id);
+        if let Some(before) = &before {
+            by_service.release(&fold_case(&before.service), &id);
+            by_stack.remove(&(before.stack.clone(), id));
+            by_node.remove(&(before.node, id));
+        }
+        if let Some(home) = home {
+            by_service.insert(fold_case(&home.service), id);
+            by_stack.insert((home.stack.clone(), id), ());
+            by_node.insert((home.node, id), ());
+            by_id.insert(id, home);
+        }
+        before
+    }
+}

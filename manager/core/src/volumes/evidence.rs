@@ -1,0 +1,252 @@
+//! Finds the nodes that have a group's data, and says how to resolve it if they are several.
+
+use std::sync::Arc;
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::model::{Home, NodeId, Service, ServiceSpec, VolumeRecord, VolumeStorage};
+use shoal_syntax::label::{HOME, HOME_PATHS_ON};
+
+use super::advice;
+use super::groups::{self, Group, host_name};
+use super::records::{has_numbered_slot, last_started};
+use super::reports::ReportedVolumes;
+use crate::constraint::satisfies_all;
+use crate::names::name_list;
+use crate::predicates::accepts_tasks;
+use crate::store::Tables;
+use crate::store::mounts::{data_paths, has_anonymous_volume, host_paths, overlap};
+
+/// Where each part of a group's data is.
+#[derive(Debug)]
+pub(crate) struct Evidence<'a> {
+    tables: &'a Tables,
+    /// By a description such as `volume data`.
+    parts: SortedMap<String, Part>,
+}
+
+#[derive(Debug)]
+struct Part {
+    kind: Kind,
+    /// The nodes that have a copy, each with the commands that give it up.
+    copies: SortedMap<NodeId, Vec<String>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// The members have written each copy, so none may be passed over.
+    Used,
+    /// The group takes over one of the copies.
+    Unused,
+    /// A network share. It is the same data on each node that defines it.
+    Share,
+}
+
+impl<'a> Evidence<'a> {
+    /// Fails with a node whose report may have a copy, and has yet to arrive.
+    pub(crate) fn gather(group: &Group<'a>, reports: &ReportedVolumes) -> Result<Self, NodeId> {
+        let mut evidence = Self { tables: group.tables, parts: SortedMap::new() };
+        for name in group.volumes() {
+            evidence.add_volume(group, reports, &name)?;
+        }
+        for spec in &group.members {
+            evidence.add_paths(group, spec);
+        }
+        Ok(evidence)
+    }
+
+    fn add(&mut self, part: String, kind: Kind, node: NodeId, commands: impl IntoIterator<Item = String>) {
+        let part = self.parts.entry(part).or_insert(Part { kind, copies: SortedMap::new() });
+        if kind != Kind::Share {
+            part.kind = kind;
+        }
+        part.copies.entry(node).or_default().extend(commands);
+    }
+
+    /// Adds the copies of the first kind that exists: written by members, written by other services, unknown, only read.
+    fn add_volume(&mut self, group: &Group<'a>, reports: &ReportedVolumes, name: &str) -> Result<(), NodeId> {
+        let tables = self.tables;
+        let part = format!("volume {name}");
+        let current: Vec<_> = tables.named_volume_records(name).filter(|record| record.is_current).collect();
+        let written = || current.iter().filter(|record| record.is_written);
+        for record in written().filter(|record| group.uses(record)) {
+            let user = record.user.as_ref().and_then(|user| tables.service_named(&user.service_name));
+            let commands = user.map(|user| stop_command(user)).into_iter();
+            self.add(part.clone(), Kind::Used, record.node, commands.chain([advice::forget_command(tables, record)]));
+        }
+        let has_left = tables.named_volume_records(name).any(|record| group.uses(record) && !record.is_current);
+        if self.parts.contains_key(&part) || (has_left && !current.iter().any(|record| group.uses(record))) {
+            return Ok(());
+        }
+        let forget = |record: &Arc<VolumeRecord>| [advice::forget_command(tables, record)];
+        // A copy that the group reads is not given up for one that appears later.
+        let is_at_home = |record: &VolumeRecord| group.home().is_some_and(|home| home.node == record.node);
+        let is_read = |record: &VolumeRecord| group.uses(record) && is_at_home(record);
+        for record in current.iter().filter(|it| (it.is_written && has_numbered_slot(it)) || is_read(it)) {
+            self.add(part.clone(), Kind::Unused, record.node, forget(record));
+        }
+        if self.parts.contains_key(&part) {
+            return Ok(());
+        }
+        if let Some(node) = reports.missing(tables) {
+            return Err(node);
+        }
+        let remove = |node| [format!("shoal volume rm {name} (on {})", host_name(tables, node))];
+        for record in written() {
+            let commands = if tables.node(record.node).is_some() { remove(record.node) } else { forget(record) };
+            self.add(part.clone(), Kind::Unused, record.node, commands);
+        }
+        for (node, storage) in
+            reports.copies(name).filter(|(node, _)| tables.copy_records(*node, name).next().is_none())
+        {
+            let kind = if storage == VolumeStorage::Anywhere { Kind::Share } else { Kind::Unused };
+            self.add(part.clone(), kind, node, remove(node));
+        }
+        if !self.parts.contains_key(&part) {
+            for record in current.iter().filter(|record| has_numbered_slot(record)) {
+                let commands = if tables.node(record.node).is_some() { remove(record.node) } else { forget(record) };
+                self.add(part.clone(), Kind::Unused, record.node, commands);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the nodes of a member's host paths: from the records, from tasks that had no home, or else from its label.
+    fn add_paths(&mut self, group: &Group<'a>, spec: &ServiceSpec) {
+        let tables = self.tables;
+        let own = tables.service_named(&spec.name);
+        let mut is_known = false;
+        if host_paths(&spec.task).next().is_some() {
+            for home in group.members.iter().filter_map(|member| tables.home_of(&member.name)) {
+                is_known |= self.add_home(spec, home);
+            }
+        }
+        if let Some(own) = own.filter(|own| groups::required_home(tables, own).is_none()) {
+            is_known |= self.add_tasks(spec, own);
+        }
+        // The service may have been renamed.
+        if !is_known && data_paths(&spec.task).next().is_some() {
+            for home in tables.stack_homes(spec.stack().unwrap_or_default()) {
+                is_known |= self.add_home(spec, home);
+            }
+            let others = spec.stack().into_iter().flat_map(|stack| tables.stack_services(stack));
+            for other in others.filter(|other| !other.spec.labels.contains_key(HOME)) {
+                is_known |= self.add_tasks(spec, other);
+            }
+        }
+        // Once the service has the label, the record counts instead, because a failover changes only that.
+        let label = spec.labels.get(HOME_PATHS_ON);
+        let is_new = own.is_none_or(|own| own.spec.labels.get(HOME_PATHS_ON) != label);
+        let node = label.and_then(|id| tables.node(id.parse().ok()?));
+        if !is_known
+            && is_new
+            && let Some(node) = node
+        {
+            let part = format!("the project directory of {}", spec.name);
+            self.add(part, Kind::Used, node.id, ["run `shoal up` on the other node".to_owned()]);
+        }
+    }
+
+    /// Returns whether the record has a path that the spec mounts.
+    fn add_home(&mut self, spec: &ServiceSpec, home: &Home) -> bool {
+        let tables = self.tables;
+        let paths: Vec<&String> = home.paths.iter().filter(|path| mounts_path(spec, path)).collect();
+        for path in &paths {
+            let commands = tables.service_named(&home.service).map(|service| stop_command(service)).into_iter();
+            let commands = commands.chain([groups::forget_command(tables, home)]);
+            self.add(format!("host path {path}"), Kind::Used, home.node, commands);
+        }
+        !paths.is_empty()
+    }
+
+    /// Adds the data of a service's last tasks that ran without a home. Returns whether the spec mounts a path of theirs.
+    fn add_tasks(&mut self, spec: &ServiceSpec, service: &Service) -> bool {
+        let tables = self.tables;
+        let mut has_paths = false;
+        for task in tables.slots_of(service.id).filter_map(|slot| last_started(tables, slot)) {
+            let Some(node) = task.node.and_then(|node| tables.node(node)) else { continue };
+            // A service that has the label and no record may have been told to give this node up.
+            let is_usable = accepts_tasks(node) && satisfies_all(&spec.task.placement.constraints, node);
+            if task.slot == 0 || (service.spec.has_home() && (task.service_labels.contains_key(HOME) || !is_usable)) {
+                continue;
+            }
+            for path in data_paths(&task.spec).filter(|path| mounts_path(spec, path)) {
+                self.add(format!("host path {path}"), Kind::Used, node.id, [stop_command(service)]);
+                has_paths = true;
+            }
+            if service.spec.name == spec.name && has_anonymous_volume(&spec.task) {
+                self.add(format!("an anonymous volume of {}", spec.name), Kind::Used, node.id, [stop_command(service)]);
+            }
+        }
+        has_paths
+    }
+
+    /// Returns whether any node has data that the others lack.
+    pub(crate) fn has_data(&self) -> bool {
+        self.parts.values().any(|part| part.kind != Kind::Share)
+    }
+
+    /// Returns whether the group finds all of its data on the node.
+    pub(crate) fn allows(&self, node: NodeId) -> bool {
+        let has = |part: &Part| part.copies.contains_key(&node) && (part.kind != Kind::Used || part.copies.len() == 1);
+        self.parts.values().all(has)
+    }
+
+    /// Returns the nodes that have all of the data.
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        let first = self.parts.values().next().into_iter();
+        first.flat_map(|part| part.copies.keys().copied()).filter(|node| self.allows(*node)).collect()
+    }
+
+    /// Says where the data is.
+    pub(crate) fn locations(&self) -> String {
+        let location = |node: &NodeId| match self.tables.node(*node) {
+            Some(_) => host_name(self.tables, *node),
+            None => format!("the removed node {}", host_name(self.tables, *node)),
+        };
+        let describe = |(name, part): (&String, &Part)| {
+            format!("{name} is on {}", name_list(part.copies.keys().map(location).collect()).replace(", ", " and on "))
+        };
+        name_list(self.parts.iter().map(describe).collect())
+    }
+
+    /// Says how to get the data onto one node. Separate copies come first, because no move can merge them.
+    pub(crate) fn remedy(&self) -> String {
+        let is_split = |part: &&Part| part.kind == Kind::Used && part.copies.len() > 1;
+        let split: Vec<&Part> = self.parts.values().filter(is_split).collect();
+        let give_up = if split.is_empty() { self.give_up() } else { self.give_up_parts(split.iter().copied()) };
+        let shared = format!("if every node has the same files, set the label {HOME}=false");
+        let moved = "to move a service with its volumes: shoal service move SERVICE NODE".to_owned();
+        format!("{}; {give_up}", if split.is_empty() { moved } else { shared })
+    }
+
+    /// Lists, for each node, the commands that give up its data.
+    pub(crate) fn give_up(&self) -> String {
+        self.give_up_parts(self.parts.values().filter(|part| part.kind != Kind::Share))
+    }
+
+    fn give_up_parts<'p>(&self, parts: impl Iterator<Item = &'p Part>) -> String {
+        let mut by_node: SortedMap<NodeId, SortedSet<&str>> = SortedMap::new();
+        for (node, commands) in parts.flat_map(|part| &part.copies) {
+            by_node.entry(*node).or_default().extend(commands.iter().map(String::as_str));
+        }
+        // `shoal service` sorts before `shoal volume`, which is the order in which they work.
+        advice::join(by_node.into_iter().map(|(node, commands)| {
+            let commands = Vec::from_iter(commands).join(", then ");
+            Some(format!("to give up the data on {}: {commands}", host_name(self.tables, node)))
+        }))
+    }
+}
+
+fn mounts_path(spec: &ServiceSpec, path: &str) -> bool {
+    host_paths(&spec.task).any(|own| overlap(own.source, path))
+}
+
+/// Returns the command that ends a service's tasks until the next release.
+fn stop_command(service: &Service) -> String {
+    let name = &service.spec.name;
+    if service.spec.mode.is_job() || service.scale.is_some() {
+        format!("shoal service rm {name}")
+    } else {
+        format!("shoal service scale {name}=0")
+    }
+}

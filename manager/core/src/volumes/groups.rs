@@ -1,0 +1,258 @@
+//! Derives the groups of services that share a home node, and plans the changes of their records.
+//!
+//! Groups are not stored. Each member has its own record, so groups merge and split with their specs.
+
+use std::sync::Arc;
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::model::{
+    EntryStage, Home, HomeId, HomeView, Id, Meta, NodeId, RevisionState, Service, ServiceSpec, Task, TaskSpec,
+    VolumeRecord, WaitForVolumes,
+};
+use shoal_syntax::label::HOME;
+
+use super::protected::home_name;
+use super::records::is_in_use;
+use super::waiting::{setting, wait_policy};
+use crate::limits::EARLIER_PATHS_MAX;
+use crate::names::{display_name, name_list};
+use crate::plan::Step;
+use crate::plan::tasks::sample_task;
+use crate::store::mounts::{
+    data_paths, host_paths, is_mounted, local_mounts, namespace_owners, overlap, shared_volumes,
+};
+use crate::store::{Tables, fold_case};
+
+/// The services with a home that are joined by local volumes, host paths or namespaces.
+#[derive(Debug)]
+pub(crate) struct Group<'a> {
+    pub(crate) tables: &'a Tables,
+    /// Sorted by name, and without one-off jobs. A service that a release has yet to change counts with its new spec.
+    pub(crate) members: Vec<&'a ServiceSpec>,
+}
+
+impl<'a> Group<'a> {
+    /// Returns the group of the service with this name, or `None` if it has no home.
+    pub(crate) fn of(tables: &'a Tables, service: &str) -> Option<Self> {
+        let spec = planned_spec(tables, tables.service_named(service)?);
+        (spec.has_home() && !spec.is_one_off()).then(|| Self::around(tables, spec))
+    }
+
+    /// Returns the group that a service has with this spec.
+    pub(crate) fn around(tables: &'a Tables, spec: &'a ServiceSpec) -> Self {
+        let awaited = awaited_specs(tables, spec.stack());
+        let mut members = SortedMap::from([(spec.name.as_str(), spec)]);
+        let mut open = vec![spec];
+        while let Some(member) = open.pop() {
+            let stored = tables.linked_services(member).into_iter().map(|service| planned_spec(tables, service));
+            for other in stored.chain(awaited.iter().copied()) {
+                if !members.contains_key(other.name.as_str()) && are_joined(member, other) {
+                    members.insert(other.name.as_str(), other);
+                    open.push(other);
+                }
+            }
+        }
+        Self { tables, members: members.into_values().collect() }
+    }
+
+    pub(crate) fn contains(&self, service: &str) -> bool {
+        self.members.iter().any(|spec| spec.name.eq_ignore_ascii_case(service))
+    }
+
+    /// Lists the members for a message.
+    pub(crate) fn names(&self) -> String {
+        name_list(self.members.iter().map(|spec| spec.name.clone()).collect())
+    }
+
+    /// Returns the members that exist.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &'a Arc<Service>> {
+        self.members.iter().filter_map(|spec| self.tables.service_named(&spec.name))
+    }
+
+    /// Returns the records of the members that have the label already. They agree, except while groups merge.
+    pub(crate) fn homes(&self) -> impl Iterator<Item = &'a Arc<Home>> {
+        self.services().filter_map(|service| required_home(self.tables, service))
+    }
+
+    pub(crate) fn home(&self) -> Option<&'a Arc<Home>> {
+        self.homes().next()
+    }
+
+    /// Returns the host paths in which the members keep data.
+    pub(crate) fn paths(&self) -> SortedSet<&'a str> {
+        self.members.iter().flat_map(|spec| data_paths(&spec.task)).collect()
+    }
+
+    /// Returns when the group may start without its data, which takes the consent of every member.
+    pub(crate) fn policy(&self) -> WaitForVolumes {
+        let chosen = self.members.iter().map(|spec| setting(&spec.labels).unwrap_or(WaitForVolumes::Always));
+        let stored = self.services().map(|service| wait_policy(self.tables, service, &service.spec.task));
+        chosen.chain(stored).fold(WaitForVolumes::No, Ord::max)
+    }
+
+    /// Returns whether the group starts on another node, without its data, if its home is down or drained.
+    pub(crate) fn may_leave(&self) -> bool {
+        self.policy() == WaitForVolumes::No
+    }
+
+    /// Returns the names of the local volumes that the members mount.
+    pub(crate) fn volumes(&self) -> SortedSet<String> {
+        let mut names = SortedSet::new();
+        for spec in &self.members {
+            let mut task = sample_task(self.tables, spec);
+            let mounts = local_mounts(&spec.task).filter(|mount| !mount.source.contains(".Node"));
+            names.extend(mounts.map(|mount| mount.name(&task)));
+            for record in self.tables.service_volume_records(&spec.name) {
+                task.slot = record.user.as_ref().map_or(0, |user| user.slot);
+                if is_mounted(self.tables, &task, record) {
+                    names.insert(record.name.clone());
+                }
+            }
+        }
+        names
+    }
+
+    /// Returns whether the record's user is a member.
+    pub(crate) fn uses(&self, record: &VolumeRecord) -> bool {
+        record.user.as_ref().is_some_and(|user| user.slot > 0 && self.contains(&user.service_name))
+    }
+
+    /// Returns the current records of the group's volumes on a node, except for those that other services need.
+    pub(crate) fn records_on(&self, node: NodeId) -> Vec<&'a Arc<VolumeRecord>> {
+        let tables = self.tables;
+        let mut records: Vec<_> = self.volumes().iter().flat_map(|name| tables.copy_records(node, name)).collect();
+        records.retain(|record| record.is_current && record.user.is_some());
+        records.retain(|record| self.uses(record) || !is_in_use(tables, record));
+        records
+    }
+
+    /// Marks the group's volumes on a node as left behind.
+    pub(crate) fn leave(&self, node: NodeId) -> Vec<Step> {
+        let left = |record: &Arc<VolumeRecord>| VolumeRecord { is_current: false, ..VolumeRecord::clone(record) };
+        self.records_on(node).into_iter().map(|record| Step::SetVolumeRecord(Box::new(left(record)))).collect()
+    }
+
+    /// Makes the node the home of every member, and of their host paths. Returns no step if it is that already.
+    pub(crate) fn set_home(&self, node: NodeId) -> Vec<Step> {
+        let tables = self.tables;
+        let mut homes = Vec::new();
+        for spec in &self.members {
+            let mut paths = Vec::from_iter(data_paths(&spec.task).collect::<SortedSet<_>>());
+            // A rollback may mount an earlier path again.
+            let known = tables.home_of(&spec.name).filter(|known| known.node == node);
+            let earlier = known.iter().flat_map(|known| &known.paths).map(String::as_str);
+            let earlier: Vec<&str> = earlier.filter(|path| !paths.contains(path)).take(EARLIER_PATHS_MAX).collect();
+            paths.extend(earlier);
+            homes.push(Home {
+                id: HomeId::from_random(0),
+                meta: Meta::default(),
+                service: spec.name.clone(),
+                stack: spec.stack().unwrap_or_default().to_owned(),
+                node,
+                hostname: host_name(tables, node),
+                paths: paths.into_iter().map(str::to_owned).collect(),
+            });
+        }
+        homes.extend(self.take_over_paths());
+        homes.retain(|home| {
+            let known = tables.home_of(&home.service);
+            known.is_none_or(|known| **known != Home { id: known.id, meta: known.meta, ..home.clone() })
+        });
+        homes.into_iter().map(|home| Step::SetHome(Box::new(home))).collect()
+    }
+
+    /// Returns the records of removed services without the members' paths, which would be out of date after a failover.
+    fn take_over_paths(&self) -> Vec<Home> {
+        let paths = self.paths();
+        let with_paths = self.members.iter().filter(|spec| data_paths(&spec.task).next().is_some());
+        let stacks: SortedSet<&str> = with_paths.map(|spec| spec.stack().unwrap_or_default()).collect();
+        let mut changed = Vec::new();
+        for home in stacks.into_iter().flat_map(|stack| self.tables.stack_homes(stack)) {
+            if self.tables.service_named(&home.service).is_none() && !self.contains(&home.service) {
+                let mut home = Home::clone(home);
+                home.paths.retain(|path| !paths.contains(path.as_str()));
+                changed.push(home);
+            }
+        }
+        changed
+    }
+}
+
+fn are_joined(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let joins = |guest: &ServiceSpec, owner: &ServiceSpec| {
+        namespace_owners(&guest.task).any(|name| name.eq_ignore_ascii_case(&owner.name))
+    };
+    let share_volume =
+        shared_volumes(&one.task).any(|own| shared_volumes(&other.task).any(|mount| mount.source == own.source));
+    let share_path = host_paths(&one.task).any(|own| {
+        host_paths(&other.task).any(|path| (own.is_writable || path.is_writable) && overlap(own.source, path.source))
+    });
+    share_volume || (share_path && one.stack() == other.stack()) || joins(one, other) || joins(other, one)
+}
+
+/// Returns whether tasks with these specs write to the same volume or host path if they run on one node.
+pub(crate) fn write_same_data(one: &TaskSpec, other: &TaskSpec) -> bool {
+    let writes = |name| shared_volumes(other).any(|mount| mount.is_writable && mount.source == name);
+    shared_volumes(one).any(|mount| mount.is_writable && writes(mount.source))
+        || data_paths(one).any(|own| data_paths(other).any(|path| overlap(own, path)))
+}
+
+/// Returns the spec with a home that a running release has yet to give the service.
+pub(crate) fn awaited_spec<'a>(tables: &'a Tables, stack: Option<&str>, service: &str) -> Option<&'a ServiceSpec> {
+    let revision = tables.active_revision(stack?).filter(|revision| revision.state == RevisionState::Applying)?;
+    let entry = tables.entry_named(revision.id, service)?;
+    let is_due = matches!(entry.stage, EntryStage::Waiting | EntryStage::Hook { .. });
+    entry.after.as_deref().filter(|spec| is_due && spec.has_home())
+}
+
+fn awaited_specs<'a>(tables: &'a Tables, stack: Option<&str>) -> Vec<&'a ServiceSpec> {
+    let Some(revision) = stack.and_then(|stack| tables.active_revision(stack)) else { return Vec::new() };
+    tables.entries_of(revision.id).iter().filter_map(|entry| awaited_spec(tables, stack, &entry.name)).collect()
+}
+
+fn planned_spec<'a>(tables: &'a Tables, service: &'a Service) -> &'a ServiceSpec {
+    awaited_spec(tables, service.spec.stack(), &service.spec.name).unwrap_or(&service.spec)
+}
+
+/// Returns the record of the only node on which the service may run.
+pub(crate) fn required_home<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<Home>> {
+    if service.spec.has_home() { tables.home_of(&service.spec.name) } else { None }
+}
+
+/// Returns the node that has the task's host paths, if its service has lost the label, as in a rollback.
+pub(crate) fn earlier_home(tables: &Tables, task: &Task) -> Option<NodeId> {
+    let home = tables.home_of(&task.service_name)?;
+    let has_data = data_paths(&task.spec).any(|path| home.paths.iter().any(|known| overlap(known, path)));
+    (has_data && !task.service_labels.contains_key(HOME)).then_some(home.node)
+}
+
+/// Sets the homes of these services, which may have been removed, to the node that has got their data.
+pub(crate) fn move_homes(tables: &Tables, services: &[String], node: NodeId) -> Vec<Step> {
+    let homes = services.iter().filter_map(|name| tables.home_of(name)).filter(|home| home.node != node);
+    let moved = |home: &Arc<Home>| Home { node, hostname: host_name(tables, node), ..Home::clone(home) };
+    homes.map(|home| Step::SetHome(Box::new(moved(home)))).collect()
+}
+
+/// Returns the display name of a node, also if it has been removed.
+pub(crate) fn host_name(tables: &Tables, node: NodeId) -> String {
+    match (tables.node(node), tables.node_homes(node).next()) {
+        (Some(node), _) => display_name(node),
+        (None, Some(home)) => home.hostname.clone(),
+        (None, None) => home_name(tables, node),
+    }
+}
+
+/// Returns the command that gives up a home.
+pub(crate) fn forget_command(tables: &Tables, home: &Home) -> String {
+    format!("shoal volume forget --home {} --node {}", home.service, host_name(tables, home.node))
+}
+
+/// Returns the homes of a stack, sorted by service.
+pub(crate) fn list(tables: &Tables, stack: &str) -> Vec<HomeView> {
+    let view = |home: &Arc<Home>| HomeView {
+        home: Home { hostname: host_name(tables, home.node), ..Home::clone(home) },
+        is_node_removed: tables.node(home.node).is_none(),
+    };
+    let views: SortedMap<_, _> = tables.stack_homes(stack).map(|home| (fold_case(&home.service), view(home))).collect();
+    views.into_values().collect()
+}
