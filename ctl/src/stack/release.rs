@@ -17,6 +17,8 @@ use crate::transport::Client;
 
 /// The format version from which daemons apply `KeepSecrets`. Earlier ones would ignore it.
 const KEEP_SECRETS_VERSION: u32 = 12;
+/// The same for `KeepFailed` and `Recreate`.
+const COMPOSE_OPTIONS_VERSION: u32 = 13;
 
 #[derive(Args, Debug)]
 pub(super) struct ReleaseFlags {
@@ -34,10 +36,21 @@ pub(super) struct ReleaseFlags {
     timeout: Option<PositiveNanoseconds>,
     #[command(flatten)]
     pub(super) wait: WaitFlags,
+    /// A first release that fails stays in place. Only for an atomic release.
+    #[arg(skip)]
+    pub(super) keeps_failed: bool,
+    /// The services whose tasks are replaced even if they are unchanged. Only for an atomic release.
+    #[arg(skip)]
+    pub(super) recreate: Vec<String>,
 }
 
 pub(crate) fn revisions_path(stack: &str) -> String {
     format!("/shoal/stacks/{stack}/revisions")
+}
+
+async fn require_version(client: &Client, version: u32, action: &'static str) -> Result<(), Error> {
+    let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
+    if info.format_version < version { Err(Error::Unsupported { action }) } else { Ok(()) }
 }
 
 impl ReleaseFlags {
@@ -47,16 +60,20 @@ impl ReleaseFlags {
             if !atomic {
                 return Err(Error::usage("--keep-secrets applies only to an atomic release", "add --atomic"));
             }
-            let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
-            if info.format_version < KEEP_SECRETS_VERSION {
-                return Err(Error::Unsupported { action: "keep the secrets" });
-            }
+            require_version(client, KEEP_SECRETS_VERSION, "keep the secrets").await?;
+        }
+        if !self.recreate.is_empty() {
+            require_version(client, COMPOSE_OPTIONS_VERSION, "recreate unchanged services").await?;
+        } else if self.keeps_failed {
+            require_version(client, COMPOSE_OPTIONS_VERSION, "release the project as Compose does").await?;
         }
         if atomic {
             return Ok(ReleaseOptions {
                 dry_run,
                 atomic,
                 keep_secrets: self.keep_secrets,
+                keep_failed: self.keeps_failed,
+                recreate: self.recreate.clone(),
                 monitor: self.monitor().0.unsigned_abs(),
                 timeout: self.timeout.map_or(0, |time| time.0.unsigned_abs()),
             });

@@ -1,6 +1,7 @@
 //! Predicates on tasks, services and nodes that the layers above the store share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use shoal_proto::model::{
     Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, Service, ServiceMode, ServiceSpec,
@@ -20,6 +21,11 @@ pub(crate) fn is_live(task: &Task) -> bool {
 /// Returns whether the task completed, failed or was rejected, rather than being shut down.
 pub(crate) fn exited_on_its_own(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+/// Returns whether the task is running, and has been for at least `period`.
+pub(crate) fn has_run_for(task: &Task, period: Duration, now: Timestamp) -> bool {
+    task.status.state == TaskState::Running && now.since(task.status.timestamp) >= period
 }
 
 /// Returns whether the node is down or has been removed.

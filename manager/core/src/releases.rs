@@ -14,6 +14,7 @@ pub(crate) mod history;
 mod homes;
 pub(crate) mod one_off;
 mod progress;
+mod rerun;
 pub(crate) mod services;
 mod target;
 pub(crate) mod view;

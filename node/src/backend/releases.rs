@@ -33,11 +33,18 @@ pub(super) struct Releases {
 #[async_trait]
 impl ReleaseBackend for Releases {
     async fn release(&self, stack: &str, request: ReleaseRequest) -> Result<Revision, ApiError> {
-        let ReleaseRequest { options, services, networks, secrets, configs, prune, keep, external_volumes } = request;
+        let ReleaseRequest { options, services, networks, secrets, configs, prune, keep, external_volumes, rerun } =
+            request;
         if services.is_empty() {
             return Err(ApiError::invalid_parameter("the release has no services: list them in Services"));
         }
-        let mut specs = StackSpecs { prune: prune.then_some(keep), external_volumes, ..StackSpecs::default() };
+        let mut specs = StackSpecs {
+            prune: prune.then_some(keep),
+            external_volumes,
+            recreate: options.recreate.clone(),
+            reruns: rerun,
+            ..StackSpecs::default()
+        };
         for network in networks {
             specs.networks.push(self.stack_network(network)?);
         }
@@ -66,6 +73,9 @@ impl ReleaseBackend for Releases {
     }
 
     async fn roll_back_stack(&self, stack: &str, request: RollbackRequest) -> Result<Revision, ApiError> {
+        if !request.options.recreate.is_empty() {
+            return Err(ApiError::invalid_parameter("a rollback cannot recreate tasks: remove Options.Recreate"));
+        }
         self.submit_release(stack, &request.options, ReleaseTarget::Revision(request.revision)).await
     }
 

@@ -19,6 +19,7 @@ pub fn release_policy(options: &ReleaseOptions) -> ReleasePolicy {
     ReleasePolicy {
         is_atomic: options.atomic,
         keeps_secrets: options.keep_secrets,
+        keeps_failed: options.keep_failed,
         monitor: Duration::from_nanos(options.monitor),
         timeout: (options.timeout > 0).then(|| Duration::from_nanos(options.timeout)),
     }

@@ -56,6 +56,9 @@ pub struct ReleasePolicy {
     /// A rollback or a revert gives the earlier specs the current secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_secrets: bool,
+    /// A first release that fails is not reverted. A stored revision has this only if it is a first release.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_failed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,6 +172,12 @@ pub struct StackSpecs {
     /// The volumes that must exist on some node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub external_volumes: Vec<String>,
+    /// The services whose tasks are replaced even if they are unchanged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recreate: Vec<String>,
+    /// Runs an unchanged job again if a service that awaits it changes, and retries what a failed release left behind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reruns: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -16,8 +16,13 @@ use super::swarm::{Fault, HOSTS, Swarm, mount};
 use crate::network::HostId;
 use crate::rng::SimRng;
 
-const ATOMIC: ReleasePolicy =
-    ReleasePolicy { is_atomic: true, monitor: Duration::from_secs(3), timeout: None, keeps_secrets: false };
+const ATOMIC: ReleasePolicy = ReleasePolicy {
+    is_atomic: true,
+    monitor: Duration::from_secs(3),
+    timeout: None,
+    keeps_secrets: false,
+    keeps_failed: false,
+};
 
 fn service(name: &str, version: u32, needs: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { name: format!("s_{name}"), ..ServiceSpec::default() };

@@ -319,6 +319,8 @@ impl Check<'_> {
             services,
             prune: _,
             external_volumes: _,
+            recreate: _,
+            reruns: _,
         }) = target
         {
             self.allowed(stack, |list| {

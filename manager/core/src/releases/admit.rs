@@ -130,8 +130,9 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         state: RevisionState::Applying,
         ..history::next_revision(pending, release.id, &release.stack)
     };
+    revision.policy.keeps_failed &= release.policy.is_atomic && is_first(pending.tables(), &release.stack, &entries);
     if let Some(active) = unfinished
-        && active.policy == release.policy
+        && active.policy == revision.policy
         && is_same(pending.tables(), active, &entries)
     {
         return Ok(reply(pending.tables(), active, target.actions));
@@ -148,6 +149,17 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         history::trim(pending, &release.stack);
     }
     Ok(reply(pending.tables(), &revision, target.actions))
+}
+
+/// Returns whether none of the entries has a working spec to return to: each creates its service, or follows a first
+/// release that did not succeed.
+fn is_first(tables: &Tables, stack: &str, entries: &[RevisionEntry]) -> bool {
+    let revisions = tables.stack_revisions(stack);
+    let unsuccessful = revisions.iter().rev().take_while(|revision| revision.state != RevisionState::Succeeded);
+    let first: Vec<_> = unsuccessful.filter(|revision| revision.policy.keeps_failed).collect();
+    entries.iter().all(|entry| {
+        entry.before.is_none() || first.iter().any(|revision| tables.entry_named(revision.id, &entry.name).is_some())
+    })
 }
 
 /// Also warns of the rotated secrets that the revision brings back, or that its canaries or its revert would.
@@ -220,7 +232,9 @@ fn entries(
         let status = service.as_ref().and_then(|service| service.update_status.as_ref());
         let is_paused = status.is_some_and(|status| status.state == UpdateState::Paused);
         let is_unchanged = before == after.as_ref() && current == before;
-        if is_unchanged && !is_paused {
+        // The release in progress may itself be waiting for an unchanged service.
+        let is_awaited = target.awaited.contains(name) || inherited.as_ref().is_some_and(|it| it.before == it.after);
+        if is_unchanged && !is_paused && !is_awaited {
             // This acknowledges a rollback, as a request for the service alone does.
             if let (Some(service), Some(spec)) = (&service, after) {
                 update_service(pending, random, (service.id, service.meta.version), spec.clone(), UpdateKind::Forward)?;

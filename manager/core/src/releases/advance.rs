@@ -30,6 +30,9 @@ pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, i
     let mut step = ReleaseStep { pending, random, revision: &revision, entries: &entries, elapsed };
     if revision.state == RevisionState::Reverting {
         step.watch_revert();
+    } else if revision.policy.keeps_failed && revision.failure.is_some() {
+        step.add_to_reason("a first release is not reverted, so its services stay");
+        step.give_up();
     } else if revision.policy.is_atomic && revision.failure.is_some() {
         step.revert();
     } else {

@@ -5,10 +5,10 @@ use shoal_proto::model::{
     ServiceSpec, StackRevision, StackSpecs,
 };
 
-use shoal_collections::SortedMap;
+use shoal_collections::{SortedMap, SortedSet};
 
 use super::services::{preserve_list_order, resolve_network_names};
-use super::view;
+use super::{rerun, view};
 use crate::allowances::confine_for_author;
 use crate::objects::networks::create_network;
 use crate::objects::secrets;
@@ -25,6 +25,8 @@ pub(super) struct Target {
     pub(super) hooks: SortedMap<String, Vec<OneOff>>,
     /// What was done to networks, secrets and configs.
     pub(super) actions: Vec<String>,
+    /// The services that the release waits for even if they are unchanged.
+    pub(super) awaited: SortedSet<String>,
 }
 
 /// Returns the release's target. Also writes its networks, secrets and configs, which affects no running task.
@@ -67,6 +69,9 @@ pub(super) fn resolve(
             keep_replicas(current, spec);
             preserve_list_order(&mut spec.task.container, &current.spec.task.container);
         }
+    }
+    if let ReleaseTarget::Specs(specs) = &release.target {
+        target.awaited = rerun::set_counters(pending.tables(), pending.now(), stack, specs, &mut target.services);
     }
     Ok(target)
 }
@@ -120,12 +125,15 @@ fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, 
         }
         hooks.insert(name.clone(), steps.clone());
     }
+    if let Some(name) = specs.recreate.iter().find(|name| !services.contains_key(*name)) {
+        return Err(invalid(format!("service {name} is not in the release: add it, or remove it from Recreate")));
+    }
     if let Some(spared) = &specs.prune {
         for service in tables.stack_services(stack).filter(|service| !spared.contains(&service.spec.name)) {
             services.entry(service.spec.name.clone()).or_default();
         }
     }
-    Ok(Target { origin: RevisionOrigin::Deploy, services, hooks, actions: Vec::new() })
+    Ok(Target { origin: RevisionOrigin::Deploy, services, hooks, actions: Vec::new(), awaited: SortedSet::new() })
 }
 
 fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Target, ControlError> {
@@ -164,5 +172,6 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
         services,
         hooks: SortedMap::new(),
         actions: Vec::new(),
+        awaited: SortedSet::new(),
     })
 }

@@ -10,8 +10,8 @@ mod fields;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions, Labels, MountKind,
-    NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings, Release, ReleaseTarget, Resources, Rollback,
-    SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec,
+    NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings, Release, ReleasePolicy, ReleaseTarget, Resources,
+    Rollback, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec,
     TmpfsOptions, VolumeSpec, WaitForVolumes,
 };
 use shoal_syntax::host_access::HostAccess;
@@ -131,10 +131,10 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
 }
 
 fn for_release(release: &Release) -> FormatVersion {
-    let for_policy = if release.policy.keeps_secrets { V12 } else { V7 };
+    let for_policy = for_policy(&release.policy);
     let ReleaseTarget::Specs(specs) = &release.target else { return for_policy };
-    let for_volumes = if specs.external_volumes.is_empty() { V7 } else { V13 };
-    specs.services.iter().map(|(spec, _)| for_service_labels(spec)).fold(for_policy.max(for_volumes), Ord::max)
+    let for_lists = if specs.external_volumes.is_empty() && specs.recreate.is_empty() { V7 } else { V13 };
+    specs.services.iter().map(|(spec, _)| for_service_labels(spec)).fold(for_policy.max(for_lists), Ord::max)
 }
 
 /// The version that a manager needs to apply a write.
@@ -153,8 +153,8 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::VolumeRecord { .. } => V6,
         Write::Certificate { .. } => V8,
         Write::Protection { object, .. } => for_protection(object),
-        Write::StackRevision { object, .. } if object.policy.keeps_secrets => V12,
-        Write::StackRevision { .. } | Write::RevisionEntry { .. } => V7,
+        Write::StackRevision { object, .. } => for_policy(&object.policy),
+        Write::RevisionEntry { .. } => V7,
         Write::Service { object, .. } if object.is_held => V7,
         Write::Cluster { object, .. } => for_cluster(&object.spec),
         Write::Node { object, .. } => for_node(&object.spec),
@@ -182,6 +182,10 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             ObjectKey::StackRevision(_) | ObjectKey::RevisionEntry(_) => V7,
         },
     }
+}
+
+fn for_policy(policy: &ReleasePolicy) -> FormatVersion {
+    newest(&[(policy.keeps_failed, V13), (policy.keeps_secrets, V12)]).max(V7)
 }
 
 fn for_protection(object: &Protection) -> FormatVersion {

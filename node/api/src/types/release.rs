@@ -19,6 +19,9 @@ pub struct ReleaseRequest {
     /// The release is refused if a service mounts one of these volumes and no node has it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub external_volumes: Vec<String>,
+    /// Runs an unchanged job again if a service that awaits it changes, and retries what a failed release left behind.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rerun: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -42,6 +45,12 @@ pub struct ReleaseOptions {
     /// A rollback or a revert gives the earlier specs the current secrets.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_secrets: bool,
+    /// A first release that fails is not reverted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_failed: bool,
+    /// The services whose tasks are replaced even if they are unchanged. A rollback cannot have any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recreate: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -117,7 +117,7 @@ checked_fields! {
     VolumeUser { service, service_name, stack, slot }
     StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure }
     RevisionEntry { id, meta, revision, name, before, after, hooks, stage }
-    ReleasePolicy { is_atomic, monitor, timeout, keeps_secrets }
+    ReleasePolicy { is_atomic, monitor, timeout, keeps_secrets, keeps_failed }
     ReleaseFailure { service, task, reason }
     Certificate {
         id, meta, subject, issuer, issued, order, renew_at, check_at, retry_at, refusals, outages, ordered_at, error,

@@ -1,0 +1,89 @@
+//! Chooses the unchanged services that a release runs again, by raising their `force_update` counter.
+
+use std::sync::Arc;
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::model::{
+    Condition, RevisionOrigin, RevisionState, Service, ServiceSpec, StackRevision, StackSpecs, Task, Timestamp,
+};
+use shoal_syntax::label::SCHEDULE;
+
+use crate::predicates::{has_run_for, is_live};
+use crate::reconcile::readiness::{Readiness, readiness};
+use crate::store::Tables;
+
+/// Sets the counters of `services`. Returns the services that the release must wait for even if it does not change them.
+pub(super) fn set_counters(
+    tables: &Tables,
+    now: Timestamp,
+    stack: &str,
+    specs: &StackSpecs,
+    services: &mut SortedMap<String, Option<ServiceSpec>>,
+) -> SortedSet<String> {
+    let unfinished = tables.active_revision(stack).filter(|active| active.state != RevisionState::Reverting);
+    let retries = specs.reruns && is_left_failed(tables, stack);
+    let mut awaited = SortedSet::new();
+    let mut unchanged = SortedSet::new();
+    let mut needed = Vec::new();
+    for spec in services.values_mut().flatten() {
+        if let Some(service) = tables.service_named(&spec.name) {
+            // A repeated command must describe the release in progress, and not run anything a second time.
+            let entry = unfinished.and_then(|active| tables.entry_named(active.id, &spec.name));
+            let planned = entry.and_then(|entry| entry.after.as_deref()).unwrap_or(&service.spec);
+            spec.task.force_update = planned.task.force_update;
+            if specs.recreate.contains(&spec.name) || (retries && is_failing(tables, service, now)) {
+                force(spec);
+            }
+            if retries && readiness(tables, service, Condition::Healthy) != Readiness::Ready {
+                awaited.insert(spec.name.clone());
+            }
+            if spec.task == planned.task {
+                unchanged.insert(spec.name.clone());
+                continue;
+            }
+        }
+        needed.extend(spec.dependencies().unwrap_or_default());
+    }
+    while let Some((name, condition)) = needed.pop() {
+        if specs.reruns
+            && condition == Condition::Completed
+            && unchanged.remove(&name)
+            && let Some(Some(job)) = services.get_mut(&name)
+        {
+            force(job);
+            needed.extend(job.dependencies().unwrap_or_default());
+        }
+    }
+    awaited
+}
+
+/// A scheduled job runs only by its schedule.
+fn force(spec: &mut ServiceSpec) {
+    if !spec.labels.contains_key(SCHEDULE) {
+        spec.task.force_update = spec.task.force_update.wrapping_add(1);
+    }
+}
+
+/// Returns whether the last release that is still in effect was atomic, and yet left some of its changes after a failure.
+fn is_left_failed(tables: &Tables, stack: &str) -> bool {
+    let is_in_effect = |revision: &&Arc<StackRevision>| {
+        revision.origin != RevisionOrigin::Direct && revision.state != RevisionState::Reverted
+    };
+    let revisions = tables.stack_revisions(stack);
+    revisions
+        .iter()
+        .rfind(is_in_effect)
+        .is_some_and(|last| last.policy.is_atomic && last.state == RevisionState::Failed)
+}
+
+/// Returns whether the service has given up, or keeps exiting. One that is only slow to start must not be interrupted.
+fn is_failing(tables: &Tables, service: &Service, now: Timestamp) -> bool {
+    let keeps_exiting = |task: &Arc<Task>| {
+        is_live(task)
+            && task.failures > 0
+            && !task.status.state.is_terminal()
+            && !has_run_for(task, service.spec.update.monitor, now)
+    };
+    matches!(readiness(tables, service, Condition::Healthy), Readiness::Failed(_))
+        || tables.service_tasks(service.id).any(keeps_exiting)
+}
