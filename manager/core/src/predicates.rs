@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, Service, ServiceMode, ServiceSpec,
-    Task, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState, Version, VolumeStorage,
+    Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, RestartCondition, Service,
+    ServiceMode, ServiceSpec, Task, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState, Version, VolumeStorage,
 };
 
 use crate::constraint::satisfies_all;
@@ -21,6 +21,12 @@ pub(crate) fn is_live(task: &Task) -> bool {
 /// Returns whether the task completed, failed or was rejected, rather than being shut down.
 pub(crate) fn exited_on_its_own(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+/// Like [`exited_on_its_own`], but not for an exit with 0 of a task that is not meant to keep running.
+pub(crate) fn has_failed(task: &Task) -> bool {
+    let may_complete = task.job_iteration.is_some() || task.spec.restart.condition != RestartCondition::Any;
+    exited_on_its_own(task) && !(task.status.state == TaskState::Complete && may_complete)
 }
 
 /// Returns whether the task is running, and has been for at least `period`.

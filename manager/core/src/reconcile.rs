@@ -9,6 +9,7 @@ pub mod ca_rotation;
 pub mod clock_skew;
 pub mod constraint_enforcer;
 pub mod cron;
+pub(crate) mod early_exits;
 mod execute;
 pub mod failure_detector;
 pub mod global;

@@ -33,8 +33,18 @@ pub(super) struct Releases {
 #[async_trait]
 impl ReleaseBackend for Releases {
     async fn release(&self, stack: &str, request: ReleaseRequest) -> Result<Revision, ApiError> {
-        let ReleaseRequest { options, services, networks, secrets, configs, prune, keep, external_volumes, rerun } =
-            request;
+        let ReleaseRequest {
+            options,
+            services,
+            networks,
+            secrets,
+            configs,
+            prune,
+            keep,
+            external_volumes,
+            rerun,
+            fail_fast,
+        } = request;
         if services.is_empty() {
             return Err(ApiError::invalid_parameter("the release has no services: list them in Services"));
         }
@@ -43,6 +53,7 @@ impl ReleaseBackend for Releases {
             external_volumes,
             recreate: options.recreate.clone(),
             reruns: rerun,
+            fail_fast,
             ..StackSpecs::default()
         };
         for network in networks {

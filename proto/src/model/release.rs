@@ -47,7 +47,7 @@ pub enum RevisionOrigin {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleasePolicy {
-    /// Any failed task fails the release, and a failed release is reverted.
+    /// A service that does not become stable fails the release, and a failed release is reverted.
     pub is_atomic: bool,
     /// How long the services are watched once all are ready.
     pub monitor: Duration,
@@ -103,6 +103,9 @@ pub struct RevisionEntry {
     pub after: Option<Arc<ServiceSpec>>,
     pub hooks: Vec<OneOff>,
     pub stage: EntryStage,
+    /// The service has set the failure action `pause` itself, so its first exit is a failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fails_fast: bool,
 }
 
 impl RevisionEntry {
@@ -178,6 +181,9 @@ pub struct StackSpecs {
     /// Runs an unchanged job again if a service that awaits it changes, and retries what a failed release left behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reruns: bool,
+    /// The services whose failure action `pause` is not only the default.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fail_fast: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

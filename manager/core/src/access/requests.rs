@@ -321,6 +321,7 @@ impl Check<'_> {
             external_volumes: _,
             recreate: _,
             reruns: _,
+            fail_fast: _,
         }) = target
         {
             self.allowed(stack, |list| {

@@ -35,3 +35,7 @@ pub(crate) const RELEASE_STALLED_AFTER: Duration = Duration::from_secs(300);
 
 /// The tasks that a slot keeps at least while a release watches it.
 pub(crate) const WATCHED_HISTORY: usize = 3;
+
+/// How long a task without a health check may need before it listens. A release accepts other services' exits for as
+/// long. The first start of MySQL, which creates its files, takes up to a minute on a slow disk.
+pub(crate) const UNCHECKED_START: Duration = Duration::from_secs(90);

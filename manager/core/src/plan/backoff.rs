@@ -16,7 +16,13 @@ pub(crate) fn failures(tables: &Tables, service: &Service, slot: Slot, run: Opti
     let same = |task: &Task| *task.spec == service.slot_spec(slot.number()).0.task;
     let last = tasks.iter().rfind(|task| task.job_iteration == run);
     let last = last.filter(|last| exited_on_its_own(last) && !was_stable(last) && same(last));
-    last.map_or(0, |last| last.failures.saturating_add(1))
+    let Some(last) = last else { return 0 };
+    // The delay does not grow while a release waits for the task.
+    if tables.watching_release(&service.spec).is_some() {
+        last.failures.max(1)
+    } else {
+        last.failures.saturating_add(1)
+    }
 }
 
 /// Returns the delay between the creation of `task` and its start. Jitter derived from the task ID shortens it by up to
@@ -34,7 +40,7 @@ pub(crate) fn retry_at(failed: &Task) -> Timestamp {
 }
 
 /// Returns whether an exited task had been healthy or had run long enough to reset the backoff.
-fn was_stable(task: &Task) -> bool {
+pub(crate) fn was_stable(task: &Task) -> bool {
     task.status.was_healthy
         || task.status.ran_from.is_some_and(|from| task.status.timestamp.since(from) >= BACKOFF_RESET_AFTER)
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{
-    Condition, EntryStage, NodeState, ReleaseFailure, RestartCondition, RevisionState, RouteCheck, RunOutcome, Service,
-    ServiceMode, ServiceSpec, Task, TaskState, Timestamp, UpdateState,
+    Condition, EntryStage, NodeState, ReleaseFailure, RevisionState, RouteCheck, RunOutcome, Service, ServiceMode,
+    ServiceSpec, Task, TaskState, Timestamp, UpdateState,
 };
 
 use super::job;
 use super::restart_policy::is_finished;
 use crate::limits::LISTEN_LIMIT;
-use crate::predicates::{accepts_tasks, exited_on_its_own, is_current, is_eligible, is_live, is_lost};
+use crate::predicates::{accepts_tasks, has_failed, is_current, is_eligible, is_live, is_lost};
 use crate::store::{Slot, Tables};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,8 +105,7 @@ pub(crate) fn route_check(tables: &Tables, task: &Task) -> Option<RouteCheck> {
 fn is_on_trial(tables: &Tables, task: &Task) -> bool {
     let Some(service) = tables.service(task.service) else { return false };
     let is_updating = service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating);
-    let release = service.spec.stack().and_then(|stack| tables.active_revision(stack));
-    let is_released = release.is_some_and(|it| it.policy.is_atomic && it.state == RevisionState::Applying);
+    let is_released = tables.watching_release(&service.spec).is_some_and(|it| it.state != RevisionState::Reverting);
     let is_stable = service.canary.is_some() && !service.is_canary_slot(task.slot);
     (is_updating || is_released) && !is_stable && is_current(tables, service, task)
 }
@@ -157,19 +156,20 @@ fn job_readiness(tables: &Tables, service: &Service, condition: Condition) -> Re
 
 /// Returns the last failure among the tasks that were created at or after `since`.
 pub(crate) fn last_failure(tables: &Tables, service: &Service, since: Timestamp) -> Option<ReleaseFailure> {
-    let may_complete =
-        |task: &Task| task.job_iteration.is_some() || task.spec.restart.condition != RestartCondition::Any;
-    let has_failed = |task: &&Arc<Task>| {
-        exited_on_its_own(task) && !(task.status.state == TaskState::Complete && may_complete(task))
-    };
-    newest_failure(tables.service_tasks(service.id).filter(|task| task.meta.created_at >= since).filter(has_failed))
+    last_failed_task(tables, service, since).map(task_failure)
+}
+
+/// Returns the task of [`last_failure`].
+pub(crate) fn last_failed_task<'a>(tables: &'a Tables, service: &Service, since: Timestamp) -> Option<&'a Task> {
+    let failed = tables.service_tasks(service.id).filter(|task| task.meta.created_at >= since && has_failed(task));
+    failed.max_by_key(|task| task.status.timestamp).map(AsRef::as_ref)
 }
 
 fn newest_failure<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Option<ReleaseFailure> {
     tasks.max_by_key(|task| task.status.timestamp).map(|task| task_failure(task))
 }
 
-fn task_failure(task: &Task) -> ReleaseFailure {
+pub(crate) fn task_failure(task: &Task) -> ReleaseFailure {
     let reason = match task.status.state {
         TaskState::Complete => {
             "a task exited with code 0, although it should keep running: for a command that ends, set restart: \"no\""

@@ -58,9 +58,8 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
         return plan;
     };
     // A release must see a task that failed.
-    let is_watched =
-        service.spec.stack().is_some_and(|stack| tables.active_revision(stack).is_some_and(|it| it.policy.is_atomic));
-    let limit = if is_watched { limit.max(WATCHED_HISTORY) } else { limit };
+    let release = tables.watching_release(&service.spec);
+    let limit = if release.is_some() { limit.max(WATCHED_HISTORY) } else { limit };
     // For a job, only the attempts of the latest run count. Earlier runs are removed as a whole.
     let run = tasks.last().and_then(|task| task.job_iteration);
     let kept: Vec<_> =
@@ -68,7 +67,11 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     let excess = kept.len().saturating_sub(limit);
     // Always keep the newest task, because it shows that the slot was filled.
     let older = &kept[..kept.len().saturating_sub(1)];
-    let counted = update::tasks_to_retain(service, &tasks);
+    let mut counted = update::tasks_to_retain(service, &tasks);
+    if let Some(release) = release {
+        // It shows whether the release has broken the slot.
+        counted.extend(tasks.iter().rfind(|task| task.meta.created_at < release.meta.created_at).map(|task| task.id));
+    }
     let oldest = older.iter().filter(|task| is_history(task) && Some(task.id) != data_holder).take(excess);
     for task in oldest.filter(|task| !counted.contains(&task.id)) {
         plan.push(Step::DeleteTask { task: task.id });

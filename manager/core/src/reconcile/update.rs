@@ -3,6 +3,9 @@
 //! All state is derived from the store. A slot is dirty while it has no live task with the new spec. It counts against
 //! the parallelism until its new task has run and the update delay has passed. The first tasks keep
 //! counting until one of them has passed the monitor period.
+//!
+//! In an atomic release, a task may exit and be restarted (see [`early_exits`]). Its slot then counts until a task has
+//! passed the monitor period.
 
 mod status;
 
@@ -14,6 +17,7 @@ use shoal_proto::model::{
     UpdateState,
 };
 
+use super::early_exits;
 use super::readiness::{has_closed_route, has_unchecked_route};
 use super::restart_policy::is_finished;
 use super::scheduler::{exclusive_conflict, fits_after};
@@ -21,8 +25,8 @@ use super::unreachable::is_presumed_running;
 use crate::plan::tasks::new_task;
 use crate::plan::{Plan, Step};
 use crate::predicates::{
-    accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_lost, is_stopping,
-    same_spec, update_state,
+    accepts_tasks, exited_on_its_own, has_failed, has_run_for, initial_desired_state, is_current, is_current_by,
+    is_live, is_lost, is_stopping, same_spec, update_state,
 };
 use crate::store::{Slot, Tables};
 
@@ -47,8 +51,19 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
     }
     let config = config(service, rolling_back);
     let slots = tables.service_slots(service.id).filter_map(|slot_tasks| SlotView::new(tables, service, slot_tasks));
-    let slots = slots.collect();
-    let mut update = Update { tables, service, config, lagging, now, slots, started: Timestamp::default() };
+    let slots: Vec<_> = slots.collect();
+    let mut update = Update {
+        tables,
+        service,
+        config,
+        lagging,
+        now,
+        started: Timestamp::default(),
+        is_released: early_exits::applied_entry(tables, service).is_some(),
+        may_exit_early: early_exits::may_exit_early(tables, service),
+        is_proven: slots.iter().any(|slot| slot.has_stable_task(config, now)),
+        slots,
+    };
     if !in_progress {
         if update.slots.iter().all(|slot| !slot.is_dirty()) {
             return Plan::default();
@@ -145,6 +160,11 @@ struct Update<'a> {
     lagging: Lagging<'a>,
     now: Timestamp,
     started: Timestamp,
+    /// The update is part of an atomic release.
+    is_released: bool,
+    may_exit_early: bool,
+    /// A new task has passed the monitor period.
+    is_proven: bool,
     slots: Vec<SlotView<'a>>,
 }
 
@@ -216,10 +236,37 @@ impl<'a> SlotView<'a> {
         if self.is_blocked() || (self.new_tasks(update).next().is_none() && !self.was_started_earlier(update)) {
             return false;
         }
+        if self.is_recovering(update) {
+            return true;
+        }
         match self.ran_or_exited_at(update) {
             None => !self.has_running_new_task() && self.tasks.last().is_some_and(|newest| is_live(newest)),
             Some(at) => update.now < at + update.config.delay,
         }
+    }
+
+    /// Returns whether a new task has exited early, and its replacement has yet to pass the monitor period.
+    fn is_recovering(&self, update: &Update<'_>) -> bool {
+        update.may_exit_early
+            && !self.current.is_empty()
+            && self.new_tasks(update).any(|task| has_failed(task))
+            && !self.has_stable_task(update.config, update.now)
+    }
+
+    /// Returns whether a task with the new spec has passed the monitor period.
+    fn has_stable_task(&self, config: &UpdateConfig, now: Timestamp) -> bool {
+        self.current.iter().any(|task| has_run_for(task, config.monitor, now))
+    }
+
+    /// Returns the first new task that counts toward the failure ratio.
+    fn failure<'b>(&'b self, update: &'b Update<'_>) -> Option<&'b Arc<Task>> {
+        let has_given_up =
+            || is_finished(update.service, &self.tasks) && self.tasks.last().is_some_and(|newest| has_failed(newest));
+        let is_accepted = |task: &Task| {
+            let is_retried = update.may_exit_early && early_exits::was_started(task) && !has_given_up();
+            is_retried || (update.is_released && !has_failed(task))
+        };
+        self.new_tasks(update).find(|task| is_failure(update.config, task) && !is_accepted(task))
     }
 
     /// Returns whether an earlier update already started the task that this one wants, for example if only a label has
@@ -290,6 +337,12 @@ impl Update<'_> {
         if let Some(next) = ends.filter(|end| *end > self.now).min() {
             plan.wake_at(next);
         }
+        if self.may_exit_early {
+            let running = self.slots.iter().flat_map(|slot| &slot.current).filter_map(|it| it.status.running_since());
+            if let Some(next) = running.map(|since| since + self.config.monitor).filter(|end| *end > self.now).min() {
+                plan.wake_at(next);
+            }
+        }
     }
 
     /// Counts the new tasks that are unschedulable only because the service has more replicas than fit, as it had
@@ -320,8 +373,7 @@ impl Update<'_> {
             Some(running.status.timestamp + self.config.monitor)
         };
         let is_rollback = update_state(self.service) == Some(UpdateState::RollbackStarted);
-        let is_proven = self.slots.iter().filter_map(end).any(|end| end <= self.now);
-        if is_rollback || is_proven || self.config.failure_action == FailureAction::Continue {
+        if is_rollback || self.is_proven || self.config.failure_action == FailureAction::Continue {
             return Vec::new();
         }
         let is_watched = |slot: &&SlotView<'_>| {
@@ -385,9 +437,18 @@ impl Update<'_> {
     /// Returns whether an old task keeps running, because the new one is not far enough.
     fn waits_for_new_task(&self, slot: &SlotView<'_>) -> bool {
         match self.config.order {
-            UpdateOrder::StartFirst => !slot.has_running_new_task(),
+            UpdateOrder::StartFirst => !slot.has_running_new_task() || self.may_yet_exit(slot),
             UpdateOrder::StopFirst => slot.current.last().is_some_and(|new| self.would_be_stranded(slot, new)),
         }
+    }
+
+    /// Returns whether nothing shows yet that the new spec works. Without a health check, a program that cannot reach
+    /// its database also runs for a moment.
+    fn may_yet_exit(&self, slot: &SlotView<'_>) -> bool {
+        self.may_exit_early
+            && !self.is_proven
+            && update_state(self.service) != Some(UpdateState::RollbackStarted)
+            && !slot.current.iter().any(|task| task.status.was_healthy)
     }
 
     /// Returns whether stopping the slot's old task would leave nothing running, because no node can take `new`.
@@ -439,8 +500,7 @@ impl Update<'_> {
         };
         let mut failed = Vec::new();
         for slot in &self.slots {
-            let exited = slot.new_tasks(self).find(|task| is_failure(self.config, task));
-            failed.extend(exited.or(slot.current.iter().copied().find(is_cut_off)));
+            failed.extend(slot.failure(self).or(slot.current.iter().copied().find(is_cut_off)));
         }
         let touched = |slot: &&SlotView<'_>| slot.is_dirty() || slot.new_tasks(self).next().is_some();
         let total = self.slots.iter().filter(touched).count().max(1);

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use shoal_proto::codec;
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, ErrorCode, PRE_START, Release, RevisionEntry,
-    RevisionOrigin, RevisionState, RevisionView, ServiceSpec, StackRevision, Timestamp, UpdateState,
+    CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, ErrorCode, PRE_START, Release, ReleaseTarget,
+    RevisionEntry, RevisionOrigin, RevisionState, RevisionView, ServiceSpec, StackRevision, Timestamp, UpdateState,
 };
 
 use super::apply::{self, Direction};
@@ -19,6 +20,7 @@ use crate::predicates::baseline;
 use crate::random::Random;
 use crate::rotation::{canary_warning, returning_secrets};
 use crate::store::{PendingState, Tables};
+use crate::versions::can_store;
 use crate::volumes::reports::ReportedVolumes;
 
 /// Validates a release, stores it and takes its first steps. A repeated request gets the stored revision.
@@ -244,6 +246,10 @@ fn entries(
         let mut entry = history::new_entry(pending, random, release.id, before, after.as_ref());
         // Both specs are absent if it removes what a superseded release has created.
         entry.name.clone_from(name);
+        if let ReleaseTarget::Specs(specs) = &release.target {
+            // With an older manager, every service fails fast.
+            entry.fails_fast = specs.fail_fast.contains(name) && can_store(pending.tables(), FormatVersion::V13);
+        }
         let skips_hooks = before.zip(after.as_ref()).is_some_and(|(before, after)| !needs_hooks(before, after));
         if let Some(inherited) = inherited
             && inherited.after == entry.after

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    ControlError, EntryStage, ReleaseFailure, RevisionEntry, RevisionId, RevisionState, StackRevision,
+    Condition, ControlError, EntryStage, ReleaseFailure, RevisionEntry, RevisionId, RevisionState, StackRevision,
 };
 
 use super::apply::{self, Direction};
@@ -15,7 +15,7 @@ use super::{one_off, progress};
 use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
 use crate::random::Random;
-use crate::reconcile::readiness::{Readiness, failure};
+use crate::reconcile::readiness::{Readiness, failure, last_failed_task, readiness};
 use crate::rotation::{keep_secrets, returning_secrets};
 use crate::store::{PendingState, Tables};
 
@@ -91,7 +91,7 @@ impl ReleaseStep<'_> {
         let slowest = unready.iter().min_by_key(|(entry, _)| entry.stage == EntryStage::Waiting);
         let is_applying = state == RevisionState::Applying;
         if is_applying && let Some((entry, detail)) = slowest {
-            return self.check_timeout(entry, detail);
+            return self.check_timeout(&entry.name, detail);
         }
         if !due.is_empty() {
             return;
@@ -105,13 +105,20 @@ impl ReleaseStep<'_> {
         }
     }
 
-    /// Fails the release if it has waited too long for the entry.
-    fn check_timeout(&mut self, entry: &RevisionEntry, detail: &str) {
+    /// Fails the release if it has waited too long for the service.
+    fn check_timeout(&mut self, name: &str, detail: &str) {
         let policy = self.revision.policy;
+        let start = self.revision.meta.created_at;
         if let Some(timeout) = policy.timeout
-            && self.elapsed >= timeout
+            && self.pending.now().since(start) >= timeout
         {
-            self.fail(None, failure(&entry.name, &format!("timed out after {timeout:?}: {detail}")));
+            let tables = self.pending.tables();
+            let failed = tables.service_named(name).and_then(|service| last_failed_task(tables, service, start));
+            let task = failed.map(|task| task.id);
+            self.fail(
+                None,
+                ReleaseFailure { task, ..failure(name, &format!("timed out after {timeout:?}: {detail}")) },
+            );
             if !policy.is_atomic {
                 self.give_up();
             }
@@ -140,6 +147,14 @@ impl ReleaseStep<'_> {
             && let Some(failure) = progress::broken_bystander(tables, self.revision)
         {
             return self.fail(None, failure);
+        }
+        if policy.is_atomic
+            && let Some(service) = progress::recovering(tables, self.revision, self.pending.now()).cloned()
+        {
+            if let Readiness::Pending(detail) = readiness(tables, &service, Condition::Healthy) {
+                self.check_timeout(&service.spec.name, &detail);
+            }
+            return;
         }
         // An update may still roll itself back in its own monitor period.
         let is_updating = |entry: &Arc<RevisionEntry>| {

@@ -54,6 +54,7 @@ pub(super) fn new_entry(
         after: after.cloned().map(Arc::new),
         hooks: Vec::new(),
         stage: EntryStage::Waiting,
+        fails_fast: false,
     }
 }
 

@@ -3,12 +3,16 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Condition, EntryStage, FailureAction, ReleaseFailure, RevisionEntry, RevisionState, Service, StackRevision, Task,
-    Timestamp, UpdateState,
+    Condition, EntryStage, ReleaseFailure, RevisionEntry, RevisionState, Service, StackRevision, Task, Timestamp,
+    UpdateState,
 };
 
-use crate::predicates::{exited_on_its_own, is_current};
-use crate::reconcile::readiness::{Readiness, dependencies, failure, last_failure, readiness};
+use crate::plan::backoff;
+use crate::predicates::{exited_on_its_own, has_run_for, is_current, is_live};
+use crate::reconcile::early_exits::{is_fatal, may_exit_early, tolerates_failures};
+use crate::reconcile::readiness::{
+    Readiness, dependencies, failure, last_failed_task, last_failure, readiness, task_failure,
+};
 use crate::store::Tables;
 
 /// Returns whether the entry's stage is over.
@@ -16,7 +20,7 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
     let service = tables.service_named(&entry.name);
     if revision.state == RevisionState::Reverting {
         return match service {
-            Some(service) if entry.is_applied() => readiness(tables, service, Condition::Healthy),
+            Some(service) if entry.is_applied() => of_reverted(tables, revision, service),
             _ => Readiness::Ready,
         };
     }
@@ -50,6 +54,9 @@ fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, sinc
             last_failure(tables, service, since).unwrap_or_else(|| failure(&service.spec.name, &status.message)),
         );
     }
+    if may_exit_early(tables, service) {
+        return with_early_exits(tables, revision, service, since);
+    }
     let is_any_failure_fatal = revision.policy.is_atomic && service.canary.is_none() && !tolerates_failures(service);
     if is_any_failure_fatal && let Some(failure) = last_failure(tables, service, since) {
         // Tasks of the stable version were also created while a canary ran.
@@ -61,27 +68,78 @@ fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, sinc
     readiness(tables, service, Condition::Healthy)
 }
 
-/// Returns whether the service's own settings decide when it has failed.
-fn tolerates_failures(service: &Service) -> bool {
-    let spec = &service.spec;
-    if spec.mode.is_job() {
-        spec.task.restart.max_attempts > 0
-    } else {
-        spec.update.failure_action == FailureAction::Continue || spec.update.max_failure_ratio > 0.0
+/// Like [`readiness`], but it also judges the exits of the tasks that were created at or after `since`.
+fn with_early_exits(tables: &Tables, revision: &StackRevision, service: &Service, since: Timestamp) -> Readiness {
+    let state = readiness(tables, service, Condition::Healthy);
+    let failed = last_failed_task(tables, service, since).filter(|task| is_current(tables, service, task));
+    let Some(task) = failed else { return state };
+    if is_fatal(tables, revision, service, task, since) {
+        return Readiness::Failed(task_failure(task));
+    }
+    match state {
+        Readiness::Pending(detail) => {
+            Readiness::Pending(format!("{detail}; restarting: {}", task_failure(task).reason))
+        }
+        Readiness::Ready | Readiness::Failed(_) => state,
     }
 }
 
+fn of_reverted(tables: &Tables, revision: &StackRevision, service: &Service) -> Readiness {
+    if !may_exit_early(tables, service) {
+        return readiness(tables, service, Condition::Healthy);
+    }
+    let state = with_early_exits(tables, revision, service, revision.since);
+    // The exits would pause a rollback that outlasts the revert.
+    if state == Readiness::Ready && service.is_updating() && last_failed_task(tables, service, revision.since).is_some()
+    {
+        return Readiness::Pending("restarted".to_owned());
+    }
+    state
+}
+
 /// Finds a service that the release has broken without changing it: a task that was stable before the release has
-/// failed, and so has one that started after the changed services were ready.
+/// failed, and its replacements still fail some time after the changed services were ready.
 pub(super) fn broken_bystander(tables: &Tables, revision: &StackRevision) -> Option<ReleaseFailure> {
+    let mut disturbed =
+        tables.stack_services(&revision.stack).filter(|service| is_disturbed(tables, revision, service));
+    disturbed.find_map(|service| {
+        let task = last_failed_task(tables, service, revision.since)?;
+        is_fatal(tables, revision, service, task, revision.since).then(|| task_failure(task))
+    })
+}
+
+/// Returns whether a task of the service that was stable before the release has exited since.
+fn is_disturbed(tables: &Tables, revision: &StackRevision, service: &Service) -> bool {
     let start = revision.meta.created_at;
-    let was_stable = |task: &Arc<Task>| {
-        task.failures == 0 && task.meta.created_at < start && exited_on_its_own(task) && task.meta.updated_at >= start
+    let is_broken = |task: &Arc<Task>| {
+        let was_stable = task.failures == 0 || backoff::was_stable(task);
+        was_stable && task.meta.created_at < start && exited_on_its_own(task) && task.meta.updated_at >= start
     };
-    let watched = tables
-        .stack_services(&revision.stack)
-        .filter(|service| !service.spec.mode.is_job() && !tolerates_failures(service));
-    watched
-        .filter(|service| tables.service_tasks(service.id).any(was_stable))
-        .find_map(|service| last_failure(tables, service, revision.since))
+    !service.spec.mode.is_job() && !tolerates_failures(service) && tables.service_tasks(service.id).any(is_broken)
+}
+
+/// Finds a service that has exited during the release, and whose tasks have not run for a whole monitor period since.
+pub(super) fn recovering<'a>(
+    tables: &'a Tables,
+    revision: &'a StackRevision,
+    now: Timestamp,
+) -> Option<&'a Arc<Service>> {
+    tables.stack_services(&revision.stack).find(|service| {
+        let since = match tables.entry_named(revision.id, &service.spec.name).map(|entry| entry.stage) {
+            Some(EntryStage::Applied(since)) => since,
+            Some(EntryStage::Waiting | EntryStage::Hook { .. } | EntryStage::Blocked) | None => {
+                revision.meta.created_at
+            }
+        };
+        let has_exited = is_disturbed(tables, revision, service)
+            || (may_exit_early(tables, service) && last_failed_task(tables, service, since).is_some());
+        let period = revision.policy.monitor.max(service.spec.update.monitor);
+        let is_unproven = |task: &Arc<Task>| {
+            is_live(task)
+                && task.meta.created_at >= since
+                && task.job_iteration.is_none()
+                && !has_run_for(task, period, now)
+        };
+        has_exited && tables.service_tasks(service.id).any(is_unproven)
+    })
 }

@@ -43,6 +43,11 @@ impl Tables {
         self.revision(*self.revisions.active.get(&stack.to_owned())?)
     }
 
+    /// Returns the atomic release in progress of the service's stack, which watches all of its services.
+    pub(crate) fn watching_release(&self, spec: &ServiceSpec) -> Option<&Arc<StackRevision>> {
+        self.active_revision(spec.stack()?).filter(|revision| revision.policy.is_atomic)
+    }
+
     #[must_use]
     pub fn revision_entry(&self, id: RevisionEntryId) -> Option<&Arc<RevisionEntry>> {
         self.revisions.entries.get(&id)

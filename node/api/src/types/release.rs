@@ -22,6 +22,9 @@ pub struct ReleaseRequest {
     /// Runs an unchanged job again if a service that awaits it changes, and retries what a failed release left behind.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rerun: bool,
+    /// The services whose failure action `pause` is not only the default, so that their first exit is a failure.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fail_fast: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -36,7 +39,7 @@ pub struct RollbackRequest {
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReleaseOptions {
     pub dry_run: bool,
-    /// Any failed task fails the release, and a failed release is reverted.
+    /// A service that does not become stable fails the release, and a failed release is reverted.
     pub atomic: bool,
     /// Nanoseconds for which the services are watched once all are ready.
     pub monitor: u64,

@@ -1,0 +1,93 @@
+//! Decides which exits an atomic release accepts, so that a program may exit until its database listens.
+//!
+//! While such a release runs, the rolling update leaves these exits to the restart policy, and the release judges them
+//! with [`is_fatal`]. Everything is derived from the tasks, so a new leader reaches the same verdict.
+
+use std::sync::Arc;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    FailureAction, RestartCondition, RevisionEntry, Service, StackRevision, Task, TaskState, Timestamp,
+};
+
+use crate::limits::UNCHECKED_START;
+use crate::predicates::{has_failed, is_live, is_lost};
+use crate::store::Tables;
+use crate::versions::can_store;
+
+/// Returns the entry by which an atomic release in progress has given the service its spec.
+pub(crate) fn applied_entry<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<RevisionEntry>> {
+    let release = tables.watching_release(&service.spec)?;
+    tables.entry_named(release.id, &service.spec.name).filter(|entry| entry.is_applied())
+}
+
+/// Returns whether the service's own settings decide when it has failed.
+pub(crate) fn tolerates_failures(service: &Service) -> bool {
+    let spec = &service.spec;
+    if spec.mode.is_job() {
+        spec.task.restart.max_attempts > 0
+    } else {
+        spec.update.failure_action == FailureAction::Continue || spec.update.max_failure_ratio > 0.0
+    }
+}
+
+/// Returns whether a release has changed the service, and waits for it to become stable after an exit.
+pub(crate) fn may_exit_early(tables: &Tables, service: &Service) -> bool {
+    applied_entry(tables, service).is_some_and(|entry| !entry.fails_fast)
+        && service.spec.task.restart.condition != RestartCondition::None
+        && service.spec.update.failure_action == FailureAction::Pause
+        && !tolerates_failures(service)
+        && service.canary.is_none()
+        && service.cron_state.is_none()
+        && can_store(tables, FormatVersion::V13)
+}
+
+/// Returns whether the task's program was started. Another attempt does not help one that was not.
+pub(crate) fn was_started(task: &Task) -> bool {
+    task.status.state != TaskState::Rejected && task.status.exit.is_some()
+}
+
+/// Returns whether a failed task fails the release. Exits are accepted for one monitor period, which begins at `since`
+/// or when the stack's other services have started, whichever is later.
+pub(crate) fn is_fatal(
+    tables: &Tables,
+    release: &StackRevision,
+    service: &Service,
+    task: &Task,
+    since: Timestamp,
+) -> bool {
+    if !was_started(task) {
+        return true;
+    }
+    let is_late = |start: Timestamp| task.status.timestamp >= start + release.policy.monitor;
+    // A task from before the other's start may have been unable to reach it.
+    let had_time = |other: &Arc<Task>| started_at(other).is_some_and(|at| task.meta.created_at >= at && is_late(at));
+    let others = tables.stack_services(&release.stack).filter(|other| may_be_awaited(tables, service, other));
+    let is_placed = |other: &&Arc<Task>| other.status.state >= TaskState::Assigned && !is_lost(tables, other);
+    let tasks = others.flat_map(|other| tables.service_tasks(other.id));
+    is_late(since) && tasks.filter(|other| is_live(other)).filter(is_placed).all(had_time)
+}
+
+/// Returns whether `service` may be waiting for `other` to start. Two services that keep exiting must not excuse each
+/// other forever, so such a service counts only as a dependency, which has no cycles and fails the release by itself.
+fn may_be_awaited(tables: &Tables, service: &Service, other: &Service) -> bool {
+    if other.id == service.id || other.cron_state.is_some() {
+        return false;
+    }
+    let own = tables.service_tasks(other.id).filter(|task| task.spec_version == other.spec_version);
+    let keeps_exiting = own.filter(|task| has_failed(task)).nth(1).is_some();
+    let is_dependency = || service.spec.dependencies().unwrap_or_default().iter().any(|it| it.0 == other.spec.name);
+    !keeps_exiting || (may_exit_early(tables, other) && is_dependency())
+}
+
+/// Returns the time from which the task can be expected to serve, or `None` if it is still starting.
+fn started_at(task: &Task) -> Option<Timestamp> {
+    let status = &task.status;
+    if status.state < TaskState::Running {
+        None
+    } else if status.state == TaskState::Running && !status.was_healthy {
+        Some(status.timestamp + UNCHECKED_START)
+    } else {
+        Some(status.timestamp)
+    }
+}
