@@ -199,6 +199,9 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
         let is_complete = plan.steps.len() < steps_max;
         return target.perform(plan).map(|()| is_complete);
     };
+    if service.skips_tasks() {
+        return Ok(true);
+    }
     let plan = restart::decide(target.tables(), &service, now);
     perform_for(target, id, plan)?;
     let plan = holds::decide(target.tables(), &service, now);

@@ -107,6 +107,12 @@ impl Service {
         matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
     }
 
+    /// See [`UpdateStatus::skips_tasks`].
+    #[must_use]
+    pub fn skips_tasks(&self) -> bool {
+        self.update_status.as_ref().is_some_and(|status| status.skips_tasks)
+    }
+
     /// Like [`Self::is_updating`], but not while a canary awaits its verdict, which can take weeks on a quiet site.
     #[must_use]
     pub fn is_changing_tasks(&self) -> bool {
@@ -374,6 +380,9 @@ pub struct UpdateStatus {
     /// Why the update was rolled back or promoted. Read it with [`Self::cause`].
     #[serde(default, rename = "cause", skip_serializing_if = "Option::is_none")]
     pub stored_cause: Option<UpdateCause>,
+    /// A release has returned the service to a command that has already completed. No task runs until the next update.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_tasks: bool,
 }
 
 /// Why an update was rolled back or promoted.
@@ -405,6 +414,7 @@ impl UpdateStatus {
             pending_reason: String::new(),
             lagging_since: None,
             stored_cause: None,
+            skips_tasks: false,
         }
     }
 

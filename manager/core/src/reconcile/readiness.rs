@@ -28,6 +28,9 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     if service.is_held {
         return Readiness::Pending("not started".to_owned());
     }
+    if service.skips_tasks() {
+        return Readiness::Ready;
+    }
     if let Some(status) = &service.update_status
         && matches!(status.state, UpdateState::Paused | UpdateState::RollbackPaused)
     {

@@ -72,6 +72,10 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
         // It shows whether the release has broken the slot.
         counted.extend(tasks.iter().rfind(|task| task.meta.created_at < release.meta.created_at).map(|task| task.id));
     }
+    if release.is_some() || service.skips_tasks() {
+        // It shows a revert that the command must not run again.
+        counted.extend(tasks.iter().rfind(|task| task.status.state == TaskState::Complete).map(|task| task.id));
+    }
     let oldest = older.iter().filter(|task| is_history(task) && Some(task.id) != data_holder).take(excess);
     for task in oldest.filter(|task| !counted.contains(&task.id)) {
         plan.push(Step::DeleteTask { task: task.id });

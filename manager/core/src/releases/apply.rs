@@ -1,24 +1,31 @@
 //! Gives one service of a revision a spec, or removes it.
 
+use std::sync::Arc;
+
 use shoal_collections::SortedSet;
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, CronState, PortConfig, PublishMode, RevisionId, RevisionOrigin, ServiceSpec, StackRevision,
-    UpdateReason, UpdateState, UpdateStatus,
+    ControlError, CronState, PortConfig, PublishMode, RestartCondition, RevisionId, RevisionOrigin, Service, ServiceId,
+    ServiceSpec, StackRevision, Task, TaskState, UpdateReason, UpdateState, UpdateStatus,
 };
 
 use super::canary::UpdateKind;
 use super::services::{create_service, update_service};
 use crate::ObjectKey;
 use crate::objects::secrets::reinstate;
+use crate::plan::Step;
+use crate::predicates::{has_failed, is_live};
 use crate::random::Random;
+use crate::reconcile::execute_all;
 use crate::rotation::note_returning_secrets;
-use crate::store::{Author, PendingState};
+use crate::store::{Author, PendingState, Tables};
+use crate::versions::can_store;
 
 /// Why a service gets a spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     Forward,
-    /// To the spec of an earlier revision. Jobs do not run.
+    /// To the spec of an earlier revision. Jobs and other commands that have completed do not run.
     Rollback,
     /// Like `Rollback`, but to the spec from before this revision and with the service's rollback settings.
     Revert,
@@ -73,6 +80,10 @@ fn write_spec(
         note_returning_secrets(pending.tables(), &current.spec, spec, &mut message);
     }
     let is_changed = current.as_ref().is_none_or(|current| current.is_held || current.spec != *spec);
+    let skips_tasks = direction != Direction::Forward
+        && is_changed
+        && current.as_ref().is_some_and(|current| has_completed(pending.tables(), current, spec))
+        && can_store(pending.tables(), FormatVersion::V13);
     pending.change(id, |service| {
         service.is_held = false;
         if direction == Direction::Forward || !is_changed {
@@ -89,7 +100,40 @@ fn write_spec(
                 Some(UpdateStatus { abandoned_image: current.spec.task.container.image.clone(), ..status });
         }
     });
+    if skips_tasks {
+        skip_tasks(pending, random, id);
+    }
     Ok(())
+}
+
+/// Returns whether `earlier` is a command that ends, such as a migration, although the service is not a job.
+fn has_completed(tables: &Tables, service: &Service, earlier: &ServiceSpec) -> bool {
+    if earlier.mode.is_job() || earlier.task.restart.condition == RestartCondition::Any {
+        return false;
+    }
+    let wanted = &earlier.task.container;
+    let ran_it = |task: &&Arc<Task>| {
+        let own = &task.spec.container;
+        let is_same = own.image == wanted.image && own.command == wanted.command && own.args == wanted.args;
+        is_same && own.env == wanted.env && task.spec_version != service.spec_version
+    };
+    let tasks = || tables.service_tasks(service.id);
+    let evidence = tasks().filter(ran_it).max_by_key(|task| task.meta.created_at);
+    // If the history has lost those tasks, a later version shows what kind of program it is.
+    let evidence =
+        evidence.or_else(|| tasks().filter(|task| !has_failed(task)).max_by_key(|task| task.meta.created_at));
+    evidence.is_some_and(|task| task.status.state == TaskState::Complete && !has_failed(task))
+}
+
+/// Stops the service's tasks, and starts none until its next update.
+fn skip_tasks(pending: &mut PendingState, random: &mut Random, id: ServiceId) {
+    let now = pending.now();
+    let status = UpdateStatus::new(UpdateState::Completed, "returned to an earlier spec without running it again", now);
+    let status = UpdateStatus { completed_at: Some(now), skips_tasks: true, ..status };
+    let live = pending.tables().service_tasks(id).filter(|task| is_live(task));
+    let mut steps: Vec<_> = live.map(|task| Step::SetDesired { task: task.id, state: TaskState::Shutdown }).collect();
+    steps.push(Step::SetUpdateStatus { service: id, status });
+    execute_all(pending, random, steps);
 }
 
 /// Removes the service with this name, if there is one.

@@ -140,6 +140,7 @@ fn for_release(release: &Release) -> FormatVersion {
 /// The version that a manager needs to apply a write.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
+        Write::Service { object, .. } if object.skips_tasks() => V13,
         Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => V11,
         Write::Home { .. } => V13,
         Write::User { .. } | Write::StackPolicy { .. } => V10,

@@ -59,7 +59,7 @@ checked_fields! {
     UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order }
     UpdateStatus {
         state, started_at, completed_at, message, stopped_first, abandoned_image, pending_reason, lagging_since,
-        stored_cause
+        stored_cause, skips_tasks
     }
     UpdateCause { reason, text }
     EndpointSpec { mode, ports }
