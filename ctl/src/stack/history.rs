@@ -74,12 +74,13 @@ fn row(revision: &Revision) -> Row {
         let name = service.name.strip_prefix(&format!("{}_", revision.stack)).unwrap_or(&service.name);
         let fields: SortedSet<&str> =
             service.changes.iter().filter_map(|change| change.field.split(['.', '[']).next()).collect();
-        match service.action.as_str() {
+        let change = match service.action.as_str() {
             "create" => format!("+{name}"),
             "remove" => format!("-{name}"),
             _ if fields.is_empty() => name.to_owned(),
             _ => format!("{name} ({})", Vec::from_iter(fields).join(", ")),
-        }
+        };
+        if service.kept { format!("{change} [not reverted]") } else { change }
     };
     Row::default()
         .with("Revision", revision.number.to_string())

@@ -130,12 +130,16 @@ impl ReleaseFlags {
         while revision.state.is_active() {
             follow.pause().await?;
             revision = follow.fetch(|| refresh(client, &revision)).await?;
+            let is_reverted = revision.state == RevisionState::Reverted || is_partly_reverted(&revision);
             for service in &revision.services {
                 let status = match revision.state {
                     RevisionState::Succeeded if service.action == "remove" => "removed",
                     RevisionState::Succeeded => "ready",
-                    RevisionState::Reverted if service.applied => "reverted",
-                    RevisionState::Reverted => "not changed",
+                    _ if service.kept => "not reverted",
+                    _ if is_reverted && service.applied => "reverted",
+                    _ if is_reverted => "not changed",
+                    RevisionState::Failed if service.applied => "left in place",
+                    RevisionState::Failed => "not released",
                     _ => &service.status,
                 };
                 follow.screen.show(&Line::new(&service.name, status))?;
@@ -149,6 +153,10 @@ impl ReleaseFlags {
         }
         Ok(revision)
     }
+}
+
+fn is_partly_reverted(revision: &Revision) -> bool {
+    revision.state == RevisionState::Failed && revision.services.iter().any(|service| service.kept)
 }
 
 pub(super) fn state_name(state: RevisionState) -> String {

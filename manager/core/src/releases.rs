@@ -12,6 +12,7 @@ pub(crate) mod canary;
 pub(crate) mod direct;
 pub(crate) mod history;
 mod homes;
+mod newer_data;
 pub(crate) mod one_off;
 mod progress;
 mod rerun;

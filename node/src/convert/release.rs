@@ -46,6 +46,7 @@ pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
         }
         .to_owned(),
         applied: entry.is_applied(),
+        kept: entry.is_kept,
         status,
         depends_on: entry.after.as_ref().and_then(|spec| spec.labels.get(DEPENDS_ON).cloned()).unwrap_or_default(),
         pre_start: entry.hooks.iter().map(|hook| hook.args.join(" ")).collect(),

@@ -106,6 +106,9 @@ pub struct RevisionEntry {
     /// The service has set the failure action `pause` itself, so its first exit is a failure.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fails_fast: bool,
+    /// The revert has left the service as it was, for the sake of data that a newer image has written.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kept: bool,
 }
 
 impl RevisionEntry {

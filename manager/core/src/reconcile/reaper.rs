@@ -5,7 +5,7 @@ use shoal_proto::model::{ServiceId, Task, TaskState, WaitForVolumes};
 
 use super::update;
 use crate::limits::WATCHED_HISTORY;
-use crate::plan::{Plan, Step};
+use crate::plan::{Plan, Step, backoff};
 use crate::predicates::is_live;
 use crate::store::{SlotKey, Tables};
 use crate::volumes::upgrade::may_have_written;
@@ -71,6 +71,8 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     if let Some(release) = release {
         // It shows whether the release has broken the slot.
         counted.extend(tasks.iter().rfind(|task| task.meta.created_at < release.meta.created_at).map(|task| task.id));
+        // It shows a revert that the new image has written data.
+        counted.extend(tasks.iter().rfind(|task| backoff::was_stable(task)).map(|task| task.id));
     }
     if release.is_some() || service.skips_tasks() {
         // It shows a revert that the command must not run again.

@@ -1,6 +1,7 @@
 //! Moves a release on: applies the entries whose turn has come, watches the services, and reverts them if one fails.
 //!
-//! A revert writes every earlier spec in one log entry, so no leader ever finds half of one.
+//! A revert writes every earlier spec in one log entry, so no leader ever finds half of one. It leaves out only the
+//! services that [`newer_data`] finds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use shoal_proto::model::{
 };
 
 use super::apply::{self, Direction};
-use super::history::{abandon, set_state};
-use super::{one_off, progress};
+use super::history::{abandon, end_revert, set_state};
+use super::{newer_data, one_off, progress};
 use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
 use crate::random::Random;
@@ -198,12 +199,22 @@ impl ReleaseStep<'_> {
         let id = self.revision.id;
         set_state(self.pending, id, RevisionState::Reverting);
         let keeps_secrets = self.revision.policy.keeps_secrets;
-        if let Some(secrets) = reverted_secrets(self.pending.tables(), self.entries.iter().map(AsRef::as_ref)) {
+        let kept = newer_data::find(self.pending.tables(), self.revision, self.entries, self.pending.now());
+        if !kept.reasons.is_empty() {
+            let force = format!("`shoal stack rollback {}` forces the revert", self.revision.stack);
+            self.add_to_reason(&format!("{}; {force}", kept.reasons.join("; ")));
+        }
+        let reverted = self.entries.iter().filter(|entry| !kept.services.contains(&entry.name));
+        if let Some(secrets) = reverted_secrets(self.pending.tables(), reverted.map(AsRef::as_ref)) {
             let verb = if keeps_secrets { "did not restore" } else { "restored" };
             self.add_to_reason(&format!("the revert {verb} {secrets}"));
         }
         for entry in self.entries {
             one_off::remove_hook(self.pending, &entry.name);
+            if kept.services.contains(&entry.name) {
+                self.pending.change(entry.id, |entry| entry.is_kept = true);
+                continue;
+            }
             let Some(mut before) = entry.before.as_deref().cloned() else {
                 apply::remove(self.pending, &entry.name);
                 continue;
@@ -235,7 +246,7 @@ impl ReleaseStep<'_> {
         if let Some(problem) = problems.first() {
             self.add_to_reason(problem);
         }
-        set_state(self.pending, self.revision.id, RevisionState::Reverted);
+        end_revert(self.pending, self.revision.id);
     }
 
     fn add_to_reason(&mut self, text: &str) {

@@ -55,6 +55,7 @@ pub(super) fn new_entry(
         hooks: Vec::new(),
         stage: EntryStage::Waiting,
         fails_fast: false,
+        is_kept: false,
     }
 }
 
@@ -67,10 +68,16 @@ pub(super) fn set_state(pending: &mut PendingState, revision: RevisionId, state:
     });
 }
 
+/// Ends a revert. If it has kept a service, some of the revision's changes remain.
+pub(super) fn end_revert(pending: &mut PendingState, revision: RevisionId) {
+    let is_partial = pending.tables().entries_of(revision).iter().any(|entry| entry.is_kept);
+    set_state(pending, revision, if is_partial { RevisionState::Failed } else { RevisionState::Reverted });
+}
+
 /// Ends a release in favour of a newer revision with the entries `next`.
 pub(super) fn supersede(pending: &mut PendingState, revision: &StackRevision, next: &[RevisionEntry]) {
     if revision.state == RevisionState::Reverting {
-        return set_state(pending, revision.id, RevisionState::Reverted);
+        return end_revert(pending, revision.id);
     }
     for entry in pending.tables().entries_of(revision.id) {
         match (next.iter().find(|next| next.name == entry.name), entry.stage) {

@@ -20,7 +20,7 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
     let service = tables.service_named(&entry.name);
     if revision.state == RevisionState::Reverting {
         return match service {
-            Some(service) if entry.is_applied() => of_reverted(tables, revision, service),
+            Some(service) if entry.is_applied() && !entry.is_kept => of_reverted(tables, revision, service),
             _ => Readiness::Ready,
         };
     }

@@ -142,8 +142,10 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
     };
     let revisions = tables.stack_revisions(stack);
     let is_whole = |revision: &StackRevision| tables.entries_of(revision.id).iter().all(|entry| entry.is_applied());
-    let is_in_effect =
-        |revision: &StackRevision| !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted);
+    let is_in_effect = |revision: &StackRevision| {
+        !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted)
+            || tables.entries_of(revision.id).iter().any(|entry| entry.is_kept)
+    };
     let is_good = |revision: &StackRevision| {
         let was_interrupted = revision.policy.is_atomic && revision.state == RevisionState::Superseded;
         revision.failure.is_none() && !was_interrupted && is_whole(revision)

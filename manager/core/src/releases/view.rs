@@ -73,6 +73,7 @@ fn status(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> S
             return format!("waiting for {}, which failed", failure.service);
         }
         Readiness::Failed(failure) => return format!("failed: {}", failure.reason),
+        Readiness::Ready if entry.is_kept => "not reverted",
         Readiness::Ready if is_reverting && entry.is_applied() => "reverted",
         Readiness::Ready if is_reverting => "not changed",
         Readiness::Ready if entry.after.is_none() && entry.is_applied() => "removed",

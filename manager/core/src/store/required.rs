@@ -155,7 +155,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Certificate { .. } => V8,
         Write::Protection { object, .. } => for_protection(object),
         Write::StackRevision { object, .. } => for_policy(&object.policy),
-        Write::RevisionEntry { object, .. } if object.fails_fast => V13,
+        Write::RevisionEntry { object, .. } if object.fails_fast || object.is_kept => V13,
         Write::RevisionEntry { .. } => V7,
         Write::Service { object, .. } if object.is_held => V7,
         Write::Cluster { object, .. } => for_cluster(&object.spec),

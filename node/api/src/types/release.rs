@@ -157,6 +157,9 @@ pub struct RevisionService {
     /// `create`, `update` or `remove`.
     pub action: String,
     pub applied: bool,
+    /// The revert has left it as it was, for the sake of data that a newer image has written.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub kept: bool,
     /// Its progress, while the revision is active.
     pub status: String,
     /// The value of its label `shoal.depends-on`.

@@ -116,7 +116,7 @@ checked_fields! {
     Home { id, meta, service, stack, node, hostname, paths }
     VolumeUser { service, service_name, stack, slot }
     StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure }
-    RevisionEntry { id, meta, revision, name, before, after, hooks, stage, fails_fast }
+    RevisionEntry { id, meta, revision, name, before, after, hooks, stage, fails_fast, is_kept }
     ReleasePolicy { is_atomic, monitor, timeout, keeps_secrets, keeps_failed }
     ReleaseFailure { service, task, reason }
     Certificate {

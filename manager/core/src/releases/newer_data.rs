@@ -1,0 +1,127 @@
+//! Finds the services that a revert must leave alone, because their earlier image would write to data that a newer,
+//! healthy image has written. Databases upgrade their files when they start, and an older version may then destroy them.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use shoal_collections::SortedSet;
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    ContainerSpec, Mount, MountKind, RevisionEntry, RevisionOrigin, StackRevision, Task, TaskState, Timestamp,
+};
+use shoal_syntax::label::SCHEDULE;
+
+use crate::plan::backoff::was_stable;
+use crate::predicates::has_run_for;
+use crate::store::Tables;
+use crate::versions::can_store;
+
+/// Host paths below these hold no data of a service, even if they are mounted writable.
+const SYSTEM_PATHS: [&str; 7] = ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone"];
+
+/// The services that a revert leaves as they are.
+#[derive(Default)]
+pub(super) struct Kept {
+    pub(super) services: SortedSet<String>,
+    /// A clause for each service that is kept for its data. The others are new services that those depend on.
+    pub(super) reasons: Vec<String>,
+}
+
+pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<RevisionEntry>], now: Timestamp) -> Kept {
+    let mut kept = Kept::default();
+    // The revert of a rollback returns to the newer images.
+    if revision.origin != RevisionOrigin::Deploy || !can_store(tables, FormatVersion::V13) {
+        return kept;
+    }
+    let writers: Vec<_> =
+        entries.iter().filter_map(|entry| Some((entry, healthy_task(tables, revision, entry, now)?))).collect();
+    let mut needed = Vec::new();
+    for entry in entries {
+        let Some((before, service)) = entry.before.as_ref().zip(tables.service_named(&entry.name)) else { continue };
+        let old = &before.task.container;
+        let new = &service.spec.task.container;
+        let runs_after_revert = !before.mode.is_job() || before.labels.contains_key(SCHEDULE);
+        if !runs_after_revert || is_same_image(old, new) {
+            continue;
+        }
+        let written = writers.iter().find_map(|(writer, task)| {
+            // The image of a new service is known to be newer only if this service has changed to it too.
+            if writer.before.is_none() && !is_same_image(&task.spec.container, new) {
+                return None;
+            }
+            Some((&writer.name, shared_data(old, &task.spec.container)?))
+        });
+        if let Some((writer, data)) = written {
+            let name = &entry.name;
+            kept.reasons
+                .push(format!("{name} was not reverted, because the new image of {writer} has written to {data}"));
+            kept.services.insert(name.clone());
+            needed.extend(service.spec.dependencies().unwrap_or_default());
+        }
+    }
+    while let Some((name, _)) = needed.pop() {
+        if let Some(entry) = tables.entry_named(revision.id, &name)
+            && let (None, Some(spec)) = (&entry.before, &entry.after)
+            && kept.services.insert(name)
+        {
+            needed.extend(spec.dependencies().unwrap_or_default());
+        }
+    }
+    kept
+}
+
+/// Returns a task that has been healthy with a newer image than the one that the entry would return to. It may come from
+/// a release that this one has superseded.
+fn healthy_task<'a>(
+    tables: &'a Tables,
+    revision: &StackRevision,
+    entry: &RevisionEntry,
+    now: Timestamp,
+) -> Option<&'a Arc<Task>> {
+    let service = tables.service_named(&entry.name).filter(|service| !service.spec.mode.is_job())?;
+    let is_old = |task: &&Arc<Task>| {
+        entry.before.as_ref().is_some_and(|before| is_same_image(&before.task.container, &task.spec.container))
+    };
+    let last_old = tables.service_tasks(service.id).filter(is_old).map(|task| task.meta.created_at).max();
+    let is_cause = revision.failure.as_ref().is_some_and(|it| it.service == entry.name && it.task.is_some());
+    // Without a health check, a task is taken for healthy while it runs, unless its service keeps exiting.
+    let is_running = |task: &Task| {
+        let is_first_attempt = task.failures == 0 && task.status.state == TaskState::Running;
+        !is_cause && (is_first_attempt || has_run_for(task, service.spec.update.monitor, now))
+    };
+    let newer = tables.service_tasks(service.id).filter(|task| Some(task.meta.created_at) > last_old);
+    newer.filter(|task| was_stable(task) || is_running(task)).max_by_key(|task| task.meta.created_at)
+}
+
+/// Compares the digests if both are pinned, and otherwise the names.
+fn is_same_image(one: &ContainerSpec, other: &ContainerSpec) -> bool {
+    match (one.image.split_once('@'), other.image.split_once('@')) {
+        (Some((_, digest)), Some((_, other_digest))) => digest == other_digest,
+        _ => one.image.split('@').next() == other.image.split('@').next(),
+    }
+}
+
+/// Returns a volume or host path of `writer` that both containers can write to.
+fn shared_data<'a>(other: &ContainerSpec, writer: &'a ContainerSpec) -> Option<&'a str> {
+    let overlaps = |one: &str, other: &str| Path::new(one).starts_with(other) || Path::new(other).starts_with(one);
+    let mut written = writer.mounts.iter().filter_map(writable_data);
+    written.find(|data| other.mounts.iter().filter_map(writable_data).any(|source| overlaps(source, data)))
+}
+
+/// Returns the volume's name or the absolute host path, if the mount is writable and its data outlives the task.
+fn writable_data(mount: &Mount) -> Option<&str> {
+    if mount.read_only {
+        return None;
+    }
+    match &mount.kind {
+        MountKind::Bind { source, .. } => {
+            let is_system = SYSTEM_PATHS.iter().any(|system| Path::new(source).starts_with(system));
+            (!is_system && !source.ends_with(".sock")).then_some(source)
+        }
+        MountKind::Volume { source, .. } | MountKind::Cluster { source } => {
+            let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
+            (!is_per_task).then_some(source)
+        }
+        MountKind::Tmpfs { .. } => None,
+    }
+}
