@@ -2,6 +2,8 @@
 //!
 //! `SHOAL_RELEASE_SEEDS=COUNT` runs more seeds.
 
+mod programs;
+
 use std::time::Duration;
 
 use shoal_collections::IndirectSort;
@@ -133,6 +135,31 @@ impl Releases {
         }
     }
 
+    /// Lets the programs run until the release ends. `exit` gets the command of each running container and the time since
+    /// this call, and returns its exit code if it exits now.
+    fn finish_with(&mut self, mut exit: impl FnMut(&str, Duration) -> Option<i32>) -> RevisionState {
+        let begin = self.swarm.world.now();
+        while self.swarm.tables().is_none_or(|tables| tables.active_revision("s").is_some()) {
+            let elapsed = self.swarm.world.now().since(begin);
+            assert!(elapsed < Duration::from_secs(400), "the release does not end");
+            for (task, start, command) in self.swarm.world.scenario.starts.clone() {
+                let host = self.swarm.world.hosts.iter().position(|host| host.kernel.running().any(|it| it == task));
+                if let Some(host) = host
+                    && let Some(code) = exit(&command, elapsed)
+                {
+                    self.swarm.world.on_container_exit(HostId(host), task, start, code);
+                }
+            }
+            self.swarm.run_for(Duration::from_millis(500));
+        }
+        self.states().pop().unwrap()
+    }
+
+    /// Lets this command fail each time that it starts, until the release ends.
+    fn finish_failing(&mut self, broken: &str) -> RevisionState {
+        self.finish_with(|command, _| (command == broken).then_some(1))
+    }
+
     fn update(&mut self, name: &str, change: impl FnOnce(&mut ServiceSpec)) {
         let service = self.swarm.tables().unwrap().service_named(name).unwrap().clone();
         let mut spec = Box::new(service.spec.clone());
@@ -239,8 +266,7 @@ fn a_superseding_release_that_fails_returns_to_the_last_good_one() {
     it.swarm.world.latencies.job_millis = 20..21;
     it.deploy(stack(3));
     it.wait_monitoring();
-    it.crash("s_worker");
-    it.finish();
+    it.finish_failing("s_worker 3");
     assert_eq!(it.states(), [RevisionState::Succeeded, RevisionState::Superseded, RevisionState::Reverted]);
     assert_eq!(it.versions(), "api=1 db=1 worker=1");
     assert!(it.send(ReleaseTarget::Revision(Some(2))).unwrap_err().message.contains("never applied in full"));
@@ -291,8 +317,7 @@ fn a_revert_restores_swapped_ports_and_keeps_a_service_that_was_to_be_pruned() {
     it.deploy(second.clone());
     it.wait_monitoring();
     assert_eq!(holders(&it), ["s_db", "s_api", "s_renamed"]);
-    it.crash("s_renamed");
-    assert_eq!(it.finish(), RevisionState::Reverted);
+    assert_eq!(it.finish_failing("s_renamed 2"), RevisionState::Reverted);
     assert_eq!(holders(&it), ["s_api", "s_db", "s_worker"]);
     it.deploy(second);
     it.finish();
@@ -343,12 +368,7 @@ fn a_release_that_breaks_an_unchanged_service_is_reverted() {
     second.services[1].0 = service("db", 2, "");
     it.deploy(second);
     it.wait_monitoring();
-    it.crash("s_worker");
-    it.take_starts();
-    it.wait_start("s_worker 1");
-    assert_eq!(it.states()[1], RevisionState::Monitoring);
-    it.crash("s_worker");
-    assert_eq!(it.finish(), RevisionState::Reverted);
+    assert_eq!(it.finish_failing("s_worker 1"), RevisionState::Reverted);
 }
 
 #[test]

@@ -1,0 +1,319 @@
+//! Releases of ordinary programs, which exit until their database listens, run migrations and upgrade their files.
+
+use std::time::Duration;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    FailureAction, HealthCheck, ReleaseFailure, ReleaseTarget, RestartCondition, RevisionState, ServiceMode,
+    ServiceSpec, StackSpecs, UpdateOrder, UpdateState,
+};
+
+use super::{ATOMIC, Releases, service};
+use crate::data_test::swarm::{Fault, Swarm, mount};
+
+const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+
+fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+/// A service whose image changes with its version.
+fn program(name: &str, version: u32, needs: &str) -> ServiceSpec {
+    let mut spec = service(name, version, needs);
+    spec.task.container.image = format!("registry.example/{name}:{version}");
+    spec.update.monitor = seconds(2);
+    spec.rollback.monitor = seconds(2);
+    spec
+}
+
+fn checked(mut spec: ServiceSpec) -> ServiceSpec {
+    let test = vec!["CMD".to_owned(), "true".to_owned()];
+    spec.task.container.health_check = Some(HealthCheck { test, ..HealthCheck::default() });
+    spec
+}
+
+fn with_data(mut spec: ServiceSpec) -> ServiceSpec {
+    spec.task.container.mounts = vec![mount("data", "/data")];
+    spec.task.placement.constraints = vec!["node.hostname==h3".to_owned()];
+    spec
+}
+
+fn once(mut spec: ServiceSpec) -> ServiceSpec {
+    spec.task.restart.condition = RestartCondition::None;
+    spec
+}
+
+/// What `shoal up` sends.
+fn project<const N: usize>(services: [ServiceSpec; N]) -> StackSpecs {
+    StackSpecs { services: services.map(|spec| (spec, Vec::new())).into(), reruns: true, ..StackSpecs::default() }
+}
+
+impl Releases {
+    fn empty(seed: u64, version: FormatVersion) -> Self {
+        let mut swarm = Swarm::form(seed, version, "programs");
+        swarm.world.latencies.job_failures = 0;
+        swarm.allows_overlap = true;
+        Self { swarm, count: 0, policy: ATOMIC }
+    }
+
+    fn failure(&self) -> ReleaseFailure {
+        self.swarm.tables().unwrap().stack_revisions("s").pop().unwrap().failure.clone().unwrap()
+    }
+
+    fn count_starts(&self, command: &str) -> usize {
+        self.swarm.world.scenario.starts.iter().filter(|start| start.2 == command).count()
+    }
+
+    fn update_state(&self, name: &str) -> UpdateState {
+        self.swarm.tables().unwrap().service_named(name).unwrap().update_status.as_ref().unwrap().state
+    }
+}
+
+#[test]
+fn a_program_may_exit_until_a_database_without_a_health_check_listens() {
+    let specs = |version| project([program("app", version, "db"), program("db", version, "")]);
+    let mut it = Releases::empty(1, FormatVersion::CURRENT);
+    for version in 1..3 {
+        let app = format!("s_app {version}");
+        it.deploy(specs(version));
+        it.wait_start(&app);
+        it.swarm.inject(it.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
+        let state = it.finish_with(|command, time| (command == app && time < seconds(70)).then_some(1));
+        assert_eq!(state, RevisionState::Succeeded);
+        assert!(it.count_starts(&app) > 10);
+        assert_eq!(it.count_starts(&format!("s_db {version}")), 1);
+    }
+    assert_eq!(it.update_state("s_app"), UpdateState::Completed);
+}
+
+#[test]
+fn a_program_and_a_job_may_exit_for_as_long_as_a_health_check_is_pending() {
+    let mut it = Releases::empty(2, FormatVersion::CURRENT);
+    it.swarm.world.latencies.listen = 150_000_000..150_000_001;
+    it.swarm.world.latencies.job_millis = 2000..2001;
+    let job = ServiceSpec { mode: JOB, ..program("seed", 1, "db") };
+    it.deploy(project([program("app", 1, "db"), job, checked(program("db", 1, ""))]));
+    let state = it.finish_with(|command, time| (command != "s_db 1" && time < seconds(150)).then_some(1));
+    assert_eq!(state, RevisionState::Succeeded);
+}
+
+#[test]
+fn old_tasks_serve_until_a_program_that_keeps_exiting_fails_the_release() {
+    for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
+        let specs = |version| {
+            let mut app = program("app", version, "");
+            app.mode = ServiceMode::Replicated { replicas: 3 };
+            app.update.order = order;
+            project([app, program("worker", version, "")])
+        };
+        let mut it = Releases::new(3, specs(1));
+        it.take_starts();
+        it.policy.monitor = seconds(20);
+        it.deploy(specs(2));
+        let begin = it.swarm.world.now();
+        assert_eq!(it.finish_with(|command, _| command.ends_with('2').then_some(1)), RevisionState::Reverted);
+        assert!((seconds(20)..seconds(40)).contains(&it.swarm.world.now().since(begin)));
+        assert_eq!(it.count_starts("s_app 1"), usize::from(order == UpdateOrder::StopFirst));
+        let failure = it.failure();
+        assert!(failure.task.is_some() && failure.reason == "task: non-zero exit (1)", "{failure:?}");
+    }
+}
+
+#[test]
+fn a_program_that_exits_late_in_each_watch_fails_the_release() {
+    let mut it = Releases::empty(4, FormatVersion::CURRENT);
+    it.policy.monitor = seconds(30);
+    it.deploy(project([program("app", 1, "")]));
+    let state = it.finish_with(|_, time| (time.as_secs() % 22 == 21).then_some(1));
+    assert_eq!(state, RevisionState::Reverted);
+}
+
+#[test]
+fn a_timeout_a_failure_action_a_restart_limit_and_an_older_manager_end_the_wait() {
+    for case in ["timeout", "pause", "rollback", "limit", "older"] {
+        let version = if case == "older" { FormatVersion::V12 } else { FormatVersion::CURRENT };
+        let mut it = Releases::empty(5, version);
+        it.deploy(project([program("app", 1, "")]));
+        it.finish();
+        it.policy.monitor = seconds(300);
+        let mut specs = project([program("app", 2, "")]);
+        let app = &mut specs.services[0].0;
+        let mut expected = 1..=1;
+        match case {
+            "pause" => specs.fail_fast = vec!["s_app".to_owned()],
+            "rollback" => app.update.failure_action = FailureAction::Rollback,
+            "limit" => {
+                app.task.restart.max_attempts = 2;
+                expected = 3..=3;
+            }
+            "timeout" => {
+                it.policy.timeout = Some(seconds(12));
+                expected = 2..=4;
+            }
+            _ => {}
+        }
+        it.deploy(specs);
+        assert_eq!(it.finish_failing("s_app 2"), RevisionState::Reverted, "{case}");
+        assert!(expected.contains(&it.count_starts("s_app 2")), "{case}: {:?}", it.take_starts());
+        assert!(it.failure().task.is_some(), "{case}");
+    }
+}
+
+#[test]
+fn without_atomic_an_exit_still_pauses_the_update() {
+    let mut it = Releases::new(6, project([program("app", 1, "")]));
+    it.policy.is_atomic = false;
+    it.deploy(project([program("app", 2, "")]));
+    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Failed);
+    assert_eq!(it.update_state("s_app"), UpdateState::Paused);
+}
+
+#[test]
+fn an_unchanged_service_may_exit_while_its_database_is_replaced() {
+    let specs = |version| project([program("app", 1, "db"), program("db", version, "")]);
+    let mut it = Releases::new(7, specs(1));
+    it.deploy(specs(2));
+    let begin = it.swarm.world.now();
+    let state = it.finish_with(|command, time| (command == "s_app 1" && time < seconds(60)).then_some(1));
+    assert_eq!(state, RevisionState::Succeeded);
+    assert!((seconds(60)..seconds(75)).contains(&it.swarm.world.now().since(begin)));
+}
+
+#[test]
+fn a_failed_first_release_can_stay_and_the_next_one_retries_only_what_failed() {
+    let specs = |version| {
+        let job = ServiceSpec { mode: JOB, ..once(program("seed", 1, "db")) };
+        project([program("app", version, "seed:completed"), job, checked(program("db", 1, ""))])
+    };
+    let mut it = Releases::empty(8, FormatVersion::CURRENT);
+    it.policy.keeps_failed = true;
+    it.swarm.world.latencies.job_failures = 1000;
+    for starts in [&["s_db 1", "s_seed 1"][..], &["s_seed 1"]] {
+        it.deploy(specs(1));
+        assert_eq!(it.finish(), RevisionState::Failed);
+        assert_eq!(it.versions(), "app=1 db=1 seed=1");
+        assert_eq!(it.take_starts(), starts);
+    }
+    it.swarm.world.latencies.job_failures = 0;
+    it.deploy(specs(1));
+    assert_eq!(it.finish(), RevisionState::Succeeded);
+    assert_eq!(it.take_starts(), ["s_seed 1", "s_app 1"]);
+    it.deploy(specs(2));
+    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Reverted);
+
+    let mut older = Releases::empty(8, FormatVersion::V12);
+    older.policy.keeps_failed = true;
+    assert!(older.send(ReleaseTarget::Specs(specs(1))).unwrap_err().message.contains("format version 13"));
+}
+
+#[test]
+fn a_command_that_ends_can_change_and_never_runs_for_a_revert_or_a_rollback() {
+    let specs = |version| project([once(program("migrate", version, ""))]);
+    let mut it = Releases::empty(9, FormatVersion::CURRENT);
+    let mut expected = Vec::new();
+    for version in 1..10 {
+        it.deploy(specs(version));
+        let state = it.finish_with(|_, _| Some(i32::from(version > 2)));
+        assert_eq!(state, if version > 2 { RevisionState::Reverted } else { RevisionState::Succeeded });
+        expected.push(format!("s_migrate {version}"));
+    }
+    assert_eq!(it.versions(), "migrate=2");
+    it.deploy(specs(2));
+    it.send(ReleaseTarget::Revision(Some(1))).unwrap();
+    assert_eq!(it.finish(), RevisionState::Succeeded);
+    assert_eq!(it.versions(), "migrate=1");
+    it.swarm.inject(it.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
+    it.swarm.run_for(seconds(15));
+    assert_eq!(it.take_starts(), expected);
+    it.deploy(specs(2));
+    assert_eq!(it.finish_with(|_, _| Some(0)), RevisionState::Succeeded);
+    assert_eq!(it.take_starts(), ["s_migrate 2"]);
+}
+
+#[test]
+fn a_revert_restarts_a_server_that_has_no_restart_policy() {
+    let mut it = Releases::new(10, project([once(program("app", 1, ""))]));
+    it.deploy(project([once(program("app", 2, ""))]));
+    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Reverted);
+    assert_eq!(it.take_starts(), ["s_app 1", "s_app 2", "s_app 1"]);
+}
+
+#[test]
+fn a_revert_leaves_a_healthy_newer_image_on_its_data_until_a_rollback() {
+    let app = |version| once(program("app", version, "db:healthy"));
+    let db = |version, needs| with_data(checked(program("db", version, needs)));
+    let mut it = Releases::new(11, project([app(1), db(1, "")]));
+    it.deploy(project([app(2), db(2, "keys"), program("keys", 2, ""), program("extra", 2, "")]));
+    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Failed);
+    assert_eq!(it.versions(), "app=1 db=2 keys=2");
+    assert_eq!(it.count_starts("s_db 1"), 1);
+    let reason = it.failure().reason;
+    assert!(reason.contains("s_db was not reverted") && reason.contains("`shoal stack rollback s`"), "{reason}");
+    it.send(ReleaseTarget::Revision(None)).unwrap();
+    assert_eq!(it.finish(), RevisionState::Succeeded);
+    assert_eq!(it.versions(), "app=1 db=1");
+}
+
+#[test]
+fn only_a_newer_image_that_was_healthy_on_writable_data_stops_a_revert() {
+    for (case, expected) in [
+        ("shared", "app=2 db=2"),
+        ("read-only", "app=1 db=2"),
+        ("same image", "app=1 db=1"),
+        ("never healthy", "app=1 db=1"),
+    ] {
+        let specs = |version| {
+            let mut app = with_data(once(program("app", version, "db")));
+            app.task.container.mounts[0].read_only = matches!(case, "read-only" | "never healthy");
+            let mut db = with_data(program("db", version, ""));
+            if case == "same image" {
+                db.task.container.image = "registry.example/db:1".to_owned();
+            }
+            project([app, db])
+        };
+        let mut it = Releases::empty(12, FormatVersion::CURRENT);
+        it.deploy(specs(1));
+        it.finish();
+        it.policy.monitor = seconds(20);
+        it.deploy(specs(2));
+        if case == "never healthy" {
+            it.finish_with(|command, _| (command == "s_db 2").then_some(1));
+        } else {
+            it.finish_failing("s_app 2");
+        }
+        assert_eq!(it.versions(), expected, "{case}");
+    }
+}
+
+#[test]
+fn an_awaited_job_runs_again_when_its_dependant_changes() {
+    let specs = |app, other| {
+        let job = |name, needs| ServiceSpec { mode: JOB, ..once(program(name, 1, needs)) };
+        project([
+            program("app", app, "seed:completed"),
+            job("seed", "init:completed"),
+            job("init", ""),
+            program("other", other, ""),
+        ])
+    };
+    let mut it = Releases::new(13, specs(1, 1));
+    it.take_starts();
+    it.deploy(specs(1, 2));
+    it.finish();
+    assert_eq!(it.take_starts(), ["s_other 2"]);
+    // The command is repeated at each stage of the release.
+    for command in ["s_init 1", "s_seed 1", "s_app 2"] {
+        it.deploy(specs(2, 2));
+        it.wait_start(command);
+    }
+    it.deploy(specs(2, 2));
+    it.finish();
+    it.deploy(specs(2, 2));
+    assert_eq!(it.states(), [RevisionState::Succeeded; 3]);
+    assert_eq!(it.take_starts(), ["s_init 1", "s_seed 1", "s_app 2"]);
+    it.deploy(StackSpecs { reruns: false, ..specs(3, 2) });
+    it.finish();
+    it.deploy(StackSpecs { recreate: vec!["s_other".to_owned()], ..specs(3, 2) });
+    it.finish();
+    assert_eq!(it.take_starts(), ["s_app 3", "s_other 2"]);
+}
