@@ -11,6 +11,7 @@ mod list;
 mod load;
 mod members;
 mod name;
+mod networks;
 mod one_by_one;
 mod project;
 mod release;

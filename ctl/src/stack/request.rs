@@ -25,12 +25,7 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
     let mut request = ReleaseRequest {
         secrets: stack.secrets.iter().map(with_data).collect::<Result<_, Error>>()?,
         configs: stack.configs.iter().map(with_data).collect::<Result<_, Error>>()?,
-        networks: stack
-            .networks
-            .iter()
-            .filter(|network| !known.networks.iter().any(|known| known.name == network.name))
-            .cloned()
-            .collect(),
+        networks: super::networks::missing(stack, &known.networks)?,
         keep: stack.inactive_services.clone(),
         ..ReleaseRequest::default()
     };

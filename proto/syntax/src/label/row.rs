@@ -34,6 +34,7 @@ pub enum Object {
     Swarm,
     /// A volume that a service mounts.
     Volume,
+    Network,
     /// An earlier version of a rotated secret or config.
     OldVersion,
 }

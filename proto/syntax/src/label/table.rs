@@ -195,6 +195,8 @@ table! {
     CONFINED = "shoal.confined", [Service], Shoal, Allowed, 1/10, Text("`true`, and the allowed volumes");
     /// On a volume that stands for an anonymous one. It takes over the anonymous volume of the task before.
     ANONYMOUS = "shoal.anonymous", [Volume], Shoal, Allowed, 13/13, Boolean;
+    /// On a network that `shoal up` has created: the optional settings that came from the file.
+    DECLARED = "shoal.declared", [Network], Shoal, Allowed, 1/1, Text("their names");
     /// On a volume, which gets that image's files when it is created.
     FILL_FROM = "shoal.fill-from", [Volume], Shoal, Allowed, 13/13, Text("an image");
     /// On a service that mounts paths of its project's directory: the node that has them.
