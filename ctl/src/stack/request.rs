@@ -7,7 +7,7 @@ use shoal_collections::{IndirectSort, SortedMap};
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
-use crate::compose::{DataSource, Stack, StackSecretOrConfig, StackService};
+use crate::compose::{DataSource, Dialect, Stack, StackSecretOrConfig, StackService};
 use crate::error::{Error, FlagError};
 use crate::flags::pair::environment;
 use crate::input;
@@ -27,6 +27,7 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
         configs: stack.configs.iter().map(with_data).collect::<Result<_, Error>>()?,
         networks: super::networks::missing(stack, &known.networks)?,
         keep: stack.inactive_services.clone(),
+        rerun: stack.dialect == Dialect::Project,
         ..ReleaseRequest::default()
     };
     for service in &stack.services {
