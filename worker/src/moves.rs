@@ -122,10 +122,11 @@ impl Mover {
     fn content(&self, subject: &MoveSubject) -> MoveContent {
         match subject {
             MoveSubject::Container { id, .. } => MoveContent::Container(id.clone()),
-            MoveSubject::Task { service_name, slot, volumes, .. } => {
-                let (prefix, all) = (format!("{service_name}.{slot}."), self.parts.engine.list());
+            MoveSubject::Task { volumes, .. } => {
+                let all = self.parts.engine.list();
                 let records = all.iter().map(|view| &view.record);
-                let users = records.filter(|record| record.owner == Owner::Client && record.name.starts_with(&prefix));
+                let users =
+                    records.filter(|record| record.owner == Owner::Client && has_slot_of(subject, &record.name));
                 MoveContent::Volumes { names: volumes.clone(), users: users.map(|record| record.id.clone()).collect() }
             }
         }
@@ -134,6 +135,13 @@ impl Mover {
     fn transfers(&self) -> MutexGuard<'_, Transfers> {
         self.transfers.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns whether a name that is `SERVICE.SLOT`, or begins with that and a dot, is of a slot that moves.
+fn has_slot_of(subject: &MoveSubject, name: &str) -> bool {
+    let MoveSubject::Task { service_name, slot, .. } = subject else { return false };
+    let is_member = name.split_once('.').is_some_and(|(service, _)| subject.has_member(service));
+    is_member || format!("{name}.").starts_with(&format!("{service_name}.{slot}."))
 }
 
 impl Moves for Mover {

@@ -38,7 +38,7 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
             ("Progress", "PROGRESS"),
             ("Error", "ERROR"),
         ],
-        extra_columns: vec![("Kind", "KIND"), ("Finished", "FINISHED")],
+        extra_columns: vec![("Kind", "KIND"), ("Finished", "FINISHED"), ("Members", "MEMBERS")],
         identifier: "ID",
         rows: moves.iter().rev().map(|status| row(status, now)).collect(),
     };
@@ -51,6 +51,7 @@ fn row(status: &Move, now: OffsetDateTime) -> Row {
         .with("ID", &status.id)
         .with("Kind", &status.kind)
         .with("Name", &status.name)
+        .with("Members", status.members.join(", "))
         .with("From", &status.from.hostname)
         .with("To", &status.to.hostname)
         .with("CreatedSince", format!("{} ago", age_unix(status.created_at.0.unix_timestamp(), now)))

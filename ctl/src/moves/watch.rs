@@ -8,15 +8,19 @@ use tokio::time::Instant;
 use super::list::fetch_moves;
 use super::status::{copied, phase_name};
 use crate::error::{Error, Operation};
+use crate::escape;
 use crate::follow::{Follow, WaitFlags};
 use crate::limits::{MOVE_CLEANUP_WAIT, MOVE_OBSTACLE_WAIT};
-use crate::output::console::print_line;
+use crate::output::console::{note, print_line};
 use crate::output::screen::{Line, Screen};
 use crate::transport::Client;
 
 /// Prints the IDs of new moves and, unless detached, waits for them. Fails if one of them does not succeed.
 pub(crate) async fn follow(client: &Client, moves: Vec<Move>, flags: &WaitFlags) -> Result<(), Error> {
     moves.iter().try_for_each(|status| print_line(&status.id))?;
+    for status in moves.iter().filter(|status| status.members.len() > 1 && !flags.quiet) {
+        note(&escape::line(&format!("These services share a home, and move together: {}", status.members.join(", "))));
+    }
     if flags.detach {
         return Ok(());
     }
@@ -70,7 +74,11 @@ fn is_settled(status: &Move, elapsed: Duration) -> bool {
 }
 
 fn failure(status: Move) -> Option<Error> {
-    let (subject, target) = (format!("{} {}", status.kind, status.name), status.to.hostname);
+    let subject = match &status.members[..] {
+        [] => format!("{} {}", status.kind, status.name),
+        members => members.join(", "),
+    };
+    let target = status.to.hostname;
     match status.phase {
         MovePhase::Started => None,
         MovePhase::Aborted | MovePhase::Abandoned => {

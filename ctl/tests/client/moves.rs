@@ -55,6 +55,19 @@ fn an_aborted_move_fails_with_its_reason() {
 }
 
 #[test]
+fn the_move_of_a_group_names_its_members() {
+    let fake = FakeDaemon::start(|request| {
+        let mut status = status("aborted", 0);
+        status["Members"] = json!(["db", "web"]);
+        ok(if request.path() == "/shoal/moves" { json!([status]) } else { status })
+    });
+    let errors = "These services share a home, and move together: db, web\n\
+                  error: failed to move db, web to host2: not enough space\n";
+    assert_eq!(run(&fake, "service move web host2").2, errors);
+    assert_eq!(run(&fake, "move ls --format {{.Members}}").1, "db, web\n");
+}
+
+#[test]
 fn a_detached_move_is_not_polled_and_can_be_cancelled() {
     let fake = daemon(&["copying"]);
     assert_eq!(run(&fake, "service move --detach db.1 host2").1, "move1\n");

@@ -18,6 +18,7 @@ pub fn api_move(view: MoveView) -> types::Move {
         created_at: timestamp(object.meta.created_at),
         kind: kind.to_owned(),
         name,
+        members: object.subject.members().to_vec(),
         from: types::HostName { node_id: object.source.to_string(), hostname: source_name },
         to: types::HostName { node_id: object.target.to_string(), hostname: target_name },
         phase: phase(object.phase),

@@ -145,6 +145,9 @@ pub struct DataJobAssignment {
     /// The job fails unless these trees and volumes have these identities.
     #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
     pub identities: DataIdentities,
+    /// For `Restore`: the backup may lack some of the trees, because it may be older than the slot's group.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allows_missing: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -217,6 +220,9 @@ pub struct DataJobSuccess {
     /// Those of the trees in the snapshot. The leader moves them to the recovery point.
     #[serde(skip_serializing_if = "SortedMap::is_empty")]
     pub identities: DataIdentities,
+    /// The names of the job's trees that the restored backup lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
 }
 
 impl DataJobSuccess {

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use shoal_collections::SortedMap;
 
-use super::{Confinement, Meta, MoveId, NodeId, Reference, ServiceId, TaskAssignment, TaskId};
+use super::{Confinement, Meta, MoveId, NodeId, Reference, ServiceId, Task, TaskAssignment, TaskId};
 
 /// A move in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,13 +60,16 @@ pub enum MoveSubject {
         /// Without a leading slash.
         name: String,
     },
-    /// The local volumes of one slot of a replicated service. A new task replaces the slot's task.
+    /// The local volumes of one slot of a replicated service, or of its whole group. New tasks replace the old ones.
     Task {
         service: ServiceId,
         service_name: String,
         slot: u64,
         /// Volume names, with templates expanded.
         volumes: Vec<String>,
+        /// The sorted names of the services in the slot's group, if it has one. All their slots move.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        members: Vec<String>,
     },
 }
 
@@ -88,13 +91,37 @@ impl MoveSubject {
             Self::Task { volumes, .. } => volumes,
         }
     }
+
+    /// Returns the names of the services that move, or nothing unless the subject is a group.
+    #[must_use]
+    pub fn members(&self) -> &[String] {
+        match self {
+            Self::Container { .. } => &[],
+            Self::Task { members, .. } => members,
+        }
+    }
+
+    /// Returns whether the subject is a group that has this service.
+    #[must_use]
+    pub fn has_member(&self, service_name: &str) -> bool {
+        self.members().iter().any(|member| member.eq_ignore_ascii_case(service_name))
+    }
+
+    /// Returns whether the task's slot moves. A one-off task has the name of its service, so it belongs to that group.
+    #[must_use]
+    pub fn includes(&self, task: &Task) -> bool {
+        self.slot() == Some((task.service, task.slot)) || (task.slot > 0 && self.has_member(&task.service_name))
+    }
 }
 
-/// Formats as `container NAME` or `task SERVICE.SLOT`.
+/// Formats as `container NAME`, `task SERVICE.SLOT` or `the group of SERVICE`.
 impl fmt::Display for MoveSubject {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Container { name, .. } => write!(out, "container {name}"),
+            Self::Task { service_name, members, .. } if !members.is_empty() => {
+                write!(out, "the group of {service_name}")
+            }
             Self::Task { service_name, slot, .. } => write!(out, "task {service_name}.{slot}"),
         }
     }
@@ -140,8 +167,18 @@ pub struct MoveAssignment {
     /// For the target in phase `Copying`: a task like the one that it will run, to check its mounts and networks and
     /// to fetch its image. Templates are not expanded.
     pub task: Option<Box<TaskAssignment>>,
+    /// Like `task`, for each further member of a group.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_tasks: Vec<TaskAssignment>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confinement: Option<Confinement>,
+}
+
+impl MoveAssignment {
+    /// Returns the tasks for which the target prepares.
+    pub fn tasks(&self) -> impl Iterator<Item = &TaskAssignment> {
+        self.task.as_deref().into_iter().chain(&self.other_tasks)
+    }
 }
 
 /// A node's reports on all of its moves.
@@ -175,7 +212,7 @@ pub struct MoveProgress {
 pub enum MoveRequest {
     /// A standalone container. The managers do not know these, so the caller supplies its node, full ID and name.
     Container { node: NodeId, id: String, name: String },
-    /// `SERVICE.SLOT`, a task's name or ID, or a service that has one replica.
+    /// `SERVICE.SLOT`, a task's name or ID, or a service that has one replica or is in a group.
     Task { reference: Reference },
 }
 

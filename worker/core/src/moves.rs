@@ -14,7 +14,7 @@ mod tests;
 use std::sync::Arc;
 
 use shoal_collections::SortedMap;
-use shoal_proto::model::{MoveAssignment, MoveId, MovePhase, MoveReports, NodeId, ServiceId, Task, Timestamp};
+use shoal_proto::model::{MoveAssignment, MoveId, MovePhase, MoveReports, NodeId, Task, Timestamp};
 
 use crate::{Action, CoreLimits, Input};
 use machine::MoveMachine;
@@ -86,15 +86,15 @@ impl Moves {
         }
     }
 
-    /// Starts the next step of each move. `may_run` tells whether a slot may have a process on this node.
-    pub(crate) fn step(&mut self, now: Timestamp, may_run: impl Fn((ServiceId, u64)) -> bool) -> Vec<Action> {
+    /// Starts the next step of each move. `may_run` tells whether any of the selected tasks may have a process here.
+    pub(crate) fn step(&mut self, now: Timestamp, may_run: impl Fn(&dyn Fn(&Task) -> bool) -> bool) -> Vec<Action> {
         self.machines.retain(|_, machine| machine.assignment.is_some() || !machine.is_finished());
         let knows_all = self.is_leader_confirmed();
         let next = |(id, machine): (&MoveId, &mut MoveMachine)| {
             if knows_all && machine.assignment.is_none() {
                 machine.advance(MovePhase::Abandoned);
             }
-            let is_stopped = !machine.slot.is_some_and(&may_run);
+            let is_stopped = machine.is_of_container() || !may_run(&|task| machine.affects(task));
             Some(Action::Move { id: *id, step: machine.begin_step(is_stopped, now)? })
         };
         self.machines.iter_mut().filter_map(next).collect()
@@ -113,7 +113,7 @@ impl Moves {
 
     /// Returns whether the task must not use its volumes now, because they are fenced or have not arrived.
     pub(crate) fn holds(&self, task: &Task) -> bool {
-        self.machines.values().any(|machine| machine.slot == Some((task.service, task.slot)) && machine.holds_slot())
+        self.machines.values().any(|machine| machine.holds_slot() && machine.affects(task))
     }
 
     /// Returns the report for the leader if it has changed.

@@ -296,6 +296,10 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     fs::rename(data, copy.path.join(Replica::DATA))?;
     rustix::fs::syncfs(&copy.lock)?;
     Replica::open(copy.path.clone())?.set_manifest(&serde_json::to_vec(&described)?)?;
-    publish::prepare(job, &copy)?;
-    Ok(DataJobSuccess { backup: Some((backup.id.clone(), backup.time)), ..Default::default() })
+    let is_partial = job.assignment.allows_missing && !described.trees.is_empty();
+    let is_missing = |tree: &Tree| is_partial && !described.trees.iter().any(|held| held.name() == tree.name());
+    let (missing, restored): (Vec<Tree>, Vec<Tree>) = job.trees().iter().cloned().partition(is_missing);
+    publish::prepare(job, &copy, &restored)?;
+    let missing = missing.iter().map(|tree| tree.name().to_owned()).collect();
+    Ok(DataJobSuccess { backup: Some((backup.id.clone(), backup.time)), missing, ..Default::default() })
 }

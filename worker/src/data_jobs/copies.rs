@@ -96,10 +96,10 @@ impl Copies {
         }
     }
 
-    /// Copies these volumes from the slot's standby copy to their paths. Returns false if this node has no such copy.
+    /// Copies these volumes to their paths from the standby copy of a slot that moves. Returns false if this node has none.
     pub(crate) fn seed(
         &self,
-        subject: &str,
+        is_moved: &dyn Fn(&str) -> bool,
         volumes: &[(String, PathBuf)],
         progress: &Progress,
         cancel: &CancellationToken,
@@ -107,7 +107,7 @@ impl Copies {
         let is_wanted = |name: &String| {
             let bytes =
                 fs::read(self.volumes.copies_directory().join(name).join(Replica::MANIFEST)).unwrap_or_default();
-            serde_json::from_slice::<Manifest>(&bytes).is_ok_and(|manifest| manifest.subject == subject)
+            serde_json::from_slice::<Manifest>(&bytes).is_ok_and(|manifest| is_moved(&manifest.subject))
         };
         let Some(name) = self.names().into_iter().find(is_wanted) else { return Ok(false) };
         let directory = self.lock(&name, cancel)?;

@@ -39,13 +39,14 @@ pub(super) fn check_replaceable(trees: &[Tree]) -> Result<(), StepError> {
     Ok(())
 }
 
-pub(super) fn prepare(job: &Job, copy: &LockedDirectory) -> Result<(), StepError> {
+/// Checks that the copy has these trees, and that a rename can publish each.
+pub(super) fn prepare(job: &Job, copy: &LockedDirectory, trees: &[Tree]) -> Result<(), StepError> {
     let replica = Replica::open(copy.path.clone())?;
     let manifest = Manifest::of(&replica)?.ok_or_else(|| StepError("the copy is missing or incomplete".to_owned()))?;
-    check_replaceable(job.trees())?;
+    check_replaceable(trees)?;
     // The managers stop the tasks.
     check_unused(job, |view| view.record.owner != Owner::Client && view.state.is_running())?;
-    for tree in job.trees() {
+    for tree in trees {
         let name = tree.name();
         let data = replica.tree(name);
         if !data.symlink_metadata().is_ok_and(|it| it.is_dir())

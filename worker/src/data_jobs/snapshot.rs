@@ -126,7 +126,7 @@ impl Source {
         }
         let identities = self.manifest.identities.clone();
         let warning = self.left_out(job).unwrap_or_default();
-        Ok((DataJobSuccess { frozen, sent: job.progress.sent(), identities, warning, backup: None }, time))
+        Ok((DataJobSuccess { frozen, sent: job.progress.sent(), identities, warning, ..Default::default() }, time))
     }
 
     /// Returns a warning if the slot's newest container writes to a directory that the snapshot does not hold.

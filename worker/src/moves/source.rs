@@ -206,8 +206,17 @@ mod tests {
 
         let subject = MoveSubject::Container { id: "c".to_owned(), name: "db".to_owned() };
         let (phase, source_address) = (MovePhase::Checking, String::new());
-        let assignment =
-            MoveAssignment { id, subject, source, target, phase, source_address, task: None, confinement: None };
+        let assignment = MoveAssignment {
+            id,
+            subject,
+            source,
+            target,
+            phase,
+            source_address,
+            task: None,
+            other_tasks: Vec::new(),
+            confinement: None,
+        };
         transfers[&id].offer.set(Arc::new(assignment)).unwrap();
         assert!(is_served(target, id));
         assert!(!is_served(target, unknown));

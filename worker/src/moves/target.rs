@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use shoal_collections::SortedMap;
 use shoal_engine::FinalState;
 use shoal_image::{PullOrigin, Reference, Status, WantedImage};
-use shoal_proto::model::{MoveAssignment, MoveProgress, MoveSubject, TaskAssignment};
+use shoal_proto::model::{MoveAssignment, MoveProgress, TaskAssignment};
 use shoal_transfer::{Pass, Progress, Receiver, TransferError};
 use shoal_worker_core::{Input, MoveInput};
 use tokio::sync::mpsc;
@@ -15,7 +15,7 @@ use tokio::time::{interval, timeout};
 
 use super::messages::{Command, Offer, Request, SERVICE};
 use super::space::check_space;
-use super::{Mover, StepError, Transfer};
+use super::{Mover, StepError, Transfer, has_slot_of};
 use crate::connection::{Connection, Reply, blocking, unless_cancelled};
 use crate::executor::host_requirements;
 use crate::limits::{
@@ -76,7 +76,7 @@ impl Mover {
     /// Does everything that comes before the first pass, the cheap checks first.
     async fn begin_download(&self, mut reporter: Reporter, transfer: &Transfer) -> Result<Download, StepError> {
         let (engine, assignment) = (&self.parts.engine, &Arc::clone(&reporter.assignment));
-        if let Some(task) = &assignment.task {
+        for task in assignment.tasks() {
             self.check_task(task).await?;
         }
         let stream = unless_cancelled(&transfer.cancel, self.connect(assignment)).await??;
@@ -100,7 +100,7 @@ impl Mover {
             (connection, refusal) = self.download_image(connection, wanted, &reporter).await?;
             refusal.map_err(StepError)?;
         }
-        if let Some(task) = &assignment.task {
+        for task in assignment.tasks() {
             connection = self.download_task_image(connection, task, &reporter).await?;
         }
         // The images have used some of it.
@@ -124,15 +124,16 @@ impl Mover {
 
     /// Fills the staged volumes from this node's standby copy, if it has one. That stays intact, in case the source is lost.
     async fn seed(&self, trees: &[PathBuf], reporter: &Reporter, transfer: &Transfer) -> Result<bool, StepError> {
-        let MoveSubject::Task { service_name, slot, volumes, .. } = &reporter.assignment.subject else {
+        let subject = reporter.assignment.subject.clone();
+        if subject.volumes().is_empty() {
             return Ok(false);
-        };
-        let subject = format!("{service_name}.{slot}");
-        let wanted: Vec<(String, PathBuf)> = volumes.iter().cloned().zip(trees.iter().cloned()).collect();
+        }
+        let wanted: Vec<(String, PathBuf)> = subject.volumes().iter().cloned().zip(trees.iter().cloned()).collect();
         let copies = self.parts.copies.clone();
         let progress = Arc::clone(&reporter.progress);
         let cancel = transfer.cancel.clone();
-        reporter.follow_pass(blocking(move || copies.seed(&subject, &wanted, &progress, &cancel))).await
+        let seed = move || copies.seed(&|slot| has_slot_of(&subject, slot), &wanted, &progress, &cancel);
+        reporter.follow_pass(blocking(seed)).await
     }
 
     /// Checks what the scheduler cannot know about this node.

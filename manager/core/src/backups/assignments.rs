@@ -44,6 +44,7 @@ fn assignment(tables: &Tables, record: &Protection, job: &DataJob) -> DataJobAss
         job: job.clone(),
         confinement: labels.and_then(Confinement::from_labels),
         identities: expected_identities(tables, record, job),
+        allows_missing: false,
         subject: record.subject(),
         snapshot: SnapshotOptions {
             commands,

@@ -145,7 +145,13 @@ fn locate<'a>(tables: &'a Tables, next: &Task, target: NodeId) -> Result<&'a Arc
 }
 
 fn task_subject(next: &Task, volumes: Vec<String>) -> MoveSubject {
-    MoveSubject::Task { service: next.service, service_name: next.service_name.clone(), slot: next.slot, volumes }
+    MoveSubject::Task {
+        service: next.service,
+        service_name: next.service_name.clone(),
+        slot: next.slot,
+        volumes,
+        members: Vec::new(),
+    }
 }
 
 fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &Node) -> Result<(), String> {

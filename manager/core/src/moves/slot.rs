@@ -92,7 +92,7 @@ pub(crate) fn check_target(tables: &Tables, next: &Task, volumes: &[String], tar
 
 /// Checks that nothing has changed since admission that would make the move wrong.
 pub(super) fn recheck(tables: &Tables, object: &Move) -> Result<(), String> {
-    let MoveSubject::Task { service, service_name, slot, volumes } = &object.subject else { return Ok(()) };
+    let MoveSubject::Task { service, service_name, slot, volumes, .. } = &object.subject else { return Ok(()) };
     let next = next_task(tables, *service, service_name, *slot);
     let target = tables.node(object.target).ok_or("the target node was removed")?;
     if let Some(source) = tables.node(object.source)

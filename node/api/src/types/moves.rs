@@ -16,6 +16,9 @@ pub struct Move {
     pub kind: String,
     /// The container's name, or `SERVICE.SLOT`.
     pub name: String,
+    /// The services of the slot's group, which all move.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
     pub from: HostName,
     pub to: HostName,
     pub phase: MovePhase,

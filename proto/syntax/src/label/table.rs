@@ -137,9 +137,11 @@ table! {
     /// The oldest copy that an automatic failover uses, counted to the loss of the node. Default: two intervals + `1m`.
     STANDBY_MAX_AGE = "shoal.standby.max-age", [Service], User, Allowed, 1/1, Duration(POSITIVE), needs FAILOVER_AFTER;
     /// The bind mounts that snapshots include, by target or source. They must be directories.
-    SNAPSHOT_BINDS = "shoal.snapshot.binds", [Service], User, Checked, 1/1, List("paths"), needs BACKUP_TO | STANDBY;
+    SNAPSHOT_BINDS = "shoal.snapshot.binds", [Service], User, Checked, 1/1,
+        List("paths"), needs BACKUP_TO | STANDBY | HOME;
     /// The targets of the other writable mounts that need no copy. An unlisted one is reported as a problem.
-    SNAPSHOT_SKIP = "shoal.snapshot.skip", [Service], User, Allowed, 1/1, List("paths"), needs BACKUP_TO | STANDBY;
+    SNAPSHOT_SKIP = "shoal.snapshot.skip", [Service], User, Allowed, 1/1,
+        List("paths"), needs BACKUP_TO | STANDBY | HOME;
     /// Like `shoal.backup.command`, but also runs before each snapshot for the standby copy.
     SNAPSHOT_COMMAND = "shoal.snapshot.command", [Service], User, Allowed, 1/1, COMMAND, needs BACKUP_TO | STANDBY;
     /// How long a snapshot may freeze the containers. Default: `10s`.

@@ -1,6 +1,6 @@
 //! Connects the moves with the tasks whose volumes they transfer.
 
-use shoal_proto::model::ServiceId;
+use shoal_proto::model::Task;
 
 use super::WorkerCore;
 use crate::outputs::Outputs;
@@ -20,7 +20,8 @@ impl WorkerCore {
     pub(super) fn step_moves(&mut self, out: &mut Outputs) {
         if !self.is_shutting_down {
             let tasks = &self.tasks;
-            let may_run = |slot| tasks.values().any(|machine| may_run_in(machine, slot));
+            let may_run =
+                |is_moved: &dyn Fn(&Task) -> bool| tasks.values().any(|machine| may_run_in(machine, is_moved));
             out.actions.extend(self.moves.step(out.now, may_run));
         }
         if self.moves.needs_confirmation() {
@@ -38,8 +39,8 @@ impl WorkerCore {
     }
 }
 
-/// Returns whether the machine may have a process in this slot. An adopted container without a task may be in any.
-fn may_run_in(machine: &TaskMachine, slot: (ServiceId, u64)) -> bool {
+/// Returns whether the machine may have a process in a slot that moves. An adopted container without a task may be in any.
+fn may_run_in(machine: &TaskMachine, is_moved: &dyn Fn(&Task) -> bool) -> bool {
     let is_starting = matches!(machine.operation, Some(Operation::CreateContainer | Operation::StartContainer));
-    (machine.is_running() || is_starting) && machine.task().is_none_or(|task| (task.service, task.slot) == slot)
+    (machine.is_running() || is_starting) && machine.task().is_none_or(is_moved)
 }

@@ -8,7 +8,9 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{MoveAssignment, MovePhase, MoveProgress, MoveReport, NodeId, ServiceId, Timestamp};
+use shoal_proto::model::{
+    MountKind, MoveAssignment, MovePhase, MoveProgress, MoveReport, MoveSubject, NodeId, Task, Timestamp,
+};
 
 use super::step::{MoveRecord, MoveStage, MoveStep};
 use crate::CoreLimits;
@@ -19,8 +21,7 @@ use crate::retry::Retry;
 pub(super) struct MoveMachine {
     /// `None` if the leader has not listed the move, or no longer does.
     pub(super) assignment: Option<Arc<MoveAssignment>>,
-    /// The slot whose volumes move; `None` for a standalone container.
-    pub(super) slot: Option<(ServiceId, u64)>,
+    subject: MoveSubject,
     pub(super) progress: MoveProgress,
     pub(super) retry: Retry,
     is_source: bool,
@@ -53,7 +54,7 @@ enum State {
 impl MoveMachine {
     /// Creates the machine of a move of which the node `own` has no record.
     pub(super) fn new(assignment: &MoveAssignment, own: NodeId) -> Self {
-        Self::with_state(assignment.subject.slot(), assignment.source == own, State::New)
+        Self::with_state(assignment.subject.clone(), assignment.source == own, State::New)
     }
 
     /// Creates the machine of a move that an earlier process began. A transfer does not survive its process.
@@ -65,13 +66,13 @@ impl MoveMachine {
             MoveStage::Published => State::Published,
         };
         let failure = matches!(state, State::New | State::Fenced).then(|| RESTARTED.to_owned());
-        Self { failure, ..Self::with_state(record.subject.slot(), state == State::Fenced, state) }
+        Self { failure, ..Self::with_state(record.subject.clone(), state == State::Fenced, state) }
     }
 
-    fn with_state(slot: Option<(ServiceId, u64)>, is_source: bool, state: State) -> Self {
+    fn with_state(subject: MoveSubject, is_source: bool, state: State) -> Self {
         Self {
             assignment: None,
-            slot,
+            subject,
             progress: MoveProgress::default(),
             retry: Retry::default(),
             is_source,
@@ -108,6 +109,19 @@ impl MoveMachine {
 
     pub(super) fn is_finished(&self) -> bool {
         self.state == State::Finished
+    }
+
+    pub(super) fn is_of_container(&self) -> bool {
+        self.subject.slot().is_none()
+    }
+
+    /// Returns whether the task's slot moves. A service that has joined the group during the move is known only by its
+    /// mounts.
+    pub(super) fn affects(&self, task: &Task) -> bool {
+        let is_group = !self.subject.members().is_empty();
+        let is_moved = |kind: &MountKind| matches!(kind, MountKind::Volume { source, .. } if self.subject.volumes().contains(source));
+        self.subject.includes(task)
+            || (is_group && task.spec.container.mounts.iter().any(|mount| is_moved(&mount.kind)))
     }
 
     /// Returns whether the volumes on this node are fenced or have not been published.
@@ -159,7 +173,7 @@ impl MoveMachine {
             (MovePhase::Committed | MovePhase::Started | MovePhase::Abandoned, State::Verified) => {
                 Some(MoveStep::Publish)
             }
-            (MovePhase::Committed, State::Published) if self.slot.is_none() => Some(MoveStep::Start),
+            (MovePhase::Committed, State::Published) if self.is_of_container() => Some(MoveStep::Start),
             (phase, _) if phase.is_outcome() => Some(MoveStep::Discard),
             _ => None,
         }
@@ -198,7 +212,7 @@ impl MoveMachine {
             State::New => None,
             State::Offered | State::Fencing | State::Fenced => Some(MovePhase::Checking),
             State::Received => Some(MovePhase::Copying),
-            State::Published if self.slot.is_none() => Some(MovePhase::Stopping),
+            State::Published if self.is_of_container() => Some(MovePhase::Stopping),
             State::Sent | State::Verified => Some(MovePhase::Stopping),
             State::Published | State::Started => Some(MovePhase::Committed),
             State::Finished => Some(self.phase),

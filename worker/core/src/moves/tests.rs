@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_proto::model::{Id, MoveSubject};
+use shoal_proto::model::{Id, MoveSubject, ServiceId};
 
 use super::*;
 
@@ -36,6 +36,7 @@ fn assign(moves: &mut Moves, phase: MovePhase) {
         phase,
         source_address,
         task: None,
+        other_tasks: Vec::new(),
         confinement: None,
     };
     moves.assign(target, true, [(id(), Some(Arc::new(assignment)))].into());
@@ -129,12 +130,21 @@ fn an_abort_cancels_the_transfer_before_it_discards_the_staging() {
 fn the_volumes_of_a_slot_move_without_any_task() {
     let [source, target] = [1, 2].map(NodeId::from_random);
     let (service, volumes) = (ServiceId::from_random(1), vec!["data".to_owned()]);
-    let subject = MoveSubject::Task { service, service_name: "db".to_owned(), slot: 1, volumes };
+    let subject = MoveSubject::Task { service, service_name: "db".to_owned(), slot: 1, volumes, members: Vec::new() };
     let mut nodes = [(source, Moves::default()), (target, Moves::default())];
     let mut enter = |phase| {
         let (subject, source_address) = (subject.clone(), String::new());
-        let assignment =
-            MoveAssignment { id: id(), subject, source, target, phase, source_address, task: None, confinement: None };
+        let assignment = MoveAssignment {
+            id: id(),
+            subject,
+            source,
+            target,
+            phase,
+            source_address,
+            task: None,
+            other_tasks: Vec::new(),
+            confinement: None,
+        };
         nodes.each_mut().map(|(own, moves)| {
             moves.assign(*own, true, [(id(), Some(Arc::new(assignment.clone())))].into());
             run(moves, NOW, &Ok(()));

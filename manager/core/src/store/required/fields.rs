@@ -136,7 +136,7 @@ checked_fields! {
     Switch { cause, stage, from, to, point, is_lossless }
     DataJob { id, node, work, trees, issued_at }
     ActivityOutcome { at, failures, message, details }
-    DataJobSuccess { backup, frozen, sent, warning, identities }
+    DataJobSuccess { backup, frozen, sent, warning, identities, missing }
     RouteSpec { routes, strip_prefix, redirect, basic_auth, certificate, allow, max_body, sticky, h2c }
     OneOff { image, args, user, dir, env, privileged, tty, open_stdin }
 }
