@@ -173,6 +173,18 @@ pub(crate) const CONCURRENT_BUILDS_MAX: usize = 4;
 /// The images of a stack that are looked up at once.
 pub(crate) const CONCURRENT_LOOKUPS_MAX: usize = 16;
 
+/// The size of a project's file that travels as a config or a secret. A larger one becomes an image, because the managers
+/// hold every version that a revision uses in memory.
+pub(crate) const INLINE_FILE_BYTES_MAX: u64 = 128 << 10;
+/// The total size of those files: a quarter of a release, which leaves room for base64, the specs and other secrets.
+pub(crate) const INLINE_FILES_BYTES_MAX: u64 = 1 << 20;
+/// Their number: half of the secrets and configs that a task can have.
+pub(crate) const INLINE_FILES_MAX: usize = 128;
+/// The length of a secret's or config's name that the managers accept.
+pub(crate) const SECRET_OR_CONFIG_NAME_LENGTH_MAX: usize = 64;
+/// The start of a project's file that tells whether it is text, and from which its time in an image is derived.
+pub(crate) const PROJECT_FILE_HEAD_BYTES: u64 = 4 << 20;
+
 /// How long an atomic release is watched by default once its services are ready.
 pub(crate) const RELEASE_MONITOR: Duration = Duration::from_secs(30);
 

@@ -77,7 +77,9 @@ impl DeployFlags {
                     note(&format!("Service {} is not in the files; --prune removes it", service.spec.name))
                 });
             }
-            return flags.follow(client, admitted?).await;
+            let revision = admitted?;
+            state.report(&revision, flags.wait.quiet);
+            return flags.follow(client, revision).await;
         }
         let names: Vec<String> = request.services.iter().map(|service| service.spec.name.clone()).collect();
         let revision = match admitted {

@@ -29,5 +29,6 @@ mod tls_proxy;
 mod ui;
 mod ui_harness;
 mod up;
+mod up_state;
 mod usage_errors;
 mod volume_records;

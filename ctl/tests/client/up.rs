@@ -27,7 +27,9 @@ fn run(files: &[(&str, &str)], arguments: &str) -> Outcome {
             "/info" => json!({"FormatVersion": 13}),
             "/build" => json!({"aux": {"ID": "sha256:built"}}),
             path if path.starts_with("/distribution") => json!({"Descriptor": {"digest": "sha256:found"}}),
-            path if path.starts_with("/images") || path.starts_with("/shoal") => json!({}),
+            path if path.starts_with("/images") || path.ends_with("/revisions") || path.contains("/files/") => {
+                json!({})
+            }
             _ => json!([]),
         })
     });
@@ -150,7 +152,7 @@ fn up_refuses_what_it_cannot_apply_and_stack_deploy_still_accepts_it() {
         ("depends_on: [b]", "cycle: b -> a -> b"),
         ("depends_on: [c]", "c is not among the active services"),
         ("depends_on: {b: {condition: up}}", "use one of service_started"),
-        ("volumes: ['./app:/app']", "copy code into the image"),
+        ("volumes: [{type: bind, source: ./absent, target: /a}]", "bind source path does not exist"),
         ("network_mode: 'service:b'", "reach other services by their names"),
         ("pid: host", "`shoal run`"),
         ("security_opt: [apparmor=strict]", "cannot have \"apparmor=strict\""),

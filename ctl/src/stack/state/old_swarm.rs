@@ -1,45 +1,69 @@
-//! Releases a project to a swarm that has no homes.
+//! Checks a project for a swarm in which some node predates homes. Such a swarm gets the mounts as they are written.
 
 use std::path::Path;
 
-use shoal_api::types::{MountType, Node, ServiceSpec};
+use shoal_api::types::{MountType, ServiceSpec};
+use shoal_syntax::label;
 
+use super::directory::{binds, mounts};
+use super::site::{HOMES_VERSION, Site};
 use crate::compose::{Stack, StackService};
 use crate::error::Error;
 use crate::output::console::note;
-use crate::transport::Client;
+
+pub(super) fn check(stack: &Stack, site: &Site) -> Result<(), Error> {
+    let nodes = site.old_nodes.join(", ");
+    let fix = format!("upgrade Shoal on {nodes}, or remove what is no longer in use with `shoal node rm`");
+    let mut failures = Vec::new();
+    for StackService { spec, .. } in &stack.services {
+        // A service that has these features would lose its data without them.
+        if let Some(feature) = new_feature(spec).or_else(|| new_feature(site.specs.get(&spec.name)?)) {
+            let problem = format!("service {} has {feature}, which needs format version {HOMES_VERSION}", spec.name);
+            failures.push(Error::usage(problem, &fix));
+        }
+    }
+    Error::all(failures)?;
+    note(&format!(
+        "WARNING: until all nodes have format version {HOMES_VERSION}, services are not kept with their data, anonymous \
+         volumes are lost in updates, and the project's files are not sent: {fix}"
+    ));
+    check_bind_mounts(stack, site)
+}
+
+/// Names something in the spec that an older node would ignore.
+fn new_feature(spec: &ServiceSpec) -> Option<String> {
+    let of_container = spec.task_template.container_spec.iter().map(|container| &container.labels);
+    let of_volumes = mounts(spec).filter_map(|mount| Some(&mount.volume_options.as_ref()?.labels));
+    let keys = [&spec.labels].into_iter().chain(of_container).chain(of_volumes).flat_map(|labels| labels.keys());
+    let mut rows = keys.filter_map(|key| label::find(key));
+    if let Some(row) = rows.find(|row| row.manager_format.max(row.worker_format) >= HOMES_VERSION) {
+        let is_namespace = row.key == label::NAMESPACES;
+        return Some(format!("{}the label {}", if is_namespace { "a shared namespace, by " } else { "" }, row.key));
+    }
+    let mount = mounts(spec).find(|mount| mount.kind == Some(MountType::Image))?;
+    Some(format!("an image mount at {}", mount.target))
+}
 
 /// The project's files are only on this machine. Mounting them is refused unless the task may well run here.
-pub(super) async fn check_bind_mounts(client: &Client, stack: &Stack) -> Result<(), Error> {
+fn check_bind_mounts(stack: &Stack, site: &Site) -> Result<(), Error> {
     const ADVICE: &str = "copy code into the image, and use configs for files and a named volume for data";
     if stack.directory.parent().is_none() {
         // Every path is below a project in the root directory.
         return Ok(());
     }
-    let mut problems = Vec::new();
-    for StackService { spec, .. } in &stack.services {
-        let Some(container) = &spec.task_template.container_spec else { continue };
-        for mount in &container.mounts {
-            if mount.kind == Some(MountType::Bind) && Path::new(&mount.source).starts_with(&stack.directory) {
-                problems.push((spec, &mount.source));
-            }
-        }
-    }
-    if problems.is_empty() {
-        return Ok(());
-    }
-    let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
     let mut failures = Vec::new();
-    for (spec, source) in problems {
-        let problem = format!(
-            "service {} has a bind mount of {source} from the project directory, which other hosts do not have",
-            spec.name
-        );
-        if is_pinned(spec) || nodes.len() == 1 {
-            note(&format!("WARNING: {problem}: {ADVICE}"));
-        } else {
-            let hint = format!("{ADVICE}; or add a constraint for the nodes that have the path");
-            failures.push(Error::usage(problem, hint));
+    for StackService { spec, .. } in &stack.services {
+        for mount in binds(spec).filter(|mount| Path::new(&mount.source).starts_with(&stack.directory)) {
+            let problem = format!(
+                "service {} has a bind mount of {} from the project directory, which other hosts do not have",
+                spec.name, mount.source
+            );
+            if is_pinned(spec) || site.nodes.len() == 1 {
+                note(&format!("WARNING: {problem}: {ADVICE}"));
+            } else {
+                let hint = format!("{ADVICE}; or add a constraint for the nodes that have the path");
+                failures.push(Error::usage(problem, hint));
+            }
         }
     }
     Error::all(failures)
