@@ -1,29 +1,27 @@
 //! Finds the services that a revert must leave alone, because their earlier image would write to data that a newer,
 //! healthy image has written. Databases upgrade their files when they start, and an older version may then destroy them.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ContainerSpec, Mount, MountKind, RevisionEntry, RevisionOrigin, StackRevision, Task, TaskState, Timestamp,
+    Condition, ContainerSpec, MountKind, RevisionEntry, RevisionOrigin, StackRevision, Task, TaskSpec, TaskState,
+    Timestamp,
 };
 use shoal_syntax::label::SCHEDULE;
 
 use crate::plan::backoff::was_stable;
 use crate::predicates::has_run_for;
 use crate::store::Tables;
+use crate::store::mounts::{data_paths, overlap};
 use crate::versions::can_store;
-
-/// Host paths below these hold no data of a service, even if they are mounted writable.
-const SYSTEM_PATHS: [&str; 7] = ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone"];
 
 /// The services that a revert leaves as they are.
 #[derive(Default)]
 pub(super) struct Kept {
     pub(super) services: SortedSet<String>,
-    /// A clause for each service that is kept for its data. The others are new services that those depend on.
+    /// A clause for each service that is kept for its data. The others are new services that those need.
     pub(super) reasons: Vec<String>,
 }
 
@@ -37,27 +35,29 @@ pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<Rev
         entries.iter().filter_map(|entry| Some((entry, healthy_task(tables, revision, entry, now)?))).collect();
     let mut needed = Vec::new();
     for entry in entries {
-        let Some((before, service)) = entry.before.as_ref().zip(tables.service_named(&entry.name)) else { continue };
+        let Some(before) = &entry.before else { continue };
         let old = &before.task.container;
-        let new = &service.spec.task.container;
-        let runs_after_revert = !before.mode.is_job() || before.labels.contains_key(SCHEDULE);
-        if !runs_after_revert || is_same_image(old, new) {
+        // A renamed service has been removed, and its data belongs to a new one.
+        let current = tables.service_named(&entry.name).map(|service| &service.spec);
+        let is_newer = |writer: &RevisionEntry, written: &ContainerSpec| match current {
+            None => !is_same_image(old, written),
+            // The image of a new service is known to be newer only if this service has changed to it too.
+            Some(spec) => {
+                let new = &spec.task.container;
+                !is_same_image(old, new) && (writer.before.is_some() || is_same_image(new, written))
+            }
+        };
+        if before.mode.is_job() && !before.labels.contains_key(SCHEDULE) {
             continue;
         }
-        let written = writers.iter().find_map(|(writer, task)| {
-            // The image of a new service is known to be newer only if this service has changed to it too.
-            if writer.before.is_none() && !is_same_image(&task.spec.container, new) {
-                return None;
-            }
-            Some((&writer.name, shared_data(old, &task.spec.container)?))
-        });
-        if let Some((writer, data)) = written {
-            let name = &entry.name;
-            kept.reasons
-                .push(format!("{name} was not reverted, because the new image of {writer} has written to {data}"));
-            kept.services.insert(name.clone());
-            needed.extend(service.spec.dependencies().unwrap_or_default());
-        }
+        let mut newer = writers.iter().filter(|(writer, task)| is_newer(writer, &task.spec.container));
+        let written = newer.find_map(|(writer, task)| Some((&writer.name, shared_data(&before.task, &task.spec)?)));
+        let Some((writer, data)) = written else { continue };
+        let name = &entry.name;
+        kept.reasons.push(format!("{name} was not reverted, because the new image of {writer} has written to {data}"));
+        kept.services.insert(name.clone());
+        needed.push((writer.clone(), Condition::Started));
+        needed.extend(current.and_then(|spec| spec.dependencies().ok()).unwrap_or_default());
     }
     while let Some((name, _)) = needed.pop() {
         if let Some(entry) = tables.entry_named(revision.id, &name)
@@ -101,27 +101,17 @@ fn is_same_image(one: &ContainerSpec, other: &ContainerSpec) -> bool {
     }
 }
 
-/// Returns a volume or host path of `writer` that both containers can write to.
-fn shared_data<'a>(other: &ContainerSpec, writer: &'a ContainerSpec) -> Option<&'a str> {
-    let overlaps = |one: &str, other: &str| Path::new(one).starts_with(other) || Path::new(other).starts_with(one);
-    let mut written = writer.mounts.iter().filter_map(writable_data);
-    written.find(|data| other.mounts.iter().filter_map(writable_data).any(|source| overlaps(source, data)))
+/// Returns a volume or host path of `writer` that both can write to.
+fn shared_data<'a>(other: &TaskSpec, writer: &'a TaskSpec) -> Option<&'a str> {
+    let volume = written_volumes(writer).find(|name| written_volumes(other).any(|own| own == *name));
+    volume.or_else(|| data_paths(writer).find(|path| data_paths(other).any(|own| overlap(own, path))))
 }
 
-/// Returns the volume's name or the absolute host path, if the mount is writable and its data outlives the task.
-fn writable_data(mount: &Mount) -> Option<&str> {
-    if mount.read_only {
-        return None;
-    }
-    match &mount.kind {
-        MountKind::Bind { source, .. } => {
-            let is_system = SYSTEM_PATHS.iter().any(|system| Path::new(source).starts_with(system));
-            (!is_system && !source.ends_with(".sock")).then_some(source)
-        }
-        MountKind::Volume { source, .. } | MountKind::Cluster { source } => {
-            let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
-            (!is_per_task).then_some(source)
-        }
-        MountKind::Tmpfs { .. } => None,
-    }
+/// Returns the writable volumes of any driver that outlive the task.
+fn written_volumes(spec: &TaskSpec) -> impl Iterator<Item = &str> {
+    spec.container.mounts.iter().filter(|mount| !mount.read_only).filter_map(|mount| {
+        let (MountKind::Volume { source, .. } | MountKind::Cluster { source }) = &mount.kind else { return None };
+        let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
+        (!is_per_task).then_some(source.as_str())
+    })
 }

@@ -317,3 +317,18 @@ fn an_awaited_job_runs_again_when_its_dependant_changes() {
     it.finish();
     assert_eq!(it.take_starts(), ["s_app 3", "s_other 2"]);
 }
+
+#[test]
+fn a_revert_does_not_bring_back_a_renamed_service_on_newer_data() {
+    let specs = |name, version| {
+        let mut db = with_data(checked(program(name, version, "")));
+        db.labels.insert("shoal.home".to_owned(), "true".to_owned());
+        let app = once(program("app", version, &format!("{name}:healthy")));
+        StackSpecs { prune: Some(Vec::new()), ..project([app, db]) }
+    };
+    let mut it = Releases::new(14, specs("db", 1));
+    it.swarm.allows_overlap = true;
+    it.deploy(specs("store", 2));
+    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Failed);
+    assert_eq!(it.versions(), "app=1 store=2");
+}
