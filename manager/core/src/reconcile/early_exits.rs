@@ -63,9 +63,11 @@ pub(crate) fn is_fatal(
     // A task from before the other's start may have been unable to reach it.
     let had_time = |other: &Arc<Task>| started_at(other).is_some_and(|at| task.meta.created_at >= at && is_late(at));
     let others = tables.stack_services(&release.stack).filter(|other| may_be_awaited(tables, service, other));
+    // The program may also have been waiting for a migration that has just completed.
+    let is_relevant = |other: &&Arc<Task>| is_live(other) || other.status.state == TaskState::Complete;
     let is_placed = |other: &&Arc<Task>| other.status.state >= TaskState::Assigned && !is_lost(tables, other);
     let tasks = others.flat_map(|other| tables.service_tasks(other.id));
-    is_late(since) && tasks.filter(|other| is_live(other)).filter(is_placed).all(had_time)
+    is_late(since) && tasks.filter(is_relevant).filter(is_placed).all(had_time)
 }
 
 /// Returns whether `service` may be waiting for `other` to start. Two services that keep exiting must not excuse each

@@ -98,6 +98,18 @@ fn a_program_and_a_job_may_exit_for_as_long_as_a_health_check_is_pending() {
 }
 
 #[test]
+fn a_program_may_exit_until_a_migration_has_completed() {
+    let mut it = Releases::empty(15, FormatVersion::CURRENT);
+    it.policy.monitor = seconds(10);
+    it.deploy(project([program("app", 1, ""), once(program("migrate", 1, ""))]));
+    let state = it.finish_with(|command, time| match command {
+        "s_app 1" => (time < seconds(25)).then_some(1),
+        _ => (time >= seconds(25)).then_some(0),
+    });
+    assert_eq!(state, RevisionState::Succeeded);
+}
+
+#[test]
 fn old_tasks_serve_until_a_program_that_keeps_exiting_fails_the_release() {
     for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
         let specs = |version| {
