@@ -101,7 +101,9 @@ fn the_example_is_released_whole_or_not_at_all() {
     project.write("app/migrations/002-note.sql", "ALTER TABLE orders ADD note text;");
     let crash = format!("queue.blpop('boxes', timeout={}); sys.exit('out of boxes')\n    while True:", sized(3, 10));
     project.write("app/shop.py", &source.replace("while True:", &crash));
-    assert_has(&project.shoal("up").expect_failure(), &["out of boxes", "failed and was reverted: shop_worker"]);
+    // The release accepts exits for as long as it watches.
+    let failed = project.shoal(&format!("up --monitor {}s", sized(6, 30))).expect_failure();
+    assert_has(&failed, &["out of boxes", "failed and was reverted: shop_worker"]);
     expect_version(1);
 
     project.write("app/shop.py", &source);
