@@ -21,6 +21,23 @@ pub struct Home {
     pub hostname: String,
     /// The host paths on that node in which the service keeps data, followed by those of earlier specs, newest first.
     pub paths: Vec<String>,
+    /// The host paths of earlier specs that have stayed on earlier homes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths_elsewhere: Vec<(NodeId, String)>,
+}
+
+impl Home {
+    /// Returns every host path with its node.
+    pub fn all_paths(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        let elsewhere = self.paths_elsewhere.iter().map(|(node, path)| (*node, path.as_str()));
+        self.paths.iter().map(|path| (self.node, path.as_str())).chain(elsewhere)
+    }
+
+    /// Keeps the host paths that `keep` accepts with their node.
+    pub fn retain_paths(&mut self, keep: &dyn Fn(NodeId, &str) -> bool) {
+        self.paths.retain(|path| keep(self.node, path));
+        self.paths_elsewhere.retain(|(node, path)| keep(*node, path));
+    }
 }
 
 /// A home, with what follows from the rest of the swarm's state.

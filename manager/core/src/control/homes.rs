@@ -1,6 +1,6 @@
 //! Gives up a home.
 
-use shoal_proto::model::{ControlError, ControlErrorKind, ControlReply};
+use shoal_proto::model::{ControlError, ControlErrorKind, ControlReply, Home};
 
 use crate::lookup::find_node_strictly;
 use crate::names::truncate_middle;
@@ -24,9 +24,16 @@ pub(super) fn forget(
     let error = |kind, text| ControlError::new(kind, truncate_middle(text));
     let missing = || error(ControlErrorKind::NotFound, format!("service {service} has no home: check its name"));
     let home = tables.home_of(service).ok_or_else(missing)?;
+    let member = find_node_strictly(tables, reference).ok().map(|node| node.id);
+    let is_named = |node| Some(node) == member || reference == host_name(tables, node) || reference == node.to_string();
     let host = host_name(tables, home.node);
-    let is_member = find_node_strictly(tables, reference).is_ok_and(|node| node.id == home.node);
-    if !is_member && reference != host && reference != home.node.to_string() {
+    if home.paths_elsewhere.iter().any(|(node, _)| is_named(*node)) {
+        let mut kept = Home::clone(home);
+        kept.paths_elsewhere.retain(|(node, _)| !is_named(*node));
+        execute_all(pending, random, vec![Step::SetHome(Box::new(kept))]);
+        return Ok(ControlReply::VolumeForgotten { notes: Vec::new() });
+    }
+    if !is_named(home.node) {
         return Err(error(ControlErrorKind::NotFound, format!("the home of {service} is {host}, not {reference}")));
     }
     let refuse = |reason| error(ControlErrorKind::FailedPrecondition, format!("cannot forget the home: {reason}"));

@@ -75,7 +75,7 @@ fn is_at_home(mut group: Group<'_>, reports: &ReportedVolumes, name: &str) -> bo
 /// A record without a group is kept for its host paths, and for as long as a removed service has volumes.
 fn is_obsolete(tables: &Tables, home: &Arc<Home>) -> bool {
     let is_removed = tables.service_named(&home.service).is_none();
-    home.paths.is_empty() && !(is_removed && tables.service_volume_records(&home.service).next().is_some())
+    home.all_paths().next().is_none() && !(is_removed && tables.service_volume_records(&home.service).next().is_some())
 }
 
 /// Replaces the service's tasks on other nodes than its home. Those of a job may finish.

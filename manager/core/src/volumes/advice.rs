@@ -51,7 +51,10 @@ pub(crate) fn give_up(tables: &Tables, records: &[Arc<VolumeRecord>]) -> String 
 
 /// Says how to let a group start without its home.
 pub(crate) fn give_up_home(tables: &Tables, home: &Home) -> String {
-    format!("to start on another node, without any data on this one: {}", groups::forget_command(tables, home))
+    format!(
+        "to start on another node, without any data on this one: {}",
+        groups::forget_command(tables, &home.service, home.node)
+    )
 }
 
 /// Describes what is wrong with a copy, if anything, and how to resolve that.

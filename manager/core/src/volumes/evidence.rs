@@ -42,14 +42,14 @@ enum Kind {
 }
 
 impl<'a> Evidence<'a> {
-    /// Fails with a node whose report may have a copy, and has yet to arrive.
-    pub(crate) fn gather(group: &Group<'a>, reports: &ReportedVolumes) -> Result<Self, NodeId> {
+    /// Fails with a node whose report may have a copy, and has yet to arrive. Without `reports`, only records count.
+    pub(crate) fn gather(group: &Group<'a>, reports: Option<&ReportedVolumes>) -> Result<Self, NodeId> {
         let mut evidence = Self { tables: group.tables, parts: SortedMap::new() };
         for name in group.volumes() {
             evidence.add_volume(group, reports, &name)?;
         }
         for spec in &group.members {
-            evidence.add_paths(group, spec);
+            evidence.add_paths(spec);
         }
         Ok(evidence)
     }
@@ -63,7 +63,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// Adds the copies of the first kind that exists: written by members, written by other services, unknown, only read.
-    fn add_volume(&mut self, group: &Group<'a>, reports: &ReportedVolumes, name: &str) -> Result<(), NodeId> {
+    fn add_volume(&mut self, group: &Group<'a>, reports: Option<&ReportedVolumes>, name: &str) -> Result<(), NodeId> {
         let tables = self.tables;
         let part = format!("volume {name}");
         let current: Vec<_> = tables.named_volume_records(name).filter(|record| record.is_current).collect();
@@ -87,7 +87,7 @@ impl<'a> Evidence<'a> {
         if self.parts.contains_key(&part) {
             return Ok(());
         }
-        if let Some(node) = reports.missing(tables) {
+        if let Some(node) = reports.and_then(|reports| reports.missing(tables)) {
             return Err(node);
         }
         let remove = |node| [format!("shoal volume rm {name} (on {})", host_name(tables, node))];
@@ -95,9 +95,8 @@ impl<'a> Evidence<'a> {
             let commands = if tables.node(record.node).is_some() { remove(record.node) } else { forget(record) };
             self.add(part.clone(), Kind::Unused, record.node, commands);
         }
-        for (node, storage) in
-            reports.copies(name).filter(|(node, _)| tables.copy_records(*node, name).next().is_none())
-        {
+        let reported = reports.into_iter().flat_map(|reports| reports.copies(name));
+        for (node, storage) in reported.filter(|(node, _)| tables.copy_records(*node, name).next().is_none()) {
             let kind = if storage == VolumeStorage::Anywhere { Kind::Share } else { Kind::Unused };
             self.add(part.clone(), kind, node, remove(node));
         }
@@ -111,23 +110,20 @@ impl<'a> Evidence<'a> {
     }
 
     /// Adds the nodes of a member's host paths: from the records, from tasks that had no home, or else from its label.
-    fn add_paths(&mut self, group: &Group<'a>, spec: &ServiceSpec) {
+    fn add_paths(&mut self, spec: &ServiceSpec) {
         let tables = self.tables;
         let own = tables.service_named(&spec.name);
         let mut is_known = false;
-        if host_paths(&spec.task).next().is_some() {
-            for home in group.members.iter().filter_map(|member| tables.home_of(&member.name)) {
-                is_known |= self.add_home(spec, home);
-            }
-        }
         if let Some(own) = own.filter(|own| groups::required_home(tables, own).is_none()) {
             is_known |= self.add_tasks(spec, own);
         }
-        // The service may have been renamed.
-        if !is_known && data_paths(&spec.task).next().is_some() {
+        if host_paths(&spec.task).next().is_some() {
             for home in tables.stack_homes(spec.stack().unwrap_or_default()) {
                 is_known |= self.add_home(spec, home);
             }
+        }
+        // The service may have had another name.
+        if !is_known && data_paths(&spec.task).next().is_some() {
             let others = spec.stack().into_iter().flat_map(|stack| tables.stack_services(stack));
             for other in others.filter(|other| !other.spec.labels.contains_key(HOME)) {
                 is_known |= self.add_tasks(spec, other);
@@ -149,11 +145,12 @@ impl<'a> Evidence<'a> {
     /// Returns whether the record has a path that the spec mounts.
     fn add_home(&mut self, spec: &ServiceSpec, home: &Home) -> bool {
         let tables = self.tables;
-        let paths: Vec<&String> = home.paths.iter().filter(|path| mounts_path(spec, path)).collect();
-        for path in &paths {
-            let commands = tables.service_named(&home.service).map(|service| stop_command(service)).into_iter();
-            let commands = commands.chain([groups::forget_command(tables, home)]);
-            self.add(format!("host path {path}"), Kind::Used, home.node, commands);
+        let paths: Vec<_> = home.all_paths().filter(|(_, path)| mounts_path(spec, path)).collect();
+        for (node, path) in &paths {
+            let user = tables.service_named(&home.service).filter(|user| mounts_path(&user.spec, path));
+            let commands = user.map(|user| stop_command(user)).into_iter();
+            let commands = commands.chain([groups::forget_command(tables, &home.service, *node)]);
+            self.add(format!("host path {path}"), Kind::Used, *node, commands);
         }
         !paths.is_empty()
     }

@@ -2,6 +2,7 @@
 //!
 //! Groups are not stored. Each member has its own record, so groups merge and split with their specs.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use shoal_collections::{SortedMap, SortedSet};
@@ -42,9 +43,11 @@ impl<'a> Group<'a> {
     pub(crate) fn around(tables: &'a Tables, spec: &'a ServiceSpec) -> Self {
         let awaited = awaited_specs(tables, spec.stack());
         let mut members = SortedMap::from([(spec.name.as_str(), spec)]);
-        let mut open = vec![spec];
+        // A service that is about to be removed must not tie the others together.
+        let mut open = if is_pruned(tables, spec) { Vec::new() } else { vec![spec] };
         while let Some(member) = open.pop() {
-            let stored = tables.linked_services(member).into_iter().map(|service| planned_spec(tables, service));
+            let linked = tables.linked_services(member).into_iter().filter(|service| !is_pruned(tables, &service.spec));
+            let stored = linked.map(|service| planned_spec(tables, service));
             for other in stored.chain(awaited.iter().copied()) {
                 if !members.contains_key(other.name.as_str()) && are_joined(member, other) {
                     members.insert(other.name.as_str(), other);
@@ -135,47 +138,59 @@ impl<'a> Group<'a> {
     /// Makes the node the home of every member, and of their host paths. Returns no step if it is that already.
     pub(crate) fn set_home(&self, node: NodeId) -> Vec<Step> {
         let tables = self.tables;
+        let paths = self.paths();
+        // Only the services that write to a path record it, so that no other record is out of date after a failover.
+        let is_other = |_, path: &str| !paths.iter().any(|own| Path::new(path).starts_with(own));
         let mut homes = Vec::new();
         for spec in &self.members {
-            let mut paths = Vec::from_iter(data_paths(&spec.task).collect::<SortedSet<_>>());
-            // A rollback may mount an earlier path again.
-            let known = tables.home_of(&spec.name).filter(|known| known.node == node);
-            let earlier = known.iter().flat_map(|known| &known.paths).map(String::as_str);
-            let earlier: Vec<&str> = earlier.filter(|path| !paths.contains(path)).take(EARLIER_PATHS_MAX).collect();
-            paths.extend(earlier);
-            homes.push(Home {
-                id: HomeId::from_random(0),
-                meta: Meta::default(),
-                service: spec.name.clone(),
-                stack: spec.stack().unwrap_or_default().to_owned(),
-                node,
-                hostname: host_name(tables, node),
-                paths: paths.into_iter().map(str::to_owned).collect(),
-            });
+            let mut earlier = tables.home_of(&spec.name).map(|known| Home::clone(known));
+            if let Some(earlier) = &mut earlier {
+                earlier.retain_paths(&is_other);
+            }
+            homes.push(new_home(tables, spec, node, earlier.as_ref()));
         }
-        homes.extend(self.take_over_paths());
+        let with_paths = self.members.iter().filter(|spec| data_paths(&spec.task).next().is_some());
+        let stacks: SortedSet<&str> = with_paths.map(|spec| spec.stack().unwrap_or_default()).collect();
+        for home in stacks.into_iter().flat_map(|stack| tables.stack_homes(stack)) {
+            let spec = tables.service_named(&home.service).map(|service| &service.spec);
+            let may_still_write = spec.is_some_and(|spec| !spec.has_home() || is_pruned(tables, spec));
+            if !may_still_write && !self.contains(&home.service) {
+                let mut home = Home::clone(home);
+                home.retain_paths(&is_other);
+                homes.push(home);
+            }
+        }
         homes.retain(|home| {
             let known = tables.home_of(&home.service);
             known.is_none_or(|known| **known != Home { id: known.id, meta: known.meta, ..home.clone() })
         });
         homes.into_iter().map(|home| Step::SetHome(Box::new(home))).collect()
     }
+}
 
-    /// Returns the records of removed services without the members' paths, which would be out of date after a failover.
-    fn take_over_paths(&self) -> Vec<Home> {
-        let paths = self.paths();
-        let with_paths = self.members.iter().filter(|spec| data_paths(&spec.task).next().is_some());
-        let stacks: SortedSet<&str> = with_paths.map(|spec| spec.stack().unwrap_or_default()).collect();
-        let mut changed = Vec::new();
-        for home in stacks.into_iter().flat_map(|stack| self.tables.stack_homes(stack)) {
-            if self.tables.service_named(&home.service).is_none() && !self.contains(&home.service) {
-                let mut home = Home::clone(home);
-                home.paths.retain(|path| !paths.contains(path.as_str()));
-                changed.push(home);
-            }
+/// Returns a record with the spec's host paths on the node. Other `earlier` paths stay where they are, because a rollback
+/// may mount them again.
+fn new_home(tables: &Tables, spec: &ServiceSpec, node: NodeId, earlier: Option<&Home>) -> Home {
+    let own: SortedSet<&str> = data_paths(&spec.task).collect();
+    let mut home = Home {
+        id: HomeId::from_random(0),
+        meta: Meta::default(),
+        service: spec.name.clone(),
+        stack: spec.stack().unwrap_or_default().to_owned(),
+        node,
+        hostname: host_name(tables, node),
+        paths: own.iter().map(|path| (*path).to_owned()).collect(),
+        paths_elsewhere: Vec::new(),
+    };
+    let others = earlier.into_iter().flat_map(Home::all_paths).filter(|(_, path)| !own.contains(path));
+    for (place, path) in others.take(EARLIER_PATHS_MAX) {
+        if place == node {
+            home.paths.push(path.to_owned());
+        } else {
+            home.paths_elsewhere.push((place, path.to_owned()));
         }
-        changed
     }
+    home
 }
 
 fn are_joined(one: &ServiceSpec, other: &ServiceSpec) -> bool {
@@ -210,6 +225,13 @@ fn awaited_specs<'a>(tables: &'a Tables, stack: Option<&str>) -> Vec<&'a Service
     tables.entries_of(revision.id).iter().filter_map(|entry| awaited_spec(tables, stack, &entry.name)).collect()
 }
 
+/// Returns whether a running release removes the service once it has succeeded.
+pub(crate) fn is_pruned(tables: &Tables, spec: &ServiceSpec) -> bool {
+    let revision = spec.stack().and_then(|stack| tables.active_revision(stack));
+    let revision = revision.filter(|revision| revision.state != RevisionState::Reverting);
+    revision.and_then(|revision| tables.entry_named(revision.id, &spec.name)).is_some_and(|entry| entry.after.is_none())
+}
+
 fn planned_spec<'a>(tables: &'a Tables, service: &'a Service) -> &'a ServiceSpec {
     awaited_spec(tables, service.spec.stack(), &service.spec.name).unwrap_or(&service.spec)
 }
@@ -222,15 +244,21 @@ pub(crate) fn required_home<'a>(tables: &'a Tables, service: &Service) -> Option
 /// Returns the node that has the task's host paths, if its service has lost the label, as in a rollback.
 pub(crate) fn earlier_home(tables: &Tables, task: &Task) -> Option<NodeId> {
     let home = tables.home_of(&task.service_name)?;
-    let has_data = data_paths(&task.spec).any(|path| home.paths.iter().any(|known| overlap(known, path)));
-    (has_data && !task.service_labels.contains_key(HOME)).then_some(home.node)
+    let is_mounted = |known: &str| data_paths(&task.spec).any(|path| overlap(known, path));
+    let (node, _) = home.all_paths().find(|(_, path)| is_mounted(path))?;
+    if task.service_labels.contains_key(HOME) { None } else { Some(node) }
 }
 
-/// Sets the homes of these services, which may have been removed, to the node that has got their data.
+/// Sets the homes of these services, which may have been removed, to the node that has got their volumes.
 pub(crate) fn move_homes(tables: &Tables, services: &[String], node: NodeId) -> Vec<Step> {
-    let homes = services.iter().filter_map(|name| tables.home_of(name)).filter(|home| home.node != node);
-    let moved = |home: &Arc<Home>| Home { node, hostname: host_name(tables, node), ..Home::clone(home) };
-    homes.map(|home| Step::SetHome(Box::new(moved(home)))).collect()
+    let mut steps = Vec::new();
+    for home in services.iter().filter_map(|name| tables.home_of(name)).filter(|home| home.node != node) {
+        // A move copies no host path.
+        let without_paths = ServiceSpec { name: home.service.clone(), ..ServiceSpec::default() };
+        let moved = Home { stack: home.stack.clone(), ..new_home(tables, &without_paths, node, Some(home)) };
+        steps.push(Step::SetHome(Box::new(moved)));
+    }
+    steps
 }
 
 /// Returns the display name of a node, also if it has been removed.
@@ -242,9 +270,9 @@ pub(crate) fn host_name(tables: &Tables, node: NodeId) -> String {
     }
 }
 
-/// Returns the command that gives up a home.
-pub(crate) fn forget_command(tables: &Tables, home: &Home) -> String {
-    format!("shoal volume forget --home {} --node {}", home.service, host_name(tables, home.node))
+/// Returns the command that gives up a service's home, or its host paths on an earlier one.
+pub(crate) fn forget_command(tables: &Tables, service: &str, node: NodeId) -> String {
+    format!("shoal volume forget --home {service} --node {}", host_name(tables, node))
 }
 
 /// Returns the homes of a stack, sorted by service.

@@ -16,7 +16,7 @@ use crate::store::{Tables, occupies};
 use crate::versions::can_store;
 use crate::volumes::advice::give_up_home;
 use crate::volumes::evidence::Evidence;
-use crate::volumes::groups::{Group, host_name};
+use crate::volumes::groups::{Group, host_name, is_pruned};
 use crate::volumes::reports::ReportedVolumes;
 
 /// Why a home is chosen now.
@@ -60,7 +60,7 @@ pub(crate) fn choose_home(
         let remedy = "forget those of removed services: shoal volume forget --home SERVICE --node NODE";
         return Err(NoHome::Conflict(format!("the swarm has reached its limit of {HOMES_MAX} homes; {remedy}")));
     }
-    let evidence = Evidence::gather(group, reports).map_err(|node| NoHome::no_report(tables, node))?;
+    let evidence = Evidence::gather(group, Some(reports)).map_err(|node| NoHome::no_report(tables, node))?;
     let needs = Needs::new(group);
     let id = if evidence.has_data() {
         needs.locate(&evidence)?
@@ -149,9 +149,7 @@ impl<'a, 'g> Needs<'a, 'g> {
     fn gives_way(&self, task: &Task) -> bool {
         let tables = self.group.tables;
         let Some(service) = tables.service(task.service) else { return true };
-        let release = service.spec.stack().and_then(|stack| tables.active_revision(stack));
-        let entry = release.and_then(|release| tables.entry_named(release.id, &service.spec.name));
-        !is_live(task) || self.group.contains(&task.service_name) || entry.is_some_and(|entry| entry.after.is_none())
+        !is_live(task) || self.group.contains(&task.service_name) || is_pruned(tables, &service.spec)
     }
 
     /// Returns the one node that has all the data. The constraints choose among unused copies.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{
-    Availability, Home, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, Task, TaskReason,
-    TaskState, UpdateOrder, VolumeRecord, WaitForVolumes,
+    Availability, Home, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, ServiceSpec, Task,
+    TaskReason, TaskSpec, TaskState, UpdateOrder, VolumeRecord, WaitForVolumes,
 };
 use shoal_syntax::label::STANDBY;
 
@@ -23,6 +23,7 @@ use crate::predicates::{ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_live, i
 use crate::store::mounts::{has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
 use crate::volumes::advice::{self, give_up_home};
+use crate::volumes::evidence::Evidence;
 use crate::volumes::groups::{self, Group, earlier_home, required_home};
 use crate::volumes::protected::{home_of_binds, lacks_volume};
 use crate::volumes::records::{self, Records};
@@ -201,24 +202,39 @@ impl<'a> Search<'a, '_> {
             ));
         };
         let own = records::needed_by(tables, task);
-        // The home is for the service's newest spec, which may mount other volumes.
-        if own.iter().any(|copy| copy.node != node.id) {
-            let reason = format!("{}, but its home is {}", self.locations(&own), display_name(node));
-            return Err(VolumeAffinity::blocked(reason, format!("finish the update; {}", self.give_up(&own))));
+        let group = Group::of(tables, &task.service_name);
+        if let Some(group) = &group {
+            self.check_earlier_spec(group, node)?;
         }
         if lacks_volume(tables, task) || (own.is_empty() && home_of_binds(tables, task).is_none()) {
             self.check_no_standby()?;
         }
-        if let Some(away) = self.member_away_from(node.id) {
+        if let Some(away) = group.and_then(|group| self.member_away_from(&group, node.id)) {
             return Err(VolumeAffinity::blocked(format!("waiting for task {} to stop on another node", away.id), ""));
         }
         Ok(Some(DataNode::new(node, own, Tie::Home(home))))
     }
 
+    /// The home is for the service's newest spec. A task with an earlier one may mount data that is on another node.
+    fn check_earlier_spec(&self, group: &Group<'_>, home: &Node) -> Result<(), Box<VolumeAffinity<'a>>> {
+        let Self { tables, task, .. } = *self;
+        let newest = group.members.iter().find(|spec| spec.name == task.service_name);
+        let Some(newest) = newest.filter(|spec| spec.task.container.mounts != task.spec.container.mounts) else {
+            return Ok(());
+        };
+        let spec = ServiceSpec { task: TaskSpec::clone(&task.spec), ..ServiceSpec::clone(newest) };
+        match Evidence::gather(&Group { tables, members: vec![&spec] }, None) {
+            Ok(evidence) if !evidence.allows(home.id) => {
+                let reason = format!("{}, but its new home is {}", evidence.locations(), display_name(home));
+                Err(VolumeAffinity::blocked(reason, "finish the update, or roll it back"))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     /// Returns a task of the group that may still run on an earlier home.
-    fn member_away_from(&self, home: NodeId) -> Option<&'a Arc<Task>> {
+    fn member_away_from(&self, group: &Group<'a>, home: NodeId) -> Option<&'a Arc<Task>> {
         let tables = self.tables;
-        let group = Group::of(tables, &self.task.service_name)?;
         let is_released =
             |service: &&Arc<Service>| groups::awaited_spec(tables, service.spec.stack(), &service.spec.name).is_none();
         let mut tasks = group.services().filter(is_released).flat_map(|service| tables.service_tasks(service.id));

@@ -113,7 +113,7 @@ checked_fields! {
     Publication { state, since, node_handle, context }
     Move { id, meta, subject, source, target, home, phase, error, source_done, target_done, holds_slot, stopped, confinement }
     VolumeRecord { id, meta, name, node, hostname, user, is_written, is_current, device, identity, fault }
-    Home { id, meta, service, stack, node, hostname, paths }
+    Home { id, meta, service, stack, node, hostname, paths, paths_elsewhere }
     VolumeUser { service, service_name, stack, slot }
     StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure }
     RevisionEntry { id, meta, revision, name, before, after, hooks, stage, fails_fast, is_kept }
