@@ -4,9 +4,11 @@
 mod autoscaling;
 mod canaries;
 mod generated;
+mod groups;
 mod last_copy;
 mod moves;
 mod placement;
+mod project;
 mod protection;
 mod releases;
 mod site;

@@ -16,6 +16,7 @@ use shoal_proto::model::{
 };
 use shoal_worker_core::{Action, WorkerCore};
 
+use super::project::SharedData;
 use crate::event::{Outcome, Reply, RequestBody};
 use crate::host::moves::{Content, IDENTITY, VolumeMount, identities};
 use crate::host::{Host, Requester};
@@ -45,6 +46,8 @@ pub(super) struct Observer {
     commands: SortedMap<TaskId, String>,
     /// Those of each container that has started, in order.
     pub(super) starts: Vec<(TaskId, u64, String)>,
+    /// The mounts of each task that a worker has created.
+    pub(super) mounts: SortedMap<TaskId, Vec<Mount>>,
 }
 
 impl Scenario for Observer {
@@ -72,6 +75,7 @@ impl Scenario for Observer {
         for action in actions {
             if let Action::CreateContainer { task, .. } = action {
                 self.commands.insert(task.id, format!("{} {}", task.service_name, task.spec.container.args.join(" ")));
+                self.mounts.insert(task.id, task.spec.container.mounts.clone());
             }
         }
         self.milestones += actions
@@ -108,6 +112,8 @@ pub(super) struct Swarm {
     pub(super) allows_overlap: bool,
     /// If set, counts the starts without data instead of failing on them.
     pub(super) empty_starts: Option<usize>,
+    /// If set, every task must also find what the other slots and services have written.
+    pub(super) shared: Option<SharedData>,
     last_write: Option<Timestamp>,
     /// The longest time between two writes.
     pub(super) pause: Duration,
@@ -200,6 +206,7 @@ impl Swarm {
             losses: 0,
             allows_overlap: false,
             empty_starts: None,
+            shared: None,
             last_write: None,
             pause: Duration::ZERO,
         };
@@ -268,6 +275,10 @@ impl Swarm {
             mounts.into_iter().for_each(|mount| self.use_volume(host, mount));
         }
         self.check_last_copies();
+        if let Some(mut shared) = self.shared.take() {
+            shared.check(self);
+            self.shared = Some(shared);
+        }
     }
 
     /// Checks that nothing has deleted or overwritten the last copy of any data.
