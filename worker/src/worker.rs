@@ -187,7 +187,7 @@ impl Membership {
         let attachments = saved.assignments.as_ref().map(|set| set.attachments.clone()).unwrap_or_default();
         let attachment_requests =
             self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.may_run(id));
-        let endpoints = SwarmEndpoints::new(networks);
+        let endpoints = SwarmEndpoints::new(networks, self.parts.assignments.subscribe());
         let mover = self.serve_moves(images.clone());
         let containers = Arc::new(TaskContainers {
             engine: self.parts.containers.clone(),

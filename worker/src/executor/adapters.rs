@@ -13,11 +13,11 @@ use shoal_network::{
     NetworkError, Peer, PortReadiness, SwarmNetworks, TunnelEnd, await_listeners, bound_addresses, count_traffic,
 };
 use shoal_proto::model::{
-    EndpointOptions, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig, PublishMode, ServiceSet,
-    TaskId, TaskTraffic,
+    AssignmentSet, EndpointOptions, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig, PublishMode,
+    ServiceSet, TaskId, TaskTraffic, container_id,
 };
 use shoal_worker_core::{EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::failure::{fatal, temporary};
 use super::traits::{Endpoints, TaskEndpoint};
@@ -26,13 +26,14 @@ use super::traits::{Endpoints, TaskEndpoint};
 #[derive(Debug, Clone)]
 pub(crate) struct SwarmEndpoints {
     networks: SwarmNetworks,
+    assignments: watch::Receiver<Arc<AssignmentSet>>,
     /// Started by [`Endpoints::watch`], which provides the channel for its reports.
     prober: Arc<OnceLock<Prober>>,
 }
 
 impl SwarmEndpoints {
-    pub(crate) fn new(networks: SwarmNetworks) -> Self {
-        Self { networks, prober: Arc::default() }
+    pub(crate) fn new(networks: SwarmNetworks, assignments: watch::Receiver<Arc<AssignmentSet>>) -> Self {
+        Self { networks, assignments, prober: Arc::default() }
     }
 
     /// Changes this node's data path address.
@@ -111,7 +112,9 @@ impl Endpoints for SwarmEndpoints {
             on_demand_networks,
             previous_namespace: None,
         };
-        let endpoint = self.networks.create_endpoint(request).await.map_err(failure)?;
+        let assigned = self.assignments.borrow().tasks.get(&plan.task).cloned();
+        let task = assigned.as_ref().map(|assigned| &assigned.task);
+        let endpoint = self.networks.create_endpoint(request, task).await.map_err(failure)?;
         let per_host = |id| plan.per_host.iter().find(|one| one.network == id).map(|one| one.name.clone());
         Ok(task_endpoint(endpoint, |id| per_host(id).or_else(|| self.networks.name_of(id))))
     }
@@ -130,7 +133,9 @@ impl Endpoints for SwarmEndpoints {
     }
 
     async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure> {
-        let kept = self.networks.adopt(containers).await.map_err(failure)?;
+        let assignments = Arc::clone(&self.assignments.borrow());
+        let tasks = assignments.tasks.iter().map(|(id, assigned)| (container_id(*id), &assigned.task)).collect();
+        let kept = self.networks.adopt(containers, &tasks).await.map_err(failure)?;
         let name_of = |id| self.networks.name_of(id);
         Ok(kept.into_iter().map(|(container, endpoint)| (container, task_endpoint(endpoint, name_of))).collect())
     }

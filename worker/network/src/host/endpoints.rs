@@ -414,8 +414,13 @@ impl HostNetworks {
     fn add_member(&self, container: ContainerRef<'_>, configs: &[EndpointConfig], endpoint: &Endpoint) -> Scope {
         self.keep_fixed_addresses(container.id, configs);
         let links = configs.iter().flat_map(EndpointConfig::link_aliases).collect();
-        let mut scope =
-            Scope { networks: Vec::new(), links, nameservers: endpoint.nameservers.clone(), has_egress: false };
+        let mut scope = Scope {
+            networks: Vec::new(),
+            links,
+            task: None,
+            nameservers: endpoint.nameservers.clone(),
+            has_egress: false,
+        };
         for &(network, address) in &endpoint.addresses {
             let mut state = self.state();
             scope.networks.extend(network.id());

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use shoal_collections::SortedMap;
 use shoal_proto::model::{
     AttachmentId, Cidr, HostAttachment, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId, PublishMode,
-    ServiceEndpoints, ServiceId, ServiceSet, StandaloneAttachment,
+    ServiceEndpoints, ServiceId, ServiceSet, StandaloneAttachment, Task,
 };
 use tokio::sync::watch;
 
@@ -16,7 +16,7 @@ use super::error::HostNetworkError;
 use super::spec::{LocalNetworkRecord, LocalNetworkSpec, random_ipv6_subnet};
 use super::{HostNetworks, now};
 use crate::port_traffic::PortCounters;
-use crate::resolver::{NamedNetwork, Resolver, Scope, Zones};
+use crate::resolver::{AskingTask, NamedNetwork, Resolver, Scope, Zones};
 use crate::{
     AttachmentNetwork, Backend, Endpoint, EndpointRequest, LocalNetwork, NetworkError, NetworkPlanInput, Networks,
     PortTraffic, PublishedPort, PublishedService, SwarmConfig, VirtualService,
@@ -198,10 +198,14 @@ impl SwarmNetworks {
     }
 
     /// Creates a task's endpoint and starts answering its DNS queries.
-    pub async fn create_endpoint(&self, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
+    pub async fn create_endpoint(
+        &self,
+        request: EndpointRequest,
+        task: Option<&Task>,
+    ) -> Result<Endpoint, NetworkError> {
         let container = request.container_id.clone();
         let endpoint = self.networks.create_endpoint(request).await?;
-        self.serve_dns(&container, &endpoint).await.map(|()| endpoint)
+        self.serve_dns(&container, &endpoint, task).await.map(|()| endpoint)
     }
 
     /// Removes a task's endpoint.
@@ -211,10 +215,15 @@ impl SwarmNetworks {
     }
 
     /// After a restart, keeps and returns the endpoints of these containers, and removes those of all other tasks.
-    pub async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, Endpoint)>, NetworkError> {
+    /// `tasks` has the assigned tasks by container.
+    pub async fn adopt(
+        &self,
+        containers: Vec<String>,
+        tasks: &SortedMap<String, &Task>,
+    ) -> Result<Vec<(String, Endpoint)>, NetworkError> {
         let kept = self.networks.adopt(containers).await?;
         for (container, endpoint) in &kept {
-            self.serve_dns(container, endpoint).await?;
+            self.serve_dns(container, endpoint, tasks.get(container).copied()).await?;
         }
         Ok(kept)
     }
@@ -229,12 +238,13 @@ impl SwarmNetworks {
         Ok(())
     }
 
-    async fn serve_dns(&self, container: &str, endpoint: &Endpoint) -> Result<(), NetworkError> {
+    async fn serve_dns(&self, container: &str, endpoint: &Endpoint, task: Option<&Task>) -> Result<(), NetworkError> {
         let sockets = self.networks.open_resolver(container).await?;
         let networks = || endpoint.addresses.iter().map(|(network, _)| *network);
         let scope = Scope {
             networks: networks().filter_map(AttachmentNetwork::id).collect(),
             links: Vec::new(),
+            task: task.map(AskingTask::new),
             nameservers: endpoint.nameservers.clone(),
             has_egress: !endpoint.no_egress
                 && networks().any(|network| !matches!(network, AttachmentNetwork::Overlay(_))),

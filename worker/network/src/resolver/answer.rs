@@ -9,7 +9,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use shoal_proto::model::NetworkId;
 
 use super::limits::{ANSWER_BYTES, DATAGRAM_BYTES, MESSAGE_BYTES, TTL_TASK};
-use super::zones::{LinkAlias, Zones};
+use super::zones::{AskingTask, Found, LinkAlias, Zones};
 
 /// The size of the DNS header, which precedes the question.
 pub(super) const HEADER: usize = 12;
@@ -32,15 +32,16 @@ pub(super) enum Transport {
     Tcp,
 }
 
-/// Answers a query from a container on the networks `on` that has `links`. `shift` rotates the addresses, so that
-/// clients that use the first one spread over all of them.
-pub(super) fn answer(
-    query: &[u8],
-    zones: &Zones,
-    (on, links): (&[NetworkId], &[LinkAlias]),
-    transport: Transport,
-    shift: usize,
-) -> Verdict {
+/// The container that sends a query.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Asker<'a> {
+    pub(super) networks: &'a [NetworkId],
+    pub(super) links: &'a [LinkAlias],
+    pub(super) task: Option<&'a AskingTask>,
+}
+
+/// Answers a query. `shift` rotates the addresses, so that clients that use the first one spread over all of them.
+pub(super) fn answer(query: &[u8], zones: &Zones, asker: Asker<'_>, transport: Transport, shift: usize) -> Verdict {
     let Ok(message) = Message::from_vec(query) else { return Verdict::Drop };
     if message.metadata.message_type != MessageType::Query {
         return Verdict::Drop;
@@ -54,6 +55,7 @@ pub(super) fn answer(
         return Verdict::Forward;
     }
     let name = question.name().to_ascii();
+    let on = asker.networks;
     // A name without a dot may belong to a service. That is unknown until the records arrive from the managers or from
     // disk.
     let unknown = || {
@@ -67,16 +69,25 @@ pub(super) fn answer(
     }
     // A task's host name may also be a real domain, so only its address records are answered here.
     let by_hostname = || zones.find_host(on, &name).filter(|_| question.query_type().is_ip_addr());
-    let Some(found) = zones.find_linked(links, &name).or_else(|| zones.find(on, &name)).or_else(by_hostname) else {
+    let for_anyone = || {
+        let records = zones.find_linked(asker.links, &name).or_else(|| zones.find(on, &name)).or_else(by_hostname)?;
+        Some(Found { own: None, records: Some(records) })
+    };
+    let Some(found) = asker.task.and_then(|task| zones.find_own(on, task, &name)).or_else(for_anyone) else {
         return if zones.any_pending(on) { unknown() } else { Verdict::Forward };
     };
-    let mut data: Vec<RData> =
-        found.addresses.iter().filter_map(|address| record_data(*address, question.query_type())).collect();
+    let addresses = found.records.into_iter().flat_map(|records| &records.addresses);
+    let mut data: Vec<RData> = addresses.filter_map(|address| record_data(*address, question.query_type())).collect();
     if !data.is_empty() {
         let by = shift % data.len();
         data.rotate_left(by);
     }
-    reply.records(question, found.ttl, data)
+    let mut ttl = found.records.map_or(TTL_TASK, |records| records.ttl);
+    if let Some(own) = found.own.and_then(|address| record_data(address, question.query_type())) {
+        data.insert(0, own);
+        ttl = TTL_TASK;
+    }
+    reply.records(question, ttl, data)
 }
 
 /// Returns whether an upstream response is NXDOMAIN.
@@ -261,8 +272,12 @@ pub(super) mod tests {
         message.to_vec().unwrap()
     }
 
+    fn on(networks: &[NetworkId]) -> Asker<'_> {
+        Asker { networks, links: &[], task: None }
+    }
+
     fn resolve(name: &str, kind: RecordType) -> String {
-        match answer(&query(name, kind), &zones(), (&[network(1)], &[]), Transport::Udp, 0) {
+        match answer(&query(name, kind), &zones(), on(&[network(1)]), Transport::Udp, 0) {
             Verdict::Answer(bytes) => {
                 let message = Message::from_vec(&bytes).unwrap();
                 assert_eq!(message.metadata.id, 7);
@@ -290,11 +305,11 @@ pub(super) mod tests {
     fn names_get_servfail_until_the_zones_are_known() {
         let mut zones = Zones::default();
         zones.set_swarm(None);
-        let code =
-            |name: &str| match answer(&query(name, RecordType::A), &zones, (&[network(1)], &[]), Transport::Udp, 0) {
-                Verdict::Answer(bytes) => Some(Message::from_vec(&bytes).unwrap().metadata.response_code),
-                _ => None,
-            };
+        let code = |name: &str| match answer(&query(name, RecordType::A), &zones, on(&[network(1)]), Transport::Udp, 0)
+        {
+            Verdict::Answer(bytes) => Some(Message::from_vec(&bytes).unwrap().metadata.response_code),
+            _ => None,
+        };
         assert_eq!(code("web."), Some(ResponseCode::ServFail));
         assert_eq!(code("tasks.web."), Some(ResponseCode::ServFail));
         assert_eq!(code("example.org."), None);
@@ -309,7 +324,7 @@ pub(super) mod tests {
     fn a_response_has_as_many_addresses_as_fit() {
         let tasks: Vec<[u8; 4]> = (1..=34).map(|last| [10, 0, 1, last]).collect();
         let (zones, request) = (zones_of(service("web", None, &tasks)), query("tasks.web.", RecordType::A));
-        let over = |transport| decoded(answer(&request, &zones, (&[network(1)], &[]), transport, 0));
+        let over = |transport| decoded(answer(&request, &zones, on(&[network(1)]), transport, 0));
         let summary = |message: Message| (message.answers.len(), message.metadata.truncation);
         assert_eq!(summary(over(Transport::Udp)), (30, true));
         assert_eq!(summary(over(Transport::Tcp)), (34, false));
@@ -332,15 +347,15 @@ pub(super) mod tests {
         fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600), cut in any::<prop::sample::Index>()) {
             let zones = zones();
             for transport in [Transport::Udp, Transport::Tcp] {
-                answer(&bytes, &zones, (&[network(1)], &[]), transport, 1);
+                answer(&bytes, &zones, on(&[network(1)]), transport, 1);
                 let mut real = query("tasks.web.", RecordType::A);
                 let index = cut.index(real.len());
                 real[index] ^= bytes.first().copied().unwrap_or(1);
-                if let Verdict::Answer(response) = answer(&real, &zones, (&[network(1)], &[]), transport, 1) {
+                if let Verdict::Answer(response) = answer(&real, &zones, on(&[network(1)]), transport, 1) {
                     prop_assert!(response.len() <= MESSAGE_BYTES);
                 }
                 real.truncate(index);
-                answer(&real, &zones, (&[network(1)], &[]), transport, 1);
+                answer(&real, &zones, on(&[network(1)]), transport, 1);
                 is_answer_to(&real, &bytes);
                 is_nxdomain(&bytes);
             }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use shoal_proto::model::{Id as _, NetworkId};
 
-use super::answer::{Transport, Verdict, answer, failure, is_answer_to, relay, search_queries, search_result};
+use super::answer::{Asker, Transport, Verdict, answer, failure, is_answer_to, relay, search_queries, search_result};
 use super::zones::{LinkAlias, LocalNames, Zones};
 
 /// Returns every response that `query` can get if an upstream server sends `upstream` or fails. The client is on a
@@ -18,7 +18,8 @@ pub fn dns_responses(query: &[u8], upstream: &[u8], is_udp: bool) -> Vec<Vec<u8>
     zones.set_local("container", vec![names]);
     let links = [LinkAlias { network, alias: "db".to_owned(), name: "web".to_owned() }];
     let transport = if is_udp { Transport::Udp } else { Transport::Tcp };
-    let mut verdicts = vec![answer(query, &zones, (&[network], &links), transport, 1)];
+    let asker = Asker { networks: &[network], links: &links, task: None };
+    let mut verdicts = vec![answer(query, &zones, asker, transport, 1)];
     if verdicts == [Verdict::Forward] {
         verdicts.push(failure(query, transport));
         if search_queries(query, &["test".to_owned()]).iter().any(|searched| is_answer_to(searched, upstream)) {

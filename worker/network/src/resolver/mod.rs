@@ -20,4 +20,4 @@ mod zones;
 
 pub(crate) use serve::{Resolver, Scope};
 pub use sockets::{DnsSockets, ResolverSockets};
-pub(crate) use zones::{LinkAlias, LocalNames, NamedNetwork, Zones};
+pub(crate) use zones::{AskingTask, LinkAlias, LocalNames, NamedNetwork, Zones};

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::answer::{Transport, Verdict, answer, failure, is_nxdomain, relay, search_queries, search_result};
+use super::answer::{Asker, Transport, Verdict, answer, failure, is_nxdomain, relay, search_queries, search_result};
 use super::limits::{
     ACCEPT_PAUSE, COMMANDS, CONNECTION_IDLE, CONNECTIONS_PER_CONTAINER, QUERIES_PER_CONTAINER, QUERY_BYTES,
     RECORDS_WAIT,
@@ -23,7 +23,7 @@ use super::limits::{
 use super::resolv_conf::PORT;
 use super::sockets::ResolverSockets;
 use super::upstream::{Servers, Upstream, UpstreamFailures};
-use super::zones::{LinkAlias, LocalNames, Zones};
+use super::zones::{AskingTask, LinkAlias, LocalNames, Zones};
 
 /// The handle to the resolver. It is cheap to clone, and the resolver stops when the last one is dropped.
 #[derive(Debug, Clone)]
@@ -39,6 +39,8 @@ pub(crate) struct Scope {
     pub(crate) networks: Vec<NetworkId>,
     /// They take precedence over the networks' names.
     pub(crate) links: Vec<LinkAlias>,
+    /// `None` for a standalone container.
+    pub(crate) task: Option<AskingTask>,
     /// The container's own upstream servers. If empty, the host's are used.
     pub(crate) nameservers: Vec<IpAddr>,
     /// Whether the container has external connectivity, and may therefore resolve external names.
@@ -173,7 +175,8 @@ impl ContainerLookup {
     fn resolve_local(&self, query: &[u8], transport: Transport) -> Verdict {
         let shift = self.shared.rotation.fetch_add(1, Ordering::Relaxed);
         let zones = self.shared.zones.borrow();
-        match answer(query, &zones, (&self.scope.networks, &self.scope.links), transport, shift) {
+        let asker = Asker { networks: &self.scope.networks, links: &self.scope.links, task: self.scope.task.as_ref() };
+        match answer(query, &zones, asker, transport, shift) {
             Verdict::Forward if !self.scope.has_egress && self.scope.nameservers.is_empty() => {
                 failure(query, transport)
             }
@@ -350,8 +353,13 @@ mod tests {
             table.inherit("c", namespace, udp.into(), tcp.into()).unwrap();
             let (sockets, upstream) = (table.open("c", namespace).unwrap(), NameServer::start().await);
             let resolver = Resolver::with_upstream(Upstream::new("/nonexistent".into(), vec![upstream.address()]));
-            let scope =
-                Scope { networks: vec![network(1)], links: Vec::new(), nameservers: Vec::new(), has_egress: true };
+            let scope = Scope {
+                networks: vec![network(1)],
+                links: Vec::new(),
+                task: None,
+                nameservers: Vec::new(),
+                has_egress: true,
+            };
             resolver.attach("c", Arc::clone(&sockets), scope).await;
             Self { resolver, upstream, sockets, client }
         }

@@ -1,11 +1,14 @@
 //! The DNS records of each network. This module does no I/O.
 
+mod own_names;
+
 use std::collections::HashMap;
 use std::net::IpAddr;
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, NetworkId, NetworkService, NetworkTask, ServiceSet, TaskId, short_container_id};
 
+pub(crate) use self::own_names::{AskingTask, Found};
 use super::limits::{TTL_TASK, TTL_VIP};
 
 /// The records of all of this host's networks.
@@ -65,6 +68,8 @@ impl NamedNetwork {
 struct Zone {
     name: String,
     names: HashMap<String, Addresses>,
+    /// The services that have each name or alias.
+    services: HashMap<String, Vec<String>>,
     /// The tasks' host names. They apply only if no service, alias or container has the name.
     hostnames: HashMap<String, Addresses>,
     reverse: HashMap<IpAddr, String>,
@@ -230,6 +235,7 @@ impl Zone {
         for name in std::iter::once(&service.name).chain(&service.aliases) {
             let name = name.to_lowercase();
             self.add_record(format!("tasks.{name}"), &tasks, TTL_TASK);
+            self.services.entry(name.clone()).or_default().push(service.name.to_lowercase());
             self.add_record(name, &addresses, ttl);
         }
         for (id, task) in &service.tasks {

@@ -1,0 +1,140 @@
+//! The names that mean something else to a task than to other containers: those of its own stack and its own service.
+
+use std::net::IpAddr;
+
+use shoal_collections::SortedMap;
+use shoal_proto::model::{NetworkId, STACK_LABEL, Task};
+
+use super::{Addresses, Zone, Zones};
+
+/// The task that sends a query. Names are in lower case.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AskingTask {
+    service: String,
+    /// `STACK_`, with which the names of its stack's services begin.
+    stack_prefix: Option<String>,
+    /// `SERVICE.SLOT.`, with which the names of the tasks in its slot begin.
+    slot_prefix: String,
+    addresses: SortedMap<NetworkId, IpAddr>,
+}
+
+/// The addresses of a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Found<'a> {
+    /// The address of the task that asks, which precedes the others.
+    pub(crate) own: Option<IpAddr>,
+    pub(crate) records: Option<&'a Addresses>,
+}
+
+impl AskingTask {
+    pub(crate) fn new(task: &Task) -> Self {
+        Self {
+            service: task.service_name.to_lowercase(),
+            stack_prefix: task.service_labels.get(STACK_LABEL).map(|stack| format!("{}_", stack.to_lowercase())),
+            slot_prefix: task.name().to_lowercase().trim_end_matches(|letter| letter != '.').to_owned(),
+            addresses: task.attachments.iter().map(|held| (held.network, held.address.address)).collect(),
+        }
+    }
+
+    fn owns(&self, service: &str) -> bool {
+        service == self.service || self.stack_prefix.as_ref().is_some_and(|prefix| service.starts_with(prefix))
+    }
+}
+
+impl Zones {
+    /// Looks up a name that a service of the task's stack has on one of the networks `on`. It hides the same name on
+    /// other networks. A service's name in its stack file also hides another stack's alias on the same network.
+    pub(crate) fn find_own(&self, on: &[NetworkId], task: &AskingTask, name: &str) -> Option<Found<'_>> {
+        let name = name.trim_end_matches('.').to_lowercase();
+        let alias = name.strip_prefix("tasks.").unwrap_or(&name);
+        let full_name = format!("{}{alias}", task.stack_prefix.as_deref().unwrap_or_default());
+        let candidates = on.iter().filter_map(|network| {
+            let zone = self.swarm.get(network)?;
+            let services = zone.services.get(alias)?;
+            services.iter().any(|service| task.owns(service)).then_some((network, zone, services))
+        });
+        let is_shared = |services: &[String]| !services.iter().all(|service| task.owns(service));
+        let (network, zone, services) =
+            candidates.min_by_key(|(_, _, services)| (!services.contains(&full_name), is_shared(services)))?;
+        if alias != name {
+            return Some(Found { own: None, records: zone.names.get(&name) });
+        }
+        let name = if is_shared(services) && services.contains(&full_name) { &full_name } else { &name };
+        match task.addresses.get(network) {
+            Some(address) if zone.services.get(name)?.contains(&task.service) => zone.find_self(task, *address, name),
+            _ => Some(Found { own: None, records: zone.names.get(name) }),
+        }
+    }
+}
+
+impl Zone {
+    /// A task gets no load-balanced traffic until it is ready, so until then its service's names lead to the task itself.
+    /// It may need the other replicas to become ready, but its health check must not pass by reaching its predecessor.
+    fn find_self(&self, task: &AskingTask, address: IpAddr, name: &str) -> Option<Found<'_>> {
+        let records = self.names.get(name);
+        let ready = &self.names.get(&format!("tasks.{name}"))?.addresses;
+        if ready.contains(&address) {
+            return Some(Found { own: None, records });
+        }
+        let mut ready_names = ready.iter().filter_map(|other| self.reverse.get(other));
+        let has_peers = ready_names.any(|other| !other.to_lowercase().starts_with(&task.slot_prefix));
+        Some(Found { own: Some(address), records: if has_peers { records } else { None } })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use shoal_proto::model::{Id, NetworkService, ServiceId, ServiceSet};
+
+    use super::super::tests::{network, service};
+    use super::*;
+
+    /// A service's network, name and alias, the last byte of its virtual IP, and its ready tasks.
+    type Record<'a> = (u8, &'a str, &'a str, u8, &'a [[u8; 4]]);
+
+    /// Looks up a name for the task 10.0.2.9 in slot 1 of `shop_web`.
+    fn found(services: &[Record<'_>], name: &str) -> Option<Vec<String>> {
+        let mut set = ServiceSet::default();
+        for (on, name, alias, vip, tasks) in services {
+            let aliases = vec![(*alias).to_owned()];
+            let record = NetworkService { aliases, ..service(name, Some([10, 0, *on, *vip]), tasks) };
+            set.discovery.insert((network((*on).into()), ServiceId::from_random((*vip).into())), Arc::new(record));
+        }
+        let task = AskingTask {
+            service: "shop_web".to_owned(),
+            stack_prefix: Some("shop_".to_owned()),
+            slot_prefix: "shop_web.1.".to_owned(),
+            addresses: [(network(2), IpAddr::from([10, 0, 2, 9]))].into(),
+        };
+        let zones = Zones::new(&set, &SortedMap::new());
+        let found = zones.find_own(&[network(1), network(2)], &task, name)?;
+        let records = found.records.into_iter().flat_map(|records| &records.addresses);
+        Some(found.own.iter().chain(records).map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn a_name_means_the_service_of_the_own_stack() {
+        let other = (1, "blog_db", "db", 2, &[[10, 0, 1, 7]][..]);
+        let own = (2, "shop_db", "db", 3, &[[10, 0, 2, 7]][..]);
+        assert_eq!(found(&[other, own], "DB.").unwrap(), ["10.0.2.3"]);
+        assert_eq!(found(&[other, (2, "shop_postgres", "db", 3, &[])], "db").unwrap(), ["10.0.2.3"]);
+        let beside_other = (1, "shop_db", "db", 3, &[][..]);
+        assert_eq!(found(&[other, beside_other], "db").unwrap(), ["10.0.1.3"]);
+        assert_eq!(found(&[other, beside_other, own], "tasks.db").unwrap(), ["10.0.2.7"]);
+        assert_eq!(found(&[other, (1, "shop_postgres", "db", 3, &[])], "db").unwrap(), ["10.0.1.2", "10.0.1.3"]);
+        assert_eq!(found(&[other], "db"), None);
+    }
+
+    #[test]
+    fn a_task_finds_itself_by_its_service_until_it_is_ready() {
+        let with_ready = |tasks: &[[u8; 4]], name| found(&[(2, "shop_web", "web", 2, tasks)], name).unwrap();
+        assert_eq!(with_ready(&[], "web"), ["10.0.2.9"]);
+        assert_eq!(with_ready(&[], "shop_web"), ["10.0.2.9"]);
+        assert!(with_ready(&[], "tasks.web").is_empty());
+        assert_eq!(with_ready(&[[10, 0, 2, 7]], "web"), ["10.0.2.9"], "the ready task is its predecessor");
+        assert_eq!(with_ready(&[[10, 0, 2, 7], [10, 0, 2, 8]], "web"), ["10.0.2.9", "10.0.2.2"]);
+        assert_eq!(with_ready(&[[10, 0, 2, 9]], "web"), ["10.0.2.2"]);
+    }
+}
