@@ -1,8 +1,11 @@
 //! Tracks the resources that tasks use on each node, so that the scheduler need not sum them for every placement.
 
+use std::net::IpAddr;
+
 use shoal_collections::SortedMap;
 use shoal_proto::model::{
-    GenericAmount, GenericResources, Node, PortProtocol, ResourceReservations, Resources, Task, TaskState,
+    GenericAmount, GenericResources, HostBinding, Node, PortConfig, PortProtocol, ResourceReservations, Resources,
+    Task, TaskState,
 };
 
 /// The resources that the tasks on one node use.
@@ -17,7 +20,18 @@ pub struct NodeLoad {
     /// The allocated generic resources, by kind.
     pub generic: SortedMap<String, GenericUsage>,
     /// The host-mode ports of non-terminal tasks, each with its number of users.
-    pub host_ports: SortedMap<(PortProtocol, u16), u32>,
+    pub host_ports: SortedMap<BoundPort, u32>,
+}
+
+/// A host-mode port and its address. `None` stands for all addresses, and for those of an interface, which only its node knows.
+type BoundPort = (PortProtocol, u16, Option<IpAddr>);
+
+fn bound_port(port: &PortConfig) -> BoundPort {
+    let address = match port.host_address {
+        Some(HostBinding::Address(address)) if !address.is_unspecified() => Some(address),
+        Some(HostBinding::Address(_) | HostBinding::Interface(_)) | None => None,
+    };
+    (port.protocol, port.published_port, address)
 }
 
 /// The allocations of one kind of generic resource.
@@ -56,9 +70,21 @@ impl NodeLoad {
         self.reserved.nano_cpus += reservations.nano_cpus;
         self.reserved.memory_bytes += reservations.memory_bytes;
         self.add_generic(&task.generic);
+        self.add_host_ports(task);
+    }
+
+    pub(crate) fn add_host_ports(&mut self, task: &Task) {
         for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
-            *self.host_ports.entry((port.protocol, port.published_port)).or_default() += 1;
+            *self.host_ports.entry(bound_port(port)).or_default() += 1;
         }
+    }
+
+    /// Returns whether a task has this port on an address that `port` needs.
+    pub(crate) fn has_host_port(&self, port: &PortConfig) -> bool {
+        let (protocol, number, address) = bound_port(port);
+        let from_port = self.host_ports.range((protocol, number, None)..).map(|(held, _)| *held);
+        let mut addresses = from_port.take_while(|held| (held.0, held.1) == (protocol, number)).map(|held| held.2);
+        addresses.any(|held| held.is_none() || address.is_none() || held == address)
     }
 
     /// Marks generic resources as allocated.
@@ -93,7 +119,7 @@ impl NodeLoad {
             }
         }
         for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
-            let key = (port.protocol, port.published_port);
+            let key = bound_port(port);
             let left = self.host_ports.get(&key).copied().unwrap_or(0).saturating_sub(1);
             if left == 0 {
                 self.host_ports.remove(&key);

@@ -76,8 +76,6 @@ impl<'a> Candidate<'a> {
         load.add_generic(&generic);
         load.active += 1;
         load.bridged += u64::from(is_bridged(task));
-        for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
-            *load.host_ports.entry((port.protocol, port.published_port)).or_default() += 1;
-        }
+        load.add_host_ports(task);
     }
 }

@@ -122,7 +122,7 @@ fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterR
 
 fn host_port<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let wanted = task.host_ports.iter().filter(|port| port.published_port != 0);
-    let mut taken = wanted.filter(|port| node.load.host_ports.contains_key(&(port.protocol, port.published_port)));
+    let mut taken = wanted.filter(|port| node.load.has_host_port(port));
     taken.next().map(|port| FilterReason::HostPort { protocol: port.protocol, port: port.published_port })
 }
 
