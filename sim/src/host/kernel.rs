@@ -57,6 +57,7 @@ pub(crate) struct Container {
     pub(crate) has_health_check: bool,
     /// The service name if this is an at-most-one task, which needs a lease.
     pub(crate) at_most_one_service: Option<String>,
+    pub(crate) joined: shoal_worker_core::JoinedTasks,
 }
 
 /// A network that exists in the kernel.
@@ -106,6 +107,7 @@ impl Kernel {
             container: Self::container_id(*task),
             state: container.state.clone(),
             endpoint: self.endpoints.get(task).map(ToEndpointInfo::info),
+            joined: container.joined.clone(),
         });
         (self.networks.keys().copied().collect(), found.collect())
     }
@@ -171,6 +173,7 @@ impl Kernel {
             listen_delay: Duration::ZERO,
             has_health_check: false,
             at_most_one_service: None,
+            joined: SortedMap::new(),
         };
         self.containers.entry(task).or_insert(fresh);
         Ok(Ok(()))

@@ -251,13 +251,14 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
             kernel.remove_endpoint(*task)?;
             Input::EndpointRemoved { task: *task }
         }
-        Action::CreateContainer { task, image, namespace, .. } => {
+        Action::CreateContainer { task, image, namespace, joined, .. } => {
             let id = task.id;
             let endpoint = *namespace == NetworkNamespace::Endpoint;
             let created = kernel.create_container(id, image, endpoint);
             if let Some(container) = kernel.containers.get_mut(&id) {
                 kernel.data.create_volumes(task);
                 container.service = Some(task.service);
+                container.joined.clone_from(joined);
                 container.has_health_check =
                     task.spec.container.health_check.as_ref().is_some_and(|check| check.test.len() > 1);
                 container.at_most_one_service = task.is_leased().then(|| task.service_name.clone());

@@ -92,6 +92,8 @@ pub enum Action {
         /// The image as identified by `ImageReady`.
         image: String,
         namespace: NetworkNamespace,
+        #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+        joined: JoinedTasks,
         /// The container's secrets and configs.
         files: Vec<ContainerFile>,
     },
@@ -217,7 +219,12 @@ pub enum NetworkNamespace {
     Host,
     /// The namespace of the task's endpoint.
     Endpoint,
+    /// That of another task.
+    Joined,
 }
+
+/// The tasks whose namespaces a container joins, by their services' names in `shoal.namespaces`.
+pub type JoinedTasks = SortedMap<String, TaskId>;
 
 impl fmt::Display for PullId {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -360,8 +367,9 @@ impl Action {
                     .iter()
                     .try_for_each(|port| write!(out, " {}->{}", port.published_port, port.target_port))
             }
-            Self::CreateContainer { task, image, namespace, files } => {
+            Self::CreateContainer { task, image, namespace, joined, files } => {
                 write!(out, "create container of {} from {image} in {namespace:?}", task.id)?;
+                joined.values().try_for_each(|owner| write!(out, " joining {owner}"))?;
                 files.iter().try_for_each(|file| write!(out, " with {}", file.path))
             }
             Self::Move { id, step } => write!(out, "move {id}: {step}"),

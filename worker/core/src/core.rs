@@ -1,13 +1,15 @@
 //! The worker core: owns the assignments and the state machines, routes each input, and collects the resulting actions.
 //!
 //! [`lease`] maintains the lease, [`pulls`] passes pull results to tasks, [`services`] computes the backends for new
-//! connections, [`shutdown`] handles a host shutdown, and [`steps`] applies each task's next step.
+//! connections, [`namespaces`] ties tasks to those whose namespaces they join, [`shutdown`] handles a host shutdown, and
+//! [`steps`] applies each task's next step.
 //!
 //! Invariant: in the result of `handle`, persist actions come before reports.
 
 mod data_jobs;
 mod lease;
 mod moves;
+mod namespaces;
 mod pulls;
 mod services;
 mod shutdown;
@@ -15,7 +17,7 @@ mod steps;
 
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AssignmentSet, NetworkId, PeerFault, Revision, RouteTable, SecretOrConfigId, TaskId, TaskReport,
@@ -58,6 +60,8 @@ pub struct WorkerCore {
     adopted: bool,
     is_shutting_down: bool,
     tasks: SortedMap<TaskId, TaskMachine>,
+    /// The tasks that join namespaces of other tasks.
+    joiners: SortedSet<TaskId>,
     images: Images,
     datapath: DataPath,
     peer_health: PeerHealth,
@@ -88,6 +92,7 @@ impl WorkerCore {
             adopted: false,
             is_shutting_down: false,
             tasks: SortedMap::new(),
+            joiners: SortedSet::new(),
             images: Images::default(),
             datapath: DataPath::default(),
             peer_health: PeerHealth::default(),
@@ -343,7 +348,11 @@ impl WorkerCore {
                 }
             }
         }
+        self.joiners.clear();
         for (id, machine) in &mut self.tasks {
+            if machine.namespaces().services().next().is_some() {
+                self.joiners.insert(*id);
+            }
             machine.drained = self.assignments.drained.contains_key(id);
             machine.had_open_requests |= self.assignments.tasks.get(id).is_some_and(|task| task.has_open_requests);
         }

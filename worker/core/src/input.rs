@@ -248,6 +248,8 @@ pub struct AdoptedContainer {
     pub state: AdoptedState,
     /// Its endpoint, if that still exists.
     pub endpoint: Option<EndpointInfo>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub joined: crate::JoinedTasks,
 }
 
 /// The state in which a container was found at startup.

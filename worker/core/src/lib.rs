@@ -49,7 +49,7 @@ mod task;
 mod verifier;
 
 pub use self::core::WorkerCore;
-pub use action::{Action, ContainerFile, EndpointPlan, NetworkNamespace, PullId};
+pub use action::{Action, ContainerFile, EndpointPlan, JoinedTasks, NetworkNamespace, PullId};
 pub use config::{CoreConfig, CoreLimits};
 pub use data_jobs::DataJobInput;
 pub use input::{AdoptedContainer, AdoptedState, ContainerExit, EndpointInfo, Failure, FailureKind, Input, Operation};

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{AssignmentSet, LocalNetwork, RestartCondition, Task, TaskState, Timestamp};
+use shoal_syntax::namespaces::Namespaces;
 
 use crate::datapath::DataPath;
 use crate::lease::Lease;
 use crate::ports::{decide_listeners, decide_ready};
 use crate::secrets::{Availability, SecretStore};
-use crate::task::{ContainerPhase, Ending, ImageStatus, Stop, TaskMachine, UNHEALTHY};
-use crate::{CoreLimits, EndpointPlan, NetworkNamespace, Operation};
+use crate::task::{ContainerPhase, Ending, ImageStatus, OWNER_STOPPED, Stop, TaskMachine, UNHEALTHY};
+use crate::{CoreLimits, EndpointPlan, JoinedTasks, NetworkNamespace, Operation};
 
 /// The status message of a task whose container has stopped for a host shutdown.
 pub(crate) const INTERRUPTED: &str = "stopped: its host is shutting down";
@@ -34,6 +35,10 @@ pub(crate) enum Step {
     ReportError(String),
     /// Stop the task, and fail it with this error.
     Fail(String),
+    /// Choose the tasks whose namespaces its container joins.
+    Join(JoinedTasks),
+    /// Stop the task, because one whose namespaces it has joined has stopped.
+    LoseOwner,
     /// Start or join the pull of its image.
     WantImage,
     /// Stop waiting for its image.
@@ -246,6 +251,9 @@ fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
 fn ending_after_stop(machine: &TaskMachine) -> Ending {
     match &machine.fail_reason {
         None => Ending { state: TaskState::Shutdown, message: "shutdown", error: String::new() },
+        Some(_) if machine.has_lost_owner => {
+            Ending { state: TaskState::Shutdown, message: OWNER_STOPPED, error: String::new() }
+        }
         Some(error) if machine.status.state < TaskState::Starting => {
             Ending { state: TaskState::Rejected, message: "preparing", error: error.clone() }
         }
@@ -268,7 +276,15 @@ impl TaskMachine {
         self.namespace() == NetworkNamespace::Endpoint
     }
 
+    /// Returns no namespaces if the label is malformed. The container's creation then fails.
+    pub(crate) fn namespaces(&self) -> Namespaces<'_> {
+        self.task().and_then(|task| Namespaces::from_labels(&task.spec.container.labels).ok()).unwrap_or_default()
+    }
+
     pub(crate) fn namespace(&self) -> NetworkNamespace {
+        if self.namespaces().network.is_some() {
+            return NetworkNamespace::Joined;
+        }
         match self.local_network() {
             LocalNetwork::Host => NetworkNamespace::Host,
             LocalNetwork::Bridge | LocalNetwork::None => NetworkNamespace::Endpoint,

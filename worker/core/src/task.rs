@@ -16,7 +16,7 @@ use crate::retry::Retry;
 use crate::secrets::SecretStore;
 use crate::{
     Action, AdoptedContainer, AdoptedState, ContainerExit, CoreConfig, CoreLimits, EndpointInfo, Failure, FailureKind,
-    Operation, PullId,
+    JoinedTasks, Operation, PullId,
 };
 
 /// The state of one task on this worker.
@@ -32,6 +32,9 @@ pub(crate) struct TaskMachine {
     pub(crate) endpoint: Option<EndpointInfo>,
     pub(crate) container: ContainerPhase,
     pub(crate) container_id: Option<String>,
+    pub(crate) joined: JoinedTasks,
+    /// It is stopped because one of those tasks has stopped, which is not its own failure.
+    pub(crate) has_lost_owner: bool,
     pub(crate) ports: PortsCheck,
     /// When the first check of its ports began.
     pub(crate) awaits_ports_since: Option<Timestamp>,
@@ -131,6 +134,8 @@ impl TaskMachine {
             endpoint: None,
             container: ContainerPhase::Absent,
             container_id: None,
+            joined: JoinedTasks::new(),
+            has_lost_owner: false,
             ports: PortsCheck::NotStarted,
             awaits_ports_since: None,
             fail_reason: None,
@@ -149,6 +154,7 @@ impl TaskMachine {
     pub(crate) fn adopt(&mut self, found: AdoptedContainer) {
         self.container_id = Some(found.container.clone());
         self.status.container_id = Some(found.container);
+        self.joined = found.joined;
         if let Some(endpoint) = found.endpoint {
             self.set_endpoint(endpoint);
         }
@@ -217,16 +223,22 @@ impl TaskMachine {
         self.stop = Some(Stop { since: now, served: false, drained_at: None });
     }
 
+    pub(crate) fn lose_owner(&mut self) {
+        self.has_lost_owner = true;
+        self.fail_reason = Some(OWNER_STOPPED.to_owned());
+    }
+
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.container == (ContainerPhase::Running { healthy: true })
+    }
+
     pub(crate) fn is_running(&self) -> bool {
         matches!(self.container, ContainerPhase::Running { .. })
     }
 
     /// Returns whether the task may receive new connections.
     pub(crate) fn serves(&self) -> bool {
-        self.container == (ContainerPhase::Running { healthy: true })
-            && self.status.state == TaskState::Running
-            && self.is_wanted()
-            && !self.interrupted
+        self.is_healthy() && self.status.state == TaskState::Running && self.is_wanted() && !self.interrupted
     }
 
     /// Returns whether the task should keep starting or running.
@@ -383,7 +395,8 @@ impl TaskMachine {
         if operation == Operation::CreateContainer {
             let (ImageStatus::Ready(image), Some(task)) = (self.image.clone(), self.task()) else { return Ok(None) };
             let (task, files) = secrets.prepare(task, &config.description)?;
-            return Ok(Some(Action::CreateContainer { task, image, namespace: self.namespace(), files }));
+            let joined = self.joined.clone();
+            return Ok(Some(Action::CreateContainer { task, image, namespace: self.namespace(), joined, files }));
         }
         Ok(self.plain_action(operation, &config.limits))
     }
@@ -451,6 +464,8 @@ pub(crate) struct Ending {
 fn initial_status(now: Timestamp) -> TaskStatus {
     TaskStatus::new(TaskState::Accepted, "accepted", now)
 }
+
+pub(crate) const OWNER_STOPPED: &str = "stopped with the task whose namespaces it had joined";
 
 /// Docker's words for a task that failed its health check.
 pub(crate) const UNHEALTHY: &str = "dockerexec: unhealthy container";

@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
-    AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, ROUTE, Revision, RouteCheck,
+    AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, LocalNetwork, ROUTE, Revision, RouteCheck,
     SecretOrConfigAssignment, SecretOrConfigId, TaskState, Timestamp,
 };
+use shoal_syntax::label::{DEPENDS_ON, NAMESPACES};
 use shoal_worker_core::{
     Action, AdoptedContainer, AdoptedState, CoreConfig, EndpointInfo, Failure, FailureKind, Input, Operation,
     PersistedState, PullId, WorkerCore,
@@ -139,7 +140,8 @@ impl Harness {
 
     /// Applies changes such as `t1=running`, `t1=running@n1`, `t1=running+p1`, `-t1`, `p1`, `unavailable=p1`, `-p1`,
     /// `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80`, `route=t1:80`, `route=t1:80:limited`, `route=t1:80:ready`,
-    /// `busy=t1` and `drained=t1`. `p1` is a secret and `s` is the service.
+    /// `busy=t1` and `drained=t1`. `p1` is a secret and `s` is the service. `join=t2` and `join=t2:healthy` make a
+    /// task join that service's network namespace.
     fn assign(&mut self, changes: &[&str]) -> Vec<Action> {
         let before = if self.revision == Revision(0) { AssignmentSet::default() } else { self.set.clone() };
         for change in changes {
@@ -181,6 +183,14 @@ impl Harness {
                 limit: (option == "limited").then_some(Duration::from_secs(60)),
                 ready_pid: (option == "ready").then_some(100),
             });
+        } else if let Some(text) = change.strip_prefix("join=") {
+            let (name, condition) = text.split_once(':').unwrap_or((text, "started"));
+            let assigned = Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap());
+            assigned.local_network = LocalNetwork::Bridge;
+            "app".clone_into(&mut assigned.task.service_name);
+            assigned.task.service_labels.insert(DEPENDS_ON.to_owned(), format!("web:{condition}"));
+            let labels = &mut Arc::make_mut(&mut assigned.task.spec).container.labels;
+            labels.insert(NAMESPACES.to_owned(), "network=service:web".to_owned());
         } else if let Some(name) = change.strip_prefix("busy=") {
             Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).has_open_requests = true;
         } else if let Some(name) = change.strip_prefix("drained=") {
@@ -289,8 +299,10 @@ fn failure(kind: &str, text: &[&str]) -> Failure {
     Failure { message: text.join(" "), kind }
 }
 
-/// `t1=running`, `t1=exited:137`, `t1=created`, `t1=lost`.
+/// `t1=running`, `t1=exited:137`, `t1=created`, `t1=lost`, and `t2=running>t1` for one that has joined `t1`.
 fn found(text: &str) -> AdoptedContainer {
+    let (text, owner) = text.split_once('>').map_or((text, None), |(text, owner)| (text, Some(owner)));
+    let joined = owner.map(|owner| ("web".to_owned(), task_id(number(owner)))).into_iter().collect();
     let endpoint = text.ends_with("+endpoint").then(EndpointInfo::default);
     let (name, how) = text.trim_end_matches("+endpoint").split_once('=').unwrap();
     let state = match how.split_once(':').unwrap_or((how, "0")) {
@@ -300,5 +312,5 @@ fn found(text: &str) -> AdoptedContainer {
         ("lost", _) => AdoptedState::Lost,
         other => panic!("no state {other:?}"),
     };
-    AdoptedContainer { task: task_id(number(name)), container: format!("c-{name}"), state, endpoint }
+    AdoptedContainer { task: task_id(number(name)), container: format!("c-{name}"), state, endpoint, joined }
 }

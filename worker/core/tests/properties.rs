@@ -266,6 +266,7 @@ impl World {
                 ContainerLife::Lost => AdoptedState::Lost,
             },
             endpoint: self.endpoints.contains(id).then(EndpointInfo::default),
+            joined: Default::default(),
         });
         let found: Vec<AdoptedContainer> = found.collect();
         self.endpoints.retain(|id| found.iter().any(|container| container.task == *id));

@@ -155,7 +155,10 @@ impl Planner {
         }
         if let IpcMode::Container(other) = &spec.ipc_mode {
             let other = self.running_to_join("IPC", other)?;
-            self.check_shareable(&other)?;
+            // An owner decides which of its containers share namespaces.
+            if spec.owner.is_none() {
+                self.check_shareable(&other)?;
+            }
             self.check_same_user_namespace("IPC", spec, &other)?;
         }
         // The host's root is privileged over every network namespace, so a container that is not remapped can join any.

@@ -14,7 +14,7 @@ use shoal_worker_core::{
 };
 use tokio::sync::{Semaphore, mpsc};
 
-use super::traits::{Containers, CreateRequest, Endpoints, Images, TaskEndpoint};
+use super::traits::{Containers, CreateRequest, Endpoints, ExistingContainer, Images, TaskEndpoint};
 use crate::csi::ClusterVolumes;
 use crate::limits::{CONCURRENT_PULLS_MAX, CONCURRENT_REMOVALS_MAX};
 use crate::peer_images::FetchError;
@@ -92,7 +92,8 @@ impl ActionRunner {
             let endpoint = endpoints.remove(&found.container);
             let info = endpoint.as_ref().map(|endpoint| endpoint.info.clone());
             known.extend(endpoint.map(|endpoint| (found.task, endpoint)));
-            AdoptedContainer { task: found.task, container: found.container, state: found.state, endpoint: info }
+            let ExistingContainer { container, task, state, joined } = found;
+            AdoptedContainer { task, container, state, endpoint: info, joined }
         });
         Ok((networks, adopted.collect()))
     }
@@ -187,12 +188,13 @@ impl ActionRunner {
         let (task, operation, outcome) = match action {
             Action::CreateEndpoint(plan) => (plan.task, Operation::CreateEndpoint, self.create_endpoint(plan).await),
             Action::RemoveEndpoint { task } => (task, Operation::RemoveEndpoint, self.remove_endpoint(task).await),
-            Action::CreateContainer { task, image, namespace, files } => {
+            Action::CreateContainer { task, image, namespace, joined, files } => {
                 let id = task.id;
                 let endpoint = self.endpoint_for(id, namespace);
                 let outcome = match endpoint {
                     Ok(endpoint) => {
-                        self.create(CreateRequest { task, image, endpoint, files, cluster_volumes: Vec::new() }).await
+                        self.create(CreateRequest { task, image, endpoint, joined, files, cluster_volumes: Vec::new() })
+                            .await
                     }
                     Err(failure) => Err(failure),
                 };
@@ -272,7 +274,7 @@ impl ActionRunner {
 
     fn endpoint_for(&self, task: TaskId, namespace: NetworkNamespace) -> Result<Option<TaskEndpoint>, Failure> {
         match namespace {
-            NetworkNamespace::Host => Ok(None),
+            NetworkNamespace::Host | NetworkNamespace::Joined => Ok(None),
             NetworkNamespace::Endpoint => {
                 let gone = || Failure {
                     message: "the task's network namespace is gone".to_owned(),

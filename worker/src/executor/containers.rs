@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::failure::{fatal, temporary};
 use super::local_volumes;
+use super::namespaces::joined_tasks;
 use super::task_spec::{SERVICE_LABEL, container_spec, task_of};
 use super::traits::{Containers, CreateRequest, ExistingContainer, Started};
 use crate::confinement::{confine, mount_socket};
@@ -77,7 +78,8 @@ impl Containers for TaskContainers {
                 RunState::Lost => AdoptedState::Lost,
                 RunState::Removed { .. } => return None,
             };
-            Some(ExistingContainer { container, task: task_of(key), state })
+            let joined = self.engine.inspect(&container).map(|view| joined_tasks(&view.record.config.labels));
+            Some(ExistingContainer { container, task: task_of(key), state, joined: joined.unwrap_or_default() })
         });
         Ok(found.collect())
     }

@@ -9,6 +9,7 @@ use shoal_syntax::host_access::{Device, HostAccess};
 use shoal_syntax::label::LabelError;
 use shoal_worker_core::ContainerFile;
 
+use super::namespaces::join;
 use super::traits::CreateRequest;
 
 /// The label that names a container's service.
@@ -25,7 +26,7 @@ pub(crate) fn task_of(key: ContainerKey) -> TaskId {
 
 /// Fails if a container label is malformed, which an earlier release may have accepted.
 pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, LabelError> {
-    let CreateRequest { task, image, endpoint, files, cluster_volumes } = request;
+    let CreateRequest { task, image, endpoint, joined, files, cluster_volumes } = request;
     let network_mode = match endpoint {
         None => "host",
         Some(_) if task.spec.networks.iter().any(|network| network.target == "none") => "none",
@@ -58,6 +59,7 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
         ..common_fields(task.spec.container.clone())
     };
     grant_host_access(&mut spec)?;
+    join(&mut spec, &joined)?;
     spec.labels.extend(swarm_labels(&task));
     Ok(spec)
 }

@@ -17,7 +17,8 @@ use shoal_proto::model::{
     PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
 };
 use shoal_worker_core::{
-    AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, MoveRecord, MoveStep, ProbedHost,
+    AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, JoinedTasks, MoveRecord, MoveStep,
+    ProbedHost,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -130,8 +131,9 @@ pub(crate) struct CreateRequest {
     pub(crate) task: Box<Task>,
     /// The image ID that [`Images::ensure`] returned.
     pub(crate) image: String,
-    /// `None` for the host's network.
+    /// `None` for the host's network or another task's.
     pub(crate) endpoint: Option<TaskEndpoint>,
+    pub(crate) joined: JoinedTasks,
     /// The task's secrets and configs.
     pub(crate) files: Vec<ContainerFile>,
     /// The host paths of its cluster volumes, which the task mounts as binds.
@@ -153,6 +155,7 @@ pub(crate) struct ExistingContainer {
     pub(crate) container: String,
     pub(crate) task: TaskId,
     pub(crate) state: AdoptedState,
+    pub(crate) joined: JoinedTasks,
 }
 
 /// Takes snapshots, and maintains backups and standby copies.

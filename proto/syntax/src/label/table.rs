@@ -49,6 +49,8 @@ table! {
     REBALANCE = "shoal.rebalance", [Service, Swarm], User, Allowed, 1/1, Boolean;
     /// Delays replacing the tasks of a node that is down. Only for replicated services that are not at-most-one.
     RESCHEDULE_AFTER = "shoal.reschedule-after", [Service], User, Allowed, 1/1, Duration(POSITIVE);
+    /// Chooses the virtual IPs, in the configured subnets of the service's networks. `shoal up` sets it from `ipv4_address`.
+    VIRTUAL_IPS = "shoal.virtual-ips", [Service], User, Refused, 13/1, List("IP addresses");
     /// Keeps a task waiting for the node that has its local volumes. Default: the swarm's label, but at least `true`
     /// if each replica has its own volume.
     WAIT_FOR_VOLUMES = "shoal.wait-for-volumes", [Service, Swarm], User, Allowed, 1/1,
@@ -205,6 +207,8 @@ table! {
     HOME_PATHS_ON = "shoal.home.paths-on", [Service], Shoal, Allowed, 13/1, Text("a node's ID");
     /// On a service that uses its host: the node that becomes its home if no node has its data.
     HOME_PREFER = "shoal.home.prefer", [Service], Shoal, Allowed, 13/1, Text("a node's ID");
+    /// On a task's container: the tasks whose namespaces it has joined.
+    JOINED_TASKS = "shoal.joined-tasks", [Container], Shoal, Refused, 1/1, List("`SERVICE=TASK`");
     /// On the job of a `pre_start` step or of `service run`. You cannot set it.
     ONE_OFF_OF = "shoal.one-off-of", [Service], Shoal, Allowed, 1/1, Text("a service's name");
     /// On a service, so that a change of its `pre_start` steps runs them again.

@@ -12,7 +12,11 @@ use crate::{Action, Operation};
 
 impl WorkerCore {
     pub(super) fn step_tasks(&mut self, out: &mut Outputs) {
-        for id in std::mem::take(&mut out.touched) {
+        if out.touched.is_empty() {
+            return;
+        }
+        // A change of one task may concern those that join its namespaces.
+        for id in std::mem::take(&mut out.touched).into_iter().chain(self.joiners.clone()) {
             while self.step_task(id, out) {}
         }
     }
@@ -34,6 +38,7 @@ impl WorkerCore {
             is_shutting_down: self.is_shutting_down,
         };
         let step = self.unless_volumes_are_held(machine, decide(machine, &context));
+        let step = self.follow_owners(machine, step);
         self.apply_step(id, step, out)
     }
 
@@ -55,6 +60,8 @@ impl WorkerCore {
             }
             Step::End(ending) => self.end(id, ending, out),
             Step::Fail(reason) => machine.fail_reason = Some(reason),
+            Step::Join(owners) => machine.joined = owners,
+            Step::LoseOwner => machine.lose_owner(),
             Step::ReportError(reason) => {
                 machine.status.error = reason;
                 self.outbox.changed(id);

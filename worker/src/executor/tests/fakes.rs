@@ -260,6 +260,7 @@ impl Containers for FakeContainers {
                 FakeState::Exited(code) => AdoptedState::Exited(exit(*code)),
                 FakeState::Lost => AdoptedState::Lost,
             },
+            joined: Default::default(),
         };
         Ok(self.states.borrow().iter().map(found).collect())
     }
