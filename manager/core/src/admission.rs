@@ -10,6 +10,7 @@ mod control_characters;
 mod dependencies;
 mod image_watch;
 mod name;
+mod namespaces;
 mod network;
 mod node;
 mod ports;
@@ -29,6 +30,7 @@ pub(crate) use cluster::{check_cluster, check_cluster_update};
 pub use control_characters::check_node_description;
 pub(crate) use dependencies::check_dependencies;
 pub use image_watch::watch_interval;
+pub(crate) use namespaces::check_namespaces;
 pub(crate) use network::{admit_network, check_network_removal};
 pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
 pub(crate) use secret_config::{

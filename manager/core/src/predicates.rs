@@ -12,6 +12,7 @@ use crate::constraint::satisfies_all;
 use crate::labels::network_options::is_encrypted;
 use crate::limits::{BLOCKED_TASKS_MAX, RESTART_DELAY, STOP_GRACE};
 use crate::store::Tables;
+use crate::store::mounts::namespace_owners;
 
 /// Returns whether the task is desired to run, now or later.
 pub(crate) fn is_live(task: &Task) -> bool {
@@ -32,6 +33,11 @@ pub(crate) fn has_failed(task: &Task) -> bool {
 /// Returns whether the task is running, and has been for at least `period`.
 pub(crate) fn has_run_for(task: &Task, period: Duration, now: Timestamp) -> bool {
     task.status.state == TaskState::Running && now.since(task.status.timestamp) >= period
+}
+
+/// Returns whether the task joined another's namespaces and was shut down. Its worker does that when the other task stops.
+pub(crate) fn stopped_with_owner(task: &Task) -> bool {
+    task.status.state == TaskState::Shutdown && namespace_owners(&task.spec).next().is_some()
 }
 
 /// Returns whether the node is down or has been removed.

@@ -12,8 +12,9 @@ use shoal_proto::model::{
 };
 use shoal_syntax::access::Allowance;
 use shoal_syntax::label::{
-    self, API, BACKUP_TO, Deployer, Label, Object, PRIVILEGED, SNAPSHOT_BINDS, VERSION_OF, Value,
+    self, API, BACKUP_TO, Deployer, Label, NAMESPACES, Object, PRIVILEGED, SNAPSHOT_BINDS, VERSION_OF, Value,
 };
+use shoal_syntax::namespaces::{Namespaces, Owner};
 
 use super::ownership::{may_name_service, may_take_name, may_use_volume};
 use super::{capability, is_allowed};
@@ -30,12 +31,14 @@ pub(crate) struct AllowList<'a> {
     stack: &'a str,
     problems: Vec<String>,
     missing: Vec<String>,
+    /// The services whose namespaces are joined, so that each is checked once.
+    joined: Vec<String>,
 }
 
 impl<'a> AllowList<'a> {
     /// Returns the problems that `visit` finds, as one message.
     pub(crate) fn check(tables: &'a Tables, stack: &'a str, visit: impl FnOnce(&mut Self)) -> Result<(), String> {
-        let mut list = Self { tables, stack, problems: Vec::new(), missing: Vec::new() };
+        let mut list = Self { tables, stack, problems: Vec::new(), missing: Vec::new(), joined: Vec::new() };
         visit(&mut list);
         if !list.missing.is_empty() {
             list.problems.push(format!(
@@ -182,6 +185,7 @@ let ContainerSpec {
             match (key.as_str(), value.trim()) {
                 (PRIVILEGED, "false") => {}
                 (API, value) => self.require(Allowance::Api, value),
+                (NAMESPACES, _) => self.namespaces(Namespaces::from_labels(labels).unwrap_or_default()),
                 (STACK_LABEL, _) => self.refuse_if(value != self.stack, "another stack's label on its containers"),
                 _ => self.refuse_if(!is_free(Object::Container, key), format_args!("the container label {key:?}")),
             }
@@ -198,6 +202,30 @@ let ContainerSpec {
             match self.tables.secret_or_config(*id) {
                 Some(object) => self.reference(object),
                 None => self.refuse_if(true, format_args!("the {kind} {name:?}, which does not exist")),
+            }
+        }
+    }
+
+    /// Joining a service's namespaces is like entering its tasks, so deployers must be allowed all that those have.
+    fn namespaces(&mut self, namespaces: Namespaces<'_>) {
+        self.refuse_if([namespaces.pid, namespaces.ipc].contains(&Some(Owner::Host)), "a namespace of the host");
+        let tables = self.tables;
+        for name in namespaces.services() {
+            if self.joined.iter().any(|known| known == name) {
+                continue;
+            }
+            self.joined.push(name.to_owned());
+            let stored = tables.service_named(name);
+            let is_own = match stored {
+                Some(owner) => self.owns(&owner.spec.labels),
+                None => may_name_service(tables, self.stack, name),
+            };
+            self.refuse_if(!is_own, format_args!("the namespaces of {name:?}, which is outside the stack"));
+            if is_own && let Some(owner) = stored {
+                self.task(name, &owner.spec.task);
+                for task in tables.service_tasks(owner.id).filter(|task| !task.status.state.is_terminal()) {
+                    self.task(name, &task.spec);
+                }
             }
         }
     }

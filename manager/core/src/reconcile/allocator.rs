@@ -6,6 +6,7 @@
 
 mod attachments;
 mod pool;
+mod static_ips;
 
 use std::sync::Arc;
 
@@ -21,9 +22,11 @@ use crate::predicates::needs_ingress;
 use crate::store::Tables;
 
 use pool::Pools;
+use static_ips::chosen_ip;
 
 pub use attachments::decide_attachments;
 pub use pool::AllocatorCursor;
+pub(crate) use static_ips::check_virtual_ips;
 
 /// Returns the overlay networks of a task spec in spec order, excluding the ingress network.
 pub fn overlays<'a>(
@@ -78,14 +81,28 @@ fn allocate_ports(tables: &Tables, service: &Service, cursor: &mut AllocatorCurs
     Some(ports)
 }
 
-/// Returns a virtual IP for each of the service's networks, or `None` if a network is exhausted.
+/// Returns a virtual IP for each of the service's networks, or `None` if one is not available.
 fn virtual_ips(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Option<Vec<VirtualIp>> {
     let mut pools = Pools::new(tables);
     let allocate = |network: NetworkId| {
-        let kept = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network).cloned();
-        kept.or_else(|| Some(VirtualIp { network, address: pools.take(network, cursor)? }))
+        let kept = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network);
+        if let Some(kept) = kept.filter(|vip| !is_superseded(tables, service, vip)) {
+            return Some(kept.clone());
+        }
+        let stored = tables.network(network)?;
+        let address = match chosen_ip(&service.spec, stored) {
+            Some(chosen) => pools.claim(stored, chosen).ok()?,
+            None => pools.take(network, cursor)?,
+        };
+        Some(VirtualIp { network, address })
     };
     vip_networks(tables, service).map(allocate).collect()
+}
+
+/// Returns whether the service has chosen another address on that network.
+fn is_superseded(tables: &Tables, service: &Service, vip: &VirtualIp) -> bool {
+    let chosen = tables.network(vip.network).and_then(|network| chosen_ip(&service.spec, network));
+    chosen.is_some_and(|chosen| chosen != vip.address.address)
 }
 
 /// Returns the networks on which the service needs a virtual IP.
@@ -102,7 +119,10 @@ fn is_taken_by_other_service(tables: &Tables, own: ServiceId, port: &PortConfig)
 
 /// Returns whether the service has all the ports and virtual IPs that its current spec requires.
 fn is_fully_allocated(tables: &Tables, service: &Service) -> bool {
-    has_ports(service) && vip_networks(tables, service).eq(service.endpoint.virtual_ips.iter().map(|vip| vip.network))
+    let held = &service.endpoint.virtual_ips;
+    has_ports(service)
+        && vip_networks(tables, service).eq(held.iter().map(|vip| vip.network))
+        && !held.iter().any(|vip| is_superseded(tables, service, vip))
 }
 
 fn has_ports(service: &Service) -> bool {
@@ -237,6 +257,9 @@ fn service_allocation_error(tables: &Tables, service: &Service) -> String {
     if !has_ports(service) {
         let (first, last) = DYNAMIC_PORTS.into_inner();
         return format!("no free port: all of {first}-{last} are published; specify a port, or remove a service");
+    }
+    if let Err(error) = check_virtual_ips(tables, &service.spec) {
+        return error.to_string();
     }
     let lacks = |network: &NetworkId| !service.endpoint.virtual_ips.iter().any(|vip| vip.network == *network);
     let network = vip_networks(tables, service).find(lacks).and_then(|network| tables.network(network));

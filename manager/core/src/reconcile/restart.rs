@@ -20,7 +20,7 @@ use crate::names::node_name;
 use crate::plan::{Plan, Step, backoff};
 use crate::predicates::{
     awaits_client, confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_disconnected, is_live,
-    is_lost, is_on_evacuated_node, is_stopped, is_stopping, must_evacuate, same_spec,
+    is_lost, is_on_evacuated_node, is_stopped, is_stopping, must_evacuate, same_spec, stopped_with_owner,
 };
 use crate::store::{Slot, Tables};
 
@@ -116,8 +116,9 @@ impl SlotView<'_> {
             let is_global_evacuation = displaced && matches!(self.slot, Slot::Node(_));
             let is_active_run = |run| self.service.active_iterations().any(|execution| execution == run);
             let outdated = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(is_active_run);
+            let is_blameless = displaced || stopped_with_owner(task);
             let allowed =
-                (displaced && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
+                (is_blameless && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
             if !is_replaced && !is_global_evacuation && !outdated && allowed && !self.is_served_by_earlier_task(index) {
                 self.create_replacement(task, plan);
             }
@@ -251,10 +252,12 @@ impl SlotView<'_> {
         task.meta.created_at + delay
     }
 
-    /// Returns whether the replacement of `ended` starts without delay, because its node was evacuated or its restart
-    /// delay is zero.
+    /// Returns whether the replacement of `ended` starts without delay, because its node was evacuated, it stopped with
+    /// the owner of its namespaces, or its restart delay is zero.
     fn restarts_immediately(&self, ended: &Task) -> bool {
-        is_on_evacuated_node(self.tables, ended) || ended.spec.restart.delay == Some(Duration::ZERO)
+        is_on_evacuated_node(self.tables, ended)
+            || stopped_with_owner(ended)
+            || ended.spec.restart.delay == Some(Duration::ZERO)
     }
 
     fn final_state(&self) -> TaskState {

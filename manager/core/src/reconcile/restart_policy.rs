@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{RestartCondition, Service, Task, TaskReason, TaskState};
 
-use crate::predicates::{exited_on_its_own, same_spec};
+use crate::predicates::{exited_on_its_own, same_spec, stopped_with_owner};
 
 /// Returns whether the slot's newest task exited on its own and the restart policy forbids a replacement.
 pub(crate) fn is_finished(service: &Service, tasks: &[&Arc<Task>]) -> bool {
@@ -30,10 +30,11 @@ pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task)
     if policy.max_attempts == 0 {
         return true;
     }
-    // A task that was stopped for a move uses up no attempt.
+    // A task that was stopped for a move, or with the owner of its namespaces, uses up no attempt.
     let counted = tasks
         .iter()
-        .filter(|task| task.desired != TaskState::Remove && task.status.reason() != Some(TaskReason::Moved));
+        .filter(|task| task.desired != TaskState::Remove && task.status.reason() != Some(TaskReason::Moved))
+        .filter(|task| !stopped_with_owner(task));
     let mut same = counted.filter(|task| same_spec(&task.spec, &ended.spec));
     // The first task is the initial start, not a restart.
     same.next();

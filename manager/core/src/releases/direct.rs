@@ -12,11 +12,12 @@ use super::canary::{UpdateKind, fail_release};
 use super::history;
 use super::services::{create_service, update_service};
 use crate::ObjectKey;
-use crate::admission::{check_certificates, check_dependencies, is_earlier_spec};
+use crate::admission::{check_certificates, check_dependencies, check_namespaces, is_earlier_spec};
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
 use crate::lookup::find_service;
 use crate::objects::{not_found, unused_id};
 use crate::random::Random;
+use crate::reconcile::allocator::check_virtual_ips;
 use crate::reconcile::execute;
 use crate::reconcile::readiness::{Readiness, dependencies, failure};
 use crate::store::{PendingState, Tables};
@@ -99,8 +100,8 @@ pub(crate) fn remove(
     Ok(ControlReply::ServiceRemoved { warnings: Vec::new() })
 }
 
-/// Checks the labels for one-off jobs and dependencies. Only those that change are checked, because an earlier release
-/// stored any value.
+/// Checks the labels that concern other services. Those for one-off jobs and dependencies are checked only if they
+/// change, because an earlier release stored any value.
 pub(super) fn check_labels(
     tables: &Tables,
     before: Option<&ServiceSpec>,
@@ -115,7 +116,8 @@ pub(super) fn check_labels(
     if is_changed(DEPENDS_ON) && !is_stored_as_is {
         check_dependencies(tables, spec).map_err(invalid)?;
     }
-    Ok(())
+    check_virtual_ips(tables, spec).map_err(|error| invalid(error.into()))?;
+    check_namespaces(tables, before, spec)
 }
 
 /// Refuses a request that only sets the replicas of an autoscaled service. In a stack, that cannot be told from a redeploy,

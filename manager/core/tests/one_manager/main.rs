@@ -12,6 +12,7 @@ mod host;
 mod host_access;
 mod images;
 mod limits;
+mod namespaces;
 mod networks;
 mod node_grace;
 mod port_ranges;

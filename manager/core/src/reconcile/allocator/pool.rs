@@ -6,7 +6,10 @@
 use std::net::IpAddr;
 
 use shoal_collections::{SortedMap, SortedSet};
-use shoal_proto::model::{Cidr, Network, NetworkAttachment, NetworkId, PortProtocol, ServiceId, address_tail};
+use shoal_proto::model::{
+    Cidr, Network, NetworkAttachment, NetworkId, PortProtocol, ServiceId, ServiceSpec, address_tail,
+};
+use shoal_syntax::label::{self, VIRTUAL_IPS};
 
 use crate::store::Tables;
 
@@ -28,6 +31,8 @@ pub(super) struct Pools<'a> {
     /// Exhausted ranges, keyed by their first address. They are cached because searching a large range takes
     /// milliseconds.
     full: SortedSet<(NetworkId, u128)>,
+    /// The virtual IPs that services have chosen, which they may not hold yet. `None` until a configured subnet needs them.
+    chosen: Option<SortedSet<IpAddr>>,
 }
 
 /// The allocatable addresses of one subnet, as integers.
@@ -39,17 +44,22 @@ struct AddressRange {
 
 impl<'a> Pools<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
-        Self { tables, allocated: SortedSet::new(), full: SortedSet::new() }
+        Self { tables, allocated: SortedSet::new(), full: SortedSet::new(), chosen: None }
     }
 
     /// Allocates the next free address after the last allocated one, wrapping around, from the first subnet that has
     /// one.
     pub(super) fn take(&mut self, network: NetworkId, cursor: &mut AllocatorCursor) -> Option<Cidr> {
         let stored = self.tables.network(network)?;
+        if self.chosen.is_none() && !stored.spec.ipam.is_empty() {
+            self.chosen = Some(self.tables.services().flat_map(|service| chosen_ips(&service.spec)).collect());
+        }
         let ranges = allocatable_ranges(stored);
         let reserved: Vec<u32> = reserved_addresses(stored).map(address_tail).collect();
         let is_held = |address: IpAddr| {
-            self.tables.addresses().is_held(network, address) || self.allocated.contains(&(network, address))
+            self.tables.addresses().is_held(network, address)
+                || self.allocated.contains(&(network, address))
+                || self.chosen.as_ref().is_some_and(|chosen| chosen.contains(&address))
         };
         let same_tail = |address: IpAddr| ranges.iter().filter_map(move |part| part.subnet.with_tail_of(address));
         let is_free = |address: &IpAddr| {
@@ -141,6 +151,11 @@ fn allocatable_ranges(network: &Network) -> Vec<AddressRange> {
         (first <= last).then_some(AddressRange { subnet, first, last })
     };
     network.subnets().filter(is_primary_family).filter_map(range_of).collect()
+}
+
+/// Returns the addresses in `shoal.virtual-ips`.
+pub(super) fn chosen_ips(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
+    label::entries(&spec.labels, VIRTUAL_IPS).into_iter().filter_map(|entry| entry.parse().ok())
 }
 
 /// Returns the addresses that are never allocated: gateways and the user's auxiliary addresses.

@@ -1,0 +1,106 @@
+//! Validation of `shoal.namespaces`: the service that joins namespaces, and the services that own them.
+
+use shoal_collections::SortedSet;
+use shoal_proto::model::{CONFINED, ControlError, DnsConfig, ROUTE, ServiceMode, ServiceSpec};
+use shoal_syntax::label::{AUTOSCALE, HOME, NAMESPACES};
+use shoal_syntax::namespaces::Namespaces;
+
+use super::Problems;
+use crate::allowances::allow_list::AllowList;
+use crate::store::mounts::namespace_owners;
+use crate::store::{Tables, fold_case};
+
+/// Checks `spec` both as a service that joins others and as one that others join. `before` is the spec that it replaces.
+pub(crate) fn check_namespaces(
+    tables: &Tables,
+    before: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), ControlError> {
+    let mut problems = Problems::default();
+    match Namespaces::from_labels(&spec.task.container.labels) {
+        Ok(namespaces) if namespaces.network.is_some() => check_no_own_network(spec, &mut problems),
+        Ok(_) => {}
+        Err(error) => problems.add(error.to_string()),
+    }
+    for name in namespace_owners(&spec.task).collect::<SortedSet<_>>() {
+        match tables.service_named(name) {
+            Some(owner) => check_pair(spec, &owner.spec, &mut problems),
+            None => problems.add(format!("container label {NAMESPACES}: service {name} not found: create it first")),
+        }
+    }
+    problems.add_if(joins_itself(tables, spec), || {
+        format!("container label {NAMESPACES}: {} would join its own namespaces in a cycle: remove an entry", spec.name)
+    });
+    // Only a service with a home can have been joined.
+    if spec.has_home() || before.is_some_and(ServiceSpec::has_home) {
+        let joins =
+            |other: &ServiceSpec| namespace_owners(&other.task).any(|name| name.eq_ignore_ascii_case(&spec.name));
+        for joiner in tables.services().filter(|other| joins(&other.spec) && !other.spec.is_one_off()) {
+            check_pair(&joiner.spec, spec, &mut problems);
+            check_confined_joiner(tables, &joiner.spec, spec, &mut problems);
+        }
+    }
+    problems.into_result()
+}
+
+/// The network `none` is accepted, because a stack file's service always has a network.
+fn check_no_own_network(spec: &ServiceSpec, problems: &mut Problems) {
+    let container = &spec.task.container;
+    for (setting, is_used) in [
+        ("networks", spec.task.networks.iter().any(|network| network.target != "none")),
+        ("published ports", !spec.endpoint.ports.is_empty()),
+        ("a route", spec.labels.contains_key(ROUTE)),
+        ("DNS settings", container.dns != DnsConfig::default()),
+        ("extra hosts", !container.hosts.is_empty()),
+    ] {
+        problems.add_if(is_used, || {
+            format!("a service that joins another's network namespace cannot have {setting}: give the other service {setting} instead")
+        });
+    }
+}
+
+fn check_pair(joiner: &ServiceSpec, owner: &ServiceSpec, problems: &mut Problems) {
+    let has_one_task =
+        matches!(owner.mode, ServiceMode::Replicated { replicas: 0 | 1 }) && !owner.labels.contains_key(AUTOSCALE);
+    let fix = if joiner.stack() != owner.stack() {
+        "put both in the same stack".to_owned()
+    } else if !has_one_task {
+        format!("make {} a replicated service with one replica", owner.name)
+    } else if matches!(joiner.mode, ServiceMode::Global | ServiceMode::GlobalJob) {
+        format!("{} runs on one node, so {} cannot be global", owner.name, joiner.name)
+    } else if !joiner.has_home() || !owner.has_home() {
+        format!("give both the label {HOME}=true, which keeps them on one node")
+    } else {
+        return;
+    };
+    problems.add(format!("service {} cannot join the namespaces of {}: {fix}", joiner.name, owner.name));
+}
+
+/// A deployer's tasks would follow the owner into whatever an administrator gives it, such as the host's processes.
+fn check_confined_joiner(tables: &Tables, joiner: &ServiceSpec, owner: &ServiceSpec, problems: &mut Problems) {
+    if joiner.labels.contains_key(CONFINED)
+        && let Some(stack) = joiner.stack()
+        && let Err(refused) = AllowList::check(tables, stack, |list| list.task(&owner.name, &owner.task))
+    {
+        problems.add(format!(
+            "a deployer's service {} joins the namespaces of {}: remove its label {CONFINED}, or do without {refused}",
+            joiner.name, owner.name
+        ));
+    }
+}
+
+fn joins_itself(tables: &Tables, spec: &ServiceSpec) -> bool {
+    let mut open: Vec<&str> = namespace_owners(&spec.task).collect();
+    let mut seen = SortedSet::new();
+    while let Some(name) = open.pop() {
+        if name.eq_ignore_ascii_case(&spec.name) {
+            return true;
+        }
+        if seen.insert(fold_case(name))
+            && let Some(owner) = tables.service_named(name)
+        {
+            open.extend(namespace_owners(&owner.spec.task));
+        }
+    }
+    false
+}
