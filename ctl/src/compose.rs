@@ -131,9 +131,13 @@ pub(crate) fn merged(documents: Vec<Value>) -> Value {
 /// Converts a document to a stack.
 pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, StackError> {
     let mut late_keys = take_late_keys(&mut document, context);
-    let mut ignored = shape::normalize(&mut document)?;
     if context.dialect == Dialect::Project {
-        one_host::adapt(&mut document, &late_keys)?;
+        one_host::take_static_addresses(&mut document, &mut late_keys)?;
+    }
+    let mut ignored = shape::normalize(&mut document)?;
+    let mut exclusive = SortedSet::new();
+    if context.dialect == Dialect::Project {
+        exclusive = one_host::adapt(&mut document, &mut late_keys, context.stack)?;
     }
     let dependencies = order::read(&late_keys, context.dialect, &mut ignored)?;
     ignored.extend(unused_declaration_keys(&document));
@@ -164,7 +168,7 @@ pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Sta
         shorthands::rewrite(&path, &mut value)?;
         let build = build::read(&name, &mut value, take(&mut late_keys[&name], "build"), &scope)?;
         let is_implied_job = context.dialect.is_atomic() && order::set_defaults(&name, &mut value, &dependencies);
-        let has_order = !value["deploy"]["update_config"]["order"].is_null();
+        let has_order = !value["deploy"]["update_config"]["order"].is_null() || exclusive.contains(&name);
         let has_rollback_order = !value["deploy"]["rollback_config"]["order"].is_null();
         let pre_start = order::pre_start(&path, &value)?;
         let container: ContainerFile = decode_at(&path, value.clone())?;
