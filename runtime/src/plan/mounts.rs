@@ -27,6 +27,17 @@ pub(super) fn plan_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Resu
         requested.push(planned);
     }
     requested.indirect_sort_by_key(|mount| mount.target.components().count());
+    for index in 0..requested.len() {
+        if let [outer, deeper @ ..] = &mut requested[index..]
+            && let PlannedKind::Overlay(overlay) = &mut outer.kind
+            && !overlay.writable
+            && deeper.iter().any(|inner| inner.target.starts_with(&outer.target))
+        {
+            // The image may lack their mount points, so it becomes read-only once those exist.
+            overlay.writable = true;
+            outer.last_changes.push(MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() });
+        }
+    }
     let replaced = |target: &Path| requested.iter().any(|mount| target.starts_with(&mount.target));
     let mut all: Vec<PlannedMount> =
         default_mounts(spec, cgroup).into_iter().filter(|mount| !replaced(&mount.target)).collect();
