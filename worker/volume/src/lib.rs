@@ -10,6 +10,7 @@
 mod copy;
 mod error;
 mod file_system;
+mod first_data;
 mod hung_mounts;
 mod identity;
 mod limits;
@@ -25,6 +26,7 @@ mod report;
 mod store;
 
 pub use error::VolumeError;
+pub use first_data::FirstData;
 pub use identity::directory_identity;
 pub use mounts::MountSpec;
 pub use moves::{VolumeDefinition, VolumeLock};

@@ -1,5 +1,6 @@
 //! Removes local volumes. A crash leaves all of a volume or nothing, and no mounted file system loses a file.
 
+use std::path::PathBuf;
 use std::{fs, io};
 
 use shoal_fs::disk::reserve;
@@ -35,7 +36,7 @@ impl Volumes {
             }
         }
         // Renamed first, so that a crash cannot leave a volume that has lost some of its files.
-        let removed = self.root().join(format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>()));
+        let removed = self.temporary_path();
         match reserve::retry(|| fs::rename(&directory, &removed)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             renamed => renamed.map_err(|error| VolumeError::file("remove", directory, error))?,
@@ -68,6 +69,11 @@ impl Volumes {
         }
     }
 
+    /// Returns an unused path, which the next daemon deletes.
+    pub(super) fn temporary_path(&self) -> PathBuf {
+        self.root().join(format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>()))
+    }
+
     /// Deletes what interrupted removals have left.
     pub(super) fn finish_removals(&self) -> Result<(), VolumeError> {
         for name in self.names()?.into_iter().filter(|name| name.starts_with(REMOVED_PREFIX)) {
@@ -82,7 +88,7 @@ impl Volumes {
 
 #[cfg(test)]
 mod tests {
-    use std::path::{Path, PathBuf};
+    use std::path::Path;
 
     use rustix::mount::mount_bind;
     use shoal_proto::model::Labels;

@@ -38,6 +38,11 @@ impl Volumes {
     pub fn replace(&self, volume: &VolumeDefinition, data: &Path, suffix: &str) -> Result<(), VolumeError> {
         let _create_guard = self.lock_names();
         self.rename_aside(&volume.name, suffix)?;
+        self.create_from(volume, data)
+    }
+
+    /// Makes the directory `data` a new volume, by one rename. The caller holds the lock of the names.
+    pub(super) fn create_from(&self, volume: &VolumeDefinition, data: &Path) -> Result<(), VolumeError> {
         let directory = self.directory(&volume.name)?;
         let metadata =
             VolumeMetadata { labels: volume.labels.clone(), created_at: volume.created_at, ..Default::default() };
@@ -53,11 +58,17 @@ impl Volumes {
         create().map_err(|error| VolumeError::file("create volume", &directory, error))
     }
 
-    fn rename_aside(&self, name: &str, suffix: &str) -> Result<(), VolumeError> {
+    /// Fails if a move or a plugin has the name.
+    pub(super) fn check_unclaimed(&self, name: &str) -> Result<(), VolumeError> {
         self.shared.locks.check_use(name, false)?;
-        if let Some(other) = self.shared.records.get(name)? {
-            return Err(VolumeError::OtherDriver { name: other.name, driver: other.driver });
+        match self.shared.records.get(name)? {
+            Some(other) => Err(VolumeError::OtherDriver { name: other.name, driver: other.driver }),
+            None => Ok(()),
         }
+    }
+
+    fn rename_aside(&self, name: &str, suffix: &str) -> Result<(), VolumeError> {
+        self.check_unclaimed(name)?;
         let directory = self.directory(name)?;
         if matches!(self.inspect(name), Err(VolumeError::NotFound(_))) {
             return Ok(());
