@@ -14,6 +14,7 @@ use super::{
     cache::CachePrune,
     digest::ImageId,
     error::ImageError,
+    index::{Snapshot, StoredImage},
     limits,
     removal::{Pruned, RemovalPlan},
     store::{ImageStore, Inner},
@@ -95,40 +96,49 @@ impl Inner {
         if self.shrink_build_cache(target)? && usage()? < target {
             return Ok(pruned);
         }
-        let by_digest = |name: &str| snapshot.with_digest(&name.rsplit('@').next()?.parse().ok()?);
-        let find = |name: &String| snapshot.resolve(name).ok().map(|(id, _)| id).or_else(|| by_digest(name));
-        let keep: SortedSet<ImageId> = keep.iter().filter_map(find).collect();
+        let keep = snapshot.find_all(keep);
         let images = snapshot.images.values().map(|image| &image.stored);
         let mut candidates: Vec<_> = images.filter(|image| image.collectible && !keep.contains(&image.id)).collect();
         candidates.indirect_sort_by_key(|image| image.last_tag_time);
         for candidate in candidates {
-            let mut writer = self.index.write();
-            // Hold the lock so that no container starts using the image.
-            let uses = self.uses.lock();
-            // The record differs if the image was pulled again or claimed by a user meanwhile.
-            let is_unchanged = writer.snapshot().images.get(&candidate.id).is_some_and(|now| now.stored == *candidate);
-            if !is_unchanged
-                || uses.values().any(|used| used.contains(&candidate.id))
-                || !self.claims.begin_deletion(&candidate.id)
-            {
-                continue;
-            }
-            let before = writer.snapshot().layers_size();
-            let names: Vec<_> = writer.snapshot().names_of(&candidate.id).cloned().collect();
-            let name = names.first().map(|name| name.familiar()).unwrap_or_default();
-            let removed = self.apply_removal(&mut writer, &candidate.id, &RemovalPlan { names, image: true })?;
-            self.claims.lock().deleting = None;
-            let bytes = before - writer.snapshot().layers_size();
-            pruned.bytes += bytes;
-            drop((uses, writer));
-            self.finish_removal(&removed)?;
-            pruned.removed.extend(removed);
-            tracing::info!(image = %candidate.id, name, bytes, "deleted an unused image because the disk is filling up");
-            if usage()? < target {
+            if self.delete_if_unused(candidate, "the disk is filling up", &mut pruned)? && usage()? < target {
                 break;
             }
         }
         Ok(pruned)
+    }
+
+    /// Deletes an image, unless it has been used since `candidate` was read. Returns whether it did.
+    pub(super) fn delete_if_unused(
+        &self,
+        candidate: &StoredImage,
+        reason: &str,
+        pruned: &mut Pruned,
+    ) -> Result<bool, ImageError> {
+        let mut writer = self.index.write();
+        // Hold the lock so that no container starts using the image.
+        let uses = self.uses.lock();
+        // The record differs if the image was pulled again or claimed by a user meanwhile.
+        let is_unchanged = writer.snapshot().images.get(&candidate.id).is_some_and(|now| now.stored == *candidate);
+        if !is_unchanged
+            || uses.values().any(|used| used.contains(&candidate.id))
+            || !self.claims.begin_deletion(&candidate.id)
+        {
+            return Ok(false);
+        }
+        let before = writer.snapshot().layers_size();
+        let names: Vec<_> = writer.snapshot().names_of(&candidate.id).cloned().collect();
+        let name = names.first().map(|name| name.familiar()).unwrap_or_default();
+        let removed = self.apply_removal(&mut writer, &candidate.id, &RemovalPlan { names, image: true });
+        self.claims.lock().deleting = None;
+        let removed = removed?;
+        let bytes = before - writer.snapshot().layers_size();
+        pruned.bytes += bytes;
+        drop((uses, writer));
+        self.finish_removal(&removed)?;
+        pruned.removed.extend(removed);
+        tracing::info!(image = %candidate.id, name, bytes, "deleted an unused image because {reason}");
+        Ok(true)
     }
 
     /// Prunes the build cache until the disk is less than `percent` full. Returns whether it pruned anything.
@@ -148,6 +158,15 @@ impl Inner {
         let disk = rustix::fs::statvfs(root).map_err(|error| ImageError::storage("measure", root, error.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Ok(DiskSpace { used: bytes(disk.f_blocks.saturating_sub(disk.f_bfree)), free: bytes(disk.f_bavail) })
+    }
+}
+
+impl Snapshot {
+    /// Returns the images that these references or digests name.
+    pub(super) fn find_all(&self, names: &[String]) -> SortedSet<ImageId> {
+        let by_digest = |name: &str| self.with_digest(&name.rsplit('@').next()?.parse().ok()?);
+        let find = |name: &String| self.resolve(name).ok().map(|(id, _)| id).or_else(|| by_digest(name));
+        names.iter().filter_map(find).collect()
     }
 }
 

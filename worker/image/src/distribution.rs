@@ -12,11 +12,12 @@ use super::{
     digest::Digest,
     error::ImageError,
     limits,
-    manifest::Document,
+    manifest::{self, Document},
     peer::wire::CONFIG_TYPE,
     platform::Platform,
     record::{ConfigDocument, Descriptor},
     reference::Reference,
+    registry::Session,
     store::ImageStore,
 };
 
@@ -27,6 +28,8 @@ pub struct Distribution {
     pub descriptor: Descriptor,
     /// Supported platforms: one for a manifest, or those of all entries of an index.
     pub platforms: Vec<Platform>,
+    /// The image's `VOLUME`s as it spells them, if its configuration has been read.
+    volumes: Option<Vec<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +44,8 @@ impl DistributionCache {
 
     fn insert(&self, reference: &Reference, found: &Distribution) {
         let size = |platform: &Platform| size_of::<Platform>() + platform.to_string().len();
-        if found.platforms.iter().map(size).sum::<usize>() + found.descriptor.media_type.len()
+        let volumes: usize = found.volumes.iter().flatten().map(|path| size_of::<String>() + path.len()).sum();
+        if found.platforms.iter().map(size).sum::<usize>() + found.descriptor.media_type.len() + volumes
             > limits::LOOKUP_BYTES_MAX
         {
             return;
@@ -71,7 +75,7 @@ impl ImageStore {
             _ => vec![image.document.platform.clone()],
         };
         let descriptor = Descriptor { media_type, digest: digest.clone(), size: bytes.len() as u64 };
-        Some(Distribution { descriptor, platforms })
+        Some(Distribution { descriptor, platforms, volumes: None })
     }
 
     /// Fetches a reference's descriptor and platforms from the registry without pulling the image.
@@ -88,17 +92,62 @@ impl ImageStore {
         }
         let content = session.manifest(reference).await?;
         let size = content.bytes.len() as u64;
+        let mut volumes = None;
         let platforms = match Document::parse(&content.bytes, &content.media_type)? {
             Document::Index(entries) => entries.into_iter().filter_map(|entry| entry.platform).collect(),
             Document::Manifest(manifest) => {
-                let config =
-                    session.small_blob("image configuration", &manifest.config.digest, manifest.config.size).await?;
-                vec![ConfigDocument::parse(&config)?.platform]
+                let document = read_config(&session, &manifest.config).await?;
+                volumes = Some(document.config.volumes);
+                vec![document.platform]
             }
         };
         let descriptor = Descriptor { media_type: content.media_type, digest: content.digest, size };
-        let found = Distribution { descriptor, platforms };
+        let found = Distribution { descriptor, platforms, volumes };
         self.inner.lookups.insert(reference, &found);
         Ok(found)
     }
+
+    /// Returns the `VOLUME`s of the image with this digest, which a lookup of `reference` has found. Of an index, it reads
+    /// the image for this host, or else the first one.
+    ///
+    /// # Errors
+    /// Fails if the image is neither in the store nor in the registry.
+    pub async fn declared_volumes(
+        &self,
+        reference: &Reference,
+        digest: &Digest,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Vec<String>, ImageError> {
+        if let Some(id) = self.find_by_digest(digest) {
+            return Ok(self.inspect(id.as_str())?.config.volumes);
+        }
+        let known = self.inner.lookups.get(reference).filter(|known| known.descriptor.digest == *digest);
+        if let Some(volumes) = known.as_ref().and_then(|known| known.volumes.clone()) {
+            return Ok(volumes);
+        }
+        let session = self.session(reference, auth).await;
+        let host = Platform::host();
+        let mut digest = digest.clone();
+        for _ in 0..=limits::INDEX_DEPTH_MAX {
+            let content = session.manifest(&reference.at_digest(digest)).await?;
+            match Document::parse(&content.bytes, &content.media_type)? {
+                Document::Index(entries) => {
+                    let first = |error| entries.iter().find(|entry| entry.is_image()).ok_or(error);
+                    digest = manifest::choose(&entries, &host).or_else(first)?.descriptor.digest.clone();
+                }
+                Document::Manifest(manifest) => {
+                    let volumes = read_config(&session, &manifest.config).await?.config.volumes;
+                    if let Some(known) = known {
+                        self.inner.lookups.insert(reference, &Distribution { volumes: Some(volumes.clone()), ..known });
+                    }
+                    return Ok(volumes);
+                }
+            }
+        }
+        Err(ImageError::TooLarge { what: "manifest list", limit: format!("{} levels", limits::INDEX_DEPTH_MAX) })
+    }
+}
+
+async fn read_config(session: &Session, config: &Descriptor) -> Result<ConfigDocument, ImageError> {
+    ConfigDocument::parse(&session.small_blob("image configuration", &config.digest, config.size).await?)
 }

@@ -211,6 +211,11 @@ pub enum ImageError {
     /// An archive given to load or import is malformed.
     #[error("invalid image archive: {0}")]
     Archive(String),
+    #[error(
+        "stack {stack} has sent more than {limit} of project files that no release uses: wait 30 minutes, or have an \
+         administrator run `shoal image prune --all` on this manager"
+    )]
+    UnusedProjectFiles { stack: String, limit: String },
     /// A layer is malformed or has an entry that escapes its directory.
     #[error("invalid layer: entry {entry:?}: {reason}")]
     Layer {
@@ -301,6 +306,7 @@ impl ImageError {
             Self::InUse { .. }
             | Self::NameInUse { .. }
             | Self::SpareCopy(_)
+            | Self::UnusedProjectFiles { .. }
             | Self::MultipleReferences(_)
             | Self::StillMounted(_)
             | Self::NotReproducible { .. } => ErrorKind::Conflict,

@@ -131,7 +131,7 @@ impl TestImage {
         let diff_ids: Vec<_> = layers.iter().map(|(plain, _)| Digest::sha256(plain)).collect();
         let config = json!({
             "architecture": architecture, "os": "linux", "created": "2024-05-01T10:00:00Z",
-            "config": {"Cmd": ["/server"], "Env": ["A=b"], "Labels": {"made": "test"}},
+            "config": {"Cmd": ["/server"], "Env": ["A=b"], "Labels": {"made": "test"}, "Volumes": {"/data": {}}},
             "rootfs": {"type": "layers", "diff_ids": diff_ids},
             "history": [{"created_by": "test"}],
         });

@@ -119,3 +119,10 @@ pub(super) const CACHE_USE_SAVE_DELAY: Duration = Duration::from_secs(600);
 
 /// Largest `config.json` of a plugin that is created here. A real one has a few kilobytes.
 pub(super) const PLUGIN_CONFIG_BYTES_MAX: u64 = 1 << 20;
+
+/// How long project files stay without a service or a revision that uses them. Their release follows within minutes.
+pub(super) const PROJECT_FILES_GRACE_SECONDS: i64 = 30 * 60;
+/// The unused project files of one stack beyond which uploads are refused. It allows eight of the largest size.
+pub(super) const UNUSED_PROJECT_BYTES_MAX: u64 = 4 << 30;
+/// What the smallest upload counts as, so that their number is bounded too.
+pub(super) const PROJECT_UPLOAD_BYTES_MIN: u64 = 4 << 20;

@@ -210,6 +210,10 @@ async fn indexes_schemas_and_compressions_are_supported() {
             distribution.platforms.iter().map(ToString::to_string).collect::<Vec<_>>(),
             ["linux/arm64", "linux/amd64"]
         );
+        let unpulled = open(&scratch.path().join(format!("{name}-unpulled")));
+        let tag = reference(&registry.name(name));
+        let volumes = unpulled.declared_volumes(&tag, &distribution.descriptor.digest, None).await.unwrap();
+        assert_eq!(volumes, ["/data"]);
         let missing = PullOptions { platform: Some("linux/s390x".parse().unwrap()), ..PullOptions::default() };
         let error = store.pull(&reference(&registry.name(name)), missing, None).await.unwrap_err();
         assert_eq!(error.to_string(), "no matching manifest for linux/s390x in the manifest list entries");
