@@ -164,7 +164,12 @@ impl Daemon {
             networks,
             plugins: plugins.clone(),
             protection,
-            releases: Arc::new(Releases { settings: settings.clone(), swarm: swarm.clone(), worker: worker.clone() }),
+            releases: Arc::new(Releases {
+                images: images.clone(),
+                settings: settings.clone(),
+                swarm: swarm.clone(),
+                worker: worker.clone(),
+            }),
             remote: Arc::new(Remote { nodes: nodes.clone(), worker: worker.clone() }),
             secrets: Arc::new(Secrets { swarm: swarm.clone() }),
             services: Arc::new(Services {

@@ -58,6 +58,7 @@ pub(crate) use container::api_mount;
 pub use container_commit::commit_config;
 pub use container_create::{CreateContext, has_interfaces, host_entry, normalize_networking, standalone_spec};
 pub use container_inspect::{ContainerFacts, container_inspect, container_summary, health_config};
+pub(crate) use container_mounts::clean_path;
 pub use container_resources::{UpdateError, resource_spec, updated_spec};
 pub use container_state::{container_status, health_status};
 pub use dry_run::{forecast, survival, what_if};

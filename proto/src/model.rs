@@ -93,7 +93,7 @@ pub use id::{
 };
 pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,
-    ImageSource, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX,
+    ImageSource, KEPT_IMAGES_MAX, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX,
 };
 pub use lease::{LEASE, LEASE_EXPIRY};
 pub use load_report::{CanaryCounts, FaultCounts, LoadReport, RequestCounts, RequestFault};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_image::ImageStore;
-use shoal_proto::model::AssignmentSet;
+use shoal_proto::model::{AssignmentSet, KEPT_IMAGES_MAX};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -27,6 +27,11 @@ impl ImageCollector {
         loop {
             let _elapsed = timeout(IMAGE_COLLECTION_INTERVAL, self.downloaded.notified()).await;
             let keep = images_to_keep(&self.assignments.borrow());
+            // A node that keeps as many images as it may is not told about the others that a revision needs.
+            let knows_all_uses = self.assignments.borrow().kept_images.len() < KEPT_IMAGES_MAX;
+            if knows_all_uses && let Err(error) = self.store.expire_project_files(keep.clone()).await {
+                tracing::warn!(error = chain(&error), "failed to delete unused project files");
+            }
             if let Err(error) = self.store.collect_unused(self.threshold, keep).await {
                 tracing::warn!(error = chain(&error), "failed to delete unused images");
             }
@@ -36,8 +41,7 @@ impl ImageCollector {
 
 /// Returns the images of the assigned tasks, those that a rollback would need, and the copies that the leader relies on.
 pub(crate) fn images_to_keep(set: &AssignmentSet) -> Vec<String> {
-    let current = set.tasks.values().map(|assigned| &assigned.task.spec.container.image);
-    let previous = set.tasks.values().filter_map(|assigned| assigned.rollback_image.as_ref());
-    let distinct: SortedSet<&String> = current.chain(previous).chain(&set.kept_images).collect();
+    let of_tasks = set.tasks.values().flat_map(|assigned| assigned.images());
+    let distinct: SortedSet<&String> = of_tasks.chain(&set.kept_images).collect();
     distinct.into_iter().cloned().collect()
 }

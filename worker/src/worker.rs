@@ -192,6 +192,7 @@ impl Membership {
         let containers = Arc::new(TaskContainers {
             engine: self.parts.containers.clone(),
             archive: self.parts.archive.clone(),
+            images: self.parts.images.clone(),
             volumes: self.parts.volumes.clone(),
             data_root: self.config.data_root.clone(),
             exec_root: self.config.exec_root.clone(),

@@ -9,6 +9,7 @@ mod cluster;
 mod control_characters;
 mod dependencies;
 mod image_watch;
+mod mounts;
 mod name;
 mod namespaces;
 mod network;

@@ -18,14 +18,14 @@ use std::sync::Arc;
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    HeldImage, ImageDigest, ImageGrant, ImageReport, ImageRequest, ImageSource, Node, NodeDescription, NodeId,
-    NodeState, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX, RevisionEntry, Service, ServiceSpec, Survival,
-    TaskState, Timestamp,
+    ControlError, ControlErrorKind, ControlReply, HeldImage, ImageDigest, ImageGrant, ImageReport, ImageRequest,
+    ImageSource, Node, NodeDescription, NodeId, NodeState, PEER_ATTEMPTS_MAX, PeerFault, REPORTED_IMAGES_MAX,
+    RevisionEntry, Service, ServiceSpec, Survival, TaskState, Timestamp,
 };
 
 use crate::limits::{DISTRIBUTION_WORK_PER_CALL, IMAGE_PLATFORMS_MAX, IMAGE_REPORTS_WAIT, LOSSES_MAX};
 use crate::store::Tables;
-use crate::{Change, ObjectKey, Output, SessionId};
+use crate::{Answer, Change, ObjectKey, Output, SessionId};
 use reachability::Reachability;
 use records::{Image, NodeImages, Nodes, Request, RequestState};
 use sources::SourceContext;
@@ -120,7 +120,7 @@ impl Distribution {
             }
             Change::Protection(record) => {
                 if let Some(service) = record.id(|record| pending.service_named(&record.service)).flatten() {
-                    self.next_pass.images.extend(ImageDigest::of_reference(&service.spec.task.container.image));
+                    self.next_pass.images.extend(pinned_images([&service.spec].into_iter()).into_keys());
                 }
             }
             Change::Move(moved) => self.stale_tasks.extend(moved.id(|moved| moved.target)),
@@ -168,6 +168,14 @@ impl Distribution {
         std::mem::take(&mut self.stale_plans).into_iter().filter_map(changed_plan).collect()
     }
 
+    /// Succeeds if a node has the image and has been told to keep it.
+    pub(crate) fn find_kept(&self, digest: ImageDigest) -> Result<Answer, ControlError> {
+        if self.images.get(&digest).is_some_and(|image| !image.keepers.is_disjoint(&image.holders)) {
+            return Ok(Answer::Control(ControlReply::Done));
+        }
+        Err(ControlError::new(ControlErrorKind::NotFound, format!("no node keeps the image {digest}")))
+    }
+
     /// Adds to each failure domain the services' images that are in no registry and have no copy outside it.
     pub(crate) fn add_lost_images(&self, survival: &mut Survival, tables: &Tables) {
         // Without every node's report, an image may seem to have fewer copies than it has.
@@ -176,6 +184,7 @@ impl Distribution {
         }
         for domain in &mut survival.domains {
             domain.images.indirect_sort();
+            domain.images.dedup();
             domain.images.truncate(LOSSES_MAX);
         }
     }
@@ -192,10 +201,11 @@ impl Distribution {
             domains.all(|other| other == first).then_some(*first)
         };
         for service in tables.services() {
-            let reference = &service.spec.task.container.image;
-            if let Some(domain) = only_domain(reference).and_then(|index| survival.domains.get_mut(index)) {
-                let name = reference.split('@').next().unwrap_or_default();
-                domain.images.push(format!("{name} of {}", service.spec.name));
+            for reference in service.spec.task.container.images() {
+                if let Some(domain) = only_domain(reference).and_then(|index| survival.domains.get_mut(index)) {
+                    let name = reference.split('@').next().unwrap_or_default();
+                    domain.images.push(format!("{name} of {}", service.spec.name));
+                }
             }
         }
     }
@@ -358,7 +368,7 @@ impl Distribution {
         // The target of a move fetches the image before the task is stopped.
         let tasks = tables.node_tasks(node).chain(tables.tasks_moving_to(node));
         let tasks = tasks.filter(|task| task.desired < TaskState::Shutdown && !task.status.state.is_terminal());
-        let references: SortedSet<&String> = tasks.map(|task| &task.spec.container.image).collect();
+        let references: SortedSet<&String> = tasks.flat_map(|task| task.spec.container.images()).collect();
         let used: SortedSet<_> = references.into_iter().filter_map(|image| ImageDigest::of_reference(image)).collect();
         for (digest, request) in &mut record.requests {
             let has_task = used.contains(digest);
@@ -401,6 +411,6 @@ fn service_images(service: &Service) -> References<'_> {
 }
 
 fn pinned_images<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> References<'a> {
-    let references = specs.map(|spec| &spec.task.container.image);
+    let references = specs.flat_map(|spec| spec.task.container.images());
     references.filter_map(|reference| Some((ImageDigest::of_reference(reference)?, reference))).collect()
 }

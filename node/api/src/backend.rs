@@ -34,8 +34,8 @@ use crate::types::{
     DistributionInspect, DoctorReport, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest, Filters,
     Forecast, HostVerification, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary, InitRequest,
     JoinRequest, LocalNodeState, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource,
-    Node, NodeAvailability, NodeSpec, PlanRequest, ProgressMessage, RestoreQuery, Secret, SecretSpec, Service,
-    ServiceCreateResponse, ServiceExplanation, ServiceSpec, ServiceUpdateResponse, StringMap, Survival, Swarm,
+    Node, NodeAvailability, NodeSpec, PlanRequest, ProgressMessage, ProjectFiles, RestoreQuery, Secret, SecretSpec,
+    Service, ServiceCreateResponse, ServiceExplanation, ServiceSpec, ServiceUpdateResponse, StringMap, Survival, Swarm,
     SwarmSpec, SystemInfo, SystemVersion, Task, TaskEndpoint, TaskExplanation, Timestamp, Volume, VolumeCreateRequest,
     VolumeListResponse,
 };
@@ -278,6 +278,17 @@ pub trait ImageBackend: Send + Sync + 'static {
     async fn resolve_service_image(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
         self.inspect_distribution(name, auth).await
     }
+
+    /// Returns the `VOLUME`s of the image that a lookup of `name` has found, or `None` if they cannot be read.
+    async fn image_volumes(&self, name: &str, digest: &str, auth: AuthConfig) -> Option<Vec<String>>;
+
+    /// Describes the image of a stack's files whose tar archive has this digest. With `archive`, also creates it.
+    async fn project_files(
+        &self,
+        stack: &str,
+        digest: &str,
+        archive: Option<BoxStream<'static, std::io::Result<Bytes>>>,
+    ) -> Result<ProjectFiles, ApiError>;
 }
 
 /// Containers on this node, and exec sessions in them.

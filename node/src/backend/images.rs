@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{
     self, AuthConfig, DistributionInspect, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary,
-    ProgressMessage,
+    ProgressMessage, ProjectFiles,
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
 use shoal_async_trait::async_trait;
@@ -17,11 +17,14 @@ use shoal_fs::chain;
 use shoal_image::{
     self as image, ImageError, ImageFilters, ImageId, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
 };
+use shoal_proto::model::{ControlRequest, ImageDigest};
 use shoal_syntax::reason::ErrorCode;
 use shoal_worker::WorkerHandle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::StreamReader;
 
+use crate::convert::clean_path;
 use crate::limits::PROGRESS_MESSAGES;
 use crate::swarm::SwarmHandle;
 
@@ -108,7 +111,44 @@ impl ImageBackend for Images {
     }
 
     async fn resolve_service_image(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
-        self.find_pin(&parse(name)?, auth).await.map(distribution).map_err(|error| image_error(&error))
+        self.find_pin(&parse(name)?, registry_auth(auth)).await.map(distribution).map_err(|error| image_error(&error))
+    }
+
+    async fn image_volumes(&self, name: &str, digest: &str, auth: AuthConfig) -> Option<Vec<String>> {
+        let reference = parse(name).ok()?;
+        let found = self.worker.images().declared_volumes(&reference, &digest.parse().ok()?, registry_auth(auth)).await;
+        let declared =
+            found.inspect_err(|error| tracing::warn!(name, %error, "failed to read an image's volumes")).ok()?;
+        let paths: SortedSet<String> = declared.iter().map(|path| clean_path(&format!("/{path}"))).collect();
+        Some(paths.into_iter().filter(|path| path != "/").collect())
+    }
+
+    async fn project_files(
+        &self,
+        stack: &str,
+        digest: &str,
+        archive: Option<BoxStream<'static, std::io::Result<bytes::Bytes>>>,
+    ) -> Result<ProjectFiles, ApiError> {
+        let invalid = |error| ApiError::invalid_parameter(chain(&error));
+        digest.parse::<ImageDigest>().map_err(invalid)?;
+        let archive_digest = digest.parse().map_err(|error| image_error(&ImageError::Digest(error)))?;
+        let files = image::ProjectFiles { stack: stack.to_owned(), archive: archive_digest };
+        let image = files.reference();
+        let digest = ImageDigest::of_reference(&image).ok_or_else(|| ApiError::system("the image has no digest"))?;
+        // The leader also checks the caller's role for the stack.
+        let request = ControlRequest::FindKeptImage { stack: stack.to_owned(), digest };
+        let mut present = match self.swarm.control()?.execute(request).await {
+            Ok(()) => true,
+            Err(error) if error.kind == ErrorKind::NotFound => false,
+            Err(error) => return Err(error),
+        };
+        if let Some(archive) = archive {
+            let keep = self.worker.assignments().kept_images.iter().cloned().collect();
+            let added = self.worker.images().add_project_files(files, StreamReader::new(archive), keep).await;
+            added.map_err(|error| image_error(&error))?;
+            present = true;
+        }
+        Ok(ProjectFiles { image, present })
     }
 }
 

@@ -16,6 +16,7 @@ use shoal_worker::WorkerHandle;
 use tokio::sync::oneshot;
 
 use super::control::bad_request;
+use super::images::Images;
 use super::networks::check_name_unused;
 use super::plugins::check_log_plugin;
 use super::services::{credentials, kept_credentials};
@@ -25,6 +26,7 @@ use crate::{convert, labels};
 
 /// Converts releases and one-off tasks, and passes them to the leader.
 pub(super) struct Releases {
+    pub(super) images: Arc<Images>,
     pub(super) settings: Arc<Settings>,
     pub(super) swarm: SwarmHandle,
     pub(super) worker: WorkerHandle,
@@ -68,16 +70,18 @@ impl ReleaseBackend for Releases {
             }
         }
         let known = self.swarm.control()?.services().await?;
+        let mut warnings = Vec::new();
         for service in services {
             let name = service.spec.name.clone();
             let current = known.iter().map(|view| &view.service.spec).find(|spec| spec.name == name);
             let converted = self.stack_service(service, current).await;
-            specs
-                .services
-                .push(converted.map_err(|error| ApiError::new(error.kind, format!("service {name}: {error}")))?);
+            let (mut spec, steps) =
+                converted.map_err(|error| ApiError::new(error.kind, format!("service {name}: {error}")))?;
+            let current = current.map(|current| &current.task.container);
+            warnings.extend(self.images.pin_mounts(&mut spec.task.container, current).await);
+            warnings.extend(labels::service_warnings(&spec));
+            specs.services.push((spec, steps));
         }
-        let warnings: Vec<String> =
-            specs.services.iter().flat_map(|(spec, _)| labels::service_warnings(spec)).collect();
         let mut revision = self.submit_release(stack, &options, ReleaseTarget::Specs(specs)).await?;
         revision.warnings.extend(warnings);
         Ok(revision)

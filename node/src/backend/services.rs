@@ -61,7 +61,8 @@ impl ServiceBackend for Services {
         if query.resolve_image && !spec.task.container.image.contains('@') {
             self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
         }
-        let label_warnings = labels::service_warnings(&spec);
+        let mut label_warnings = labels::service_warnings(&spec);
+        label_warnings.extend(self.images.pin_mounts(&mut spec.task.container, None).await);
         let (id, mut warnings) = control.create_service(ControlRequest::CreateService { spec: Box::new(spec) }).await?;
         warnings.extend(label_warnings);
         Ok(ServiceCreateResponse { id, warnings })
@@ -131,6 +132,10 @@ impl ServiceBackend for Services {
             }
         }
         let mut label_warnings = if query.rollback { rollback_warnings } else { labels::service_warnings(&spec) };
+        if may_deploy && !query.rollback && spec.task.container.mounts != current.spec.task.container.mounts {
+            let current = Some(&current.spec.task.container);
+            label_warnings.extend(self.images.pin_mounts(&mut spec.task.container, current).await);
+        }
         // With an older version, the client may only have sent back an earlier count.
         if let Some(scale) = &current.scale
             && spec.labels.contains_key(AUTOSCALE)

@@ -105,7 +105,8 @@ impl UsageBackend for Usage {
         let kept = self.images.kept_for_swarm();
         let pruned = self.worker.images().prune(move |image| {
             let built = Timestamp(image.created_seconds().saturating_mul(1_000_000_000));
-            (!dangling_only || image.repo_tags.is_empty())
+            // Project files have no tag, and their release may be on its way. They expire on their own.
+            (!dangling_only || (image.repo_tags.is_empty() && image.project_stack().is_none()))
                 && !kept.contains(&image.id)
                 && matches_prune_query(built, image.config.labels.clone().into_iter().collect(), &query)
         });

@@ -111,12 +111,16 @@ pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, Validatio
             MountKind::Tmpfs { options: tmpfs_options(field, mount.tmpfs_options.unwrap_or_default())? }
         }
         Some(types::MountType::Cluster) => MountKind::Cluster { source: mount.source },
+        Some(types::MountType::Image) => MountKind::Image {
+            source: mount.source,
+            subpath: mount.image_options.and_then(|options| non_empty(options.subpath)),
+        },
         Some(other) => {
             let name = format!("{other:?}").to_lowercase();
             return Err(ValidationError::new(
                 &format!("{field}.Type"),
                 name,
-                "expected bind, volume, tmpfs or cluster",
+                "expected bind, volume, tmpfs, cluster or image",
             ));
         }
     };
@@ -124,7 +128,8 @@ pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, Validatio
         let remedy = "expected default, consistent, cached or delegated";
         ValidationError::new(&format!("{field}.Consistency"), mount.consistency, remedy)
     })?;
-    Ok(Mount { kind, target: mount.target, read_only: mount.read_only, consistency })
+    let read_only = mount.read_only || matches!(kind, MountKind::Image { .. });
+    Ok(Mount { kind, target: mount.target, read_only, consistency })
 }
 
 fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<(), ValidationError> {
@@ -136,6 +141,7 @@ fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<()
         ("BindOptions", types::MountType::Bind, is_set(mount.bind_options.as_ref())),
         ("VolumeOptions", types::MountType::Volume, is_set(mount.volume_options.as_ref())),
         ("TmpfsOptions", types::MountType::Tmpfs, is_set(mount.tmpfs_options.as_ref())),
+        ("ImageOptions", types::MountType::Image, is_set(mount.image_options.as_ref())),
     ] {
         if is_set && kind != owner {
             let remedy = format!("this type of mount does not take {name}; change the type or leave them out");
@@ -303,6 +309,12 @@ pub(crate) fn api_mount(mount: Mount) -> types::Mount {
             ..base
         },
         MountKind::Cluster { source } => types::Mount { kind: Some(types::MountType::Cluster), source, ..base },
+        MountKind::Image { source, subpath } => types::Mount {
+            kind: Some(types::MountType::Image),
+            source,
+            image_options: subpath.map(|subpath| types::ImageOptions { subpath }),
+            ..base
+        },
         MountKind::Tmpfs { options } => types::Mount {
             kind: Some(types::MountType::Tmpfs),
             tmpfs_options: (options != TmpfsOptions::default()).then(|| api_tmpfs_options(&options)),

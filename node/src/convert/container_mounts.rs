@@ -60,7 +60,7 @@ pub(super) fn image_mounts(host: &HostConfig) -> Vec<ImageMount> {
 
 /// Removes repeated and trailing slashes from an absolute path, and resolves `.` and `..` without looking at any file.
 /// Any other text is returned unchanged.
-pub(super) fn clean_path(path: &str) -> String {
+pub(crate) fn clean_path(path: &str) -> String {
     if !path.starts_with('/') {
         return path.to_owned();
     }

@@ -71,6 +71,9 @@ pub struct TaskAssignment {
     /// The image that a rollback of the task's service would use. The node must not garbage-collect it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_image: Option<String>,
+    /// Likewise, the images that its mounts would need.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rollback_mount_images: Vec<String>,
     /// The task may have failed over to a standby copy, so the node must not start it from saved assignments.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_standby: bool,
@@ -83,6 +86,13 @@ pub struct TaskAssignment {
     /// The task is draining, and a proxy still has requests open to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_open_requests: bool,
+}
+
+impl TaskAssignment {
+    /// Returns the images that the task needs, and those that a rollback would need.
+    pub fn images(&self) -> impl Iterator<Item = &String> {
+        self.task.spec.container.images().chain(&self.rollback_image).chain(&self.rollback_mount_images)
+    }
 }
 
 /// What a routed task must do before it is ready.

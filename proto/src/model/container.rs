@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use shoal_collections::SortedMap;
+use shoal_syntax::label::{self, ANONYMOUS, FILL_FROM};
+use shoal_syntax::reference::Parts;
 
 use super::{Labels, SecretOrConfigRef, Sensitive};
 
@@ -64,6 +66,20 @@ pub struct ContainerSpec {
     /// Secrets and configs to mount as files.
     #[serde(rename = "payloads")]
     pub secrets_and_configs: Vec<SecretOrConfigRef>,
+}
+
+impl ContainerSpec {
+    /// Returns the container's own image, and then those that its mounts need.
+    pub fn images(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.image).chain(self.mounts.iter().filter_map(Mount::image))
+    }
+
+    /// Returns the credentials for one of [`Self::images`]. They must not reach another registry.
+    #[must_use]
+    pub fn credentials_for(&self, image: &str) -> Option<&PullCredentials> {
+        let is_same_registry = Parts::split(image).registry == Parts::split(&self.image).registry;
+        if is_same_registry { self.pull_credentials.as_ref() } else { None }
+    }
 }
 
 /// An encoded `X-Registry-Auth` header, stored for workers to pull with. The API never returns it.
@@ -152,6 +168,23 @@ impl Mount {
     pub fn is_cluster(&self) -> bool {
         matches!(self.kind, MountKind::Cluster { .. })
     }
+
+    /// Returns the image that is mounted, or that fills the volume when it is created.
+    #[must_use]
+    pub fn image(&self) -> Option<&String> {
+        match &self.kind {
+            MountKind::Image { source, .. } => Some(source),
+            MountKind::Volume { options, .. } => options.labels.get(FILL_FROM),
+            MountKind::Bind { .. } | MountKind::Cluster { .. } | MountKind::Tmpfs { .. } => None,
+        }
+    }
+
+    /// Returns whether this mounts a named volume that stands for an anonymous one.
+    #[must_use]
+    pub fn replaces_anonymous(&self) -> bool {
+        let MountKind::Volume { options, .. } = &self.kind else { return false };
+        label::boolean(&options.labels, ANONYMOUS) == Ok(Some(true))
+    }
 }
 
 /// Docker's mount consistency setting. It matters only where containers run in a VM, and has no effect on Linux.
@@ -214,6 +247,13 @@ pub enum MountKind {
     },
     /// An in-memory file system.
     Tmpfs { options: TmpfsOptions },
+    /// The files of an image. The mount is always read-only.
+    Image {
+        /// An image reference, including the digest once it has been resolved.
+        source: String,
+        /// A directory or a file in the image.
+        subpath: Option<String>,
+    },
 }
 
 /// Options of a bind mount.

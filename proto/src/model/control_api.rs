@@ -75,6 +75,9 @@ pub enum ControlRequest {
     /// defines failure domains, in placement preference syntax; if it is empty, each node is its own domain. Reply:
     /// `FailuresAnalyzed`.
     Survive { by: String },
+    /// Fails with `NotFound` unless the nodes keep this image for a service or a revision. `stack` is the one that asks.
+    /// Reply: `Done`.
+    FindKeptImage { stack: String, digest: super::ImageDigest },
     /// Reply: `SecretOrConfigCreated`.
     #[serde(rename = "CreatePayload")]
     CreateSecretOrConfig { kind: SecretOrConfigKind, spec: Box<SecretOrConfigSpec> },

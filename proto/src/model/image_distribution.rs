@@ -16,6 +16,9 @@ use super::{NodeId, Platform};
 /// about 100 KB per node.
 pub const REPORTED_IMAGES_MAX: usize = 512;
 
+/// The most images that one node must keep. It is half of what a node reports, which leaves room for its tasks' images.
+pub const KEPT_IMAGES_MAX: usize = REPORTED_IMAGES_MAX / 2;
+
 /// The most peers that a node tries for one request. If that many fail, the fault is probably the node's own.
 pub const PEER_ATTEMPTS_MAX: usize = 8;
 

@@ -49,9 +49,7 @@ impl Holdings {
         if !std::mem::take(&mut self.is_stale) && self.reported.is_some() {
             return None;
         }
-        let tasks = assignments.tasks.values();
-        let of_tasks =
-            tasks.flat_map(|assigned| assigned.rollback_image.iter().chain([&assigned.task.spec.container.image]));
+        let of_tasks = assignments.tasks.values().flat_map(|assigned| assigned.images());
         let used: SortedSet<ImageDigest> =
             of_tasks.chain(&assignments.kept_images).filter_map(|image| ImageDigest::of_reference(image)).collect();
         let mut ranked: Vec<_> = self.images.iter().collect();

@@ -3,6 +3,7 @@
 //! The leader chooses each source. The history is kept here, so that it survives a leader change.
 
 use shoal_proto::model::{ImageDigest, ImageRequest, ImageSource, PeerFault, Timestamp};
+use shoal_syntax::project_files;
 
 use crate::{CoreLimits, Failure, FailureKind};
 
@@ -80,7 +81,7 @@ impl Search {
     }
 
     /// Returns the failure for the tasks when no source is left. It starts with the registry's error, as in Docker.
-    pub(crate) fn exhausted(&self) -> Failure {
+    pub(crate) fn exhausted(&self, image: &str) -> Failure {
         let (registry, kind) = match &self.registry_failure {
             Some(failure) => (failure.message.as_str(), failure.kind),
             None => ("No such image", FailureKind::Temporary),
@@ -89,6 +90,12 @@ impl Search {
             Some((name, reason)) => Failure {
                 message: format!("{registry}; fetching the image from node {name} also failed: {reason}"),
                 kind: FailureKind::Temporary,
+            },
+            None if project_files::is_reference(image) => Failure {
+                message: format!(
+                    "{registry}; no node has the project's files {image}: run `shoal up` to send them again"
+                ),
+                kind,
             },
             None => Failure {
                 message: format!(

@@ -7,9 +7,10 @@
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentSet, ContainerSpec, HeldImage, ImageAnswer, ImageDigest, ImageGrant, ImageReport, ImageRequest,
-    ImageSource, PeerFault, Platform, PullCredentials, REPORTED_IMAGES_MAX, TaskId, Timestamp,
+    AssignmentSet, HeldImage, ImageAnswer, ImageDigest, ImageGrant, ImageReport, ImageRequest, ImageSource, PeerFault,
+    Platform, PullCredentials, REPORTED_IMAGES_MAX, Task, TaskId, Timestamp,
 };
+use shoal_syntax::project_files;
 
 use crate::image_holdings::Holdings;
 use crate::image_search::Search;
@@ -76,10 +77,10 @@ impl Pull {
 }
 
 impl Images {
-    /// Makes a task wait for its image, by joining the pull in progress or starting one.
-    pub(crate) fn want(&mut self, task: TaskId, spec: &ContainerSpec, own: &Platform, out: &mut Outputs) -> PullId {
-        let image = &spec.image;
-        let credentials = &spec.pull_credentials;
+    /// Makes a task wait for one of its images, by joining the pull in progress or starting one.
+    pub(crate) fn want(&mut self, task: &Task, image: &String, own: &Platform, out: &mut Outputs) -> PullId {
+        let credentials = &task.spec.container.credentials_for(image).cloned();
+        let task = task.id;
         let is_same = |pull: &Pull| pull.image == *image && pull.credentials == *credentials && !pull.is_spare();
         if let Some((id, pull)) = self.pulls.iter_mut().find(|(_, pull)| is_same(pull)) {
             pull.waiting.insert(task);
@@ -90,7 +91,9 @@ impl Images {
             Pull { image: image.clone(), credentials: credentials.clone(), waiting: [task].into(), search: None };
         let is_missing = |digest| self.holdings.as_ref().is_some_and(|held| !held.has(digest, own));
         match ImageDigest::of_reference(image) {
-            Some(digest) if is_missing(digest) => pull.search = Some(self.new_search(digest, false, out.now)),
+            Some(digest) if is_missing(digest) => {
+                pull.search = Some(self.new_search(digest, project_files::is_reference(image), out.now));
+            }
             Some(_) | None => out.actions.push(pull.action(id)),
         }
         self.pulls.insert(id, pull);
@@ -110,6 +113,11 @@ impl Images {
     /// Returns the tasks that wait for a pull.
     pub(crate) fn waiting(&self, id: PullId) -> SortedSet<TaskId> {
         self.pulls.get(&id).map(|pull| pull.waiting.clone()).unwrap_or_default()
+    }
+
+    /// Returns the reference of a pull's image.
+    pub(crate) fn reference(&self, id: PullId) -> Option<&String> {
+        self.pulls.get(&id).map(|pull| &pull.image)
     }
 
     /// Removes a pull that has ended, and returns the tasks that waited for it.
@@ -212,7 +220,7 @@ impl Images {
                 let is_wait_shown = pull.search.as_ref()?.is_wait_shown;
                 (pull.action(id), is_wait_shown.then(|| "pulling the image".to_owned()))
             }
-            ImageSource::Nowhere => return Some((id, PullNews::Failed(pull.search.as_ref()?.exhausted()))),
+            ImageSource::Nowhere => return Some((id, PullNews::Failed(pull.search.as_ref()?.exhausted(&pull.image)))),
         };
         pull.search.as_mut()?.begin_download(answer.source, out.now);
         out.actions.push(action);
@@ -235,6 +243,7 @@ impl Images {
             let is_spare = pull.is_spare();
             let Some(search) = &mut pull.search else { continue };
             let notice_at = search.since + limits.source_notice;
+            let falls_back = !has_leader && !project_files::is_reference(&pull.image);
             let fallback_at = search.since.max(self.session_ended_at) + limits.leader_wait;
             if !search.is_waiting() {
                 wakes.extend(search.check_stall(now, limits));
@@ -243,7 +252,7 @@ impl Images {
             } else if is_leader_old || self.holdings.as_ref().is_some_and(|held| held.has(search.digest, platform)) {
                 pull.search = None;
                 out.actions.push(pull.action(*id));
-            } else if !has_leader && now >= fallback_at {
+            } else if falls_back && now >= fallback_at {
                 search.begin_download(ImageSource::Registry, now);
                 wakes.extend(search.check_stall(now, limits));
                 out.actions.push(pull.action(*id));
@@ -257,7 +266,7 @@ impl Images {
                     news.push((*id, PullNews::Status(status.to_owned())));
                 }
                 wakes.push(notice_at);
-                if !has_leader {
+                if falls_back {
                     wakes.push(fallback_at);
                 }
             }
@@ -325,9 +334,9 @@ impl Images {
         PullId(self.last_pull)
     }
 
-    fn new_search(&mut self, digest: ImageDigest, is_spare: bool, now: Timestamp) -> Search {
+    fn new_search(&mut self, digest: ImageDigest, skips_registry: bool, now: Timestamp) -> Search {
         self.last_attempt += 1;
-        let request = ImageRequest { attempt: self.last_attempt, skips_registry: is_spare, ..Default::default() };
+        let request = ImageRequest { attempt: self.last_attempt, skips_registry, ..Default::default() };
         Search::new(digest, request, now)
     }
 }

@@ -123,7 +123,7 @@ fn expand_spec(container: &mut ContainerSpec, task: &TaskContext) -> Result<(), 
                 expand(source)?;
                 options.labels.values_mut().chain(options.driver_options.values_mut()).try_for_each(&mut expand)?;
             }
-            MountKind::Tmpfs { .. } | MountKind::Cluster { .. } => {}
+            MountKind::Tmpfs { .. } | MountKind::Cluster { .. } | MountKind::Image { .. } => {}
         }
     }
     Ok(())

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
-    Listening, NetworkId, PortStatus, Task, TaskAssignment, TaskExit, TaskId, TaskState, TaskStatus, Timestamp,
+    AssignmentSet, Listening, Mount, MountKind, NetworkId, PortStatus, Task, TaskAssignment, TaskExit, TaskId,
+    TaskState, TaskStatus, Timestamp,
 };
 use shoal_syntax::human::byte_size;
 
@@ -29,6 +30,8 @@ pub(crate) struct TaskMachine {
     pub(crate) withdrawn: bool,
     pub(crate) status: TaskStatus,
     pub(crate) image: ImageStatus,
+    /// The images of its mounts that are on this host. They are fetched one by one, before its own.
+    pub(crate) mount_images: Vec<String>,
     pub(crate) endpoint: Option<EndpointInfo>,
     pub(crate) container: ContainerPhase,
     pub(crate) container_id: Option<String>,
@@ -131,6 +134,7 @@ impl TaskMachine {
             withdrawn: true,
             status,
             image: ImageStatus::Unknown,
+            mount_images: Vec::new(),
             endpoint: None,
             container: ContainerPhase::Absent,
             container_id: None,
@@ -182,6 +186,29 @@ impl TaskMachine {
     /// Returns the task as last assigned.
     pub(crate) fn task(&self) -> Option<&Task> {
         self.assigned.as_ref().map(|assigned| &assigned.task)
+    }
+
+    /// Returns the next image to fetch. A volume that this host is known to have is never filled again, so it does not
+    /// need its image.
+    pub(crate) fn next_image(&self, assignments: &AssignmentSet) -> Option<&String> {
+        let container = &self.task()?.spec.container;
+        let is_filled = |mount: &Mount| {
+            let MountKind::Volume { source, .. } = &mount.kind else { return false };
+            assignments.local_volumes.get(source).is_some_and(|volume| volume.identity.is_some())
+        };
+        let mut needed = container.mounts.iter().filter(|mount| !is_filled(mount)).filter_map(Mount::image);
+        let missing = needed.find(|image| **image != container.image && !self.mount_images.contains(image));
+        Some(missing.unwrap_or(&container.image))
+    }
+
+    /// Records that the image with this reference is on this host, and has this ID.
+    pub(crate) fn image_arrived(&mut self, reference: &str, id: &str) {
+        if self.task().is_some_and(|task| task.spec.container.image != reference) {
+            self.mount_images.push(reference.to_owned());
+            self.image = ImageStatus::Unknown;
+        } else {
+            self.image = ImageStatus::Ready(id.to_owned());
+        }
     }
 
     /// Returns whether other hosts may have it as a backend.
@@ -342,6 +369,7 @@ impl TaskMachine {
         if operation == Operation::CreateContainer {
             // The image may have been removed.
             self.image = ImageStatus::Unknown;
+            self.mount_images.clear();
         }
         if operation == Operation::StartContainer && self.container == ContainerPhase::Created {
             // A partially started container cannot be started again.

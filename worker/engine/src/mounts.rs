@@ -164,7 +164,7 @@ pub(crate) fn check(mounts: &[Mount], spec: &ContainerSpec) -> Result<(), Contai
         match &mount.kind {
             MountKind::Bind { source, options } => check_bind(source, options)?,
             MountKind::Volume { options, .. } => check_volume(options)?,
-            MountKind::Tmpfs { .. } | MountKind::Cluster { .. } => {}
+            MountKind::Tmpfs { .. } | MountKind::Cluster { .. } | MountKind::Image { .. } => {}
         }
     }
     Ok(())
@@ -199,6 +199,9 @@ fn mounted(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, Containe
         // The owner must replace these with bind mounts.
         MountKind::Cluster { source } => {
             Err(ContainerError::invalid("cluster volume", source, "only services can mount cluster volumes"))
+        }
+        MountKind::Image { source, .. } => {
+            Err(ContainerError::invalid("image mount", source, "list it among the spec's image mounts"))
         }
     }
 }

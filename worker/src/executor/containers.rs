@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::failure::{fatal, temporary};
 use super::local_volumes;
+use super::mount_content::MountContent;
 use super::namespaces::joined_tasks;
 use super::task_spec::{SERVICE_LABEL, container_spec, task_of};
 use super::traits::{Containers, CreateRequest, ExistingContainer, Started};
@@ -28,6 +29,7 @@ use crate::session::{Lines, LogSource};
 pub(crate) struct TaskContainers {
     pub(crate) engine: Engine,
     pub(crate) archive: LogArchive,
+    pub(crate) images: shoal_image::ImageStore,
     pub(crate) volumes: shoal_volume::Volumes,
     pub(crate) data_root: std::path::PathBuf,
     pub(crate) exec_root: std::path::PathBuf,
@@ -91,10 +93,12 @@ impl Containers for TaskContainers {
         let confinement = Confinement::from_labels(&request.task.service_labels);
         let mut spec = container_spec(request).map_err(|error| fatal(&error))?;
         mount_socket(&mut spec, &self.exec_root);
-        if let Some(confinement) = confinement {
-            confine(&mut spec, &self.volumes, &confinement, [&self.data_root, &self.exec_root])
+        if let Some(confinement) = &confinement {
+            confine(&mut spec, &self.volumes, confinement, [&self.data_root, &self.exec_root])
                 .map_err(|reason| fatal(&ContainerError::InvalidRequest(reason)))?;
         }
+        let content = MountContent { engine: &self.engine, images: &self.images, volumes: &self.volumes, confinement };
+        content.prepare(&mut spec).await?;
         self.engine.create(spec).await.map_err(failure)?;
         // This reports the identities of the volumes that the engine has just created.
         let _checked_before = self.check_volumes(&recorded, &assignments).await;

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use shoal_async_trait::async_trait;
 use shoal_collections::{SortedMap, SortedSet};
-use shoal_image::{ImageError, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth};
+use shoal_image::{
+    ImageError, ImageId, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth,
+};
 use shoal_proto::model::{HeldImage, ImageDigest, ImageGrant, ImagePeer, Platform, PullCredentials};
+use shoal_syntax::project_files;
 use shoal_worker_core::{Failure, Input};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, interval_at};
@@ -35,15 +38,15 @@ impl Images for StoreImages {
         report: &(dyn Fn(String) + Send + Sync),
     ) -> Result<String, Failure> {
         let reference = Reference::parse(image).map_err(|error| fatal(&error))?;
-        let local = || {
-            let named = self.store.resolve_local(&reference).map(|record| record.id);
-            named.or_else(|| self.store.find_by_digest(reference.digest()?)).map(|id| id.to_string())
-        };
+        let local = || find_local(&self.store, &reference).map(|id| id.to_string());
         // A digest is immutable, so a local copy is always current.
         if (self.prefer_offline || reference.digest().is_some())
             && let Some(id) = local()
         {
             return Ok(id);
+        }
+        if project_files::is_reference(image) {
+            return Err(temporary(&ImageError::NoSuchImage(image.to_owned())));
         }
         let auth = credentials.and_then(|credentials| RegistryAuth::decode(&credentials.registry_auth.0));
         let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
@@ -95,6 +98,12 @@ impl Images for StoreImages {
     fn changes(&self) -> watch::Receiver<()> {
         self.store.changes()
     }
+}
+
+/// Finds an image by its name, or by its digest under any name.
+pub(super) fn find_local(store: &ImageStore, reference: &Reference) -> Option<ImageId> {
+    let named = store.resolve_local(reference).map(|record| record.id);
+    named.or_else(|| store.find_by_digest(reference.digest()?))
 }
 
 /// A name that does not resolve is usually a mistake, and retrying would only delay the report.

@@ -10,7 +10,7 @@ use super::failure::temporary;
 pub(super) fn recorded_names(task: &Task, assignments: &AssignmentSet) -> Vec<String> {
     let names = task.spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Volume { source, .. } => Some(source),
-        MountKind::Bind { .. } | MountKind::Tmpfs { .. } | MountKind::Cluster { .. } => None,
+        MountKind::Bind { .. } | MountKind::Tmpfs { .. } | MountKind::Cluster { .. } | MountKind::Image { .. } => None,
     });
     names.filter(|name| assignments.local_volumes.contains_key(*name)).cloned().collect()
 }

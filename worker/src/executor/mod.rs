@@ -15,6 +15,7 @@ mod driver;
 mod failure;
 mod images;
 mod local_volumes;
+mod mount_content;
 mod namespaces;
 mod task_spec;
 mod traits;

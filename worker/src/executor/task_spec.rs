@@ -3,7 +3,7 @@
 //! The core has already expanded the task's templates and resolved its secrets and configs. The action runner has
 //! replaced its cluster volumes with bind mounts.
 
-use shoal_engine::{ContainerError, ContainerSpec, DeviceMapping, DeviceRequest, MemoryFile, Sandbox};
+use shoal_engine::{ContainerError, ContainerSpec, DeviceMapping, DeviceRequest, ImageMount, MemoryFile, Sandbox};
 use shoal_proto::model::{self, ContainerKey, Id, LogDriver, Task, TaskId};
 use shoal_syntax::host_access::{Device, HostAccess};
 use shoal_syntax::label::LabelError;
@@ -99,12 +99,20 @@ pub(crate) fn host_requirements(task: &model::TaskSpec) -> Result<ContainerSpec,
         model::MountKind::Bind { source, .. } => !source.contains("{{") && !mount.target.contains("{{"),
         _ => !mount.target.contains("{{"),
     });
+    spec.image_mounts.retain(|mount| !mount.target.contains("{{"));
     grant_host_access(&mut spec).map(|()| spec)
 }
 
 /// Converts the fields that both specs have.
-pub(crate) fn common_fields(spec: model::ContainerSpec) -> ContainerSpec {
+pub(crate) fn common_fields(mut spec: model::ContainerSpec) -> ContainerSpec {
+    let mut image_mounts = Vec::new();
+    spec.mounts.retain(|mount| {
+        let model::MountKind::Image { source, subpath } = mount.kind.clone() else { return true };
+        image_mounts.push(ImageMount { source, image_id: String::new(), target: mount.target.clone(), subpath });
+        false
+    });
     ContainerSpec {
+        image_mounts,
         image: spec.image,
         labels: spec.labels,
         entrypoint: spec.command,

@@ -163,8 +163,12 @@ impl Mover {
     ) -> Result<(), StepError> {
         let (store, mut used) = (&self.parts.store, manifest.images());
         if let MoveContent::Volumes { users, .. } = self.content(&assignment.subject) {
-            let views = users.iter().filter_map(|user| self.parts.engine.inspect(user).ok());
-            used.extend(views.map(|view| view.record.image_id.clone()));
+            for view in users.iter().filter_map(|user| self.parts.engine.inspect(user).ok()) {
+                used.extend([view.record.image_id.clone()]);
+                let mounted = view.record.mounts.iter().filter(|mount| mount.kind == "image");
+                let digests = mounted.filter_map(|mount| mount.name.as_ref()?.rsplit_once('@')?.1.parse().ok());
+                used.extend(digests.filter_map(|digest| Some(store.find_by_digest(&digest)?.to_string())));
+            }
         }
         let is_used = store.find_by_digest(digest).is_some_and(|image| used.contains(&image.to_string()));
         if !is_used || !store.can_send(digest) {

@@ -7,7 +7,8 @@ use serde::de::DeserializeOwned;
 use shoal_collections::SortedMap;
 use shoal_engine::FinalState;
 use shoal_image::{PullOrigin, Reference, Status, WantedImage};
-use shoal_proto::model::{MoveAssignment, MoveProgress, TaskAssignment};
+use shoal_proto::model::{ContainerSpec, Mount, MountKind, MoveAssignment, MoveProgress, TaskAssignment};
+use shoal_syntax::project_files;
 use shoal_transfer::{Pass, Progress, Receiver, TransferError};
 use shoal_worker_core::{Input, MoveInput};
 use tokio::sync::mpsc;
@@ -101,7 +102,13 @@ impl Mover {
             refusal.map_err(StepError)?;
         }
         for task in assignment.tasks() {
-            connection = self.download_task_image(connection, task, &reporter).await?;
+            let spec = &task.task.spec.container;
+            // The volumes arrive with their data, and are not filled again.
+            let mounted = spec.mounts.iter().filter(|mount| matches!(mount.kind, MountKind::Image { .. }));
+            let needed: Vec<&String> = mounted.filter_map(Mount::image).chain([&spec.image]).collect();
+            for image in needed {
+                connection = self.download_task_image(connection, image, spec, &reporter).await?;
+            }
         }
         // The images have used some of it.
         check().await?;
@@ -149,17 +156,21 @@ impl Mover {
     async fn download_task_image(
         &self,
         mut connection: Connection,
-        task: &TaskAssignment,
+        image: &str,
+        spec: &ContainerSpec,
         reporter: &Reporter,
     ) -> Result<Connection, StepError> {
-        let spec = &task.task.spec.container;
-        let reference = Reference::parse(&spec.image)?;
+        let reference = Reference::parse(image)?;
         if let Some(digest) = reference.digest().cloned() {
             let wanted = WantedImage { digest, repository: Some(reference), origin: PullOrigin::Task };
             // If the source refuses, the registry may have it.
             (connection, _) = self.download_image(connection, wanted, reporter).await?;
         }
-        let pull = self.parts.images.ensure(&spec.image, spec.pull_credentials.as_ref(), &|_| ());
+        // No registry has these. If the source lacks them, the task fetches a spare copy.
+        if project_files::is_reference(image) {
+            return Ok(connection);
+        }
+        let pull = self.parts.images.ensure(image, spec.credentials_for(image), &|_| ());
         unless_cancelled(&connection.cancel, pull).await?.map_err(|failure| StepError(failure.message))?;
         Ok(connection)
     }

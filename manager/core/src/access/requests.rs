@@ -138,7 +138,9 @@ impl Check<'_> {
             Request::PromoteService { reference, version: _ } => self.promote(find_service(tables, reference)?),
             Request::Release { release } | Request::CheckRelease { release } => self.release(release),
             Request::ListRevisions { stack, .. } | Request::ListHomes { stack } => self.stack(Right::View, stack),
-            Request::RemoveRevisions { stack } => self.stack(Right::Deploy, stack),
+            Request::RemoveRevisions { stack } | Request::FindKeptImage { stack, .. } => {
+                self.stack(Right::Deploy, stack)
+            }
             Request::CreateNetwork { spec } => {
                 self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| list.network(spec))
             }

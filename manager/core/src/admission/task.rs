@@ -8,6 +8,7 @@ use shoal_syntax::host_access::HostAccess;
 use shoal_syntax::reference::is_reference;
 
 use super::Problems;
+use super::mounts::check_content;
 use crate::constraint::Constraint;
 use crate::limits::{HEALTH_DURATION_MIN, HOSTNAME_LENGTH, MEMORY_MIN, NANO_CPUS_MIN};
 
@@ -49,6 +50,7 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
         problems.add_if(!may_be_absolute(target), || {
             format!("ContainerSpec: mount target '{target}' must be an absolute path")
         });
+        check_content(mount, problems);
         if let MountKind::Bind { source, .. } = &mount.kind {
             problems.add_if(!may_be_absolute(source), || {
                 format!("ContainerSpec: bind mount source '{source}' must be an absolute path on the node")

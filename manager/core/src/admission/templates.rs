@@ -26,7 +26,7 @@ pub(super) fn check_templates(spec: &ServiceSpec, problems: &mut Problems) {
                 options.labels.values().for_each(|text| check("Mounts.VolumeOptions.Labels", text));
                 options.driver_options.values().for_each(|text| check("Mounts.VolumeOptions.DriverConfig", text));
             }
-            MountKind::Tmpfs { .. } => {}
+            MountKind::Tmpfs { .. } | MountKind::Image { .. } => {}
         }
     }
 }

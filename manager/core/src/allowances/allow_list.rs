@@ -244,6 +244,8 @@ let ContainerSpec {
         let Mount { kind, read_only, target: _, consistency: _ } = mount;
         match kind {
             MountKind::Tmpfs { options: TmpfsOptions { size_bytes: _, mode: _, exec: _, uid: _, gid: _ } } => {}
+            // The node refuses the project files of another stack, whatever the image is called.
+            MountKind::Image { source: _, subpath: _ } => {}
             MountKind::Cluster { source } => self.require(Allowance::Volume, source),
             // Only the exact path, because a task can put symlinks below it.
             MountKind::Bind {

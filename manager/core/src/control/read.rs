@@ -64,6 +64,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ListEndpoints { .. }
         | Request::Plan { .. }
         | Request::Survive { .. }
+        | Request::FindKeptImage { .. }
         | Request::CreateVolume { .. }
         | Request::UpdateVolume { .. }
         | Request::RemoveVolume { .. }

@@ -40,11 +40,13 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
     }
     let previous_spec = tables.service(task.service).and_then(|service| service.previous_spec.as_ref());
     let rollback_image = previous_spec.map(|spec| spec.task.container.image.clone());
+    let rollback_mount_images = previous_spec.iter().flat_map(|spec| spec.task.container.images().skip(1).cloned());
     TaskAssignment {
         task: sent,
         local_network: local_network(tables, task, &per_host),
         per_host,
         rollback_image,
+        rollback_mount_images: rollback_mount_images.collect(),
         has_standby: has_standby(tables, task),
         reports_cpu: reports_cpu(tables, task),
         route_check: route_check(tables, task),

@@ -5,12 +5,12 @@
 //! Otherwise managers are preferred, because they are replaced less often and every node can reach them.
 
 use shoal_collections::{IndirectSort, SortedSet};
-use shoal_proto::model::{ImageDigest, NodeId};
+use shoal_proto::model::{ImageDigest, KEPT_IMAGES_MAX, NodeId};
 
 use super::records::{Image, NodeImages, Nodes};
 use super::sources::is_manager;
 use crate::ObjectKey;
-use crate::limits::{IMAGE_COPIES, KEPT_IMAGES_PER_NODE};
+use crate::limits::IMAGE_COPIES;
 use crate::store::Tables;
 
 /// The outcome for one image.
@@ -45,7 +45,7 @@ pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: 
 }
 
 fn has_room(image: &Image, id: NodeId, node: &NodeImages) -> bool {
-    image.keepers.contains(&id) || node.keep.len() < KEPT_IMAGES_PER_NODE
+    image.keepers.contains(&id) || node.keep.len() < KEPT_IMAGES_MAX
 }
 
 fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tables) -> Choice {

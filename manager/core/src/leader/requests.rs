@@ -41,6 +41,9 @@ impl LeaderState {
         match &request {
             // A service's spec must not change twice in one log entry, because its version is the entry's index.
             ControlRequest::Release { .. } => self.prepare_command(),
+            ControlRequest::FindKeptImage { digest, .. } => {
+                return Some(Output::Reply { id, outcome: self.distribution.find_kept(*digest), index });
+            }
             ControlRequest::VerifyNetworks => {
                 self.verify(id, None);
                 return None;

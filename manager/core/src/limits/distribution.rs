@@ -26,6 +26,3 @@ pub(crate) const UNREACHABLE_PEERS_BLOCKED: usize = 2;
 
 /// The copies of an image that is in no registry, so that it survives the loss of any one node.
 pub(crate) const IMAGE_COPIES: usize = 2;
-
-/// The images that one node must keep. It is half of what a node reports, which leaves room for its tasks' images.
-pub(crate) const KEPT_IMAGES_PER_NODE: usize = shoal_proto::model::REPORTED_IMAGES_MAX / 2;

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use shoal_proto::model::{Mount, MountKind, NodeDescription, NodeId, Task, TaskSpec, VolumeRecord, VolumeStorage};
 use shoal_proto::template::{Budget, Scope, TaskContext, Template};
-use shoal_syntax::label::ANONYMOUS;
 use shoal_syntax::namespaces::Namespaces;
 
 use super::Tables;
@@ -94,10 +93,7 @@ pub(crate) fn shared_volumes(spec: &TaskSpec) -> impl Iterator<Item = LocalMount
 
 /// Returns whether the spec mounts a named volume that takes over an anonymous one.
 pub(crate) fn has_anonymous_volume(spec: &TaskSpec) -> bool {
-    spec.container.mounts.iter().any(|mount| match &mount.kind {
-        MountKind::Volume { options, .. } => options.labels.get(ANONYMOUS).is_some_and(|value| value == "true"),
-        _ => false,
-    })
+    spec.container.mounts.iter().any(Mount::replaces_anonymous)
 }
 
 /// Returns the names of the services whose namespaces the tasks join.

@@ -123,6 +123,7 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
         | Request::VerifyNetworks
         | Request::Plan { .. }
         | Request::Survive { .. }
+        | Request::FindKeptImage { .. }
         | Request::ListSecretsOrConfigs { .. }
         | Request::GetSecretOrConfig { .. }
         | Request::ListVolumes
@@ -134,14 +135,17 @@ fn for_release(release: &Release) -> FormatVersion {
     let for_policy = for_policy(&release.policy);
     let ReleaseTarget::Specs(specs) = &release.target else { return for_policy };
     let for_lists = if specs.external_volumes.is_empty() && specs.recreate.is_empty() { V7 } else { V13 };
-    specs.services.iter().map(|(spec, _)| for_service_labels(spec)).fold(for_policy.max(for_lists), Ord::max)
+    let for_services = specs.services.iter().map(|(spec, _)| for_service(spec).max(for_service_labels(spec)));
+    for_services.fold(for_policy.max(for_lists), Ord::max)
 }
 
 /// The version that a manager needs to apply a write.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
         Write::Service { object, .. } if object.skips_tasks() => V13,
-        Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => V11,
+        Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => {
+            for_service(&object.spec).max(V11)
+        }
         Write::Home { .. } => V13,
         Write::User { .. } | Write::StackPolicy { .. } => V10,
         Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
@@ -156,8 +160,8 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Protection { object, .. } => for_protection(object),
         Write::StackRevision { object, .. } => for_policy(&object.policy),
         Write::RevisionEntry { object, .. } if object.fails_fast || object.is_kept => V13,
-        Write::RevisionEntry { .. } => V7,
-        Write::Service { object, .. } if object.is_held => V7,
+        Write::RevisionEntry { object, .. } => object.specs().map(for_service).fold(V7, Ord::max),
+        Write::Service { object, .. } if object.is_held => for_service(&object.spec).max(V7),
         Write::Cluster { object, .. } => for_cluster(&object.spec),
         Write::Node { object, .. } => for_node(&object.spec),
         Write::Service { object, .. } => for_service(&object.spec),
@@ -275,7 +279,10 @@ fn for_privileges(privileges: &Privileges) -> FormatVersion {
 
 fn for_mount(kind: &MountKind) -> FormatVersion {
     match kind {
-        MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Cluster { .. } => V1,
+        MountKind::Bind { .. } | MountKind::Cluster { .. } => V1,
+        MountKind::Image { .. } => V13,
+        // An older manager would not keep the image that fills it, and an older worker would create it empty.
+        MountKind::Volume { options, .. } => for_rows(&options.labels, Object::Volume, |row| row.worker_format),
         MountKind::Tmpfs { options: TmpfsOptions { uid, gid, size_bytes: _, mode: _, exec: _ } } => {
             if uid.is_some() || gid.is_some() { V3 } else { V1 }
         }

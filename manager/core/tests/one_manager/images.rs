@@ -8,7 +8,8 @@ use shoal_manager_core::{Input, RequestId, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, ControlRequest, HeldImage, Id, ImageDigest, ImageGrant, ImagePlan, ImageReport, ImageRequest,
-    ImageSource, NodeDescription, NodeId, PeerFault, Platform, Role, Rollback, ServiceMode, ServiceSpec,
+    ImageSource, Labels, Mount, MountKind, NodeDescription, NodeId, PeerFault, Platform, Role, Rollback, Service,
+    ServiceMode, ServiceSpec, VolumeOptions,
 };
 
 use super::host::{Host, SESSION, description, get, node};
@@ -223,5 +224,72 @@ fn a_node_keeps_the_image_of_a_sleeping_service_although_a_registry_has_it() {
         host.input(Input::Request { id: RequestId(2000 + version.0), request });
         host.advance(Duration::from_millis(200));
         assert_eq!([0, 1].map(|number| plan(&host, number).keep.unwrap().len()), [kept, 0]);
+    }
+}
+
+#[test]
+fn the_images_of_mounts_are_granted_and_kept_like_the_task_s_own() {
+    let volume = |labels: Labels| MountKind::Volume {
+        source: "data".to_owned(),
+        options: VolumeOptions { labels, ..VolumeOptions::default() },
+    };
+    let files = format!("files@{IMAGE}");
+    let filled = volume([("shoal.fill-from".to_owned(), files.clone())].into());
+    for kind in [MountKind::Image { source: files.clone(), subpath: None }, filled] {
+        let mut host = swarm(3, ServiceMode::Global);
+        let update = |host: &mut Host, mounts: Vec<Mount>| {
+            let Service { id: service, meta, .. } = get(host).service.clone();
+            let mut spec = spec(ImageDigest([2; 32]), ServiceMode::Global);
+            spec.task.container.mounts = mounts;
+            spec.update.parallelism = 0;
+            host.request(ControlRequest::UpdateService { service, version: meta.version, spec, rollback: Rollback::No })
+        };
+        let is_kept = |host: &mut Host| {
+            host.request(ControlRequest::FindKeptImage { stack: "shop".to_owned(), digest: IMAGE }).is_ok()
+        };
+        let mounts = vec![Mount::new(kind, "/app")];
+        let error = update(&mut host, mounts.clone()).unwrap_err();
+        assert!(error.message.contains("requires format version 13"), "{}", error.message);
+        host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, peer_address: None, ..description() });
+        let empty = ImageReport { held: Some(SortedMap::new()), ..ImageReport::default() };
+        host.input(Input::Images { node: node(), session: SESSION, report: empty });
+        update(&mut host, Vec::new()).unwrap();
+        update(&mut host, mounts).unwrap();
+        host.advance(Duration::from_secs(1));
+        (1..3).for_each(|number| ask(&mut host, number));
+        report(&mut host, 0, &[], None);
+        assert!(!is_kept(&mut host), "no node has it");
+
+        hold(&mut host, 0, false);
+        assert!(is_kept(&mut host) && plan(&host, 0).keep.unwrap().contains(&files));
+        (1..3)
+            .for_each(|number| report(&mut host, number, &[], Some(ImageRequest { attempt: 1, ..Default::default() })));
+        assert_eq!([answer(&host, 1), answer(&host, 2)], ["w0", "w0"]);
+        update(&mut host, Vec::new()).unwrap();
+        assert!(is_kept(&mut host), "a rollback needs it");
+        update(&mut host, vec![Mount::new(volume(Labels::new()), "/app")]).unwrap();
+        assert!(!is_kept(&mut host));
+    }
+}
+
+#[test]
+fn a_mount_whose_content_cannot_be_provided_is_refused() {
+    let image = |source: &str, subpath: &str| MountKind::Image { source: source.into(), subpath: Some(subpath.into()) };
+    let volume = |source: &str, key: &str, value: &str| MountKind::Volume {
+        source: source.to_owned(),
+        options: VolumeOptions { labels: [(key.to_owned(), value.to_owned())].into(), ..VolumeOptions::default() },
+    };
+    let mut host = Host::swarm();
+    for (kind, reason) in [
+        (image("", "a"), "not a valid repository"),
+        (image("files", "../a"), "invalid image subpath"),
+        (volume("data", "shoal.fill-from", "files:1"), "NAME@sha256:DIGEST"),
+        (volume("data", "shoal.anonymous", "maybe"), "maybe"),
+        (volume("", "shoal.anonymous", "true"), "needs a named volume"),
+    ] {
+        let mut spec = spec(IMAGE, ServiceMode::Global);
+        spec.task.container.mounts.push(Mount::new(kind, "/app"));
+        let error = host.request(ControlRequest::CheckService { spec }).unwrap_err();
+        assert!(error.message.contains(reason), "{}", error.message);
     }
 }

@@ -177,12 +177,12 @@ const CONTAINER_MOUNT: Schema = &[
 ];
 
 const SERVICE_MOUNT: Schema = &[
-    ("Type", AppliedOnly(&["bind", "volume", "tmpfs", "cluster"])),
+    ("Type", AppliedOnly(&["bind", "volume", "tmpfs", "cluster", "image"])),
     ("Source", Applied),
     ("Target", Applied),
     ("ReadOnly", Applied),
     ("Consistency", Applied),
-    ("ImageOptions", Object(&[("Subpath", Refused)])),
+    ("ImageOptions", Object(&[("Subpath", Applied)])),
     ("ClusterOptions", NoEffect("it has no fields")),
     ("BindOptions", Object(BIND_OPTIONS)),
     ("VolumeOptions", Object(VOLUME_OPTIONS)),

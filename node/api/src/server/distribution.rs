@@ -12,13 +12,17 @@ use super::response::{self, HandlerResult};
 use crate::ApiError;
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
-    let auth = call.registry_auth();
+    let auth = call.registry_auth().unwrap_or_default();
     let name = call.object().strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
-    let found = if call.params.flag_or("service", is_docker_cli(call.request.headers())) {
-        app.backend.images.resolve_service_image(name, auth.unwrap_or_default()).await?
+    let mut found = if call.params.flag_or("service", is_docker_cli(call.request.headers())) {
+        app.backend.images.resolve_service_image(name, auth.clone()).await?
     } else {
-        app.backend.images.inspect_distribution(name, auth.unwrap_or_default()).await?
+        app.backend.images.inspect_distribution(name, auth.clone()).await?
     };
+    // For an index, this takes further requests to the registry.
+    if call.params.flag_or("volumes", false) {
+        found.volumes = app.backend.images.image_volumes(name, &found.descriptor.digest, auth).await;
+    }
     response::json(&found)
 }
 

@@ -96,6 +96,8 @@ endpoints! {
     POST   "/shoal/stacks/{name}/rollback" Deploy Stacks => releases::roll_back;
     GET    "/shoal/stacks/{name}/homes" View Stacks => releases::homes;
     DELETE "/shoal/services/{id}/home" Administer Swarm => releases::forget_home;
+    GET    "/shoal/stacks/{name}/files/{digest}" Deploy Stacks => image_transfer::find_project_files;
+    PUT    "/shoal/stacks/{name}/files/{digest}" Deploy Stacks => image_transfer::add_project_files, Streamed;
 
     // Secrets and configs
     GET    "/secrets" View Stacks => secrets::list_secrets;

@@ -51,6 +51,15 @@ pub(super) async fn load(app: &App, call: &Call) -> HandlerResult {
     response::progress(messages.boxed(), &app.shutdown).await
 }
 
+pub(super) async fn find_project_files(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.images.project_files(call.object(), call.second_object(), None).await?)
+}
+
+pub(super) async fn add_project_files(app: &App, call: &Call) -> HandlerResult {
+    let archive = Some(upload(app, call.take_body()));
+    response::json(&app.backend.images.project_files(call.object(), call.second_object(), archive).await?)
+}
+
 pub(super) async fn import(app: &App, params: &Params, body: BoxStream<'static, io::Result<Bytes>>) -> HandlerResult {
     let text = |name| params.text(name).to_owned();
     let request = ImportRequest {

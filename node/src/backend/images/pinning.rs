@@ -5,8 +5,9 @@
 
 use shoal_api::types::AuthConfig;
 use shoal_collections::SortedSet;
-use shoal_image::{Digest, Distribution, ImageError, ImageRecord, Reference};
+use shoal_image::{Digest, Distribution, ImageError, ImageRecord, Reference, RegistryAuth};
 use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{ContainerSpec, MountKind};
 
 use super::{Images, registry_auth};
 
@@ -43,8 +44,12 @@ impl LocalDigests {
 
 impl Images {
     /// Describes the image for a service. Fails with the registry's error if there is no usable local image either.
-    pub(super) async fn find_pin(&self, reference: &Reference, auth: AuthConfig) -> Result<Distribution, ImageError> {
-        let found = self.worker.images().distribution(reference, registry_auth(auth)).await;
+    pub(super) async fn find_pin(
+        &self,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Distribution, ImageError> {
+        let found = self.worker.images().distribution(reference, auth).await;
         match self.local_pin(reference, found.as_ref().ok()).await {
             Some(local) => Ok(local),
             None => found,
@@ -64,7 +69,8 @@ impl Images {
             return None;
         }
         let services = control.services().await.ok()?;
-        let used = services.iter().filter_map(|view| Reference::parse(&view.service.spec.task.container.image).ok());
+        let used = services.iter().flat_map(|view| view.service.spec.task.container.images());
+        let used = used.filter_map(|image| Reference::parse(image).ok());
         let same_tag = used.filter(|used| (used.name(), used.tag()) == (reference.name(), reference.tag()));
         let pinned: SortedSet<Digest> = same_tag.filter_map(|used| used.digest().cloned()).collect();
         let digest = match (found, reference.digest()) {
@@ -73,6 +79,33 @@ impl Images {
             (None, None) => local.fallback(&pinned),
         };
         self.worker.images().local_distribution(digest?).await
+    }
+
+    /// Pins the images that a spec mounts, which clients leave as they are. If a lookup fails, the mount keeps the digest
+    /// that it has in the `current` spec. Returns a warning for each image that stays unpinned.
+    pub(in crate::backend) async fn pin_mounts(
+        &self,
+        spec: &mut ContainerSpec,
+        current: Option<&ContainerSpec>,
+    ) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let mut mounts = std::mem::take(&mut spec.mounts);
+        for mount in &mut mounts {
+            let MountKind::Image { source, .. } = &mut mount.kind else { continue };
+            let Some(reference) = Reference::parse(source).ok().filter(|it| it.digest().is_none()) else { continue };
+            let auth = spec.credentials_for(source).and_then(|stored| RegistryAuth::decode(&stored.registry_auth.0));
+            let prefix = format!("{source}@");
+            let earlier = current.and_then(|current| current.images().find(|image| image.starts_with(&prefix)));
+            match (self.find_pin(&reference, auth).await, earlier) {
+                (Ok(found), _) => *source = format!("{prefix}{}", found.descriptor.digest),
+                (Err(_), Some(earlier)) => source.clone_from(earlier),
+                (Err(error), None) => warnings.push(format!(
+                    "the mounted image {source} has no digest, so each node pulls it on its own: {error}"
+                )),
+            }
+        }
+        spec.mounts = mounts;
+        warnings
     }
 
     /// Returns whether a service's image has a tag and is pinned to an image that is in no registry.

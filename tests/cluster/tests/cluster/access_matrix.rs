@@ -70,7 +70,7 @@ impl Rule {
 }
 
 fn fill(route: &str, parameter: &str) -> String {
-    let mut url = route.replace("{number}", "1");
+    let mut url = route.replace("{number}", "1").replace("{digest}", &format!("sha256:{:064}", 0));
     while let (Some(start), Some(end)) = (url.find('{'), url.find('}')) {
         url.replace_range(start..=end, parameter);
     }

@@ -57,10 +57,11 @@ impl WorkerCore {
 
     pub(super) fn image_ready(&mut self, pull: PullId, image: &str, out: &mut Outputs) {
         self.images.arrived(pull, &self.config.description.platform);
+        let Some(reference) = self.images.reference(pull).cloned() else { return };
         for id in self.images.finish(pull) {
             if let Some(machine) = self.tasks.get_mut(&id) {
                 // Keep the failure count, because the step that failed before may be the next one.
-                machine.image = ImageStatus::Ready(image.to_owned());
+                machine.image_arrived(&reference, image);
                 out.touched.insert(id);
             }
         }

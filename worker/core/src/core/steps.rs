@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::TaskId;
+use shoal_proto::model::{Mount, Task, TaskId};
 
 use super::WorkerCore;
 use crate::outputs::Outputs;
 use crate::step::{INTERRUPTED, Step, StepContext, decide};
-use crate::task::{Ending, ImageStatus, PortsCheck};
+use crate::task::{ContainerPhase, Ending, ImageStatus, PortsCheck, TaskMachine};
 use crate::{Action, Operation};
 
 impl WorkerCore {
@@ -39,7 +39,21 @@ impl WorkerCore {
         };
         let step = self.unless_volumes_are_held(machine, decide(machine, &context));
         let step = self.follow_owners(machine, step);
+        if step == Step::Perform(Operation::RemoveContainer) && self.awaits_takeover(machine) {
+            return self.apply_step(id, Step::WaitUntil(out.now + self.config.limits.retry_max), out);
+        }
         self.apply_step(id, step, out)
+    }
+
+    /// Returns whether removing a deleted task's container would delete anonymous volumes that a later task of its slot
+    /// has yet to take over. That happens when the first such task gets its container.
+    fn awaits_takeover(&self, machine: &TaskMachine) -> bool {
+        let takes_over = |task: &Task| task.spec.container.mounts.iter().any(Mount::replaces_anonymous);
+        let Some(old) = machine.task().filter(|task| machine.withdrawn && !takes_over(task)) else { return false };
+        let is_successor = |task: &Task| task.service == old.service && task.slot == old.slot && takes_over(task);
+        let successors = self.tasks.values().filter(|other| !other.withdrawn && other.task().is_some_and(is_successor));
+        let mut successors = successors.peekable();
+        successors.peek().is_some() && successors.all(|other| other.container == ContainerPhase::Absent)
     }
 
     fn apply_step(&mut self, id: TaskId, step: Step, out: &mut Outputs) -> bool {
@@ -67,8 +81,10 @@ impl WorkerCore {
                 self.outbox.changed(id);
             }
             Step::WantImage => {
-                let Some(task) = machine.task() else { return false };
-                let pull = self.images.want(id, &task.spec.container, &self.config.description.platform, out);
+                let Some((task, image)) = machine.task().zip(machine.next_image(&self.assignments)) else {
+                    return false;
+                };
+                let pull = self.images.want(task, image, &self.config.description.platform, out);
                 machine.image = ImageStatus::Waiting(pull);
             }
             Step::LeaveImage => {

@@ -84,6 +84,7 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
         local_network: if network.is_none() { LocalNetwork::Host } else { LocalNetwork::Bridge },
         per_host: Vec::new(),
         rollback_image: None,
+        rollback_mount_images: Vec::new(),
         has_standby: false,
         reports_cpu: false,
         route_check: None,

@@ -34,6 +34,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
         local_network: if n % 2 == 1 { LocalNetwork::Host } else { LocalNetwork::Bridge },
         per_host: Vec::new(),
         rollback_image: None,
+        rollback_mount_images: Vec::new(),
         has_standby: false,
         reports_cpu: false,
         route_check: None,

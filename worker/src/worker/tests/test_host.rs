@@ -75,6 +75,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
         local_network: LocalNetwork::Host,
         per_host: Vec::new(),
         rollback_image: None,
+        rollback_mount_images: Vec::new(),
         has_standby: false,
         reports_cpu: false,
         route_check: None,

@@ -34,7 +34,9 @@ impl<'a> Requirements<'a> {
         let Placement { constraints, preferences: _, max_replicas: _, platforms } = &task.spec.placement;
         let driver = |kind: &'a MountKind| match kind {
             MountKind::Volume { options, .. } => Some(options.driver.as_str()),
-            MountKind::Bind { .. } | MountKind::Tmpfs { .. } | MountKind::Cluster { .. } => None,
+            MountKind::Bind { .. } | MountKind::Tmpfs { .. } | MountKind::Cluster { .. } | MountKind::Image { .. } => {
+                None
+            }
         };
         Self {
             resources: (nano_cpus, memory_bytes),

@@ -5,7 +5,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{
     AuthConfig, Descriptor, DistributionInspect, ImageConfig, ImageDeleteItem, ImageHistoryItem, ImageInspect,
-    ImageSummary, OciPlatform, ProgressMessage, RootFs, SearchResult,
+    ImageSummary, OciPlatform, ProgressMessage, ProjectFiles, RootFs, SearchResult,
 };
 use shoal_api::{
     ApiError, ImageBackend, ImageListQuery, ImageRemoveQuery, ImageTransferBackend, ImportRequest, PullRequest,
@@ -91,6 +91,21 @@ impl ImageBackend for Fake {
         let step =
             ImageHistoryItem { id: DIGEST.into(), created_by: "COPY web /".into(), ..ImageHistoryItem::default() };
         Ok(vec![step])
+    }
+
+    async fn image_volumes(&self, name: &str, digest: &str, _auth: AuthConfig) -> Option<Vec<String>> {
+        self.record(format!("image_volumes({name}, {digest})"));
+        Some(vec!["/data".to_owned()])
+    }
+
+    async fn project_files(
+        &self,
+        stack: &str,
+        digest: &str,
+        archive: Option<BoxStream<'static, std::io::Result<Bytes>>>,
+    ) -> Result<ProjectFiles, ApiError> {
+        self.record(format!("project_files({stack}, {digest})"));
+        Ok(ProjectFiles { image: format!("files@{DIGEST}"), present: archive.is_some() })
     }
 
     async fn inspect_distribution(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {

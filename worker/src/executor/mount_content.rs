@@ -1,0 +1,115 @@
+//! Gives a task's mounts their content before its container is created: finds the mounted images, and creates the volumes
+//! that are filled from an image or take over an anonymous volume.
+//!
+//! A takeover renames the data directory, so an earlier task that still runs keeps its files. From then on the two share the
+//! data as they would a named volume, and the update order decides whether they overlap.
+
+use std::path::Path;
+
+use shoal_engine::{ContainerError, ContainerSpec, ContainerView, Engine, Owner, RunState};
+use shoal_image::{ImageError, ImageId, ImageStore, Reference};
+use shoal_proto::model::{Confinement, Mount, MountKind, Timestamp};
+use shoal_spawn::spawn_blocking;
+use shoal_volume::{FirstData, VolumeError, Volumes};
+use shoal_worker_core::Failure;
+
+use super::failure::{fatal, temporary};
+use super::images::find_local;
+
+#[derive(Debug)]
+pub(super) struct MountContent<'a> {
+    pub(super) engine: &'a Engine,
+    pub(super) images: &'a ImageStore,
+    pub(super) volumes: &'a Volumes,
+    pub(super) confinement: Option<Confinement>,
+}
+
+impl MountContent<'_> {
+    /// The core has fetched the images. If one is missing again, the failure makes it fetch them once more.
+    pub(super) async fn prepare(&self, spec: &mut ContainerSpec) -> Result<(), Failure> {
+        spec.image_id.iter().try_for_each(|id| self.check_owner(id))?;
+        for mount in &mut spec.image_mounts {
+            mount.image_id = self.find_image(&mount.source)?.to_string();
+        }
+        for mount in spec.mounts.iter().filter(|mount| mount.image().is_some() || mount.replaces_anonymous()) {
+            self.create_volume(mount, &spec.name).await?;
+            // A project may come to mount a new directory below one that has filled the volume.
+            if let MountKind::Volume { source, options } = &mount.kind
+                && let Some(subpath) = options.subpath.as_ref().filter(|subpath| !subpath.is_empty())
+                && mount.image().is_some()
+            {
+                self.volumes.create_subpath(source, subpath).map_err(|error| temporary(&error))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn find_image(&self, image: &str) -> Result<ImageId, Failure> {
+        let reference = Reference::parse(image).map_err(|error| fatal(&error))?;
+        let missing = || temporary(&ImageError::NoSuchImage(image.to_owned()));
+        let id = find_local(self.images, &reference).ok_or_else(missing)?;
+        self.check_owner(id.as_str())?;
+        Ok(id)
+    }
+
+    /// A deployer may use any image that the node has, except for the project files of another stack.
+    fn check_owner(&self, id: &str) -> Result<(), Failure> {
+        let Some(Confinement { stack, .. }) = &self.confinement else { return Ok(()) };
+        let image = self.images.inspect(id).map_err(|error| temporary(&error))?;
+        if image.project_stack().is_some_and(|owner| owner != stack) {
+            let reason = format!("image {id} has the project files of another stack: send them for stack {stack}");
+            return Err(fatal(&ContainerError::InvalidRequest(reason)));
+        }
+        Ok(())
+    }
+
+    /// Does nothing if the volume exists, or if there is nothing to take over.
+    async fn create_volume(&self, mount: &Mount, task: &str) -> Result<(), Failure> {
+        let MountKind::Volume { source: name, options } = mount.kind.clone() else { return Ok(()) };
+        if !matches!(self.volumes.inspect(&name), Err(VolumeError::NotFound(_))) {
+            return Ok(());
+        }
+        let volumes = self.volumes.clone();
+        let create = move |data: FirstData<'_>| volumes.create_with(&name, &options.labels, data);
+        let created = if let Some(image) = mount.image() {
+            // The chain keeps the layers during the copy.
+            let opened = self.images.open_image(&self.find_image(image)?).await;
+            let (chain, _) = opened.map_err(|error| temporary(&error))?;
+            spawn_blocking(move || create(FirstData::Image(&chain.lower_dirs()))).await
+        } else if let Some(previous) = self.previous_volume(task, &mount.target) {
+            spawn_blocking(move || create(FirstData::Volume(&previous))).await
+        } else {
+            return Ok(());
+        };
+        created.map_err(|error| temporary(&error))?.map_err(|error| temporary(&error))
+    }
+
+    /// Returns the anonymous volume at `target` of the task that ran last in the slot of the task with this name.
+    fn previous_volume(&self, task: &str, target: &str) -> Option<String> {
+        let slot = slot_of(task);
+        let is_in_slot =
+            |view: &ContainerView| view.record.owner == Owner::Client && slot_of(&view.record.name) == slot;
+        // A one-off task has the name of the first slot, but anonymous volumes of its own.
+        let is_one_off = |view: &ContainerView| view.record.options.stdin_once;
+        let earlier = self.engine.list().into_iter().filter(|view| is_in_slot(view) && !is_one_off(view));
+        let (_, last) = earlier.filter_map(|view| Some((ran_until(&view)?, view))).max_by_key(|(until, _)| *until)?;
+        let mount = last.record.mounts.iter().find(|mount| Path::new(&mount.target) == Path::new(target))?;
+        let volume = self.volumes.inspect(mount.volume()?).ok()?;
+        (mount.is_anonymous_volume_of(last.record.key) && volume.options.is_empty()).then_some(volume.name)
+    }
+}
+
+/// Removes the ID from a task's name, `SERVICE.SLOT.ID`.
+fn slot_of(task: &str) -> Option<&str> {
+    task.rsplit_once('.').map(|(slot, _)| slot)
+}
+
+/// Returns the last time at which the container is known to have used its volumes, or `None` if it never ran.
+fn ran_until(view: &ContainerView) -> Option<Timestamp> {
+    match &view.state {
+        RunState::Running { .. } => Some(Timestamp(i64::MAX)),
+        RunState::Exited(exit) => Some(exit.finished_at),
+        RunState::Lost => Some(view.record.created_at),
+        RunState::Created { .. } | RunState::Removed { .. } => None,
+    }
+}
