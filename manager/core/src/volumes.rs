@@ -5,6 +5,7 @@
 //! writes to a volume that has no record. internals/volume-records.md has the rules.
 
 pub(crate) mod advice;
+pub(crate) mod anonymous;
 pub(crate) mod changes;
 pub(crate) mod evidence;
 pub(crate) mod groups;

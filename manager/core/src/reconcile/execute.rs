@@ -13,7 +13,7 @@ use crate::plan::tasks::new_task;
 use crate::random::Random;
 use crate::rotation::note_returning_secrets;
 use crate::store::PendingState;
-use crate::volumes::changes;
+use crate::volumes::{anonymous, changes};
 
 /// Applies steps in order, all in the open log entry.
 pub(crate) fn execute_all(pending: &mut PendingState, random: &mut Random, steps: Vec<Step>) {
@@ -133,13 +133,17 @@ fn roll_back(pending: &mut PendingState, service: ServiceId, mut status: UpdateS
     {
         note_returning_secrets(tables, &stored.spec, previous, &mut status.message);
     }
-    pending.change(service, |service| restore_previous_spec(service, status));
+    let new_version = pending.version();
+    pending.change(service, |service| restore_previous_spec(service, status, new_version));
 }
 
-fn restore_previous_spec(service: &mut Service, status: UpdateStatus) {
-    if let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
-        let abandoned_image = std::mem::replace(&mut service.spec, *spec).task.container.image;
-        service.spec_version = version;
+fn restore_previous_spec(service: &mut Service, status: UpdateStatus, new_version: Version) {
+    if let (Some(previous), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
+        let mut spec = (*previous).clone();
+        anonymous::keep_volumes(&service.spec, &mut spec);
+        // Tasks that have a version are taken to have its spec.
+        service.spec_version = if spec.task == previous.task { version } else { new_version };
+        let abandoned_image = std::mem::replace(&mut service.spec, spec).task.container.image;
         let reason = if service.canary.is_some() { UpdateReason::CanaryFailed } else { UpdateReason::Failed };
         service.canary = None;
         scale::follow_spec(service, 0);

@@ -20,7 +20,7 @@ use crate::reconcile::update::IN_PROGRESS;
 use crate::reconcile::{execute_all, scale};
 use crate::rotation::{rollback_spec, skips_canary};
 use crate::store::{PendingState, Tables};
-use crate::volumes::advice;
+use crate::volumes::{advice, anonymous};
 
 /// Replaces network names with IDs, which stay correct if a name is later reused by another network.
 pub(super) fn resolve_network_names(tables: &Tables, spec: &mut ServiceSpec) {
@@ -77,6 +77,9 @@ pub(super) fn update_service(
     let mut service = Service::clone(&stored);
     let mut resolved = spec.clone();
     scale::keep_replicas(&stored, &mut resolved);
+    if kind == UpdateKind::Back {
+        anonymous::keep_volumes(&stored.spec, &mut resolved);
+    }
     resolve_network_names(pending_state.tables(), &mut resolved);
     preserve_list_order(&mut resolved.task.container, &service.spec.task.container);
     let version_check = check_version(pending_state, ObjectKey::Service(id), version);
@@ -236,6 +239,7 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
         );
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     };
+    anonymous::keep_volumes(&service.spec, &mut spec);
     // Tasks that have a version are taken to have its spec.
     if service.previous_spec.take().is_some_and(|previous| previous.task != spec.task) {
         version = pending_state.version();
