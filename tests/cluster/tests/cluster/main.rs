@@ -59,6 +59,7 @@ mod macvlan;
 mod managed_plugins;
 mod membership;
 mod metrics;
+mod mounts;
 mod moves;
 mod network_faults;
 mod network_objects;
