@@ -44,6 +44,7 @@ fn create_update_and_remove_produce_events() {
         Some(UpdateStatus {
             lagging_since: None,
             stored_cause: None,
+            skips_tasks: false,
             abandoned_image: String::new(),
             state,
             started_at,
