@@ -12,6 +12,7 @@ mod project;
 mod protection;
 mod releases;
 mod site;
+mod stops;
 mod swarm;
 mod updates;
 mod upgrade;

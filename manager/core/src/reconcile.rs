@@ -30,6 +30,7 @@ pub mod restart;
 pub mod restart_policy;
 pub(crate) mod scale;
 pub mod scheduler;
+pub(crate) mod stop;
 pub mod subnet;
 pub mod unreachable;
 pub mod update;

@@ -15,7 +15,7 @@ use crate::plan::Plan;
 use crate::reconcile::allocator::{self, AllocatorCursor};
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::{
-    constraint_enforcer, cron, global, holds, homes, job, reaper, replicated, restart, scheduler, update, volumes,
+    constraint_enforcer, cron, global, holds, homes, job, reaper, replicated, restart, scheduler, stop, update, volumes,
 };
 use crate::store::{SlotKey, Tables};
 use crate::volumes::{changes, reports, upgrade};
@@ -199,6 +199,11 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
         let is_complete = plan.steps.len() < steps_max;
         return target.perform(plan).map(|()| is_complete);
     };
+    if service.spec.is_stopped() {
+        let plan = stop::decide(target.tables(), &service, now);
+        let is_complete = !plan.is_full();
+        return target.perform(plan).map(|()| is_complete);
+    }
     if service.skips_tasks() {
         return Ok(true);
     }

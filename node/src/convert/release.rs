@@ -27,8 +27,8 @@ pub fn release_policy(options: &ReleaseOptions) -> ReleasePolicy {
 
 #[must_use]
 pub fn one_off(spec: OneOffSpec) -> OneOff {
-    let OneOffSpec { image, args, user, dir, env, privileged, tty, open_stdin } = spec;
-    OneOff { image, args, user, dir, env, privileged, tty, open_stdin }
+    let OneOffSpec { image, command, args, user, dir, env, privileged, tty, open_stdin } = spec;
+    OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin }
 }
 
 #[must_use]

@@ -140,6 +140,9 @@ pub enum EntryStage {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OneOff {
     pub image: String,
+    /// Replaces the entrypoint, and drops the service's arguments.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
     pub args: Vec<String>,
     pub user: String,
     pub dir: String,

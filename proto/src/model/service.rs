@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_syntax::label::{self, STOPPED};
 
 use super::{
     AutoscaleSettings, Canary, Cidr, ContainerSpec, CronState, GivenParts, Labels, Meta, NetworkId, Platform, Scale,
@@ -80,7 +81,7 @@ impl Service {
 
     #[must_use]
     pub fn can_sleep(&self) -> bool {
-        self.autoscale().is_some_and(|settings| settings.min == 0)
+        self.autoscale().is_some_and(|settings| settings.min == 0) && !self.spec.is_stopped()
     }
 
     #[must_use]
@@ -135,6 +136,14 @@ pub struct ServiceSpec {
     pub endpoint: EndpointSpec,
     #[serde(skip_serializing_if = "GivenParts::is_unknown")]
     pub given_parts: GivenParts,
+}
+
+impl ServiceSpec {
+    /// Returns whether the service must have no tasks, whatever its mode.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        label::boolean(&self.labels, STOPPED) == Ok(Some(true))
+    }
 }
 
 /// How many tasks a service has, and whether they run to completion.

@@ -373,8 +373,10 @@ fn an_operator_only_scales_and_restarts_even_a_privileged_service() {
         })
     };
     swarm.0.change(swarm.service(), |service| service.spec = privileged(|_| ()));
-    let cases: [(Edit, bool); 3] = [
+    let cases: [(Edit, bool); 5] = [
         (|it| it.mode = ServiceMode::Replicated { replicas: 9 }, true),
+        (|it| it.labels.extend([("shoal.stopped".to_owned(), "true".to_owned())]), true),
+        (|it| it.labels.extend([("shoal.rebalance".to_owned(), "true".to_owned())]), false),
         (|it| it.task.force_update = 1, true),
         (|it| it.task.container.args.push("sh".to_owned()), false),
     ];

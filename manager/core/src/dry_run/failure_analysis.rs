@@ -159,7 +159,7 @@ impl FailureAnalysis {
 /// Returns how many of a service's tasks should still have a node after these nodes are lost. A global service has one
 /// per node, so it loses none unless that was its last node.
 fn expected(tables: &Tables, id: ServiceId, lost: &SortedSet<NodeId>) -> u64 {
-    let Some(service) = tables.service(id) else { return 0 };
+    let Some(service) = tables.service(id).filter(|service| !service.spec.is_stopped()) else { return 0 };
     let is_lost = |task: &Task| task.node.is_some_and(|node| lost.contains(&node));
     let elsewhere = assigned_tasks(tables, id).filter(|task| !is_lost(task)).count() as u64;
     // Include unreplaced tasks on nodes that are already down.

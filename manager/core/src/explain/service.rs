@@ -160,6 +160,12 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
     let mut notes = advice::problems_of(tables, service);
     notes.extend(advice::home_note(tables, service));
     notes.extend(crate::backups::view::notes(tables, service, now));
+    if service.spec.is_stopped() {
+        notes.push(
+            "the label shoal.stopped keeps it stopped: run `shoal compose start`, or remove the label".to_owned(),
+        );
+        return notes;
+    }
     if service.is_held {
         notes.push(match dependencies(tables, &service.spec) {
             Readiness::Ready => "the deploy is waiting for the service's pre_start steps".to_owned(),
@@ -214,6 +220,7 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     // The last reported state of a lost task is stale, so the task is not counted.
     let is_lost = |task: &Task| is_lost(tables, task);
     let desired = match service.mode() {
+        _ if service.spec.is_stopped() || service.skips_tasks() => 0,
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global => count(&|task| task.desired == TaskState::Running && !is_lost(task)),
         ServiceMode::ReplicatedJob { max_concurrent, .. } => {

@@ -25,6 +25,10 @@ pub(crate) enum Readiness {
 }
 
 pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition) -> Readiness {
+    // It counts as one with no replicas.
+    if service.spec.is_stopped() {
+        return Readiness::Ready;
+    }
     if service.is_held {
         return Readiness::Pending("not started".to_owned());
     }

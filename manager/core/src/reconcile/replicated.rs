@@ -76,7 +76,8 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     plan
 }
 
-/// A request may wake a service while its last task is still stopping. The two must not write to the same data.
+/// A request may wake a service, or a user start it, while its last task is still stopping. The two must not write to the
+/// same data.
 fn must_wait(tables: &Tables, service: &Service, slot: Slot) -> bool {
     let writes = |task: &Task| {
         task.spec
@@ -85,8 +86,9 @@ fn must_wait(tables: &Tables, service: &Service, slot: Slot) -> bool {
             .iter()
             .any(|mount| !mount.read_only && !matches!(mount.kind, MountKind::Tmpfs { .. }))
     };
-    service.scale.is_some()
-        && tables.slot_tasks((service.id, slot)).iter().any(|task| is_stopping(tables, task) && writes(task))
+    let is_awaited = |task: &Task| service.scale.is_some() || task.desired == TaskState::Shutdown;
+    let tasks = tables.slot_tasks((service.id, slot));
+    tasks.iter().any(|task| is_awaited(task) && is_stopping(tables, task) && writes(task))
 }
 
 type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);

@@ -10,7 +10,7 @@ use shoal_proto::model::{
 
 use super::canary::{UpdateKind, fail_release};
 use super::history;
-use super::services::{create_service, update_service};
+use super::services::{create_service, only_stops_or_starts, update_service};
 use crate::ObjectKey;
 use crate::admission::{check_certificates, check_dependencies, check_namespaces, is_earlier_spec};
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
@@ -52,6 +52,13 @@ pub(crate) fn update(
     let before = stored(pending)?;
     check_labels(pending.tables(), Some(&before.spec), &spec)?;
     check_manual_scaling(&before, version, &spec)?;
+    if before.canary.is_some() && spec.is_stopped() {
+        let name = &spec.name;
+        let text = format!(
+            "service {name} has a canary: run `shoal service promote {name}` or `shoal service rollback {name}` before you stop it"
+        );
+        return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+    }
     if rollback == Rollback::No {
         check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
     }
@@ -164,7 +171,7 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
     {
         override_release(pending, &active, &entry, before, after);
     }
-    if before == after {
+    if before == after || before.zip(after).is_some_and(|(before, after)| only_stops_or_starts(before, after)) {
         return;
     }
     let tables = pending.tables();

@@ -94,7 +94,7 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
     // It must fit beside the service's task on the node that has their volumes.
     task.resources.reservations = ResourceReservations::default();
     task.networks.iter_mut().for_each(|network| network.aliases.clear());
-    let OneOff { image, args, user, dir, env, privileged, tty, open_stdin } = one_off;
+    let OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin } = one_off;
     let container = &mut task.container;
     if !image.is_empty() {
         task.placement.platforms.clear();
@@ -111,6 +111,10 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
         if !value.is_empty() {
             *field = Some(value.clone());
         }
+    }
+    if !command.is_empty() {
+        container.command.clone_from(command);
+        container.args.clear();
     }
     if !args.is_empty() {
         container.args.clone_from(args);

@@ -5,7 +5,7 @@ use shoal_proto::model::{
     CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
     Meta, Rollback, RouteSpec, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
-use shoal_syntax::label::SCHEDULE;
+use shoal_syntax::label::{SCHEDULE, STOPPED};
 
 use super::canary::{self, UpdateKind};
 use crate::ObjectKey;
@@ -102,6 +102,11 @@ pub(super) fn update_service(
     let new_version = pending_state.version();
     let before = &stored.spec;
     match rollback {
+        // A later rollback must not stop the service again.
+        Rollback::No if only_stops_or_starts(before, &resolved) => {
+            service.spec = resolved;
+            service.update_status = None;
+        }
         // Scaling lets the update continue and keeps its rollback target.
         Rollback::No if is_scaling_during_update(&service, &resolved) => {
             service
@@ -187,12 +192,29 @@ pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &Conta
     keep(&mut requested.ulimits, &current.ulimits, |ulimit| &ulimit.name);
 }
 
-/// Returns whether an update changes at most the number of replicas and the counter that restarts the tasks.
+/// Returns whether an update changes only the label that stops the service.
+pub(super) fn only_stops_or_starts(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    if before.is_stopped() == after.is_stopped() {
+        return false;
+    }
+    let mut after = after.clone();
+    copy_stopped(before, &mut after);
+    *before == after
+}
+
+fn copy_stopped(from: &ServiceSpec, to: &mut ServiceSpec) {
+    to.labels.remove(STOPPED);
+    to.labels.extend(from.labels.get(STOPPED).map(|value| (STOPPED.to_owned(), value.clone())));
+}
+
+/// Returns whether an update changes at most the number of replicas, the counter that restarts the tasks, and the label
+/// that stops them.
 pub(crate) fn only_scales_or_restarts(tables: &Tables, current: &ServiceSpec, requested: &ServiceSpec) -> bool {
     let mut spec = requested.clone();
     resolve_network_names(tables, &mut spec);
     preserve_list_order(&mut spec.task.container, &current.task.container);
     spec.task.force_update = current.task.force_update;
+    copy_stopped(current, &mut spec);
     // Admission refuses another kind of mode.
     spec.mode = current.mode.clone();
     spec == *current
@@ -218,7 +240,7 @@ fn rerun_job(service: &mut Service, before: &ServiceSpec, version: Version) {
         let labels = spec.labels.iter().filter(|(key, _)| key.starts_with(SCHEDULE));
         labels.map(|(key, value)| (key.clone(), value.clone())).collect::<Vec<_>>()
     };
-    if schedule_labels(before) != schedule_labels(&service.spec) {
+    if before.is_stopped() || schedule_labels(before) != schedule_labels(&service.spec) {
         // Compute the next run from now rather than from the last run.
         cron_state.processed_until = Timestamp::default();
     }

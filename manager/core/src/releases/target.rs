@@ -6,6 +6,7 @@ use shoal_proto::model::{
 };
 
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_syntax::label::STOPPED;
 
 use super::services::{preserve_list_order, resolve_network_names};
 use super::{rerun, view};
@@ -166,7 +167,13 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
     for revision in revisions.iter().filter(|revision| revision.number >= chosen.number) {
         for entry in tables.entries_of(revision.id) {
             let spec = if revision.id == chosen.id { &entry.after } else { &entry.before };
-            services.entry(entry.name.clone()).or_insert_with(|| spec.as_deref().cloned());
+            let spec = services.entry(entry.name.clone()).or_insert_with(|| spec.as_deref().cloned());
+            // The service may have been stopped between the two revisions.
+            if let Some(spec) = spec
+                && revision.id != chosen.id
+            {
+                spec.labels.remove(STOPPED);
+            }
         }
     }
     Ok(Target {

@@ -68,6 +68,8 @@ fn for_swarm_labels(labels: &Labels) -> FormatVersion {
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        // An older leader would run the service's entrypoint.
+        Request::RunTask { one_off, .. } if !one_off.command.is_empty() => V13,
         Request::ListHomes { .. } | Request::ForgetHome { .. } => V13,
         // An older leader would restore the old secrets.
         Request::UpdateService { rollback: Rollback::KeepSecrets, .. } => V12,
@@ -134,7 +136,9 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
 fn for_release(release: &Release) -> FormatVersion {
     let for_policy = for_policy(&release.policy);
     let ReleaseTarget::Specs(specs) = &release.target else { return for_policy };
-    let for_lists = if specs.external_volumes.is_empty() && specs.recreate.is_empty() { V7 } else { V13 };
+    let has_command = specs.services.iter().flat_map(|(_, steps)| steps).any(|step| !step.command.is_empty());
+    let is_plain = specs.external_volumes.is_empty() && specs.recreate.is_empty() && !has_command;
+    let for_lists = if is_plain { V7 } else { V13 };
     let for_services = specs.services.iter().map(|(spec, _)| for_service(spec).max(for_service_labels(spec)));
     for_services.fold(for_policy.max(for_lists), Ord::max)
 }

@@ -92,7 +92,7 @@ impl Controller {
     }
 
     fn track(&mut self, id: ServiceId, service: Option<&Service>, now: Timestamp) {
-        match service.and_then(|service| service.scale.as_ref()) {
+        match service.filter(|service| !service.spec.is_stopped()).and_then(|service| service.scale.as_ref()) {
             Some(scale) if scale.replicas > 0 => {
                 self.scalers.entry(id).or_insert_with(|| Scaler::new(scale.replicas, now));
             }

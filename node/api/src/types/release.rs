@@ -70,6 +70,9 @@ pub struct ReleaseService {
 #[serde(rename_all = "PascalCase", default)]
 pub struct OneOffSpec {
     pub image: String,
+    /// Replaces the entrypoint, and drops the service's arguments.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
     pub args: Vec<String>,
     pub user: String,
     pub dir: String,

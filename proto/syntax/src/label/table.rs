@@ -49,6 +49,8 @@ table! {
     REBALANCE = "shoal.rebalance", [Service, Swarm], User, Allowed, 1/1, Boolean;
     /// Delays replacing the tasks of a node that is down. Only for replicated services that are not at-most-one.
     RESCHEDULE_AFTER = "shoal.reschedule-after", [Service], User, Allowed, 1/1, Duration(POSITIVE);
+    /// Stops the tasks, and keeps the replicas, the data and the home. `shoal compose stop` sets it.
+    STOPPED = "shoal.stopped", [Service], User, Allowed, 13/1, Boolean;
     /// Chooses the virtual IPs, in the configured subnets of the service's networks. `shoal up` sets it from `ipv4_address`.
     VIRTUAL_IPS = "shoal.virtual-ips", [Service], User, Refused, 13/1, List("IP addresses");
     /// Keeps a task waiting for the node that has its local volumes. Default: the swarm's label, but at least `true`

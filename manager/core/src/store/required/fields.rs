@@ -138,5 +138,5 @@ checked_fields! {
     ActivityOutcome { at, failures, message, details }
     DataJobSuccess { backup, frozen, sent, warning, identities, missing }
     RouteSpec { routes, strip_prefix, redirect, basic_auth, certificate, allow, max_body, sticky, h2c }
-    OneOff { image, args, user, dir, env, privileged, tty, open_stdin }
+    OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin }
 }

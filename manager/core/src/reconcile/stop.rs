@@ -1,0 +1,39 @@
+//! Ends the tasks of a service with the label `shoal.stopped`. No other reconciler runs for such a service.
+//!
+//! The ended tasks stay, with their logs, until the service starts again.
+
+use shoal_proto::model::{Service, TaskState, Timestamp, UpdateState, UpdateStatus};
+
+use super::replicated::remove_all;
+use super::restart_policy::is_finished;
+use crate::plan::{Plan, Step};
+use crate::predicates::is_live;
+use crate::store::Tables;
+
+pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    let is_job = service.spec.mode.is_job();
+    for (_, tasks) in tables.service_slots(service.id) {
+        if plan.is_full() {
+            break;
+        }
+        let has_failed = tasks.last().is_some_and(|task| task.status.state != TaskState::Complete);
+        if !is_job && has_failed && is_finished(service, &tasks) {
+            // Otherwise the slot would stay empty after the start.
+            remove_all(&tasks, &mut plan);
+            continue;
+        }
+        for task in tasks.iter().filter(|task| is_live(task)) {
+            if task.status.state < TaskState::Assigned {
+                plan.push(Step::SetDesired { task: task.id, state: TaskState::Remove });
+            } else if !is_job || task.status.state != TaskState::Complete {
+                plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            }
+        }
+    }
+    if service.is_updating() {
+        let status = UpdateStatus::new(UpdateState::Completed, "update completed: the service is stopped", now);
+        plan.push(Step::SetUpdateStatus { service: service.id, status });
+    }
+    plan
+}

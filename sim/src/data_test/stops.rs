@@ -1,0 +1,76 @@
+//! Services with the label `shoal.stopped`.
+
+use std::time::Duration;
+
+use shoal_proto::model::{AUTOSCALE, ControlRequest, STACK_LABEL, ServiceMode, ServiceSpec, TaskState};
+
+use super::swarm::{Swarm, waiting};
+
+const STOPPED: &str = "shoal.stopped";
+const SCHEDULE: &str = "shoal.schedule";
+
+fn stop(spec: &mut ServiceSpec) {
+    spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+}
+
+fn start(spec: &mut ServiceSpec) {
+    spec.labels.remove(STOPPED);
+}
+
+fn active_tasks(swarm: &Swarm) -> Option<usize> {
+    Some(swarm.tables()?.tasks().filter(|task| !task.status.state.is_terminal()).count())
+}
+
+#[test]
+fn a_stopped_service_returns_to_its_data_and_leaves_no_trace_in_the_history() {
+    let mut spec = waiting("always");
+    spec.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
+    let mut swarm = Swarm::new(1, Some(spec), "stop");
+    let home = swarm.writers();
+    swarm.update(stop);
+    swarm.expect_writers(&[]);
+    swarm.run_for(Duration::from_secs(10));
+    assert_eq!(active_tasks(&swarm), Some(0));
+    assert!(swarm.explain().contains("shoal.stopped keeps it stopped"));
+    swarm.update(start);
+    swarm.expect_writers(&home);
+    let tables = swarm.tables().unwrap();
+    assert_eq!(tables.service_named("db").unwrap().previous_spec, None);
+    assert_eq!(tables.stack_revisions("s").len(), 1);
+}
+
+#[test]
+fn no_mode_has_tasks_while_it_is_stopped() {
+    let job = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    let cases = [
+        (ServiceMode::Replicated { replicas: 3 }, vec![]),
+        (ServiceMode::Global, vec![]),
+        (ServiceMode::Replicated { replicas: 1 }, vec![(AUTOSCALE, "2-4"), ("shoal.autoscale.cpu", "1")]),
+        (job.clone(), vec![]),
+        (job, vec![(SCHEDULE, "* * * * *")]),
+    ];
+    let mut swarm = Swarm::new(2, None, "modes");
+    for (mode, labels) in cases {
+        let mut spec = ServiceSpec { name: "db".to_owned(), mode, ..ServiceSpec::default() };
+        spec.task.container.image = "registry.example/db:1".to_owned();
+        spec.labels.extend(labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        let pause = Duration::from_secs(if spec.labels.contains_key(SCHEDULE) { 61 } else { 5 });
+        swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        let runs = |swarm: &mut Swarm| {
+            swarm.run_until("a task runs", |tables| tables.tasks().any(|task| task.status.state == TaskState::Running));
+        };
+        runs(&mut swarm);
+        let before = active_tasks(&swarm);
+        swarm.update(stop);
+        swarm.run_while("the tasks end", |swarm| active_tasks(swarm) != Some(0));
+        let last = |swarm: &Swarm| swarm.tables().unwrap().tasks().map(|task| task.meta.created_at).max();
+        let created = last(&swarm);
+        swarm.run_for(pause);
+        assert!(last(&swarm) <= created, "{labels:?}");
+        swarm.update(start);
+        runs(&mut swarm);
+        assert_eq!(active_tasks(&swarm), before, "{labels:?}");
+        swarm.request(ControlRequest::RemoveService { reference: "db".to_owned() }).unwrap();
+        swarm.run_until("its tasks are gone", |tables| tables.tasks().next().is_none());
+    }
+}
