@@ -29,5 +29,5 @@ pub use error::{ApiError, ErrorKind};
 #[cfg(feature = "server")]
 pub use server::{
     ListenAccess, ListenAddress, ListenError, Listener, PeerServer, ServerTls, TlsError, TlsFiles, endpoint_table,
-    get_from_node, serve, serve_with_idle_timeout,
+    get_from_node, remove_volume_from_node, serve, serve_with_idle_timeout,
 };

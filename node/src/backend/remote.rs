@@ -207,7 +207,7 @@ fn has_container_prefix(task: &Task, prefix: &str) -> bool {
 }
 
 #[derive(Debug)]
-struct PeerNode {
+pub(super) struct PeerNode {
     peers: Peers,
     id: NodeId,
     name: String,
@@ -215,7 +215,7 @@ struct PeerNode {
 }
 
 impl PeerNode {
-    fn new(peers: &Peers, node: &Node) -> Self {
+    pub(super) fn new(peers: &Peers, node: &Node) -> Self {
         let name = match node.description.hostname.as_str() {
             "" => node.id.to_string(),
             hostname => hostname.escape_debug().to_string(),

@@ -16,6 +16,7 @@ use shoal_api::types::{
 use shoal_api::{ApiError, Caller, SwarmUsageBackend, TaskStatsQuery};
 use shoal_engine::events::now;
 use shoal_engine::{ContainerRecord, HostCpu, HostMemory, Owner};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Node, NodeState, TaskFilter, TaskState};
 use shoal_syntax::access::Right;
 use shoal_volume::Volume;
@@ -24,8 +25,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::containers::container_error;
 use super::control::ControlClient;
-use super::remote::NodeQueries;
-use super::volumes::volume_error;
+use super::remote::{NodeQueries, PeerNode};
+use super::volumes::{Volumes, volume_error};
 use crate::convert::{self, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, label};
 use crate::limits::{NODE_STATS_TIMEOUT, NODE_VOLUMES_TIMEOUT, VOLUME_SIZES_TIMEOUT};
 use crate::settings::Settings;
@@ -147,6 +148,35 @@ impl SwarmUsageBackend for SwarmUsage {
 
     async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
         Ok(VolumeForgetResponse { notes: self.nodes.swarm.control()?.forget_volume(name, node).await? })
+    }
+
+    async fn remove_volume_on(&self, name: &str, node: &str) -> Result<(), ApiError> {
+        // The service may be in a stack that the caller cannot see.
+        let control = self.nodes.swarm.control()?.with_all_rights();
+        let node = control.node(node).await?.node;
+        let hostname = &node.description.hostname;
+        if control.volume_records().await?.iter().any(|view| view.record.name == name && view.is_in_use) {
+            return Err(ApiError::conflict(format!(
+                "a service uses volume {name}: `shoal volume ls --swarm` shows which"
+            )));
+        }
+        // A standby copy becomes a volume if the home has lost the data, so it must be retired first.
+        let tables = control.tables().await?;
+        let copies = tables.protections().filter_map(|record| record.standby.as_ref());
+        if copies.flat_map(|standby| &standby.point.trees).any(|tree| tree.name() == name) {
+            return Err(ApiError::conflict(format!("volume {name} still has a standby copy: try again later")));
+        }
+        if self.nodes.swarm.view().node == Some(node.id) {
+            let volumes = Volumes { swarm: self.nodes.swarm.clone(), worker: self.worker.clone() };
+            return volumes.remove_node_volume(name, false).await;
+        }
+        if node.description.format_version < FormatVersion::V13 {
+            return Err(ApiError::not_implemented(format!(
+                "node {hostname} is too old to delete a volume for a manager: upgrade it, or run `shoal volume rm {name}` there"
+            )));
+        }
+        let removed = shoal_api::remove_volume_from_node(&PeerNode::new(&self.nodes.peers, &node), name).await;
+        removed.map_err(|error| ApiError::unavailable(error.to_string()))
     }
 }
 

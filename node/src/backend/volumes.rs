@@ -122,7 +122,7 @@ impl Volumes {
     }
 
     /// Removes a local volume or a plugin's.
-    async fn remove_node_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
+    pub(super) async fn remove_node_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
         let plugin = self.worker.volumes().find_plugin(name).await.map_err(volume_error)?;
         if plugin.is_none() {
             self.worker.volumes().inspect(name).map_err(volume_error)?;

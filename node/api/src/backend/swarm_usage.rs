@@ -24,6 +24,9 @@ pub trait SwarmUsageBackend: Send + Sync + 'static {
 
     /// Drops the records of a volume on a node, which may have been removed.
     async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError>;
+
+    /// Deletes a volume on a node, unless a container or a service uses it. It does not check the caller's rights.
+    async fn remove_volume_on(&self, name: &str, node: &str) -> Result<(), ApiError>;
 }
 
 /// Which tasks a sample lists.

@@ -220,7 +220,8 @@ endpoints! {
     POST   "/volumes/prune" Administer Swarm => usage::prune_volumes;
     GET    "/volumes/{name}" View Local => networks::inspect_volume;
     PUT    "/volumes/{name}" Administer Swarm => networks::update_volume;
-    DELETE "/volumes/{name}" Administer Swarm => networks::remove_volume;
+    DELETE "/volumes/{name}" Administer Node => networks::remove_volume;
+    DELETE "/shoal/stacks/{name}/volumes/{volume}" Deploy Stacks => swarm_volumes::remove_of_stack;
     GET    "/shoal/volumes" View Stacks => swarm_volumes::swarm_volumes;
     GET    "/shoal/node/volumes" Administer Node => swarm_volumes::node_volumes;
     GET    "/shoal/volume-records" View Stacks => swarm_volumes::list_records;

@@ -70,7 +70,7 @@ mod websocket;
 
 pub use endpoints::endpoint_table;
 pub use listen::{ListenAccess, ListenAddress, ListenError, Listener};
-pub use node_client::get_from_node;
+pub use node_client::{get_from_node, remove_volume_from_node};
 pub use peer_server::PeerServer;
 pub use serve::{serve, serve_with_idle_timeout};
 pub use tls::{ServerTls, TlsError, TlsFiles};

@@ -1,7 +1,7 @@
 //! Sends API requests to another node, each on its own connection.
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, Request, Response, header};
+use axum::http::{HeaderMap, HeaderValue, Method, Request, Response, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -18,11 +18,21 @@ use crate::{ApiError, Caller, NodeError, RemoteNode};
 /// # Errors
 /// Fails if the node is unreachable, refuses, or sends something else.
 pub async fn get_from_node<T: DeserializeOwned>(node: &dyn RemoteNode, path_and_query: &str) -> Result<T, NodeError> {
-    decode(node, &get_document(node, path_and_query).await?).map_err(unavailable)
+    decode(node, &exchange(node, Method::GET, path_and_query).await?).map_err(unavailable)
 }
 
-async fn get_document(node: &dyn RemoteNode, path_and_query: &str) -> Result<Bytes, NodeError> {
-    let request = Request::get(path_and_query).body(Body::empty());
+/// Deletes a volume of another node.
+///
+/// # Errors
+/// Fails if the node is unreachable or refuses.
+pub async fn remove_volume_from_node(node: &dyn RemoteNode, name: &str) -> Result<(), NodeError> {
+    // A plugin's volume can have any name.
+    let escaped: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    exchange(node, Method::DELETE, &format!("/volumes/{escaped}")).await.map(drop)
+}
+
+async fn exchange(node: &dyn RemoteNode, method: Method, path_and_query: &str) -> Result<Bytes, NodeError> {
+    let request = Request::builder().method(method).uri(path_and_query).body(Body::empty());
     let request = request.map_err(|error| unavailable(ApiError::from_source(&error)))?;
     let (head, body) = send(node, request).await.map_err(unavailable)?.into_parts();
     let document = read_whole(node, body).await.map_err(unavailable)?;

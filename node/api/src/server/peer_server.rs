@@ -20,7 +20,7 @@ use super::stdcopy::{FRAMED_HEADER, Framed};
 use crate::limits::FORWARDED_REQUEST_TIMEOUT;
 use crate::{Backend, Caller, UpgradedConnection};
 
-/// The part of the API that managers may use on this node: the containers of tasks, and the node's usage.
+/// The part of the API that managers may use on this node: the containers of tasks, the node's usage and its volumes.
 #[derive(Clone)]
 pub struct PeerServer {
     dispatcher: Dispatcher,

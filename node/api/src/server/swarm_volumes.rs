@@ -1,5 +1,6 @@
 //! Handlers for the volumes that the nodes list, the managers' records of them, and the two combined.
 
+use axum::http::StatusCode;
 use shoal_collections::{IndirectSort, SortedMap};
 use shoal_syntax::access::Right;
 
@@ -51,12 +52,49 @@ pub(super) async fn list_records(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn forget(app: &App, call: &Call) -> HandlerResult {
-    let name = call.object();
+    response::json(&app.backend.swarm_usage.forget_volume(call.object(), node_of_copy(call)?).await?)
+}
+
+/// Deletes one copy of a stack's volume. Only an administrator can delete one that is in no stack.
+pub(super) async fn remove_of_stack(app: &App, call: &Call) -> HandlerResult {
+    let stack = call.object();
+    let name = call.second_object();
+    let caller = Caller::current();
+    if !caller.rights.has(Right::Deploy, Some(stack)) {
+        let object = format!("stack {}", stack.escape_debug());
+        return Err(ApiError::forbidden(Right::Deploy.refusal(&caller.name, &object)));
+    }
+    let reference = node_of_copy(call)?;
+    let list = app.backend.swarm_usage.swarm_volumes(vec![reference.to_owned()], false).await?;
+    let node = list.nodes.into_iter().next().unwrap_or_default();
+    let Some(volume) = node.volumes.iter().find(|volume| volume.name == name) else {
+        return Err(if node.error.is_empty() {
+            ApiError::not_found(format!("node {} has no volume {name:?}", node.hostname))
+        } else {
+            ApiError::unavailable(format!("node {} did not list all of its volumes", node.hostname))
+        });
+    };
+    match volume.labels.get("com.docker.stack.namespace") {
+        Some(owner) if owner == stack => {}
+        Some(_) => return Err(ApiError::invalid_parameter(format!("volume {name:?} belongs to another stack"))),
+        None => caller.require(Right::Administer, &format!("volume {name:?}, which is in no stack"))?,
+    }
+    if let Some(container) = volume.containers.first() {
+        return Err(ApiError::conflict(format!(
+            "container {container} on node {} uses volume {name:?}",
+            node.hostname
+        )));
+    }
+    app.backend.swarm_usage.remove_volume_on(name, &node.node_id).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+fn node_of_copy(call: &Call) -> Result<&str, ApiError> {
     match call.params.text("node") {
         "" => {
             Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the copy's node"))
         }
-        node => response::json(&app.backend.swarm_usage.forget_volume(name, node).await?),
+        node => Ok(node),
     }
 }
 

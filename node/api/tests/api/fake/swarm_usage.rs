@@ -61,4 +61,9 @@ impl SwarmUsageBackend for Fake {
         self.record(format!("forget_volume({name}, {node})"));
         Ok(VolumeForgetResponse { notes: vec!["db.1 starts with an empty volume data".into()] })
     }
+
+    async fn remove_volume_on(&self, name: &str, node: &str) -> Result<(), ApiError> {
+        self.record(format!("remove_volume_on({name}, {node})"));
+        Ok(())
+    }
 }
