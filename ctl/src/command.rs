@@ -28,7 +28,7 @@ use crate::route::RouteCommand;
 use crate::secret_config::{ConfigCommand, SecretCommand};
 use crate::service::ServiceCommand;
 use crate::simulate::{SimulateArgs, simulate};
-use crate::stack::{DownArgs, StackCommand, UpArgs, down, up};
+use crate::stack::{ComposeArgs, DownArgs, StackCommand, UpArgs, down, up};
 use crate::swarm::SwarmCommand;
 use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text, dial_stdio};
 use crate::transport::select::ConnectionFlags;
@@ -53,8 +53,10 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Build a Compose project and release it as one unit
     Up(UpArgs),
-    /// Remove the stack of a Compose project, and keep its volumes
+    /// Remove the stack of a Compose project, and keep its volumes unless --volumes is given
     Down(DownArgs),
+    /// Manage the Compose project in this directory, across all nodes
+    Compose(Box<ComposeArgs>),
     /// Manage the swarm
     #[command(subcommand)]
     Swarm(SwarmCommand),
@@ -172,6 +174,11 @@ pub(crate) enum Command {
 
 impl Arguments {
     pub(crate) async fn run(self) -> Result<u8, Error> {
+        if let Command::Compose(args) = &self.command
+            && let Some(outcome) = args.run_offline()
+        {
+            return outcome;
+        }
         match self.command {
             // These commands need no daemon, so do not resolve an endpoint for them.
             Command::Simulate(args) => simulate(*args),
@@ -220,7 +227,7 @@ impl Command {
             Self::ContainerShortcut(ContainerShortcut::Run(_))
                 | Self::Service(ServiceCommand::Run(_))
                 | Self::Container(ContainerCommand::Shortcut(ContainerShortcut::Run(_)))
-        );
+        ) || matches!(&self, Self::Compose(args) if args.is_run());
         let outcome = match client {
             Ok(client) => match self.run_with(&client).await {
                 Err(error) => Err(client.explain_lost_connection(error).await),
@@ -235,6 +242,7 @@ impl Command {
         match self {
             Self::Up(args) => up(args, client).await,
             Self::Down(args) => down(args, client).await,
+            Self::Compose(args) => args.run(client).await,
             Self::Swarm(command) => command.run(client).await,
             Self::Node(command) => command.run(client).await,
             Self::Service(command) => command.run(client).await,

@@ -199,3 +199,9 @@ pub(crate) const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the counts of a canary are printed if the output is not a terminal.
 pub(crate) const EVIDENCE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a node lets a task without `stop_grace_period` take to exit.
+pub(crate) const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// How long `down --volumes` waits for nodes to remove the containers of ended tasks, and to retire standby copies.
+pub(crate) const VOLUME_RELEASE_WAIT: Duration = Duration::from_secs(20);

@@ -3,12 +3,15 @@
 
 mod allow;
 mod command;
+mod compose_command;
 mod deploy;
+mod down;
 mod files;
 mod history;
 mod images;
 mod list;
 mod load;
+mod managers;
 mod members;
 mod name;
 mod networks;
@@ -17,10 +20,15 @@ mod project;
 mod release;
 mod remove;
 mod request;
+mod select;
 mod state;
+mod up;
+mod wait;
 
 pub(crate) use command::StackCommand;
+pub(crate) use compose_command::ComposeArgs;
+pub(crate) use down::{DownArgs, down};
 pub(crate) use history::request_rollback;
 pub(crate) use load::{FileFlags, config};
-pub(crate) use project::{DownArgs, UpArgs, down, up};
 pub(crate) use release::revisions_path;
+pub(crate) use up::{UpArgs, up};

@@ -147,7 +147,7 @@ const DOCKER_CLI: &str = "use the Docker CLI, which works with shoald: set DOCKE
 /// Docker's commands that shoald serves but `shoal` does not have, by parent command.
 const DOCKER_ONLY: [(&str, &str); 5] = [
     ("shoal", "attach commit diff export history import port rename search top update"),
-    ("shoal", "bake buildx compose context manifest"),
+    ("shoal", "bake buildx context manifest"),
     ("container", "attach commit diff export port rename top update"),
     ("image", "history import"),
     ("builder", "bake du inspect ls"),

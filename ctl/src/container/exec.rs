@@ -21,35 +21,35 @@ pub(crate) struct ExecArgs {
 }
 
 /// The flags that `exec` shares with `service exec`.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct ExecFlags {
     /// Detached mode: run command in the background
     #[arg(short, long)]
-    detach: bool,
+    pub(crate) detach: bool,
     /// Override the key sequence for detaching a container
     #[arg(long, value_name = "string")]
-    detach_keys: Option<String>,
+    pub(crate) detach_keys: Option<String>,
     /// Set environment variables
     #[arg(short, long, value_name = "list", value_parser = variable)]
-    env: Vec<String>,
+    pub(crate) env: Vec<String>,
     /// Read in a file of environment variables
     #[arg(long, value_name = "list")]
-    env_file: Vec<PathBuf>,
+    pub(crate) env_file: Vec<PathBuf>,
     /// Keep STDIN open even if not attached
     #[arg(short, long)]
-    interactive: bool,
+    pub(crate) interactive: bool,
     /// Give extended privileges to the command
     #[arg(long)]
-    privileged: bool,
+    pub(crate) privileged: bool,
     /// Allocate a pseudo-TTY
     #[arg(short, long)]
-    tty: bool,
+    pub(crate) tty: bool,
     /// Username or UID (format: "<name|uid>[:<group|gid>]")
     #[arg(short, long, value_name = "string")]
-    user: Option<String>,
+    pub(crate) user: Option<String>,
     /// Working directory inside the container
     #[arg(short, long, value_name = "string")]
-    workdir: Option<String>,
+    pub(crate) workdir: Option<String>,
 }
 
 pub(super) async fn exec(args: ExecArgs, client: &Client) -> Result<u8, Error> {

@@ -7,7 +7,7 @@ use super::timestamp::unix_timestamp;
 use crate::error::FlagError;
 use crate::transport::call::Call;
 
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct LogFlags {
     /// Show extra details provided to logs
     #[arg(long)]

@@ -75,9 +75,15 @@ impl Row {
         self
     }
 
+    pub(crate) fn with_number(mut self, placeholder: &str, value: i64) -> Self {
+        self.0.insert(placeholder.to_owned(), value.into());
+        self
+    }
+
     fn text(&self, placeholder: &str) -> String {
         match self.0.get(placeholder) {
             Some(Value::Bool(flag)) => flag.to_string(),
+            Some(Value::Number(number)) => number.to_string(),
             value => value.and_then(Value::as_str).unwrap_or_default().to_owned(),
         }
     }

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use super::selector::Selection;
+use super::selector::{RunningTask, Selection};
 use crate::container::{CopyFlags, Transfer};
-use crate::error::Error;
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -25,6 +25,28 @@ pub(super) async fn copy(args: ServiceCopyArgs, client: &Client) -> Result<u8, E
     let transfer = Transfer::parse(&args.source, &args.destination, "SERVICE[.SLOT]")?;
     let selection = Selection::fetch(client, transfer.container).await?;
     let task = if transfer.is_upload { selection.only() } else { selection.best() }?;
-    let outcome = Transfer { container: &task.container, ..transfer }.run(&args.flags, client).await;
+    copy_with(client, &task, transfer, &args.flags).await
+}
+
+/// Like [`copy`], but an upload goes to every running task that the reference names, as in Compose.
+pub(crate) async fn copy_with_tasks(client: &Client, transfer: Transfer<'_>, flags: &CopyFlags) -> Result<u8, Error> {
+    let mut selection = Selection::fetch(client, transfer.container).await?;
+    let tasks = if transfer.is_upload { selection.each()? } else { vec![selection.best()?] };
+    if tasks.len() > 1 && transfer.local_path == "-" {
+        return Err(Error::usage("standard input can be copied to only one task", "add --index"));
+    }
+    for task in &tasks {
+        copy_with(client, task, transfer, flags).await?;
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+async fn copy_with(
+    client: &Client,
+    task: &RunningTask,
+    transfer: Transfer<'_>,
+    flags: &CopyFlags,
+) -> Result<u8, Error> {
+    let outcome = Transfer { container: &task.container, ..transfer }.run(flags, client).await;
     outcome.map_err(|error| task.explain_missing(error))
 }

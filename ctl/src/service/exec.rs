@@ -19,7 +19,16 @@ pub(crate) struct ServiceExecArgs {
 
 /// Runs the command and returns its exit code.
 pub(super) async fn exec(args: ServiceExecArgs, client: &Client) -> Result<u8, Error> {
-    let task = Selection::fetch(client, &args.task_and_command[0]).await?.best()?;
-    let outcome = args.flags.run(client, &task.container, &args.task_and_command[1..]).await;
+    exec_in_task(client, &args.task_and_command[0], &args.flags, &args.task_and_command[1..]).await
+}
+
+pub(crate) async fn exec_in_task(
+    client: &Client,
+    reference: &str,
+    flags: &ExecFlags,
+    command: &[String],
+) -> Result<u8, Error> {
+    let task = Selection::fetch(client, reference).await?.best()?;
+    let outcome = flags.run(client, &task.container, command).await;
     outcome.map_err(|error| task.explain_missing(error))
 }

@@ -3,7 +3,7 @@
 //! The daemon sends one line per frame, preceded by the node, service and task IDs as details.
 
 use clap::Args;
-use shoal_api::types::{Node, Task};
+use shoal_api::types::{Node, Service, Task};
 use shoal_collections::SortedMap;
 use time::OffsetDateTime;
 
@@ -35,6 +35,18 @@ pub(crate) struct LogsArgs {
     /// A service or task
     #[arg(value_name = "SERVICE|TASK")]
     target: String,
+}
+
+/// Prints a service's logs with short prefixes. Those of a TTY cannot have any.
+pub(crate) async fn print_logs(
+    client: &Client,
+    service: &Service,
+    log: LogFlags,
+    no_prefix: bool,
+) -> Result<u8, Error> {
+    let raw = no_prefix || service.spec.task_template.container_spec.as_ref().is_some_and(|container| container.tty);
+    let target = service.spec.name.clone();
+    logs(LogsArgs { log, no_resolve: false, no_task_ids: true, no_trunc: false, raw, target }, client).await
 }
 
 pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Error> {

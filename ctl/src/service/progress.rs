@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use shoal_api::types::{Service, ServiceMode, Task, TaskState, UpdateState};
+use shoal_api::types::{Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateState};
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::human::counted;
+use shoal_syntax::label;
 use shoal_syntax::reason::UpdateReason;
 
 use crate::error::daemon_text;
@@ -28,6 +29,8 @@ pub(crate) struct ServicePoll {
 pub(crate) enum Goal {
     /// Reach the spec that was sent.
     Update,
+    /// Like `Update`, without the monitor period.
+    Start,
     /// Return to the previous spec, so a completed rollback is a success.
     Rollback,
 }
@@ -130,7 +133,7 @@ impl Progress {
                 lines.insert(0, Line::new("update", message()))
             }
             Some(UpdateState::RollbackStarted) => lines.insert(0, Line::new("rollback", message())),
-            Some(UpdateState::RollbackCompleted) if self.goal == Goal::Update => {
+            Some(UpdateState::RollbackCompleted) if self.goal != Goal::Rollback => {
                 let had_canary = reason == Some(UpdateReason::CanaryFailed);
                 return (lines, Verdict::RolledBack { message: message(), had_canary });
             }
@@ -149,7 +152,8 @@ impl Progress {
             return (lines, Verdict::JobInterrupted { reason });
         }
         let converged = has_all && state != Some(UpdateState::RollbackStarted);
-        let settled = matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
+        let settled =
+            self.goal == Goal::Start || matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
         let verdict = match self.check_stable(now, converged, monitor(&poll.service), settled) {
             Ok(()) => Verdict::Converged,
             Err(verify) => {
@@ -336,6 +340,10 @@ pub(crate) fn is_by_node(mode: &ServiceMode) -> bool {
     mode.global.is_some() || mode.global_job.is_some()
 }
 
+pub(crate) fn is_stopped(spec: &ServiceSpec) -> bool {
+    label::boolean(&spec.labels, label::STOPPED) == Ok(Some(true))
+}
+
 fn is_job(service: &Service) -> bool {
     service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some()
 }
@@ -360,6 +368,7 @@ fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
     };
     let done = positions.values().filter(finished).count();
     let desired = match (&mode.replicated, &mode.replicated_job) {
+        _ if is_stopped(&poll.service.spec) => Some(0),
         (Some(replicated), _) => Some(replicated.replicas.unwrap_or(1)),
         (_, Some(job)) => Some(job.total_completions.unwrap_or(1)),
         // All tasks of a global service are created at once, so the existing ones give the desired count.

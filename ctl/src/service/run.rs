@@ -5,10 +5,11 @@
 
 use clap::Args;
 use shoal_api::types::{OneOffSpec, Task, TaskState, UpperIdResponse};
+use tokio::signal::ctrl_c;
 use tokio::time::sleep;
 
 use crate::container::{check_terminal, run_one_off};
-use crate::error::{Error, START};
+use crate::error::{EXIT_INTERRUPTED, Error, START};
 use crate::flags::pair::{variable, with_inherited_value};
 use crate::limits::POLL_INTERVAL;
 use crate::output::console::note;
@@ -50,16 +51,31 @@ pub(super) async fn run(args: ServiceRunArgs, client: &Client) -> Result<u8, Err
         open_stdin: interactive,
         ..OneOffSpec::default()
     };
+    run_task(client, &service, &spec).await
+}
+
+/// Runs a one-off task in the foreground, and returns its exit code.
+pub(crate) async fn run_task(client: &Client, service: &str, spec: &OneOffSpec) -> Result<u8, Error> {
+    let OneOffSpec { tty, open_stdin: interactive, .. } = *spec;
     let response = client
         .post(format!("/shoal/services/{service}/run"), ACTION)
-        .json(&spec)
+        .json(spec)
         .response()
         .await
         .map_err(Error::or_unsupported)?;
     let mut lease = JsonStream::new(response.into_body(), ACTION);
     let closed = || Error::Body { action: ACTION, source: "the daemon closed the connection".into() };
     let job = lease.next::<UpperIdResponse>().await?.ok_or_else(closed)?.id;
-    let outcome = async { run_one_off(client, &job, &container(client, &job).await?, tty, interactive).await }.await;
+    // An earlier wait may have replaced the default action of Ctrl-C.
+    let found = tokio::select! {
+        found = container(client, &job) => found.map(Some),
+        _ = ctrl_c() => Ok(None),
+    };
+    let outcome = match found {
+        Ok(Some(container)) => run_one_off(client, &job, &container, tty, interactive).await,
+        Ok(None) => Ok(EXIT_INTERRUPTED),
+        Err(error) => Err(error),
+    };
     // The daemon would do this too, but only after this process has exited.
     drop(client.delete(format!("/services/{job}"), ACTION).done().await);
     outcome

@@ -99,6 +99,19 @@ impl Selection {
         ))
     }
 
+    /// Returns the best task of each slot that the reference names. Fails if one of them does not run.
+    pub(super) fn each(&mut self) -> Result<Vec<RunningTask>, Error> {
+        let mut tasks = vec![self.best()?];
+        for slot in self.slots(self.named().filter(|task| is_wanted(task))) {
+            self.suffix = Some(slot);
+            let task = self.best()?;
+            if task != tasks[0] {
+                tasks.push(task);
+            }
+        }
+        Ok(tasks)
+    }
+
     /// Returns whether a task that was selected earlier still runs, is meant to, and has a ready node.
     pub(super) fn is_available(&self, earlier: &RunningTask) -> bool {
         let is_earlier = |task: &&Task| container(task) == Some(earlier.container.as_str());

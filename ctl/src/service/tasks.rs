@@ -128,7 +128,7 @@ impl Names {
 
 /// Returns a task's slot, or its node in a global service. Job slots start at 0, which is also the slot of global
 /// tasks, so only the mode distinguishes them.
-pub(super) fn slot_or_node(task: &Task, mode: Option<&ServiceMode>) -> String {
+pub(crate) fn slot_or_node(task: &Task, mode: Option<&ServiceMode>) -> String {
     // The mode of a removed service is unknown.
     let by_node = mode.map_or(task.slot == 0 && task.job_iteration.is_none(), is_by_node);
     if by_node { task.node_id.clone() } else { task.slot.to_string() }

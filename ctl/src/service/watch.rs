@@ -28,6 +28,11 @@ pub(crate) async fn watch_without_progress(client: &Client, service: &str, quiet
     Watch { hinted: quiet, reports_canary: !quiet, ..Watch::new(client, service, true, Goal::Update)? }.finish().await
 }
 
+/// Waits, without progress lines, until a service's tasks run. It does not verify that they are stable.
+pub(crate) async fn watch_start(client: &Client, service: &str) -> Result<u8, Error> {
+    Watch { hinted: false, reports_canary: true, ..Watch::new(client, service, true, Goal::Start)? }.finish().await
+}
+
 struct Watch<'a> {
     client: &'a Client,
     service: &'a str,

@@ -12,8 +12,9 @@ use super::load::FileFlags;
 use super::members::StackObjects;
 use super::name::name;
 use super::release::{self, ReleaseFlags, revisions_path};
+use super::select::{self, Names};
 use super::state::State;
-use super::{one_by_one, request};
+use super::{one_by_one, request, wait};
 use crate::compose::{Dialect, Stack};
 use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use crate::follow::Follow;
@@ -40,15 +41,23 @@ pub(crate) struct DeployArgs {
     stack: String,
 }
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(super) struct DeployFlags {
     /// Prune services that are no longer referenced
     #[arg(long, alias = "remove-orphans")]
-    prune: bool,
+    pub(super) prune: bool,
     #[command(flatten)]
-    images: ImageFlags,
+    pub(super) images: ImageFlags,
     #[command(flatten)]
-    release: ReleaseFlags,
+    pub(super) release: ReleaseFlags,
+    /// For a project: the services to release. The others are neither changed nor pruned.
+    #[arg(skip)]
+    pub(super) selected: Option<Names>,
+    /// Also wait for the selected services that the release does not change.
+    #[arg(skip)]
+    pub(super) awaits_unchanged: bool,
+    #[arg(skip)]
+    pub(super) wait_timeout: Option<u32>,
 }
 
 pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Error> {
@@ -62,11 +71,15 @@ impl DeployFlags {
         let flags = &self.release;
         let options = flags.options(client, is_atomic).await?;
         let known = StackObjects::fetch(client, &stack.name).await?;
-        let mut request = request::prepare(client, stack, &known).await?;
+        let mut part = self.selected.as_ref().map_or_else(|| stack.clone(), |names| select::part(stack, names));
+        select::drop_absent_dependencies(&mut part, stack, &known);
+        let mut request = request::prepare(client, &part, &known).await?;
+        request.services.retain(|service| !request.keep.contains(&service.spec.name));
         request.prune = self.prune;
         request.options = options;
         let state = State::plan(client, stack, &known).await?;
-        let built = images::build(client, stack, flags.dry_run, flags.wait.quiet).await?;
+        let mut built = images::build(client, &part, flags.dry_run, flags.wait.quiet).await?;
+        self.images.pin_present(client, &part, &known, &mut built).await?;
         let volumes = self.images.pin(client, &mut request, &known, built, state.needs_image_volumes()).await?;
         state.apply(client, &mut request, &volumes, flags.wait.quiet).await?;
         let call = client.post(revisions_path(&stack.name), "release the stack").json(&request);
@@ -79,7 +92,8 @@ impl DeployFlags {
             }
             let revision = admitted?;
             state.report(&revision, flags.wait.quiet);
-            return flags.follow(client, revision).await;
+            wait::within(self.wait_timeout, &stack.name, self.follow(client, revision)).await?;
+            return Ok(EXIT_SUCCESS);
         }
         let names: Vec<String> = request.services.iter().map(|service| service.spec.name.clone()).collect();
         let revision = match admitted {
@@ -100,6 +114,17 @@ impl DeployFlags {
             flags.with_timeout(&stack.name, converge(client, revision, names, flags.wait.quiet)).await?;
         }
         Ok(EXIT_SUCCESS)
+    }
+
+    async fn follow(&self, client: &Client, revision: Revision) -> Result<(), Error> {
+        let stack = revision.stack.clone();
+        self.release.follow(client, revision).await?;
+        match &self.selected {
+            Some(names) if self.awaits_unchanged && !self.release.dry_run => {
+                wait::until_running(client, &stack, names).await
+            }
+            _ => Ok(()),
+        }
     }
 }
 

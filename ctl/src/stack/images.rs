@@ -13,7 +13,7 @@ use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
 use super::request::{read_data, with_values};
-use crate::compose::{Build, IMAGE_LABEL, Stack};
+use crate::compose::{Build, IMAGE_LABEL, Stack, StackService};
 use crate::error::Error;
 use crate::image::build_for_stack;
 use crate::input;
@@ -23,8 +23,12 @@ use crate::output::screen::{Line, Screen};
 use crate::service::{RegistryFlags, look_up_image, with_tag};
 use crate::transport::{Client, registry_auth};
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(super) struct ImageFlags {
+    /// When to ask registries: "always", the default; only for "missing" images, which are neither deployed nor on the
+    /// manager; or "never"
+    #[arg(long, value_name = "string", conflicts_with = "resolve_image")]
+    pull: Option<Pull>,
     /// Query the registry to resolve image digest and supported platforms ("always", "changed", "never")
     #[arg(long, value_name = "string", default_value = "always")]
     resolve_image: Resolve,
@@ -34,11 +38,19 @@ pub(super) struct ImageFlags {
 }
 
 /// When to query registries for an image's current digest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Resolve {
+    #[default]
     Always,
     /// Only if the image name has changed since the last deploy.
     Changed,
+    Never,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Pull {
+    Always,
+    Missing,
     Never,
 }
 
@@ -63,6 +75,15 @@ impl Pin {
             image: image(spec).to_owned(),
             platforms: spec.task_template.placement.clone().unwrap_or_default().platforms,
             volumes: None,
+        }
+    }
+
+    /// Pins an image that the manager has.
+    fn local(name: &str, digest: &str, found: &ImageInspect) -> Self {
+        Self {
+            image: format!("{name}@{digest}"),
+            platforms: vec![Platform { architecture: found.architecture.clone(), os: found.os.clone() }],
+            volumes: Some(found.config.volumes.iter().flat_map(|paths| paths.keys().cloned()).collect()),
         }
     }
 }
@@ -129,9 +150,60 @@ impl ImageFlags {
         }
         Ok(image_volumes)
     }
+
+    /// Adds the images that `--pull missing` or `--pull never` decide without a registry.
+    pub(super) async fn pin_present(
+        &self,
+        client: &Client,
+        stack: &Stack,
+        known: &StackObjects,
+        pins: &mut Pins,
+    ) -> Result<(), Error> {
+        let Some(policy @ (Pull::Missing | Pull::Never)) = self.pull else { return Ok(()) };
+        for StackService { spec, pre_start, .. } in &stack.services {
+            let deployed = known.service(&spec.name).map(|service| &service.spec);
+            let deployed = deployed.filter(|deployed| deployed.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL));
+            let steps = pre_start.iter().filter(|step| !step.image.is_empty()).map(|step| (step.image.as_str(), None));
+            for (name, deployed) in steps.chain([(image(spec), deployed)]) {
+                let name = with_tag(name);
+                if !pins.contains_key(&name)
+                    && let Some(pin) = present(client, &name, deployed, policy).await?
+                {
+                    pins.insert(name, pin);
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
-fn image(spec: &ServiceSpec) -> &str {
+/// Returns the image that the manager has or that the service runs, or `None` if the registry decides.
+async fn present(
+    client: &Client,
+    name: &str,
+    deployed: Option<&ServiceSpec>,
+    policy: Pull,
+) -> Result<Option<Pin>, Error> {
+    let found = match client.get(format!("/images/{name}/json"), "inspect the image").fetch::<ImageInspect>().await {
+        Err(Error::Api { status: 404, .. }) => None,
+        found => Some(found?),
+    };
+    let digest = found.iter().flat_map(|found| &found.repo_digests).find_map(|digest| digest.split_once('@'));
+    match (&found, digest, deployed) {
+        (Some(_), _, _) if name.contains('@') => Ok(None),
+        (Some(found), None, _) => Ok(Some(Pin::local(name, &found.id, found))),
+        // The manager's copy of a registry's image may be older than the service's.
+        (_, _, Some(spec)) => Ok(Some(Pin::of(spec))),
+        (Some(found), Some((_, digest)), None) => Ok(Some(Pin::local(name, digest, found))),
+        (None, _, None) if policy == Pull::Missing => Ok(None),
+        (None, _, None) => Err(Error::usage(
+            format!("the manager has no image {name}, and it must never be pulled"),
+            "run `shoal compose pull`, load the image, or add --pull always",
+        )),
+    }
+}
+
+pub(super) fn image(spec: &ServiceSpec) -> &str {
     spec.task_template.container_spec.as_ref().map_or("", |container| container.image.as_str())
 }
 
@@ -258,9 +330,5 @@ async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>
     }
     let id = built?;
     let found: ImageInspect = client.get(format!("/images/{id}/json"), "inspect the image").fetch().await?;
-    let platforms = vec![Platform { architecture: found.architecture, os: found.os }];
-    let volumes: Vec<String> = found.config.volumes.unwrap_or_default().into_keys().collect();
-    let pin =
-        |name| Pin { image: format!("{name}@{id}"), platforms: platforms.clone(), volumes: Some(volumes.clone()) };
-    Ok(job.names.iter().map(|name| (name.clone(), pin(name))).collect())
+    Ok(job.names.iter().map(|name| (name.clone(), Pin::local(name, &id, &found))).collect())
 }

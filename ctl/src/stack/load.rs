@@ -22,6 +22,11 @@ pub(crate) struct FileFlags {
     /// Also use the services of this profile, or "*" for all
     #[arg(long, value_name = "list")]
     pub(super) profile: Vec<String>,
+    #[arg(skip)]
+    pub(super) project_directory: Option<PathBuf>,
+    /// The services that the command names, whose profiles are active.
+    #[arg(skip)]
+    pub(super) services: Vec<String>,
 }
 
 #[derive(Args, Debug)]
@@ -57,7 +62,7 @@ impl FileFlags {
         Ok(self.read(name, dialect, builds)?.1)
     }
 
-    fn read(&self, name: &str, dialect: Dialect, builds: bool) -> Result<(Value, Stack), Error> {
+    pub(super) fn read(&self, name: &str, dialect: Dialect, builds: bool) -> Result<(Value, Stack), Error> {
         let directory = self.directory()?;
         let mut reader = Reader::new(dialect);
         let mut variables = reader.variables(&self.env_file, &environment())?;
@@ -65,10 +70,11 @@ impl FileFlags {
             variables.insert("COMPOSE_PROJECT_NAME".to_owned(), name.to_owned());
         }
         let mut document = reader.merged(&self.compose_file, &directory, Some(&variables))?;
-        let profiles = match variables.get("COMPOSE_PROFILES") {
+        let mut profiles: Vec<String> = match variables.get("COMPOSE_PROFILES") {
             Some(list) if self.profile.is_empty() => list.split(',').map(|name| name.trim().to_owned()).collect(),
             _ => self.profile.clone(),
         };
+        profiles.extend(self.services.iter().flat_map(|key| compose::texts(&document["services"][key]["profiles"])));
         if dialect == Dialect::Project {
             compose::take(&mut document, "name");
         }
@@ -89,6 +95,7 @@ impl FileFlags {
     /// Returns the base for relative paths: the first file's directory, or the current directory for standard input.
     pub(super) fn directory(&self) -> Result<PathBuf, Error> {
         let directory = self.compose_file.first().ok_or(FlagError::NoComposeFile)?.parent().unwrap_or(Path::new(""));
+        let directory = self.project_directory.as_deref().unwrap_or(directory);
         std::path::absolute(directory.join(".")).map_err(|source| Error::ReadFile { path: directory.into(), source })
     }
 

@@ -56,6 +56,11 @@ async fn labelled<T: DeserializeOwned>(
     client.get(path, action).filters(&stack_filters(stack)).fetch().await
 }
 
+/// Returns a stack's services, with their numbers of tasks.
+pub(super) async fn stack_services(client: &Client, stack: &str) -> Result<Vec<Service>, Error> {
+    client.get("/services", "list the services").query("status", "true").filters(&stack_filters(stack)).fetch().await
+}
+
 /// Returns the filters that select a stack's objects.
 pub(super) fn stack_filters(stack: &str) -> Filters {
     Filters::from([("label".to_owned(), SortedMap::from([(format!("{STACK_LABEL}={stack}"), true)]))])

@@ -20,7 +20,7 @@ const KEEP_SECRETS_VERSION: u32 = 12;
 /// The same for `KeepFailed` and `Recreate`.
 const COMPOSE_OPTIONS_VERSION: u32 = 13;
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(super) struct ReleaseFlags {
     /// Show what would change, and change nothing
     #[arg(long)]
@@ -42,6 +42,9 @@ pub(super) struct ReleaseFlags {
     /// The services whose tasks are replaced even if they are unchanged. Only for an atomic release.
     #[arg(skip)]
     pub(super) recreate: Vec<String>,
+    /// Stop watching once the services are ready. The managers still watch for failures.
+    #[arg(skip)]
+    pub(super) until_ready: bool,
 }
 
 pub(crate) fn revisions_path(stack: &str) -> String {
@@ -120,14 +123,20 @@ impl ReleaseFlags {
             return Ok(EXIT_SUCCESS);
         }
         match self.watch(client, revision, screen).await? {
-            ended if ended.state == RevisionState::Succeeded => Ok(EXIT_SUCCESS),
+            ended if ended.state == RevisionState::Succeeded || self.is_ready_enough(&ended) => Ok(EXIT_SUCCESS),
             ended => Err(failure(client, &ended).await),
         }
     }
 
+    /// Services are pruned only after the monitoring period.
+    fn is_ready_enough(&self, revision: &Revision) -> bool {
+        let prunes = revision.services.iter().any(|service| service.action == "remove");
+        self.until_ready && revision.state == RevisionState::Monitoring && revision.failure.is_none() && !prunes
+    }
+
     async fn watch(&self, client: &Client, mut revision: Revision, screen: Screen) -> Result<Revision, Error> {
         let mut follow = Follow::new(Operation::Release { stack: revision.stack.clone() }, screen)?;
-        while revision.state.is_active() {
+        while revision.state.is_active() && !self.is_ready_enough(&revision) {
             follow.pause().await?;
             revision = follow.fetch(|| refresh(client, &revision)).await?;
             let is_reverted = revision.state == RevisionState::Reverted || is_partly_reverted(&revision);
@@ -144,7 +153,9 @@ impl ReleaseFlags {
                 };
                 follow.screen.show(&Line::new(&service.name, status))?;
             }
-            let state = if revision.state == RevisionState::Monitoring {
+            let state = if self.is_ready_enough(&revision) {
+                format!("ready; the managers watch for failures for {}", self.monitor())
+            } else if revision.state == RevisionState::Monitoring {
                 format!("watching for failures for {}", self.monitor())
             } else {
                 state_name(revision.state)

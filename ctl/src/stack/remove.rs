@@ -1,15 +1,13 @@
 //! `shoal stack rm`, and the part of it that `deploy --prune` needs.
 
 use clap::Args;
-use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
-use shoal_syntax::human::counted;
-use tokio::time::sleep;
+use shoal_api::types::Service;
 
 use super::members::{StackObjects, stack_filters};
 use super::name::name;
 use super::release::revisions_path;
+use super::wait::until_stopped;
 use crate::error::{EXIT_SUCCESS, Error};
-use crate::limits::POLL_INTERVAL;
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
@@ -18,6 +16,9 @@ pub(crate) struct RemoveArgs {
     /// Do not wait for stack removal
     #[arg(short, long)]
     pub(super) detach: bool,
+    /// The seconds after which the tasks are killed.
+    #[arg(skip)]
+    pub(super) timeout: Option<u32>,
     /// Names of stacks
     #[arg(required = true, value_name = "STACK", value_parser = name)]
     pub(super) stacks: Vec<String>,
@@ -38,7 +39,7 @@ pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Erro
         }
         remove_members(client, &members, &mut failures).await?;
         if !args.detach {
-            wait_for_tasks(client, stack).await?;
+            until_stopped(client, &stack_filters(stack), args.timeout).await?;
         }
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
@@ -69,25 +70,4 @@ pub(super) async fn remove_services<'a>(
         failures.extend(removed.err().filter(|error| !matches!(error, Error::Api { status: 404, .. })));
     }
     Ok(())
-}
-
-/// Waits for the stack's tasks, which outlive their service until their containers stop. Tasks on a down or
-/// disconnected node are skipped, because they stop only when it returns.
-async fn wait_for_tasks(client: &Client, stack: &str) -> Result<(), Error> {
-    let mut announced = false;
-    loop {
-        let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
-        let is_away = |node: &Node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
-        let is_down = |id: &str| nodes.iter().any(|node| node.id == id && is_away(node));
-        let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&stack_filters(stack)).fetch().await?;
-        let is_stopping = |task: &&Task| task.status.state <= TaskState::Running && !is_down(&task.node_id);
-        let stopping = tasks.iter().filter(is_stopping).count();
-        if stopping == 0 {
-            return Ok(());
-        }
-        if !std::mem::replace(&mut announced, true) {
-            note(&format!("Waiting for {} to stop; press Ctrl-C to stop waiting", counted(stopping, "task")));
-        }
-        sleep(POLL_INTERVAL).await;
-    }
 }

@@ -130,7 +130,7 @@ fn a_replacement_hides_the_task_that_it_replaces() {
 #[test]
 fn global_service_desires_as_many_tasks_as_it_has() {
     let service = || Service {
-        spec: shoal_api::types::ServiceSpec {
+        spec: ServiceSpec {
             mode: ServiceMode { global: Some(Empty {}), ..ServiceMode::default() },
             ..Default::default()
         },

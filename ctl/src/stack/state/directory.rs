@@ -54,6 +54,8 @@ impl Directory {
     }
 }
 
+const DIGEST_BYTES: usize = 5;
+
 /// Returns `PREFIX`, the end of the path for people to read, and a digest that tells similar paths apart.
 pub(super) fn name_for(prefix: &str, path: &str, kind: &str) -> String {
     const READABLE_LENGTH: usize = 20;
@@ -61,7 +63,13 @@ pub(super) fn name_for(prefix: &str, path: &str, kind: &str) -> String {
     let words = if words.is_empty() { "project".to_owned() } else { words.join("-") };
     let readable = words[words.len().saturating_sub(READABLE_LENGTH)..].trim_start_matches('-');
     let digest = Sha256::digest(format!("{prefix}\0{path}\0{kind}"));
-    format!("{prefix}{readable}-{}", hex::encode(&digest[..5]))
+    format!("{prefix}{readable}-{}", hex::encode(&digest[..DIGEST_BYTES]))
+}
+
+/// Returns whether a name has the form that [`name_for`] gives.
+pub(in crate::stack) fn is_generated_name(name: &str) -> bool {
+    let Some((_, digest)) = name.rsplit_once('-') else { return false };
+    digest.len() == 2 * DIGEST_BYTES && digest.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 /// Removes `.` and `..` from an absolute path without reading the disk, as Compose does.

@@ -1,0 +1,144 @@
+//! `shoal compose logs`, `exec` and `cp`, which reach the tasks of services on any node.
+
+use clap::Args;
+use futures_util::{StreamExt, stream};
+
+use super::deployed::Deployed;
+use crate::container::{CopyFlags, ExecFlags, Transfer};
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use crate::flags::LogFlags;
+use crate::flags::pair::variable;
+use crate::output::console::{is_terminal, note};
+use crate::service::{copy_with_tasks, exec_in_task, print_logs};
+use crate::stack::project::ProjectFlags;
+use crate::terminal::stdin_is_terminal;
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(super) struct LogsArgs {
+    #[command(flatten)]
+    log: LogFlags,
+    /// Print no colors; this is the default
+    #[arg(long = "no-color")]
+    _no_color: bool,
+    /// Do not print each line's task
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+/// The flags that `exec` shares with `run`.
+#[derive(Args, Debug)]
+pub(super) struct ProcessFlags {
+    /// Set environment variables
+    #[arg(short, long, value_name = "list", value_parser = variable)]
+    pub(super) env: Vec<String>,
+    /// Pass STDIN to the command (default true)
+    #[arg(short, long)]
+    interactive: Option<bool>,
+    /// Allocate no pseudo-TTY (default: one if STDIN and STDOUT are terminals)
+    #[arg(short = 'T', long, alias = "no-TTY")]
+    no_tty: bool,
+    /// Allocate a pseudo-TTY
+    #[arg(short, long, hide = true, conflicts_with = "no_tty")]
+    tty: Option<bool>,
+    /// Username or UID (format: "NAME|UID[:GROUP|GID]")
+    #[arg(short, long, value_name = "string")]
+    pub(super) user: Option<String>,
+    /// Working directory inside the container
+    #[arg(short, long, value_name = "string")]
+    pub(super) workdir: Option<String>,
+}
+
+impl ProcessFlags {
+    pub(super) fn is_interactive(&self) -> bool {
+        self.interactive.unwrap_or(true)
+    }
+
+    pub(super) fn has_tty(&self) -> bool {
+        self.tty.unwrap_or(!self.no_tty && stdin_is_terminal() && is_terminal())
+    }
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ExecArgs {
+    #[command(flatten)]
+    process: ProcessFlags,
+    /// Run the command in the background
+    #[arg(short, long)]
+    detach: bool,
+    /// The replica's slot, or its node in a global service (default: the first that runs)
+    #[arg(long, value_name = "int")]
+    index: Option<String>,
+    /// Give extended privileges to the command
+    #[arg(long)]
+    privileged: bool,
+    /// A service; then the command and its arguments
+    #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"])]
+    service_and_command: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct CopyArgs {
+    #[command(flatten)]
+    flags: CopyFlags,
+    /// The replica's slot, or its node in a global service (default: from the first that runs, and to all)
+    #[arg(long, value_name = "int")]
+    index: Option<String>,
+    /// SERVICE:PATH, a local path, or - for a tar archive on STDIN
+    #[arg(value_name = "SOURCE")]
+    source: String,
+    /// SERVICE:PATH, a local path, or - for a tar archive on STDOUT
+    #[arg(value_name = "DESTINATION")]
+    destination: String,
+}
+
+/// Prints the services one after another, unless it follows them. One that fails does not stop the others.
+pub(super) async fn logs(args: LogsArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let mut services = Deployed::fetch(client, project, &args.services).await?.selected();
+    if args.services.is_empty() {
+        services.retain(|service| service.spec.task_template.log_driver.as_ref().is_none_or(|it| it.name != "none"));
+    }
+    let at_once = if args.log.follow { services.len().max(1) } else { 1 };
+    let streams = services.iter().map(|service| print_logs(client, service, args.log.clone(), args.no_log_prefix));
+    let mut outcomes = stream::iter(streams).buffer_unordered(at_once);
+    let mut code = EXIT_SUCCESS;
+    while let Some(outcome) = outcomes.next().await {
+        if let Err(error @ Error::Api { .. }) = &outcome {
+            note(error.report().trim_end());
+            code = EXIT_FAILED;
+        } else {
+            outcome?;
+        }
+    }
+    Ok(code)
+}
+
+pub(super) async fn exec(args: ExecArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let ExecArgs { process, detach, index, privileged, service_and_command: words } = args;
+    let flags = ExecFlags {
+        detach,
+        privileged,
+        interactive: process.is_interactive(),
+        tty: process.has_tty(),
+        env: process.env,
+        user: process.user,
+        workdir: process.workdir,
+        ..ExecFlags::default()
+    };
+    exec_in_task(client, &reference(client, project, &words[0], index).await?, &flags, &words[1..]).await
+}
+
+pub(super) async fn copy(args: CopyArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let transfer = Transfer::parse(&args.source, &args.destination, "SERVICE")?;
+    let reference = reference(client, project, transfer.container, args.index).await?;
+    copy_with_tasks(client, Transfer { container: &reference, ..transfer }, &args.flags).await
+}
+
+/// Returns the form in which the commands of services name a task.
+async fn reference(client: &Client, project: &ProjectFlags, key: &str, index: Option<String>) -> Result<String, Error> {
+    let deployed = Deployed::fetch(client, project, &[key.to_owned()]).await?.require()?;
+    Ok(deployed.names.into_iter().chain(index).collect::<Vec<_>>().join("."))
+}

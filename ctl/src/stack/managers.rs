@@ -1,0 +1,15 @@
+//! Checks whether the managers have what `shoal compose` needs. Older ones would ignore its labels and fields.
+
+use shoal_api::types::Node;
+
+use crate::error::Error;
+use crate::transport::Client;
+
+/// The format version of `shoal.stopped`, `KeepFailed` and a one-off task's `Command`.
+const COMPOSE_VERSION: u32 = 13;
+
+pub(super) async fn managers_are_current(client: &Client) -> Result<bool, Error> {
+    let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
+    let mut managers = nodes.iter().filter(|node| node.manager_status.is_some());
+    Ok(managers.all(|node| node.description.engine.format_version >= COMPOSE_VERSION))
+}
