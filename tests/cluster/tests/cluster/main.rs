@@ -17,6 +17,7 @@ mod buildx;
 mod canaries;
 mod cleanup;
 mod cluster_volumes;
+mod compose_commands;
 mod container_environment;
 mod container_fields;
 mod container_files;
