@@ -7,7 +7,7 @@ use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, ControlReply, ControlRequest, HOME, Id, Mount, MountKind, Release, ReleasePolicy, ReleaseTarget,
-    RevisionId, RevisionState, RevisionView, ServiceSpec, StackSpecs, TaskId, TaskState,
+    RevisionId, RevisionState, RevisionView, ServiceSpec, StackSpecs, TaskId, TaskState, Timestamp,
 };
 
 use super::swarm::{Swarm, mount};
@@ -17,7 +17,8 @@ use crate::network::HostId;
 /// What the tasks have written to host paths. The swarm itself models volumes.
 #[derive(Debug, Default)]
 pub(super) struct SharedData {
-    paths: SortedMap<String, HostId>,
+    /// Each with its host and the time of its first write.
+    paths: SortedMap<String, (HostId, Timestamp)>,
     seen: SortedSet<TaskId>,
 }
 
@@ -44,17 +45,15 @@ impl SharedData {
 
     fn use_path(&mut self, swarm: &Swarm, host: HostId, task: TaskId, mount: &Mount) {
         let MountKind::Bind { source, .. } = &mount.kind else { return };
-        for (path, place) in &self.paths {
+        let created_at = swarm.tables().and_then(|tables| tables.task(task)).map(|task| task.meta.created_at);
+        for (path, (place, since)) in &self.paths {
             let overlaps = Path::new(path).starts_with(source) || Path::new(source).starts_with(path);
-            assert!(
-                !overlaps || *place == host,
-                "{}: {host:?} runs without {path} of {place:?}: {:?}",
-                swarm.case,
-                swarm.tables().and_then(|tables| tables.task(task)).map(|it| (&it.service_name, it.meta, &it.status))
-            );
+            // A reader may have been placed before any service wrote there, and be about to leave the group.
+            let needs_it = overlaps && (!mount.read_only || created_at > Some(*since));
+            assert!(!needs_it || *place == host, "{}: {task} on {host:?} runs without {path} of {place:?}", swarm.case);
         }
         if !mount.read_only && source.starts_with("/srv") {
-            self.paths.insert(source.clone(), host);
+            self.paths.entry(source.clone()).or_insert((host, swarm.world.now()));
         }
     }
 }
