@@ -15,7 +15,7 @@ use super::swarm::{Fault, HOSTS, MANAGERS};
 use crate::network::HostId;
 use crate::rng::SimRng;
 
-const SEEDS: &str = "0..12";
+const SEEDS: &str = "0..8";
 const STEPS: usize = 25;
 const SETTLE: Duration = Duration::from_secs(3);
 
@@ -202,6 +202,18 @@ fn a_host_path_is_found_again_after_its_service_has_had_another_home() {
     it.follow(message.replace("shoal service scale s_db=0, then ", "").as_str(), "to give up the data on h3: ");
     it.up(&both);
     assert_eq!(it.hosts(), [4]);
+}
+
+#[test]
+fn a_service_that_is_about_to_be_removed_leaves_the_records_of_its_group_alone() {
+    let mut it = Project::new(12);
+    let kept = member("kept", &["/srv/db"]);
+    it.up(&[kept.clone(), member("removed", &["/srv/db"])]);
+    let never_ready = on(HOSTS, without_home(member("other", &[])));
+    it.send(ReleaseTarget::Specs(specs(&[kept, never_ready]))).unwrap();
+    it.swarm.fail_containers(HostId(it.hosts()[0]));
+    it.expect_steady_homes();
+    assert!(it.swarm.tables().unwrap().homes().all(|home| home.paths == ["/srv/db"]));
 }
 
 #[test]

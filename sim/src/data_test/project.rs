@@ -154,6 +154,15 @@ impl Project {
         self.swarm.run_for(Duration::from_secs(1));
     }
 
+    /// Checks that the records of homes have stopped changing.
+    pub(super) fn expect_steady_homes(&mut self) {
+        let homes = |swarm: &Swarm| Vec::from_iter(swarm.tables().unwrap().homes().cloned());
+        self.swarm.run_for(Duration::from_millis(200));
+        let before = homes(&self.swarm);
+        self.swarm.run_for(Duration::from_millis(200));
+        assert_eq!(homes(&self.swarm), before, "{}", self.swarm.case);
+    }
+
     /// Returns the hosts on which the leader knows tasks to be running.
     pub(super) fn hosts(&self) -> Vec<usize> {
         let tasks = self.swarm.tables().unwrap().tasks();

@@ -152,13 +152,16 @@ impl<'a> Group<'a> {
         let with_paths = self.members.iter().filter(|spec| data_paths(&spec.task).next().is_some());
         let stacks: SortedSet<&str> = with_paths.map(|spec| spec.stack().unwrap_or_default()).collect();
         for home in stacks.into_iter().flat_map(|stack| tables.stack_homes(stack)) {
-            let spec = tables.service_named(&home.service).map(|service| &service.spec);
-            let may_still_write = spec.is_some_and(|spec| !spec.has_home() || is_pruned(tables, spec));
-            if !may_still_write && !self.contains(&home.service) {
-                let mut home = Home::clone(home);
-                home.retain_paths(&is_other);
-                homes.push(home);
+            if self.contains(&home.service) {
+                continue;
             }
+            // A writer outside the group, such as one that is about to be removed, would record its paths again.
+            let stored = tables.service_named(&home.service).map(|service| &service.spec);
+            let spec = awaited_spec(tables, Some(&home.stack), &home.service).or(stored);
+            let writes = |path: &str| spec.is_some_and(|spec| data_paths(&spec.task).any(|own| own == path));
+            let mut home = Home::clone(home);
+            home.retain_paths(&|node, path| is_other(node, path) || writes(path));
+            homes.push(home);
         }
         homes.retain(|home| {
             let known = tables.home_of(&home.service);
