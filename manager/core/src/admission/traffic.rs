@@ -45,11 +45,14 @@ fn deadline_problem(spec: &ServiceSpec) -> Option<String> {
 /// Returns why no second version can run beside this one.
 fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
     let is_per_slot = |kind: &MountKind| matches!(kind, MountKind::Volume { source, .. } | MountKind::Bind { source, .. } if source.contains(".Task.Slot"));
+    // `shoal up` names an image's volumes unasked, which must not keep a service from getting its first canary.
+    let mut task = spec.task.clone();
+    task.container.mounts.retain(|mount| !mount.replaces_anonymous());
     if spec.is_at_most_one() {
         Some("is at-most-one, and a canary would be a second task")
-    } else if local_mounts(&spec.task).any(|mount| mount.is_writable) || is_requested(&spec.labels) {
+    } else if local_mounts(&task).any(|mount| mount.is_writable) || is_requested(&spec.labels) {
         Some("has a writable local volume or other data on its node, which a canary would share or lack")
-    } else if spec.task.container.mounts.iter().any(|mount| is_per_slot(&mount.kind)) {
+    } else if task.container.mounts.iter().any(|mount| is_per_slot(&mount.kind)) {
         Some("has a volume per slot, and a canary runs in a new slot")
     } else {
         None
@@ -83,4 +86,24 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
         refuse(format!("would lose its name on the network {}", network.target));
     }
     problems.into_result()
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{Mount, VolumeOptions};
+    use shoal_syntax::label::ANONYMOUS;
+
+    use super::*;
+
+    #[test]
+    fn a_volume_that_stands_for_an_anonymous_one_allows_a_canary() {
+        for value in ["true", "false"] {
+            let labels = [(ANONYMOUS.to_owned(), value.to_owned())].into();
+            let options = VolumeOptions { labels, ..VolumeOptions::default() };
+            let volume = MountKind::Volume { source: "cache-{{.Task.Slot}}".to_owned(), options };
+            let mut stable = ServiceSpec::default();
+            stable.task.container.mounts.push(Mount::new(volume, "/cache"));
+            assert_eq!(check_beside_stable(&stable, &ServiceSpec::default()).is_ok(), value == "true");
+        }
+    }
 }
