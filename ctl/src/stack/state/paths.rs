@@ -275,7 +275,7 @@ impl Decider<'_> {
         if !self.is_here(path, place, bind) {
             return Ok(self.bind(place, bind.node.clone(), BindReason::Kept));
         }
-        if bind.node.is_some() && bind.path.starts_with(place) && self.facts.disk.find(path) == Found::Nothing {
+        if bind.path.starts_with(place) && self.facts.disk.find(path) == Found::Nothing {
             return Err(vanished(path));
         }
         self.new_bind(path)
@@ -296,15 +296,16 @@ impl Decider<'_> {
     /// Finds the volume that was filled from the path or from a directory above it.
     fn held_volume(&self, path: &Path) -> Option<Storage> {
         let Facts { directory, held, disk, .. } = self.facts;
-        let mut roots = [(path, true)].into_iter().chain(path.ancestors().map(|root| (root, false)));
+        let is_file_here = |path| matches!(disk.find(path), Found::TextFile | Found::OtherFile);
+        // A file that was missing at first was taken for a directory, which cannot stand for it.
+        let directories = path.ancestors().skip(is_file_here(path).into());
+        let mut roots = [(path, true)].into_iter().chain(directories.map(|root| (root, false)));
         roots.find_map(|(root, is_file)| {
             let name = directory.volume_name(root, is_file);
             // A record does not prove that the node has created the volume, so it may still need its files.
-            let is_same_kind = || matches!(disk.find(root), Found::TextFile | Found::OtherFile) == is_file;
-            let is_mounted = self.uses.iter().any(|it| it.path == root);
             let fills = held.volumes.get(&name)?.is_none()
-                && is_mounted
-                && is_same_kind()
+                && self.uses.iter().any(|it| it.path == root)
+                && is_file_here(root) == is_file
                 && disk.obstacle(root, &[]).is_none();
             Some(Storage::Volume { name, root: root.into(), is_file, fills })
         })
@@ -336,8 +337,8 @@ impl Decider<'_> {
 
 fn vanished(path: &Path) -> Error {
     Error::usage(
-        format!("{} held data of this stack on this node, but no longer exists", path.display()),
-        "mount its disk or put it back; to start without the data, create it again, empty",
+        format!("the stack keeps data in {}, but this node does not have that path", path.display()),
+        "mount its disk or put it back; to start without the data, create it empty",
     )
 }
 

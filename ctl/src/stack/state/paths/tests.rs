@@ -134,8 +134,11 @@ fn a_directory_that_was_moved_is_followed_and_one_that_vanished_is_refused() {
     assert_eq!(on(Some("a")).with_binds("a", &["/q/empty"]).decide("empty"), "Kept a:/q/empty");
     for (source, mount) in [("/p/shop/new", "new"), ("/srv/db", "/srv/db")] {
         let refusal = on(Some("a")).with_binds("a", &[source]).decide(mount);
-        assert_eq!(refusal, format!("{source} held data of this stack on this node, but no longer exists"));
+        assert_eq!(refusal, format!("the stack keeps data in {source}, but this node does not have that path"));
     }
+    let mut unplaced = on(Some("b")).with_binds("a", &["/p/shop/new"]);
+    unplaced.held.binds[0].node = None;
+    assert!(unplaced.decide("new").starts_with("the stack keeps data in"));
     assert_eq!(on(Some("b")).with_binds("a", &["/srv/db"]).decide("/srv/db"), "");
 }
 
@@ -146,6 +149,7 @@ fn a_volume_stays_a_volume_unless_the_path_is_now_only_read() {
         for (path, is_file) in [("/p/shop/data", false), ("/p/shop/gone.db", true), ("/p/shop/big", false)] {
             case.held.volumes.insert(directory().volume_name(Path::new(path), is_file), None);
         }
+        case.held.volumes.insert(directory().volume_name(Path::new("/p/shop/app.conf"), false), None);
         case.held.copies.insert(directory().copy_name(Path::new("/p/shop/app.conf"), true));
         assert_eq!(
             case.decide("app.conf big data/db gone.db"),
