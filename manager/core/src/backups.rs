@@ -8,6 +8,7 @@ pub(crate) mod assignments;
 pub(crate) mod controller;
 pub(crate) mod credentials;
 mod draft;
+mod group;
 pub(crate) mod requests;
 pub(crate) mod risk;
 mod schedule;

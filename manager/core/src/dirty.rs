@@ -86,6 +86,9 @@ impl Dirty {
             }
             Change::Move(object) => {
                 self.services.extend(object.id(|it| it.subject.slot()).flatten().map(|(service, _)| service));
+                for member in object.before.iter().chain(&object.after).take(1).flat_map(|it| it.subject.members()) {
+                    self.mark_named(member, tables);
+                }
                 self.volume_nodes.extend(object.id(|it| [it.source, it.target]).into_iter().flatten());
                 (self.moves, self.schedule) = (true, true);
             }

@@ -292,7 +292,8 @@ impl Dispatcher {
             versions.into_iter().flatten().flat_map(|service| assignments::networks_of(tables, service)).collect();
         let [before, after] = versions.map(|service| {
             let route = service.and_then(|service| Some((service.spec.labels.get(ROUTE)?, update_state(service))));
-            (service.is_some_and(assignments::needs_task_samples), route)
+            // A service with a home shares the standby copy of its group.
+            (service.is_some_and(assignments::needs_task_samples), route, service.is_some_and(|it| it.spec.has_home()))
         });
         if before != after {
             for (task, node) in tables.service_tasks(id).filter_map(|task| Some((task.id, task.node?))) {

@@ -25,6 +25,7 @@ use shoal_proto::model::{
 
 use crate::limits::{DISTRIBUTION_WORK_PER_CALL, IMAGE_PLATFORMS_MAX, IMAGE_REPORTS_WAIT, LOSSES_MAX};
 use crate::store::Tables;
+use crate::volumes::slot_set::members;
 use crate::{Answer, Change, ObjectKey, Output, SessionId};
 use reachability::Reachability;
 use records::{Image, NodeImages, Nodes, Request, RequestState};
@@ -119,7 +120,10 @@ impl Distribution {
                 self.stale_tasks.extend(nodes.filter(has_requests));
             }
             Change::Protection(record) => {
-                if let Some(service) = record.id(|record| pending.service_named(&record.service)).flatten() {
+                let Some(name) = record.id(|record| record.service.clone()) else { return };
+                for service in
+                    members(pending, &name).iter().chain([&name]).filter_map(|name| pending.service_named(name))
+                {
                     self.next_pass.images.extend(pinned_images([&service.spec].into_iter()).into_keys());
                 }
             }

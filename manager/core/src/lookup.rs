@@ -110,7 +110,9 @@ pub(crate) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
     let is_named = |object: &&Arc<Move>| match &object.subject {
         MoveSubject::Container { name, .. } => name == reference,
         MoveSubject::Task { service_name, slot, .. } => {
-            service_name == reference || format!("{service_name}.{slot}") == reference
+            service_name == reference
+                || format!("{service_name}.{slot}") == reference
+                || object.subject.has_member(reference)
         }
     };
     match tables.moves().filter(is_named).max_by_key(|object| object.meta.created_at) {
@@ -140,7 +142,7 @@ fn ambiguous(kind: &str, reference: &str, count: usize) -> ControlError {
     ControlError::new(ControlErrorKind::Ambiguous, truncate_middle(text))
 }
 
-/// Resolves a service with one slot, or a task, to its slot.
+/// Resolves a service with one slot, or a task, to its slot. Any slot of a service with a home stands for its group.
 pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service>, u64), ControlError> {
     let service = match find_service(tables, reference) {
         Ok(service) => service,
@@ -159,7 +161,10 @@ pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a 
     };
     let mut slots = tables.service_tasks(service.id).filter(|task| is_live(task)).map(|task| task.slot);
     let first = slots.next().unwrap_or(1);
-    if matches!(service.spec.mode, ServiceMode::Replicated { .. }) && slots.any(|slot| slot != first) {
+    if matches!(service.spec.mode, ServiceMode::Replicated { .. })
+        && !service.spec.has_home()
+        && slots.any(|slot| slot != first)
+    {
         let name = &service.spec.name;
         let text = format!("service {name} has several replicas: name one, such as {name}.{first}");
         return Err(ControlError::new(ControlErrorKind::Invalid, text));

@@ -20,6 +20,7 @@ use crate::names::truncate_middle;
 use crate::releases::{job_spec, only_scales_or_restarts, preview_release};
 use crate::rotation::rollback_spec;
 use crate::store::Tables;
+use crate::volumes::groups::Group;
 
 static OF_TASKS: LazyLock<Rights> = LazyLock::new(|| Rights::of(UserRole::Viewer, WHOLE_SWARM));
 
@@ -340,10 +341,20 @@ impl Check<'_> {
             .allowed(&release.stack, |list| specs.iter().for_each(|spec| list.service(spec)))
     }
 
-    /// Checks access to a service's data. To replace or move the data, a user must be able to deploy the service,
-    /// and to enter its tasks, which may still run an earlier spec.
+    /// Checks access to a service's data. What changes it acts on the service's whole group.
     fn data(&self, right: Right, service: Option<&Service>) -> Checked {
         let Some(service) = service else { return self.swarm(Right::Administer) };
+        self.own_data(right, service)?;
+        let name = service.spec.labels.get(ONE_OFF_OF).unwrap_or(&service.spec.name);
+        match Group::of(self.tables, name) {
+            Some(group) if right != Right::View => group.services().try_for_each(|member| self.own_data(right, member)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Checks access to one service's data. To replace or move the data, a user must be able to deploy the service,
+    /// and to enter its tasks, which may still run an earlier spec.
+    fn own_data(&self, right: Right, service: &Service) -> Checked {
         self.service(right, service)?;
         if right != Right::Deploy {
             return Ok(());

@@ -570,3 +570,30 @@ fn a_deployer_can_roll_back_past_a_removed_secret_only_with_one_that_it_may_use(
         }
     }
 }
+
+#[test]
+fn a_deployer_cannot_move_or_restore_a_group_with_a_service_of_another_stack() {
+    let mut swarm = Swarm::new();
+    let member = web(|spec| {
+        volume(spec, "shop_data", "", "");
+        spec.labels.insert(HOME.to_owned(), "true".to_owned());
+    });
+    swarm.apply(swarm.update(member.clone(), Rollback::No)).unwrap();
+    let allowed = |swarm: &Swarm| {
+        let reference = || "shop_web".to_owned();
+        let restore = ProtectionRequest::Restore { at: None, node: None };
+        let requests = [
+            ControlRequest::CreateMove {
+                subject: MoveRequest::Task { reference: reference() },
+                target: "h".to_owned(),
+            },
+            ControlRequest::Protect { reference: reference(), request: restore },
+        ];
+        requests.map(|request| swarm.check("deployer", request).is_some())
+    };
+    assert_eq!(allowed(&swarm), [true; 2]);
+    let mut other = ServiceSpec { name: "bank_db".to_owned(), ..member };
+    other.labels.extend(in_stack("bank"));
+    swarm.apply(ControlRequest::CreateService { spec: Box::new(other) }).unwrap();
+    assert_eq!(allowed(&swarm), [false; 2]);
+}

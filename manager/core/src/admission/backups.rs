@@ -7,7 +7,7 @@ use shoal_proto::model::{
     ControlError, FAILOVER_AFTER, Labels, MountKind, Node, SecretOrConfig, Service, ServiceMode, ServiceSpec,
     WAIT_FOR_VOLUMES, WaitForVolumes,
 };
-use shoal_syntax::label::{BACKUP_TO, SNAPSHOT_BINDS, SNAPSHOT_SKIP, STANDBY};
+use shoal_syntax::label::{BACKUP_TO, HOME, SNAPSHOT_BINDS, SNAPSHOT_SKIP, STANDBY};
 
 use super::Problems;
 use crate::backups::credentials;
@@ -27,12 +27,25 @@ pub(super) fn check_protection(
 ) {
     let stored_labels = existing.map(|service| &service.spec.labels);
     let Some(settings) = check_labels(tables, stored_labels, &spec.labels, problems) else { return };
+    if !is_requested(&spec.labels) {
+        // Another member of its group may make the snapshots.
+        if !settings.binds.is_empty() || !settings.skipped.is_empty() {
+            problems.add_if(!spec.has_home(), || {
+                format!(
+                    "labels {SNAPSHOT_BINDS} and {SNAPSHOT_SKIP} need {BACKUP_TO}, {STANDBY} or {HOME}=true: add one"
+                )
+            });
+            check_mounts(spec, &settings, SNAPSHOT_BINDS, problems);
+        }
+        return;
+    }
     let label = if settings.standby.is_some() { STANDBY } else { BACKUP_TO };
     let ServiceMode::Replicated { replicas } = spec.mode else {
         return problems.add(format!("label {label} applies only to replicated services: remove it"));
     };
     let other_slots = tables.protections().filter(|record| record.service != spec.name).count() as u64;
-    problems.add_if(other_slots.saturating_add(replicas) > PROTECTED_SLOTS_MAX, || {
+    let own_slots = if spec.has_home() { 1 } else { replicas };
+    problems.add_if(other_slots.saturating_add(own_slots) > PROTECTED_SLOTS_MAX, || {
         format!("label {label}: at most {PROTECTED_SLOTS_MAX} replicas in a swarm can have backups or a standby copy")
     });
     check_mounts(spec, &settings, label, problems);
@@ -99,7 +112,7 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
              directory in it"
         ));
     }
-    problems.add_if(written.is_empty() && settings.binds.is_empty(), || {
+    problems.add_if(written.is_empty() && settings.binds.is_empty() && !spec.has_home(), || {
         format!("label {label}: the service writes to no named local volume: mount one, or list bind mounts in {SNAPSHOT_BINDS}")
     });
     problems.add_if(sources.len() > SNAPSHOT_TREES_MAX, || {
@@ -108,7 +121,7 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
 }
 
 /// Checks the labels of a service or the swarm, and the secret that they name. Returns their settings, if they are
-/// valid and ask for backups or a standby copy.
+/// valid.
 fn check_labels(
     tables: &Tables,
     stored: Option<&Labels>,
@@ -131,7 +144,7 @@ fn check_labels(
             problems.add(problem);
         }
     }
-    is_requested(labels).then_some(settings)
+    Some(settings)
 }
 
 /// Checks the labels that ask for backups of the swarm's own state.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use shoal_collections::SortedMap;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Confinement, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository,
-    SnapshotOptions, Tree,
+    DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository, SnapshotOptions,
+    Tree,
 };
 use shoal_syntax::label::{BACKUP_SECRET, BACKUP_TO};
 
@@ -25,7 +25,9 @@ pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> SortedMap<DataJobId, A
 fn assignment(tables: &Tables, record: &Protection, job: &DataJob) -> DataJobAssignment {
     let slot = ProtectedSlot::new(tables, record);
     let allowed_tasks = slot.tasks_for_commands(job.node);
-    let ProtectedSlot { settings, labels, .. } = slot;
+    let confinement = slot.confinement();
+    let allows_missing = slot.slots.is_group() && matches!(job.work, DataWork::Restore { .. });
+    let settings = slot.settings;
     let mut commands = Vec::new();
     if matches!(job.work, DataWork::Backup { .. }) {
         commands.extend(settings.backup.and_then(|backup| backup.command));
@@ -42,9 +44,9 @@ fn assignment(tables: &Tables, record: &Protection, job: &DataJob) -> DataJobAss
     }
     DataJobAssignment {
         job: job.clone(),
-        confinement: labels.and_then(Confinement::from_labels),
+        confinement,
         identities: expected_identities(tables, record, job),
-        allows_missing: false,
+        allows_missing,
         subject: record.subject(),
         snapshot: SnapshotOptions {
             commands,

@@ -21,7 +21,7 @@ use crate::random::Random;
 use crate::reconcile::{execute, execute_all};
 use crate::store::{Change, PendingState, Tables};
 use crate::versions::in_use;
-use crate::volumes::protected::check_node;
+use crate::volumes::protected::{ProtectedSlot, check_node, has_tree};
 
 /// The leader's memory about backups and standby copies.
 #[derive(Debug, Default)]
@@ -44,7 +44,9 @@ impl Controller {
             Change::Protection(update) => return self.due.extend(update.id(|record| record.id)),
             _ => None,
         };
-        if labels.is_some_and(is_requested) {
+        // A change of one member may leave the copies of its group to another.
+        let was_member = matches!(change, Change::Service(update) if update.before.as_ref().is_some_and(|before| before.spec.has_home()));
+        if was_member || labels.is_some_and(is_requested) {
             self.is_complete = false;
         }
     }
@@ -121,9 +123,12 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
     }
     let replicated = tables.services().filter(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
     for service in replicated.filter(|service| is_requested(&service.spec.labels)) {
-        let of_tasks = tables.service_tasks(service.id).filter(|task| is_live(task)).map(|task| task.slot);
-        // The first slot can be restored before it has a task.
-        slots.extend(of_tasks.chain([1]).map(|slot| (service.spec.name.clone(), slot)));
+        // The first slot can be restored before it has a task. In a group, its record is for all slots.
+        slots.insert((service.spec.name.clone(), 1));
+        if !service.spec.has_home() {
+            let live = tables.service_tasks(service.id).filter(|task| is_live(task));
+            slots.extend(live.map(|task| (service.spec.name.clone(), task.slot)));
+        }
     }
     slots.retain(|(service, slot)| tables.protection_of(service, *slot).is_none());
     for (service, slot) in slots {
@@ -146,7 +151,9 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
             jobs: Vec::new(),
             outcomes: SortedMap::new(),
         };
-        execute(pending, random, Step::SetProtection(Box::new(record)));
+        if ProtectedSlot::new(pending.tables(), &record).is_needed_by_group(&record) != Some(false) {
+            execute(pending, random, Step::SetProtection(Box::new(record)));
+        }
     }
     true
 }
@@ -154,7 +161,7 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
 fn is_obsolete(draft: &Draft<'_>) -> bool {
     let Draft { record, slot, .. } = draft;
     let exists = record.slot <= 1 || record.home.is_some() || slot.has_live_task();
-    let is_wanted = exists && slot.labels.is_some_and(is_requested);
+    let is_wanted = slot.is_needed_by_group(record).unwrap_or(exists && slot.labels.is_some_and(is_requested));
     // The record keeps the task waiting for a node that was lost while it had copies.
     let is_awaited = record.lost_at.is_some() && slot.service.is_some();
     let is_busy = !record.jobs.is_empty() || record.switch.is_some();
@@ -231,7 +238,12 @@ fn issue_jobs(draft: &mut Draft<'_>) {
 /// follow a decision one at a time, and no later job while it has trees to rename.
 fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
     let on_same_node = || earlier.iter().filter(|other| other.node == job.node);
-    if on_same_node().any(|other| other.work.renames_trees()) {
+    // Another record of the group may have switched before.
+    let has_same_tree = |other: &DataJob| other.trees.iter().any(|tree| has_tree(&job.trees, tree.name()));
+    let mut of_others = draft.tables.node_data_jobs(job.node).filter(|(other, _)| other.id != draft.record.id);
+    let awaits_other =
+        !follows_decision(job) && of_others.any(|(_, other)| other.work.renames_trees() && has_same_tree(other));
+    if awaits_other || on_same_node().any(|other| other.work.renames_trees()) {
         true
     } else if job.work.locks_repository() {
         earlier.iter().any(|other| other.work.locks_repository()) || is_repository_busy(draft, &job.work)

@@ -32,15 +32,24 @@ impl<'a> Draft<'a> {
     /// Starts from the stored record, with its home brought up to date. Returns `None` if there is no such record.
     pub(super) fn new(pending: &'a PendingState, random: &'a mut Random, id: ProtectionId) -> Option<Self> {
         let tables = pending.tables();
-        let record = Protection::clone(tables.protection(id)?);
+        Some(Self::of(tables, pending.now(), random, tables.protection(id)?))
+    }
+
+    /// Begins the change of another record, which goes into the same log entry.
+    pub(super) fn other(&mut self, record: &Protection) -> Draft<'_> {
+        Draft::of(self.tables, self.now, self.random, record)
+    }
+
+    fn of(tables: &'a Tables, now: Timestamp, random: &'a mut Random, record: &Protection) -> Self {
+        let record = record.clone();
         let slot = ProtectedSlot::new(tables, &record);
         let home = slot.home(&record);
-        let mut draft = Self { tables, slot, now: pending.now(), record, steps: Vec::new(), random };
+        let mut draft = Self { tables, slot, now, record, steps: Vec::new(), random };
         if draft.record.home != home {
             draft.set_home(home);
         }
         draft.record.lost_at = lost_at(tables, &draft.record, draft.now);
-        Some(draft)
+        draft
     }
 
     /// Returns the steps that store the record and what goes with it. They must be in one log entry.
@@ -62,6 +71,11 @@ impl<'a> Draft<'a> {
         let home = self.record.home.ok_or("no task has created its data yet")?;
         if let Some(switch) = &self.record.switch {
             return Err(format!("a {} is in progress", switch.activity()));
+        }
+        self.slot.check_no_other_switch(&self.record)?;
+        self.slot.check_trees()?;
+        if self.slot.slots.is_group() && self.slot.trees_on(home).is_empty() {
+            return Err("no task has created its data yet".to_owned());
         }
         if self.slot.move_phase() >= Some(MovePhase::Stopping) {
             return Err("its volumes are being moved".to_owned());

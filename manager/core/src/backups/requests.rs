@@ -13,11 +13,11 @@ use super::draft::Draft;
 use super::{schedule, standby, switch, view};
 use crate::limits::DATA_JOBS_MAX;
 use crate::lookup::{find_node, find_service, split_slot};
-use crate::names::truncate_middle;
+use crate::names::{name_list, truncate_middle};
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
-use crate::volumes::protected::ProtectedSlot;
+use crate::volumes::protected::{ProtectedSlot, protections_of};
 
 /// Describes the records that `SERVICE[.SLOT]` names, or all records. An empty reference names the swarm's own state.
 pub(crate) fn list(
@@ -34,7 +34,7 @@ pub(crate) fn list(
 }
 
 /// Returns the records that a reference names. A service stands for its slots that have a task, or for all of them if
-/// none has.
+/// none has. In a group, a slot without a record stands for the group's.
 fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protection>>, ControlError> {
     let missing = |text: String| ControlError::new(ControlErrorKind::NotFound, truncate_middle(text));
     if reference.is_empty() {
@@ -42,8 +42,22 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protectio
         return Ok(vec![tables.protection_of("", 0).ok_or_else(|| missing(text.to_owned()))?]);
     }
     let (name, slot) = split_slot(reference);
-    let name = &find_service(tables, name)?.spec.name;
-    let all: Vec<_> = tables.service_protections(name).collect();
+    let spec = &find_service(tables, name)?.spec;
+    let name = &spec.name;
+    let mut all: Vec<_> = tables.service_protections(name).collect();
+    if spec.has_home() {
+        let own = tables.protection_of(name, slot.unwrap_or(1)).or_else(|| tables.protection_of(name, 1));
+        all = own.map_or_else(|| protections_of(tables, name, 1), |own| vec![own]);
+        all.retain(|record| record.slot == 1 || own.is_some());
+        if all.len() == 1 {
+            return Ok(all);
+        }
+        if !all.is_empty() {
+            let others = name_list(all.iter().map(|record| record.service.clone()).collect());
+            let text = format!("several services make copies of the group of {name}: name one of {others}");
+            return Err(ControlError::new(ControlErrorKind::Invalid, text));
+        }
+    }
     if all.is_empty() {
         return Err(missing(format!(
             "service {name} has no backups and no standby copy: set the label {BACKUP_TO} or {STANDBY}"
@@ -105,6 +119,20 @@ fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), Strin
         && let Some(switch) = &draft.record.switch
     {
         return Err(format!("a {} is in progress: wait for it, or use shoal backup cancel", switch.activity()));
+    }
+    let can_serve = |record: &Protection| match request {
+        ProtectionRequest::Failover { .. } => record.standby.is_some(),
+        ProtectionRequest::Cancel => {
+            record.switch.is_some() || record.job(Activity::Backup).is_some() || record.job(Activity::Verify).is_some()
+        }
+        ProtectionRequest::Backup | ProtectionRequest::Verify | ProtectionRequest::Restore { .. } => {
+            record.repository.is_some()
+        }
+    };
+    if !can_serve(&draft.record)
+        && let Some(other) = draft.slot.other_records(&draft.record).into_iter().find(|other| can_serve(other))
+    {
+        return Err(format!("{} does that for its group: name that service", other.service));
     }
     match request {
         ProtectionRequest::Backup => {

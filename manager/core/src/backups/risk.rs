@@ -6,7 +6,7 @@ use shoal_proto::model::{Activity, NodeId, Protection, RecoveryPoint, Timestamp,
 use super::slot::users_of;
 use crate::names::{node_name, utc};
 use crate::store::Tables;
-use crate::volumes::protected::{has_tree, is_up};
+use crate::volumes::protected::{has_tree, is_up, protections_of};
 
 /// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
 pub(crate) fn recovery(
@@ -17,8 +17,8 @@ pub(crate) fn recovery(
     let covers = |point: &RecoveryPoint| has_tree(&point.trees, &volume.name);
     let sharing = tables.copy_records(volume.node, &volume.name).filter(|other| other.is_current);
     let mut copies = Vec::new();
-    for user in sharing.filter_map(|other| other.user.as_ref()) {
-        let Some(record) = tables.protection_of(&user.service_name, user.slot) else { continue };
+    let users = sharing.filter_map(|other| other.user.as_ref());
+    for record in users.flat_map(|user| protections_of(tables, &user.service_name, user.slot)) {
         if let Some(standby) = &record.standby
             && covers(&standby.point)
             && !lost.contains(&standby.copy.node)

@@ -1,6 +1,5 @@
 //! Which tasks use the data of a slot, and whether its nodes can be given jobs.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
@@ -14,7 +13,7 @@ use crate::names::display_name;
 use crate::predicates::is_live;
 use crate::store::Tables;
 use crate::store::mounts::{local_mounts, volume_name};
-use crate::volumes::protected::{ProtectedSlot, check_node, has_tree, is_up};
+use crate::volumes::protected::{ProtectedSlot, check_node, has_path, has_tree, is_up, protections_of};
 use crate::volumes::{advice, records};
 
 impl<'a> ProtectedSlot<'a> {
@@ -29,13 +28,16 @@ impl<'a> ProtectedSlot<'a> {
         self.check_complete(record)
     }
 
-    /// Returns the tasks that may be writing to the trees on a node, including those of other slots.
-    pub(super) fn writers_on(&self, node: NodeId) -> Vec<&'a Arc<Task>> {
-        let trees = self.trees();
+    /// Returns the tasks that may be writing to the trees on a node, including those of other slots, and all of a group.
+    pub(super) fn writers_on(&self, record: &Protection, node: NodeId) -> Vec<&'a Arc<Task>> {
+        let mut trees = self.trees();
+        // The copy may have the volumes of a service that has left the group since.
+        trees.extend(record.standby.iter().flat_map(|standby| &standby.point.trees).cloned());
+        let is_member = |task: &Task| self.slots.is_group() && self.slots.has_task(task);
         let may_run = |task: &Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
         self.tables
             .node_tasks(node)
-            .filter(|task| may_run(task) && mounts(self.tables, task, &trees, Access::Write))
+            .filter(|task| may_run(task) && (is_member(task) || mounts(self.tables, task, &trees, Access::Write)))
             .collect()
     }
 
@@ -47,9 +49,10 @@ impl<'a> ProtectedSlot<'a> {
         if is_confined && node.description.format_version < FormatVersion::V10 {
             return Err(format!("node {} is too old for a deployer's service: upgrade it", display_name(node)));
         }
-        if let Some(service) = self.service {
+        if is_confined {
             // During a canary, the next task may have the earlier spec too.
-            for task in self.active_tasks_on(id).chain(&self.next) {
+            for task in self.active_tasks_on(id).chain(&self.slots.next) {
+                let Some(service) = self.tables.service(task.service) else { continue };
                 check_labels_reach(self.tables, service, task)?;
             }
         }
@@ -64,7 +67,8 @@ impl<'a> ProtectedSlot<'a> {
     /// Returns the tasks on a node in which a deployer's commands may run, or `None` if they are an administrator's.
     pub(super) fn tasks_for_commands(&self, node: NodeId) -> Option<Vec<TaskId>> {
         let service = self.service.filter(|service| service.spec.labels.contains_key(CONFINED))?;
-        let allowed = self.active_tasks_on(node).filter(|task| check_labels_reach(self.tables, service, task).is_ok());
+        let own = self.active_tasks_on(node).filter(|task| task.service == service.id);
+        let allowed = own.filter(|task| check_labels_reach(self.tables, service, task).is_ok());
         Some(allowed.map(|task| task.id).collect())
     }
 
@@ -75,8 +79,7 @@ impl<'a> ProtectedSlot<'a> {
             let user = records::user_name(self.tables, taken);
             return Err(format!("{user} has its own volume {} on {}", taken.name, display_name(node)));
         }
-        let is_other =
-            |task: &Task| self.next.as_ref().is_some_and(|next| (next.service, next.slot) != (task.service, task.slot));
+        let is_other = |task: &Task| self.service.is_some() && !self.slots.has_task(task);
         let mut others = self.tables.node_tasks(node.id).filter(|task| is_live(task) && is_other(task));
         match others.find(|task| uses(self.tables, task, trees)) {
             Some(task) => Err(format!("task {} uses the same directory on {}", task.name(), display_name(node))),
@@ -86,7 +89,7 @@ impl<'a> ProtectedSlot<'a> {
 
     /// Returns the phase of the move that has yet to decide where the data is.
     pub(super) fn move_phase(&self) -> Option<MovePhase> {
-        let phase = self.tables.move_holding(self.next.as_ref()?)?.phase;
+        let phase = self.tables.move_holding(self.next()?)?.phase;
         if phase.is_outcome() { None } else { Some(phase) }
     }
 }
@@ -108,7 +111,7 @@ fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool 
     let binds_a_tree = |mount: &Mount| {
         let MountKind::Bind { source, .. } = &mount.kind else { return false };
         let source = volume_name(task, &NodeDescription::default(), source);
-        trees.iter().any(|tree| matches!(tree, Tree::Directory { path, .. } if Path::new(&source).starts_with(path)))
+        has_path(trees.iter(), &source)
     };
     local_mounts(&task.spec)
         .any(|mount| counts(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)))
@@ -123,9 +126,9 @@ pub(crate) fn is_withheld(tables: &Tables, task: &Task) -> bool {
         && tables.node_data_jobs(node).any(|(_, job)| job.work.renames_trees() && uses(tables, task, &job.trees))
 }
 
-/// Returns whether the task's slot has a standby copy, complete or not.
+/// Returns whether the task's slot or its group has a standby copy, complete or not.
 pub(crate) fn has_standby(tables: &Tables, task: &Task) -> bool {
-    tables.protection_of(&task.service_name, task.slot).is_some_and(|record| record.copies().next().is_some())
+    protections_of(tables, &task.service_name, task.slot).iter().any(|record| record.copies().next().is_some())
 }
 
 /// Returns the records of the slots that use a repository.

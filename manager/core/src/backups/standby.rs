@@ -13,9 +13,8 @@ use shoal_proto::model::{
 use super::draft::Draft;
 use crate::constraint::satisfies_all;
 use crate::limits::{DATA_JOBS_MAX, PROTECTION_RETRY_MAX, STANDBY_PATIENCE};
-use crate::names::display_name;
 use crate::predicates::is_live;
-use crate::reconcile::scheduler::{label_value, rejection};
+use crate::reconcile::scheduler::{check_room, label_value};
 use crate::volumes::protected::{ProtectedSlot, check_node, is_up};
 
 /// The node labels that define failure domains, after those of the service's placement preferences. Widest first.
@@ -140,7 +139,7 @@ fn can_stay(draft: &Draft<'_>, copy: StagedCopy, home: NodeId, best: &Node) -> b
     let Some(node) = draft.tables.node(copy.node) else { return false };
     let is_lost = !is_up(draft.tables, node.id) && draft.now >= node.status.since + STANDBY_PATIENCE;
     let is_drained = node.spec.availability == Availability::Drain;
-    let is_allowed = slot.next.as_ref().is_none_or(|next| satisfies_all(&next.spec.placement.constraints, node));
+    let is_allowed = slot.slots.next.iter().all(|next| satisfies_all(&next.spec.placement.constraints, node));
     let is_far_enough = shared_domains(slot, home, node) <= shared_domains(slot, home, best);
     !is_lost && !is_drained && is_allowed && is_far_enough && slot.check_names_free(node, &slot.trees()).is_ok()
 }
@@ -167,18 +166,15 @@ pub(super) fn best_node<'a>(slot: &ProtectedSlot<'a>, home: NodeId) -> Result<&'
     suitable.into_iter().min_by_key(rank).ok_or(obstacle)
 }
 
-/// Checks that the node could run the slot's task now.
+/// Checks that the node could run the slot's task now, or those of its group.
 pub(super) fn check_fit(slot: &ProtectedSlot<'_>, node: &Node) -> Result<(), String> {
     check_node(slot.tables, node.id)?;
-    match slot.next.as_ref().and_then(|next| rejection(slot.tables, next, node)) {
-        Some(reason) => Err(format!("the task cannot run on {}: {reason}", display_name(node))),
-        None => Ok(()),
-    }
+    check_room(slot.tables, &slot.slots.next, node)
 }
 
 /// Returns, for each kind of failure domain, whether the node may be in the same one as `home`.
 fn shared_domains(slot: &ProtectedSlot<'_>, home: NodeId, node: &Node) -> Vec<bool> {
-    let preferences = slot.next.iter().flat_map(|next| &next.spec.placement.preferences);
+    let preferences = slot.next().into_iter().flat_map(|next| &next.spec.placement.preferences);
     let is_shared = |label: &str| {
         let own = slot.tables.node(home).and_then(|home| label_value(label, home));
         own.zip(label_value(label, node)).is_none_or(|(own, other)| own == other)

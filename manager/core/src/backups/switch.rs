@@ -1,7 +1,7 @@
-//! Switches a slot to another copy of its data, for a restore or a failover.
+//! Switches a slot, or its whole group, to another copy of its data, for a restore or a failover.
 //!
-//! Invariants: the commit waits until no task of the slot can be running. It moves the volume records and creates the
-//! jobs that publish the copy and set the old data aside. Until those are done, their nodes get no task that uses it.
+//! Invariants: the commit waits until no task of the slot can be running. It moves the volume records and the home, and
+//! creates the jobs that publish the copy and set the old data aside. Until those are done, their nodes get no task that uses it.
 
 use std::sync::Arc;
 
@@ -18,13 +18,17 @@ use super::standby::check_fit;
 use crate::limits::PROTECTION_RETRY_MAX;
 use crate::names::{node_name, utc};
 use crate::plan::Step;
-use crate::predicates::{confirm_stopped, initial_desired_state, is_live};
+use crate::predicates::{confirm_stopped, is_live};
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::mounts::local_mounts;
 use crate::store::{PendingState, Slot};
 use crate::volumes::advice::{self, restore_remedy};
-use crate::volumes::protected::{ProtectedSlot, has_tree, home_name, is_up};
+use crate::volumes::changes::successor;
+use crate::volumes::groups::Group;
+use crate::volumes::protected::{ProtectedSlot, has_tree, is_up};
+use crate::volumes::records::home_name;
+use crate::volumes::slot_set::{is_wanted, member_tasks};
 use crate::volumes::{records, upgrade};
 
 /// Returns why the managers cannot prove that an unreachable home has stopped writing.
@@ -32,7 +36,7 @@ pub(super) fn fence_reason(slot: &ProtectedSlot<'_>, record: &Protection) -> Opt
     let home = unreachable_home(slot.tables, record)?;
     let task = if slot.is_leased() {
         // The other writers stop when the lease expires.
-        let unleased = slot.writers_on(home).into_iter().find(|task| !task.is_leased())?;
+        let unleased = slot.writers_on(record, home).into_iter().find(|task| !task.is_leased())?;
         format!("task {}", unleased.name())
     } else {
         "the task".to_owned()
@@ -44,7 +48,7 @@ pub(super) fn fence_reason(slot: &ProtectedSlot<'_>, record: &Protection) -> Opt
 fn check_last_sync(slot: &ProtectedSlot<'_>, record: &Protection) -> Result<(), String> {
     slot.check_intact(record)?;
     let Some(home) = record.home else { return Ok(()) };
-    match slot.writers_on(home).iter().find(|task| !is_in_slot(task, record)) {
+    match slot.writers_on(record, home).iter().find(|task| !is_in_slot(task, record) && !slot.slots.has_task(task)) {
         Some(other) => Err(format!("task {} also writes to its data", other.name())),
         None => Ok(()),
     }
@@ -108,6 +112,8 @@ pub(super) fn check_can_commit(slot: &ProtectedSlot<'_>, record: &Protection, sw
     if slot.service.is_none() {
         return Err("the service was removed".to_owned());
     }
+    slot.check_no_other_switch(record)?;
+    slot.check_takes_group(record, switch)?;
     let target = slot.check_node(switch.to.node)?;
     let is_unfinished = |other: &Move| !other.phase.is_outcome() || other.awaits(target.id);
     let moves_a_tree = |other: &Move| other.subject.volumes().iter().any(|name| has_tree(trees, name));
@@ -118,8 +124,12 @@ pub(super) fn check_can_commit(slot: &ProtectedSlot<'_>, record: &Protection, sw
         check_fit(slot, target)?;
         slot.check_names_free(target, trees)?;
     }
+    // A backup may lack trees of a group.
+    let mounted = slot.trees();
+    let is_mounted =
+        if slot.slots.is_group() { trees.iter().all(|tree| mounted.contains(tree)) } else { *trees == mounted };
     match switch.cause {
-        SwitchCause::Restore if *trees != slot.trees() => Err("the service's mounts have changed".to_owned()),
+        SwitchCause::Restore if !is_mounted => Err("the service's mounts have changed".to_owned()),
         SwitchCause::Restore => Ok(()),
         SwitchCause::Failover { .. } | SwitchCause::AutomaticFailover => check_can_leave_home(slot, record, switch),
     }
@@ -231,6 +241,7 @@ pub(super) fn on_last_sync(draft: &mut Draft<'_>, error: Option<String>) {
 pub(super) fn on_prepared(draft: &mut Draft<'_>, details: &DataJobSuccess) {
     let Some(switch) = &mut draft.record.switch else { return };
     switch.stage = SwitchStage::Stopping;
+    switch.point.trees.retain(|tree| !details.missing.iter().any(|name| name == tree.name()));
     if let Some((_, at)) = details.backup {
         switch.point.at = at;
     }
@@ -238,6 +249,9 @@ pub(super) fn on_prepared(draft: &mut Draft<'_>, details: &DataJobSuccess) {
 
 /// Returns the slot's tasks, and on the home also its one-off tasks and those of a removed service with the same name.
 fn slot_tasks<'a>(draft: &Draft<'a>) -> Vec<&'a Arc<Task>> {
+    if draft.slot.slots.is_group() {
+        return member_tasks(draft.tables, &draft.slot.slots.members, draft.record.home.as_slice());
+    }
     let mut tasks = Vec::new();
     if let (Some(home), Some(service)) = (draft.record.home, draft.slot.service) {
         let is_related = |task: &Task| is_in_slot(task, &draft.record) && task.service != service.id;
@@ -260,21 +274,16 @@ fn is_stopped(draft: &Draft<'_>) -> bool {
     !awaits_lease && slot_tasks(draft).iter().all(|task| has_stopped(task))
 }
 
-/// Stops the tasks that are assigned, and creates a replacement in each slot of a replicated service.
+/// Stops the tasks that are assigned, and creates their replacements.
 fn stop_tasks(draft: &mut Draft<'_>, mut tasks: Vec<&Arc<Task>>) {
-    tasks.retain(|task| is_live(task) && task.node.is_some() && !task.status.state.is_terminal());
+    tasks.retain(|task| is_wanted(task) && task.node.is_some());
     for task in &tasks {
         draft.steps.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
         let slot = Slot::of(task);
-        let newest = draft.tables.slot_tasks((task.service, slot)).into_iter().rfind(|other| is_live(other));
-        let is_newest = newest.is_some_and(|newest| newest.id == task.id);
-        let is_replica = task.slot > 0 && task.job_iteration.is_none();
-        if is_replica
-            && is_newest
-            && let Some(service) = draft.tables.service(task.service)
-        {
-            let desired = initial_desired_state(service, TaskState::Running);
-            draft.steps.push(Step::Create { service: service.id, slot, run: None, desired });
+        let in_slot = draft.tables.slot_tasks((task.service, slot));
+        let newest = in_slot.into_iter().rfind(|other| is_live(other) && other.job_iteration == task.job_iteration);
+        if task.slot > 0 && newest.is_some_and(|newest| newest.id == task.id) {
+            draft.steps.extend(successor(draft.tables, task));
         }
     }
 }
@@ -286,9 +295,18 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     let target = switch.to.node;
     let source = draft.record.home.filter(|home| *home != target);
     let on_both = source.into_iter().chain([target]).flat_map(|node| tables.node_tasks(node));
-    stop_tasks(draft, on_both.filter(|task| uses(tables, task, trees)).collect());
+    let slots = &draft.slot.slots;
+    let is_affected = |task: &Task| uses(tables, task, trees) || (slots.is_group() && slots.has_task(task));
+    let affected = on_both.filter(|task| is_affected(task)).collect();
+    stop_tasks(draft, affected);
     move_records(draft, trees, target);
-    if let Some(failed) = draft.slot.next.as_ref().and_then(|next| tables.move_holding(next)) {
+    if draft.slot.slots.is_group() && draft.record.home != Some(target) {
+        draft.steps.extend(Group::of(tables, &draft.record.service).iter().flat_map(|group| group.set_home(target)));
+    }
+    for failed in tables.moves().filter(|other| other.holds_slot) {
+        if !draft.slot.slots.next.iter().any(|next| failed.subject.includes(next)) {
+            continue;
+        }
         let object = Box::new(Move { holds_slot: false, ..Move::clone(failed) });
         draft.steps.push(Step::SetMove { object, with: Vec::new() });
     }
@@ -299,12 +317,25 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
         let volumes = trees.iter().filter(|tree| matches!(tree, Tree::Volume(_))).cloned().collect();
         draft.add_job(source, DataWork::SetAside { suffix }, volumes);
     }
-    // The copy is newer than a backup, and the old data may have been lost unnoticed.
-    if draft.record.standby.as_ref().is_some_and(|standby| standby.copy != switch.to) {
-        draft.release_standby();
-    }
-    // Publishing leaves only the manifest of the copy. The other copies are of data that is no longer current.
+    // Publishing leaves only the manifest of the copy.
     draft.discard(switch.to);
+    leave_old_data(draft, &switch);
+    for record in draft.slot.other_records(&draft.record) {
+        let mut other = draft.other(record);
+        leave_old_data(&mut other, &switch);
+        let steps = other.finish();
+        draft.steps.extend(steps);
+    }
+    if switch.cause == SwitchCause::Restore {
+        draft.record.backup = Some(switch.point.clone());
+    }
+    draft.record.switch = Some(Switch { stage: SwitchStage::Committed, ..switch });
+}
+
+/// Retires a record's copies and jobs, which are of data that is no longer current.
+fn leave_old_data(draft: &mut Draft<'_>, switch: &Switch) {
+    // The copy is newer than a backup, and the old data may have been lost unnoticed.
+    draft.release_standby();
     for copy in draft.record.copies().collect::<Vec<_>>() {
         draft.discard(copy);
     }
@@ -312,27 +343,24 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
         draft.withdraw(Activity::Backup);
         draft.fail(Activity::Backup, format!("a {} interrupted it", switch.activity()));
     }
-    if switch.cause == SwitchCause::Restore {
-        draft.record.backup = Some(switch.point.clone());
-    } else if let Some(backup) = &mut draft.record.backup {
+    if let Some(backup) = &mut draft.record.backup {
         // The target's directories are new.
         backup.identities.clear();
     }
-    draft.set_home(Some(target));
-    draft.record.switch = Some(Switch { stage: SwitchStage::Committed, ..switch });
+    draft.set_home(Some(switch.to.node));
 }
 
 /// Makes the target's volumes current for the slot, and for the other slots that share them.
 fn move_records(draft: &mut Draft<'_>, trees: &[Tree], target: NodeId) {
     let tables = draft.tables;
-    let Some(next) = &draft.slot.next else { return };
+    let slots = &draft.slot.slots;
     for name in trees.iter().map(Tree::name) {
-        let mut has_own = false;
+        let mut unrecorded: Vec<&Task> = slots.next.iter().collect();
         for volume in tables.named_volume_records(name) {
-            let is_own = records::is_user(volume, next);
+            let is_own = slots.has_user(volume);
             let is_on_home = Some(volume.node) == draft.record.home;
             if volume.is_current && records::has_numbered_slot(volume) && (is_own || is_on_home) {
-                has_own |= is_own;
+                unrecorded.retain(|next| !records::is_user(volume, next));
                 // A backup may be of an earlier volume, so the target reports the identity anew.
                 let moved = VolumeRecord {
                     node: target,
@@ -346,9 +374,11 @@ fn move_records(draft: &mut Draft<'_>, trees: &[Tree], target: NodeId) {
                 draft.steps.push(Step::DeleteVolumeRecord { id: volume.id });
             }
         }
-        let mounts = local_mounts(&next.spec).filter(|mount| mount.name(next) == name);
-        if !has_own && let Some(mount) = mounts.max_by_key(|mount| mount.is_writable) {
-            draft.steps.push(Step::CreateVolumeRecord(Box::new(upgrade::new_record(tables, next, mount, target))));
+        for next in unrecorded {
+            let mounts = local_mounts(&next.spec).filter(|mount| mount.name(next) == name);
+            if let Some(mount) = mounts.max_by_key(|mount| mount.is_writable) {
+                draft.steps.push(Step::CreateVolumeRecord(Box::new(upgrade::new_record(tables, next, mount, target))));
+            }
         }
     }
 }
@@ -377,7 +407,8 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
         }
     };
     draft.record.switch = None;
-    let details = DataJobSuccess { warning: left_on_source(draft, switch).unwrap_or_default(), ..Default::default() };
+    let warning = advice::join([left_on_source(draft, switch), draft.slot.not_restored(switch)]);
+    let details = DataJobSuccess { warning, ..Default::default() };
     draft.succeed(switch.activity(), message, details);
 }
 

@@ -13,7 +13,8 @@ use crate::labels::backups::late_after;
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
 use crate::names::{node_name, utc};
 use crate::store::Tables;
-use crate::volumes::protected::{ProtectedSlot, check_node, home_name, is_up};
+use crate::volumes::protected::{ProtectedSlot, check_node, is_up, protections_of};
+use crate::volumes::records::home_name;
 
 /// Describes a record for clients, with the progress of its jobs and its problems.
 pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &Protection, now: Timestamp) -> ProtectionView {
@@ -84,7 +85,12 @@ fn warning(record: &Protection, activity: Activity) -> Option<String> {
 fn backup_problem(slot: &ProtectedSlot<'_>, record: &Protection, now: Timestamp) -> Option<String> {
     let settings = slot.settings.backup.as_ref()?;
     let home = record.home?;
-    if let Err(reason) = slot.check_node(home).and(slot.check_intact(record)).and(repository(slot.tables, record)) {
+    if let Err(reason) = slot
+        .check_node(home)
+        .and(slot.check_trees())
+        .and(slot.check_intact(record))
+        .and(repository(slot.tables, record))
+    {
         return Some(format!("backups are not possible: {reason}"));
     }
     let late = || {
@@ -100,6 +106,7 @@ fn backup_problem(slot: &ProtectedSlot<'_>, record: &Protection, now: Timestamp)
         .or_else(|| failure(record, Activity::Verify, "the last verification failed"))
         .or_else(late)
         .or_else(|| warning(record, Activity::Backup))
+        .or_else(|| slot.left_out_of_group())
         .or_else(|| warnings::no_schedule(settings))
 }
 
@@ -122,7 +129,8 @@ fn standby_problem(slot: &ProtectedSlot<'_>, record: &Protection, now: Timestamp
     }
     let failed = failure(record, Activity::Standby, "the last snapshot for the standby copy failed");
     let Some(standby) = &record.standby else {
-        if let Err(reason) = slot.check_node(home).and_then(|_| standby::best_node(slot, home)) {
+        if let Err(reason) = slot.check_node(home).and(slot.check_trees()).and_then(|()| standby::best_node(slot, home))
+        {
             return Some(format!("there is no standby copy: {reason}"));
         }
         let sent_since = record.job(Activity::Standby).and_then(|job| job.issued_at);
@@ -139,13 +147,19 @@ fn standby_problem(slot: &ProtectedSlot<'_>, record: &Protection, now: Timestamp
     }
     let is_late = now.since(standby.point.at) > late_after(settings.interval);
     let late = is_late.then(|| format!("the standby copy is late: it is {age} old"));
-    failed.or(late).or_else(|| warning(record, Activity::Standby))
+    failed.or(late).or_else(|| warning(record, Activity::Standby)).or_else(|| slot.left_out_of_group())
 }
 
 /// Returns the notes for the explanation of a service.
 pub(crate) fn notes(tables: &Tables, service: &Service, now: Timestamp) -> Vec<String> {
     let mut notes = Vec::new();
-    for record in tables.service_protections(&service.spec.name) {
+    let name = &service.spec.name;
+    let records = if service.spec.has_home() {
+        protections_of(tables, name, 1)
+    } else {
+        tables.service_protections(name).collect()
+    };
+    for record in records {
         if notes.len() >= LOSSES_MAX {
             break;
         }

@@ -54,7 +54,10 @@ pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
     if let Some(standby) = old.standby {
         losses.extend(weaker_standby(standby, new.standby));
     }
-    if new.backup.is_some() || new.standby.is_some() {
+    if new.backup.is_some()
+        || new.standby.is_some()
+        || (after.has_home() && old.backup.is_none() && old.standby.is_none())
+    {
         let dropped = old.binds.iter().filter(|path| !new.binds.contains(path));
         losses.extend(dropped.map(|path| format!("leaves {path} out of its snapshots")));
     }
@@ -124,6 +127,7 @@ fn own_wait_setting(spec: &ServiceSpec, settings: &Settings) -> WaitForVolumes {
     match WaitForVolumes::from_labels(&spec.labels).unwrap_or_default() {
         Some(WaitForVolumes::No) => WaitForVolumes::No,
         Some(_) | None if has_copies => WaitForVolumes::Always,
+        None if spec.has_home() => WaitForVolumes::Always,
         own => own.unwrap_or(WaitForVolumes::No),
     }
 }

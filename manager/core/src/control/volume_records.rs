@@ -7,7 +7,6 @@ use shoal_proto::model::{
     Availability, ControlError, ControlErrorKind, ControlReply, NodeId, NodeState, VolumeFault, VolumeRecord,
     VolumeRecordView, WaitForVolumes,
 };
-use shoal_syntax::label::STANDBY;
 
 use crate::backups::risk;
 use crate::lookup::find_node_strictly;
@@ -17,6 +16,7 @@ use crate::predicates::is_live;
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
+use crate::volumes::protected::wants_standby;
 use crate::volumes::reports::is_being_moved;
 use crate::volumes::waiting::wait_policy;
 use crate::volumes::{advice, changes, records};
@@ -137,7 +137,7 @@ fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
     if !hosts.is_empty() {
         return Some(format!("{user} gets the copy of volume {name} on {hosts}"));
     }
-    let waits = advice::standby_remedy(tables, &task).is_some() && task.service_labels.contains_key(STANDBY);
+    let waits = advice::standby_remedy(tables, &task).is_some() && wants_standby(tables, &task);
     let outcome = if waits { "waits, because its standby copy has" } else { "starts with an empty" };
     let remedy = advice::remedy(tables, &task).map(|remedy| format!("; {remedy}")).unwrap_or_default();
     Some(format!("{user} {outcome} volume {name}{remedy}"))

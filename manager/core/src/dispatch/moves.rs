@@ -7,6 +7,7 @@ use shoal_proto::model::{Move, MoveAssignment, MoveId, MovePhase, NodeId};
 
 use super::assignments::assignment;
 use crate::store::{Slot, Tables};
+use crate::volumes::slot_set::is_wanted;
 
 /// Returns the moves that wait for the node.
 pub(super) fn node_moves(tables: &Tables, node: NodeId) -> SortedMap<MoveId, Arc<MoveAssignment>> {
@@ -19,6 +20,14 @@ fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignme
     let is_receiving = node == target && phase == MovePhase::Copying;
     let slot = if is_receiving { object.subject.slot() } else { None };
     let task = slot.and_then(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot))).pop());
+    let mut other_tasks = Vec::new();
+    if let Some((named, _)) = slot {
+        let members = object.subject.members().iter().filter_map(|name| tables.service_named(name));
+        for member in members.filter(|member| member.id != named) {
+            let mut tasks = tables.service_tasks(member.id);
+            other_tasks.extend(tasks.find(|task| is_wanted(task)).map(|task| assignment(tables, task)));
+        }
+    }
     MoveAssignment {
         id,
         subject: object.subject.clone(),
@@ -27,7 +36,7 @@ fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignme
         phase,
         source_address: tables.node(source).and_then(|it| it.description.peer_address.clone()).unwrap_or_default(),
         task: task.map(|task| Box::new(assignment(tables, task))),
-        other_tasks: Vec::new(),
+        other_tasks,
         confinement: object.confinement.clone(),
     }
 }

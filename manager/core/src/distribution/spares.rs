@@ -12,6 +12,7 @@ use super::sources::is_manager;
 use crate::ObjectKey;
 use crate::limits::IMAGE_COPIES;
 use crate::store::Tables;
+use crate::volumes::protected::protections_of;
 
 /// The outcome for one image.
 #[derive(Debug, Default)]
@@ -32,8 +33,9 @@ pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: 
         let Some(service) = tables.service(*id) else { continue };
         can_sleep |= service.can_sleep();
         // A failover must not wait for a download.
-        let records = tables.service_protections(&service.spec.name);
-        let standbys = records.filter_map(|record| Some(record.standby.as_ref()?.copy.node));
+        let mut records: Vec<_> = tables.service_protections(&service.spec.name).collect();
+        records.extend(protections_of(tables, &service.spec.name, 1));
+        let standbys = records.iter().filter_map(|record| Some(record.standby.as_ref()?.copy.node));
         choice.keepers.extend(standbys.filter(|id| nodes.get(id).is_some_and(|node| node.has_reported)));
     }
     // Nor must the request that wakes a service.

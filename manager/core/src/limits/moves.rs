@@ -5,6 +5,9 @@ use std::time::Duration;
 /// The maximum unfinished moves. Each reconcile round examines them all, and a drain creates its moves in one log entry.
 pub(crate) const MOVES_MAX: usize = 256;
 
+/// The volumes and directories of a group that one move or one snapshot can take. Each of its log entries lists them.
+pub(crate) const GROUP_TREES_MAX: usize = 256;
+
 /// The finished moves that are kept, so that clients can read their outcome.
 pub(crate) const FINISHED_MOVES_KEPT: usize = 100;
 

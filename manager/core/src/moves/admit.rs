@@ -2,22 +2,24 @@
 
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
+use shoal_collections::{IndirectSort, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, Move, MovePhase, MoveSubject, Node, NodeId, NodeState, Service, ServiceMode, Task,
-    VolumeRecord,
+    ControlError, ControlErrorKind, Id, Move, MovePhase, MoveSubject, Node, NodeId, NodeState, ONE_OFF_OF, Service,
+    ServiceId, ServiceMode, Task, VolumeRecord,
 };
 
-use super::slot::{check_target, volumes_to_move, waits_for_data};
+use super::slot::{check_target, subject, waits_for_data};
 use crate::admission::Problems;
 use crate::limits::{MOVED_NAME_LENGTH, MOVES_MAX};
-use crate::names::{display_name, node_name, truncate_middle};
+use crate::names::{display_name, name_list, node_name, truncate_middle};
 use crate::plan::tasks::next_task;
 use crate::predicates::is_live;
 use crate::reconcile::scheduler::MoveTargets;
 use crate::store::{Slot, Tables};
+use crate::volumes::groups::{Group, host_name};
 use crate::volumes::records;
+use crate::volumes::slot_set::SlotSet;
 use crate::volumes::waiting::may_leave_data;
 
 /// A move that has passed admission.
@@ -49,34 +51,38 @@ pub(crate) fn admit_container_move(
     Ok(AdmittedMove { subject, source: source.id, target: target.id })
 }
 
-/// Validates the move of a slot with its volumes.
+/// Validates the move of a slot with its volumes, or of its group.
 pub(crate) fn admit_task_move(
     tables: &Tables,
     service: &Service,
     slot: u64,
     target: &Node,
 ) -> Result<AdmittedMove, ControlError> {
-    if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
+    // A one-off job stands for the group of its service.
+    let parent = service.spec.labels.get(ONE_OFF_OF).and_then(|name| tables.service_named(name));
+    let service = parent.filter(|parent| parent.spec.has_home()).map_or(service, AsRef::as_ref);
+    let name = &service.spec.name;
+    let slots = SlotSet::around(tables, next_task(tables, service.id, name, slot));
+    if !slots.is_group() && !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
         let reason = "only the tasks of a replicated service can move";
         return Err(refusal(format_args!("service {}", service.spec.name), reason));
     }
-    let refuse = |reason: String| refusal(format_args!("task {}.{slot}", service.spec.name), &reason);
-    let next = next_task(tables, service.id, &service.spec.name, slot);
-    let source = locate(tables, &next, target.id).map_err(refuse)?;
-    let volumes = volumes_to_move(tables, &next, source).map_err(refuse)?;
-    let subject = task_subject(&next, volumes.clone());
+    let refuse = |reason: String| refusal(describe(&slots), &reason);
+    let source = if slots.is_group() { home(tables, name) } else { locate(tables, &slots.next[0], target.id) };
+    let source = source.map_err(refuse)?;
+    let subject = subject(tables, &slots, source).map_err(refuse)?;
     check_nodes(tables, &subject, source, target).map_err(refuse)?;
-    check_target(tables, &next, &volumes, target).map_err(refuse)?;
+    check_target(tables, &slots, subject.volumes(), target).map_err(refuse)?;
     check_count(tables, 1)?;
     Ok(AdmittedMove { subject, source: source.id, target: target.id })
 }
 
-/// Chooses a move for each replicated slot whose data is on the node and is not already leaving it, whether or not the
-/// slot has a task. A slot that cannot move fails the whole request, unless its service allows a start without the data.
+/// Chooses a move for each group and each replicated slot whose data is on the node and is not already leaving it, whether
+/// or not it has a task. One that cannot move fails the whole request, unless it may start without the data.
 pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<AdmittedMove>, ControlError> {
     let mut targets = MoveTargets::new(tables);
-    let mut admitted: Vec<AdmittedMove> = Vec::new();
-    let mut leaving: SortedSet<String> = SortedSet::new();
+    let mut admitted = admit_drained_groups(tables, source, &mut targets)?;
+    let mut leaving: SortedSet<String> = admitted.iter().flat_map(|group| group.subject.volumes()).cloned().collect();
     let mut data = records::on_node(tables, source.id);
     data.retain(|record| record.is_current && record.is_written);
     // A copy that a service shares with a removed one moves for the former.
@@ -90,30 +96,73 @@ pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<Ad
         if !is_replicated || is_admitted || leaving.contains(&record.name) || is_leaving(tables, &record) {
             continue;
         }
-        let chosen = check_has_task(tables, &next).and_then(|()| volumes_to_move(tables, &next, source));
-        let chosen = chosen.and_then(|volumes| {
-            let subject = task_subject(&next, volumes.clone());
-            let check = |target: &Node| {
-                check_nodes(tables, &subject, source, target)?;
-                check_target(tables, &next, &volumes, target)
-            };
-            let target = targets.choose(&next, source.id, check)?;
-            leaving.extend(volumes);
-            Ok(AdmittedMove { subject, source: source.id, target })
-        });
+        let slots = SlotSet::around(tables, next.clone());
+        if slots.is_group() {
+            continue;
+        }
+        let chosen = check_has_task(tables, &next).and_then(|()| choose_target(tables, &slots, source, &mut targets));
         // Nothing waits for a volume that no service mounts, and a task that does not wait for a directory of the host
         // takes the one on its new node.
         let is_optional = !records::is_in_use(tables, &record)
             || service.is_some_and(|service| may_leave_data(service))
             || (record.device.is_some() && !waits_for_data(tables, &next));
         match chosen {
-            Ok(chosen) => admitted.push(chosen),
+            Ok(chosen) => {
+                leaving.extend(chosen.subject.volumes().iter().cloned());
+                admitted.push(chosen);
+            }
             Err(_) if is_optional => {}
-            Err(reason) => return Err(refusal(format_args!("task {}.{}", user.service_name, user.slot), &reason)),
+            Err(reason) => return Err(refusal(describe(&slots), &reason)),
         }
     }
     check_count(tables, admitted.len())?;
     Ok(admitted)
+}
+
+/// Chooses a move for each group whose home is the node.
+fn admit_drained_groups(
+    tables: &Tables,
+    source: &Node,
+    targets: &mut MoveTargets<'_>,
+) -> Result<Vec<AdmittedMove>, ControlError> {
+    let mut admitted: Vec<AdmittedMove> = Vec::new();
+    let mut names: Vec<&String> = tables.node_homes(source.id).map(|home| &home.service).collect();
+    names.indirect_sort();
+    let mut seen = SortedSet::new();
+    for name in names {
+        let mut moves = tables.moves().filter(|other| other.source == source.id && other.phase < MovePhase::Committed);
+        if seen.contains(name) || moves.any(|other| other.subject.has_member(name)) {
+            continue;
+        }
+        let service = tables.service_named(name).map_or(ServiceId::from_random(0), |service| service.id);
+        let slots = SlotSet::around(tables, next_task(tables, service, name, 1));
+        seen.extend(slots.members.iter().cloned());
+        if !slots.is_group() {
+            continue;
+        }
+        match choose_target(tables, &slots, source, targets) {
+            Ok(chosen) if chosen.subject.volumes().is_empty() && tables.service(service).is_none() => {}
+            Ok(chosen) => admitted.push(chosen),
+            Err(_) if Group::of(tables, name).is_none_or(|group| group.may_leave()) => {}
+            Err(reason) => return Err(refusal(describe(&slots), &reason)),
+        }
+    }
+    Ok(admitted)
+}
+
+fn choose_target(
+    tables: &Tables,
+    slots: &SlotSet,
+    source: &Node,
+    targets: &mut MoveTargets<'_>,
+) -> Result<AdmittedMove, String> {
+    let subject = subject(tables, slots, source)?;
+    let check = |target: &Node| {
+        check_nodes(tables, &subject, source, target)?;
+        check_target(tables, slots, subject.volumes(), target)
+    };
+    let target = targets.choose(&slots.next, source.id, check)?;
+    Ok(AdmittedMove { subject, source: source.id, target })
 }
 
 /// Returns whether a move that has not been committed yet takes the volume off its node.
@@ -144,14 +193,14 @@ fn locate<'a>(tables: &'a Tables, next: &Task, target: NodeId) -> Result<&'a Arc
     tables.node(copy.node).ok_or_else(|| format!("its volume {} is on the removed node {}", copy.name, copy.hostname))
 }
 
-fn task_subject(next: &Task, volumes: Vec<String>) -> MoveSubject {
-    MoveSubject::Task {
-        service: next.service,
-        service_name: next.service_name.clone(),
-        slot: next.slot,
-        volumes,
-        members: Vec::new(),
-    }
+fn home<'a>(tables: &'a Tables, service: &str) -> Result<&'a Arc<Node>, String> {
+    let home = tables.home_of(service).ok_or("it has no home yet; use a constraint to choose one")?;
+    tables.node(home.node).ok_or_else(|| format!("its home is the removed node {}", host_name(tables, home.node)))
+}
+
+fn describe(slots: &SlotSet) -> String {
+    let Task { service_name, slot, .. } = &slots.next[0];
+    if slots.is_group() { name_list(slots.members.clone()) } else { format!("task {service_name}.{slot}") }
 }
 
 fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &Node) -> Result<(), String> {
@@ -168,6 +217,9 @@ fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &N
         }
         if node.description.format_version < FormatVersion::V5 {
             return Err(format!("node {name} runs a release that cannot move data: upgrade it"));
+        }
+        if !subject.members().is_empty() && node.description.format_version < FormatVersion::V13 {
+            return Err(format!("node {name} runs a release that cannot move a group: upgrade it"));
         }
     }
     match source.description.peer_address {
@@ -189,10 +241,16 @@ fn check_earlier_move(tables: &Tables, earlier: &Move, nodes: [NodeId; 2]) -> Re
     }
 }
 
-fn is_same_subject(one: &MoveSubject, other: &MoveSubject) -> bool {
+/// Returns whether two moves have a container or a slot in common.
+pub(super) fn is_same_subject(one: &MoveSubject, other: &MoveSubject) -> bool {
     match (one, other) {
         (MoveSubject::Container { id, .. }, MoveSubject::Container { id: other, .. }) => id == other,
-        _ => one.slot() == other.slot(),
+        (MoveSubject::Task { service_name, members, .. }, MoveSubject::Task { service_name: other_name, .. }) => {
+            (one.slot() == other.slot() && service_name == other_name)
+                || one.has_member(other_name)
+                || members.iter().chain([service_name]).any(|name| other.has_member(name))
+        }
+        (MoveSubject::Container { .. } | MoveSubject::Task { .. }, _) => false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Advances moves from phase to phase as their nodes report, and keeps the slot of a moving task on its data.
 //!
-//! While a move holds a slot, the slot's tasks run only on the move's `home`, and in phase `Stopping` nowhere. This
+//! While a move holds a slot, or all slots of a group, their tasks run only on the move's `home`, and in phase `Stopping` nowhere. This
 //! module stops the others, and the scheduler places none (see `scheduler::volume_affinity`). The remaining reconcilers
 //! replace tasks as usual, so a restart, an update or a change of scale needs no special case.
 //!
@@ -9,18 +9,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::IndirectSort;
-use shoal_proto::model::{
-    Availability, Move, MovePhase, NodeId, NodeState, ServiceId, Task, TaskReason, TaskState, Timestamp,
-};
+use shoal_collections::{IndirectSort, SortedSet};
+use shoal_proto::model::{Availability, Move, MovePhase, NodeId, NodeState, Task, TaskReason, TaskState, Timestamp};
 
 use super::slot;
 use crate::limits::{FINISHED_MOVES_KEPT, MOVE_STALL};
 use crate::names::node_name;
 use crate::plan::{Plan, Step};
-use crate::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stopping};
+use crate::predicates::{is_down_or_removed, is_live, is_stopping};
 use crate::reconcile::move_reports::ReportedMoves;
-use crate::store::{Slot, Tables};
+use crate::store::Tables;
+use crate::volumes::changes::successor;
+use crate::volumes::groups::Group;
+use crate::volumes::slot_set::{is_wanted, members};
 use crate::volumes::waiting::may_leave_data;
 
 /// The status message of a task that was stopped for a move.
@@ -31,16 +32,10 @@ pub(crate) fn is_open(record: &Move) -> bool {
     !record.is_finished() || record.holds_slot
 }
 
-/// Returns the slot whose tasks the move keeps on its home, if any.
-fn held_slot(record: &Move) -> Option<(ServiceId, u64)> {
-    if record.holds_slot { record.subject.slot() } else { None }
-}
-
 /// Plans the next change of one move.
 pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, record: &Move, now: Timestamp) -> Plan {
-    let slot = held_slot(record);
-    let tasks = slot.map(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot)))).unwrap_or_default();
-    let mut change = MoveChange { tables, reports, now, tasks, next: record.clone(), steps: Vec::new() };
+    let slots = if record.holds_slot { slot::moved_slots(tables, record) } else { Vec::new() };
+    let mut change = MoveChange { tables, reports, now, slots, next: record.clone(), steps: Vec::new() };
     change.label_stopped_tasks();
     match record.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => {
@@ -71,32 +66,37 @@ struct MoveChange<'a> {
     tables: &'a Tables,
     reports: &'a ReportedMoves,
     now: Timestamp,
-    /// The tasks of the held slot, oldest first.
-    tasks: Vec<&'a Arc<Task>>,
+    /// The tasks of each held slot, oldest first.
+    slots: Vec<Vec<&'a Arc<Task>>>,
     next: Move,
     /// The changes to tasks that go with it.
     steps: Vec<Step>,
 }
 
-impl MoveChange<'_> {
+impl<'a> MoveChange<'a> {
+    fn tasks(&self) -> impl Iterator<Item = &'a Arc<Task>> {
+        self.slots.iter().flatten().copied()
+    }
+
     fn has_completed(&self, node: NodeId, phase: MovePhase) -> bool {
         self.reports.get(self.next.id, node).is_some_and(|report| report.completed == Some(phase))
     }
 
     fn has_live_task(&self) -> bool {
-        self.tasks.iter().any(|task| is_live(task))
+        self.tasks().any(|task| is_live(task))
     }
 
-    /// Returns whether the slot has no task, and the volume records will lead a later one to its data.
-    fn needs_no_task(&self) -> bool {
-        !self.has_live_task() && self.tables.has_volume_records()
+    /// Returns whether the volume records or the home will lead a later task to the target.
+    fn is_recorded(&self) -> bool {
+        self.tables.has_volume_records() || !self.next.subject.members().is_empty()
     }
 
     /// Enters the next phase, up to the commit, if the current one is complete. An error is a reason to abort.
     fn advance(&mut self) -> Result<(), String> {
         let Move { source, target, phase, .. } = self.next;
         self.check_node("target", target)?;
-        if self.next.holds_slot && !self.has_live_task() && !self.tables.has_volume_records() {
+        slot::check_group(self.tables, &self.next)?;
+        if self.next.holds_slot && !self.has_live_task() && !self.is_recorded() {
             return Err(format!("{} was removed or has ended", self.next.subject));
         }
         // A verified copy no longer depends on the source.
@@ -130,13 +130,13 @@ impl MoveChange<'_> {
     /// Returns whether the reports have not changed for too long. A node that has not reported to this leader yet
     /// either will at once, or is marked down.
     fn is_stalled(&self) -> bool {
-        let grace = self.tasks.iter().filter_map(|task| task.spec.container.stop_grace_period).max();
+        let grace = self.tasks().filter_map(|task| task.spec.container.stop_grace_period).max();
         let limit = MOVE_STALL.saturating_add(grace.unwrap_or(Duration::ZERO));
         let last = self.reports.last_change(&self.next);
         last.is_some_and(|at| self.now.since(at.max(self.next.meta.updated_at)) >= limit)
     }
 
-    /// Makes the target the home. The volume records follow in the same entry.
+    /// Makes the target the home. The volume records and the homes follow in the same entry.
     fn commit(&mut self) -> Result<(), String> {
         slot::recheck(self.tables, &self.next)?;
         self.next.phase = MovePhase::Committed;
@@ -147,11 +147,12 @@ impl MoveChange<'_> {
     /// Waits, without a time limit, until the subject has started on the target.
     fn await_start(&mut self) {
         let Move { source, target, .. } = self.next;
-        let has_run = |task: &&Arc<Task>| {
-            task.node == Some(target) && task.status.running_since() >= Some(self.next.meta.created_at)
-        };
         let service = self.next.subject.slot().map(|(service, _)| service);
-        let is_started = service.is_none() || self.tasks.iter().any(has_run) || self.needs_no_task();
+        let is_started = if service.is_none() || self.is_recorded() {
+            !self.slots.iter().any(|tasks| slot::is_awaited(&self.next, tasks))
+        } else {
+            self.tasks().any(|task| slot::has_run(&self.next, task))
+        };
         if self.tables.node(target).is_none() {
             self.next.phase = MovePhase::Abandoned;
             self.next.home = source;
@@ -159,7 +160,10 @@ impl MoveChange<'_> {
         } else if self.has_completed(target, MovePhase::Committed) && is_started {
             self.next.phase = MovePhase::Started;
             self.next.holds_slot = false;
-        } else if !is_started && service.is_some_and(|service| self.tables.service(service).is_none()) {
+        } else if !is_started
+            && !self.is_recorded()
+            && service.is_some_and(|service| self.tables.service(service).is_none())
+        {
             self.next.phase = MovePhase::Abandoned;
             self.next.error = "the service was removed before it started on the target; both nodes keep a copy".into();
         }
@@ -184,32 +188,52 @@ impl MoveChange<'_> {
         let home = self.next.home;
         let service = self.next.subject.slot().and_then(|(service, _)| tables.service(service));
         let (Some(service), Some(node)) = (service, tables.node(home)) else { return false };
-        let is_settled = !self.next.awaits(home) && !self.tasks.iter().any(|task| is_stopping(tables, task));
-        if may_leave_data(service) || self.needs_no_task() {
+        let is_settled = !self.next.awaits(home) && !self.tasks().any(|task| is_stopping(tables, task));
+        let moved = self.next.subject.members();
+        let may_leave = match Group::of(tables, &service.spec.name) {
+            // An active home keeps the group by itself, and the move knows nothing of later members.
+            Some(group) => {
+                node.spec.availability == Availability::Active
+                    || group.may_leave()
+                    || members(tables, &service.spec.name) != moved
+            }
+            None => may_leave_data(service) || !moved.is_empty(),
+        };
+        if may_leave || (!self.has_live_task() && self.is_recorded()) {
             return !is_settled && !is_down_or_removed(tables, home);
         }
         let runs =
             |task: &&Arc<Task>| is_live(task) && task.node == Some(home) && task.status.state == TaskState::Running;
+        let is_waiting = |tasks: &Vec<&Arc<Task>>| {
+            (moved.is_empty() || tasks.iter().any(|task| is_wanted(task))) && !tasks.iter().any(runs)
+        };
         let is_drained_source = home == self.next.source && node.spec.availability == Availability::Drain;
-        !is_settled || is_drained_source || node.status.state != NodeState::Ready || !self.tasks.iter().any(runs)
+        !is_settled
+            || is_drained_source
+            || node.status.state != NodeState::Ready
+            || self.slots.is_empty()
+            || self.slots.iter().any(is_waiting)
     }
 
     /// Stops the tasks that are assigned to a node on which the slot must not run, and creates their replacement. The
     /// replacement waits in the scheduler.
     fn stop_misplaced_tasks(&mut self) {
-        let Some((id, slot)) = held_slot(&self.next) else { return };
+        if !self.next.holds_slot {
+            return;
+        }
         let allowed = (self.next.phase != MovePhase::Stopping).then_some(self.next.home);
-        let live = self.tasks.iter().copied().filter(|task| is_live(task));
+        let live =
+            self.tasks().filter(|task| if task.job_iteration.is_some() { is_wanted(task) } else { is_live(task) });
         let (misplaced, others): (Vec<&Arc<Task>>, Vec<&Arc<Task>>) =
             live.partition(|task| task.node.is_some() && task.node != allowed);
-        for task in &misplaced {
+        let run = |task: &Task| (task.service, task.slot, task.job_iteration);
+        let mut served: SortedSet<_> = others.into_iter().map(|task| run(task)).collect();
+        for task in misplaced {
             self.steps.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
             self.next.stopped.push(task.id);
-        }
-        let needs_replacement = !misplaced.is_empty() && others.is_empty();
-        if needs_replacement && let Some(service) = self.tables.service(id) {
-            let desired = initial_desired_state(service, TaskState::Running);
-            self.steps.push(Step::Create { service: id, slot: Slot::Number(slot), run: None, desired });
+            if served.insert(run(task)) {
+                self.steps.extend(successor(self.tables, task));
+            }
         }
     }
 

@@ -1,14 +1,17 @@
 //! Creates, cancels and shows moves.
 
+use std::sync::Arc;
+
 use shoal_collections::IndirectSort;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, Confinement, ControlError, ControlErrorKind, ControlReply, Meta, Move, MoveId, MovePhase,
-    MoveRequest, MoveView, Service, TaskState,
+    MoveRequest, MoveView, Service, Task, TaskState,
 };
 use shoal_syntax::access::Allowance;
 
-use super::admit::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move};
+use super::admit::{AdmittedMove, admit_container_move, admit_drain_moves, admit_task_move, is_same_subject};
+use super::slot::{is_awaited, moved_slots};
 use crate::allowances::is_allowed;
 use crate::lookup::{find_move, find_node, find_slot};
 use crate::names::node_name;
@@ -18,7 +21,7 @@ use crate::predicates::{exited_on_its_own, is_live};
 use crate::random::Random;
 use crate::reconcile::execute;
 use crate::reconcile::move_reports::ReportedMoves;
-use crate::store::{PendingState, Slot, Tables};
+use crate::store::{PendingState, Tables};
 
 /// Starts the move of a standalone container, or of a slot's volumes, to the node `target`.
 pub(crate) fn create(
@@ -152,8 +155,16 @@ fn view(tables: &Tables, reports: &ReportedMoves, record: &Move) -> MoveView {
 
 /// Explains why no task of a committed move is running on the target, if that is more than a matter of time.
 fn start_obstacle(tables: &Tables, record: &Move) -> Option<String> {
-    let (service, slot) = record.subject.slot()?;
-    let tasks = tables.slot_tasks((service, Slot::Number(slot)));
+    record.subject.slot()?;
+    let slots = moved_slots(tables, record);
+    if record.subject.members().is_empty() {
+        return slot_obstacle(tables, record, slots.first().map_or(&[], Vec::as_slice));
+    }
+    let mut awaited = slots.iter().filter(|tasks| is_awaited(record, tasks));
+    awaited.find_map(|tasks| Some(format!("{}: {}", tasks[0].service_name, slot_obstacle(tables, record, tasks)?)))
+}
+
+fn slot_obstacle(tables: &Tables, record: &Move, tasks: &[&Arc<Task>]) -> Option<String> {
     let mut attempts = tasks.iter().rev().take_while(|task| task.node != Some(record.source));
     let failed = attempts.find(|task| exited_on_its_own(task) && task.meta.updated_at >= record.meta.updated_at);
     if let Some(task) = failed {
@@ -168,7 +179,7 @@ fn start_obstacle(tables: &Tables, record: &Move) -> Option<String> {
     }
 }
 
-/// Stores a new move, which takes the slot over from any earlier one.
+/// Stores a new move, which takes its slots over from any earlier one.
 fn insert(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -177,9 +188,9 @@ fn insert(
 ) -> Move {
     let AdmittedMove { subject, source, target } = admitted;
     let id = unused_id(random, |id: &MoveId| pending_state.tables().move_by_id(*id).is_none());
-    let earlier =
-        pending_state.tables().moves().find(|other| other.holds_slot && other.subject.slot() == subject.slot());
-    if let Some(earlier) = earlier.map(|earlier| Move::clone(earlier)) {
+    let holders =
+        pending_state.tables().moves().filter(|other| other.holds_slot && is_same_subject(&other.subject, &subject));
+    for earlier in holders.map(|earlier| Move::clone(earlier)).collect::<Vec<_>>() {
         pending_state.put(Move { holds_slot: false, ..earlier });
     }
     let now = pending_state.now();

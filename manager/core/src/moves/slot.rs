@@ -1,4 +1,4 @@
-//! Decides whether a slot can move: which volumes go with it, and whether its next task can run on the target.
+//! Decides whether a slot or a group can move: which volumes go with it, and whether its next tasks can run on the target.
 //!
 //! These checks run at admission, before the task is stopped, and at the commit. Errors are messages for the user.
 
@@ -7,14 +7,17 @@ use std::sync::Arc;
 use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Move, MoveSubject, Node, Task, VolumeRecord, WaitForVolumes};
+use shoal_syntax::label::{SNAPSHOT_BINDS, STANDBY};
 
+use crate::limits::GROUP_TREES_MAX;
 use crate::names::display_name;
 use crate::plan::tasks::next_task;
 use crate::predicates::is_live;
-use crate::reconcile::scheduler::rejection;
-use crate::store::mounts::{is_mounted, local_mounts};
+use crate::reconcile::scheduler::check_room;
+use crate::store::mounts::{data_paths, is_mounted, local_mounts};
 use crate::store::{Slot, Tables};
-use crate::volumes::protected::{home_of_binds, is_being_renamed};
+use crate::volumes::protected::{home_of_binds, is_being_renamed, switch_of};
+use crate::volumes::slot_set::{SlotSet, member_tasks, members};
 use crate::volumes::waiting::wait_policy;
 use crate::volumes::{advice, records};
 
@@ -23,37 +26,73 @@ pub(crate) fn waits_for_data(tables: &Tables, task: &Task) -> bool {
     tables.service(task.service).is_some_and(|service| wait_policy(tables, service, &task.spec) != WaitForVolumes::No)
 }
 
-/// Returns the names of the volumes that move with a slot: all that it has written on the source, and those that it only
-/// reads unless other tasks use them too.
-pub(crate) fn volumes_to_move(tables: &Tables, next: &Task, source: &Node) -> Result<Vec<String>, String> {
-    let node = display_name(source);
-    if let Some(switch) = tables.protection_of(&next.service_name, next.slot).and_then(|record| record.switch.as_ref())
-    {
+/// Describes the move of the slots from the source.
+pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<MoveSubject, String> {
+    let Task { service, ref service_name, slot, .. } = slots.next[0];
+    if let Some(switch) = switch_of(tables, service_name, slot) {
         return Err(format!("a {} of it is in progress", switch.activity()));
     }
+    let volumes =
+        if slots.is_group() { group_volumes(tables, slots, source)? } else { slot_volumes(tables, slots, source)? };
+    Ok(MoveSubject::Task { service, service_name: service_name.clone(), slot, volumes, members: slots.members.clone() })
+}
+
+/// Returns the volumes that the members mount or have written on the source. None that they mount may stay behind.
+fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
+    for next in &slots.next {
+        let name = &next.service_name;
+        let of_removed = tables.home_of(name).filter(|_| tables.service_named(name).is_none());
+        if let Some(path) = data_paths(&next.spec).next().or_else(|| Some(of_removed?.paths.first()?.as_str())) {
+            return Err(format!(
+                "a move does not copy the host path {path} of {name}: list it in that service's label {SNAPSHOT_BINDS}, \
+                 give it the label {STANDBY}=1m, wait for the copy, and run shoal service failover {name}"
+            ));
+        }
+    }
+    let mut volumes = SortedSet::new();
+    for record in records::on_node(tables, source.id).iter().filter(|record| record.is_current) {
+        let is_mounted = slots.next.iter().any(|next| is_mounted(tables, next, record));
+        // A volume that the members no longer mount stays with a service that does.
+        let is_kept = || tables.copy_records(source.id, &record.name).any(|other| records::is_in_use(tables, other));
+        // Nothing says what a removed service will mount when it is deployed again.
+        let may_be_needed = record.is_written || tables.service(slots.next[0].service).is_none();
+        if !is_mounted && (!may_be_needed || !slots.has_user(record) || is_kept()) {
+            continue;
+        }
+        if let Some(problem) = advice::problem(tables, record) {
+            return Err(problem);
+        }
+        match why_it_stays(tables, slots, record) {
+            Some(obstacle) if is_mounted => return Err(obstacle),
+            Some(_) => {}
+            None => drop(volumes.insert(record.name.clone())),
+        }
+    }
+    if volumes.len() > GROUP_TREES_MAX {
+        return Err(format!("it has more than {GROUP_TREES_MAX} volumes: remove those that it no longer needs"));
+    }
+    Ok(volumes.into_iter().collect())
+}
+
+/// Returns all volumes that a slot has written on the source, and those that it only reads unless other tasks use them too.
+fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
+    let next = &slots.next[0];
     if home_of_binds(tables, next).is_some() {
         return Err(
             "a move does not copy its bind mounts: give it a standby copy, and use shoal service failover".to_owned()
         );
     }
     let mut volumes = SortedSet::new();
-    let mut obstacle = format!("it has no volume on {node}");
+    let mut obstacle = format!("it has no volume on {}", display_name(source));
     for record in records::of_slot(tables, next).iter().filter(|record| record.is_current && record.node == source.id) {
         let name = &record.name;
         let is_mounted = is_mounted(tables, next, record);
         let is_needed = is_mounted && record.is_written;
         if let Some(problem) = advice::problem(tables, record) {
             return Err(problem);
-        } else if let Some(device) = &record.device {
-            let forget = advice::forget_command(tables, record);
-            obstacle =
-                format!("volume {name} is {device} on {node}, which a move does not copy: copy it, then {forget}");
-            if is_needed && waits_for_data(tables, next) {
-                return Err(obstacle);
-            }
-        } else if let Some(user) = other_user(tables, next, record) {
-            obstacle = format!("volume {name} on {node} is also used by task {user}: give each task its own");
-            if is_needed {
+        } else if let Some(reason) = why_it_stays(tables, slots, record) {
+            obstacle = reason;
+            if is_needed && (record.device.is_none() || waits_for_data(tables, next)) {
                 return Err(obstacle);
             }
         } else if is_mounted || record.is_written {
@@ -63,14 +102,38 @@ pub(crate) fn volumes_to_move(tables: &Tables, next: &Task, source: &Node) -> Re
     if volumes.is_empty() { Err(obstacle) } else { Ok(volumes.into_iter().collect()) }
 }
 
-/// Checks that the slot's next task would use these volumes on the target, and that the target has none of their names.
-pub(crate) fn check_target(tables: &Tables, next: &Task, volumes: &[String], target: &Node) -> Result<(), String> {
+/// Returns why a move cannot take the record's copy along.
+fn why_it_stays(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> Option<String> {
+    let name = &record.name;
+    let node = records::host_name(tables, record);
+    if let Some(device) = &record.device {
+        let stays = format!("volume {name} is {device} on {node}, which a move does not copy");
+        return Some(match slots.members.first() {
+            Some(member) => format!(
+                "{stays}: give {member} the label {STANDBY}=1m, wait for the copy, and run shoal service failover {member}"
+            ),
+            None => format!("{stays}: copy it, then {}", advice::forget_command(tables, record)),
+        });
+    }
+    let user = other_user(tables, slots, record)?;
+    let fix = if slots.is_group() {
+        "stop it, or give its service the label shoal.home=true"
+    } else {
+        "give each task its own"
+    };
+    Some(format!("volume {name} on {node} is also used by task {user}: {fix}"))
+}
+
+/// Checks that the slots' next tasks would use these volumes on the target, and that the target has none of their names.
+pub(crate) fn check_target(tables: &Tables, slots: &SlotSet, volumes: &[String], target: &Node) -> Result<(), String> {
     let node = display_name(target);
-    for record in records::of_slot(tables, next).iter().filter(|record| volumes.contains(&record.name)) {
-        let name = &record.name;
-        let mut mounts = local_mounts(&next.spec).filter(|mount| mount.is_for(tables, next, record));
-        if mounts.any(|mount| mount.name_on(tables, next, target.id) != *name) {
-            return Err(format!("volume {name} would have another name on {node}: remove .Node from its template"));
+    for next in &slots.next {
+        for record in records::of_slot(tables, next).iter().filter(|record| volumes.contains(&record.name)) {
+            let name = &record.name;
+            let mut mounts = local_mounts(&next.spec).filter(|mount| mount.is_for(tables, next, record));
+            if mounts.any(|mount| mount.name_on(tables, next, target.id) != *name) {
+                return Err(format!("volume {name} would have another name on {node}: remove .Node from its template"));
+            }
         }
     }
     if let Some(name) = volumes.iter().find(|name| is_being_renamed(tables, target.id, name)) {
@@ -79,7 +142,7 @@ pub(crate) fn check_target(tables: &Tables, next: &Task, volumes: &[String], tar
     let taken = records::on_node(tables, target.id);
     for record in taken.iter().filter(|record| volumes.contains(&record.name)) {
         let name = &record.name;
-        if let Some(user) = other_user(tables, next, record) {
+        if let Some(user) = other_user(tables, slots, record) {
             return Err(format!("task {user} already uses a volume {name} on {node}: choose another node"));
         }
         // The target of an earlier release does not report that a volume was removed, and checks the name itself.
@@ -87,25 +150,56 @@ pub(crate) fn check_target(tables: &Tables, next: &Task, volumes: &[String], tar
             return Err(format!("{node} already has a volume {name}: remove it there, or choose another node"));
         }
     }
-    rejection(tables, next, target).map_or(Ok(()), |reason| Err(format!("the task cannot run on {node}: {reason}")))
+    check_room(tables, &slots.next, target)
+}
+
+/// Checks that the slot has the group and the home with which the move began.
+pub(super) fn check_group(tables: &Tables, object: &Move) -> Result<(), String> {
+    let MoveSubject::Task { service_name, members: moved, .. } = &object.subject else { return Ok(()) };
+    let is_on_source = |name: &String| tables.home_of(name).is_some_and(|home| home.node == object.source);
+    if members(tables, service_name) == *moved && moved.iter().all(is_on_source) {
+        return Ok(());
+    }
+    Err("the service's group changed during the move".to_owned())
 }
 
 /// Checks that nothing has changed since admission that would make the move wrong.
 pub(super) fn recheck(tables: &Tables, object: &Move) -> Result<(), String> {
     let MoveSubject::Task { service, service_name, slot, volumes, .. } = &object.subject else { return Ok(()) };
-    let next = next_task(tables, *service, service_name, *slot);
+    let slots = SlotSet::around(tables, next_task(tables, *service, service_name, *slot));
     let target = tables.node(object.target).ok_or("the target node was removed")?;
     if let Some(source) = tables.node(object.source)
-        && volumes_to_move(tables, &next, source)? != *volumes
+        && subject(tables, &slots, source)? != object.subject
     {
         return Err("the service's volumes changed during the move".to_owned());
     }
-    check_target(tables, &next, volumes, target)
+    check_target(tables, &slots, volumes, target)
+}
+
+/// Returns the tasks of each slot that the move holds, oldest first.
+pub(super) fn moved_slots<'a>(tables: &'a Tables, object: &Move) -> Vec<Vec<&'a Arc<Task>>> {
+    let mut tasks = match (object.subject.slot(), object.subject.members()) {
+        (None, _) => Vec::new(),
+        (Some((service, slot)), []) => tables.slot_tasks((service, Slot::Number(slot))),
+        (Some(_), members) => member_tasks(tables, members, &[object.source, object.target]),
+    };
+    tasks.retain(|task| tables.move_holding(task).is_some_and(|holder| holder.id == object.id));
+    tasks.chunk_by(|one, other| (one.service, one.slot) == (other.service, other.slot)).map(<[_]>::to_vec).collect()
+}
+
+/// Returns whether the slot needs a task, and none has run on the move's target yet. Nothing waits for a job.
+pub(super) fn is_awaited(object: &Move, tasks: &[&Arc<Task>]) -> bool {
+    tasks.iter().any(|task| is_live(task) && task.job_iteration.is_none())
+        && !tasks.iter().any(|task| has_run(object, task))
+}
+
+pub(super) fn has_run(object: &Move, task: &Task) -> bool {
+    task.node == Some(object.target) && task.status.running_since() >= Some(object.meta.created_at)
 }
 
 /// Names a task of another slot that uses the record's copy, or that is about to.
-fn other_user(tables: &Tables, next: &Task, record: &VolumeRecord) -> Option<String> {
-    let is_other = |task: &&Arc<Task>| (task.service, task.slot) != (next.service, next.slot);
+fn other_user(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> Option<String> {
+    let is_other = |task: &&Arc<Task>| !slots.has_task(task);
     if let Some(task) = records::tasks_on_copy(tables, record).find(is_other) {
         return Some(task.name());
     }

@@ -1,9 +1,9 @@
 //! Applies plan steps to the leader's pending state.
 
 use shoal_proto::model::{
-    Cluster, CronState, GenericResources, Home, Meta, Move, NextRootCa, Node, NodeId, NodeState, RootCa, Service,
-    ServiceId, Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp, UpdateReason, UpdateStatus, Version,
-    VolumeRecord,
+    Cluster, CronState, FAILOVER_AFTER, GenericResources, Home, Meta, Move, NextRootCa, Node, NodeId, NodeState,
+    RootCa, Service, ServiceId, Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp, UpdateReason, UpdateStatus,
+    Version, VolumeRecord,
 };
 
 use super::{scale, scheduler};
@@ -13,6 +13,7 @@ use crate::plan::tasks::new_task;
 use crate::random::Random;
 use crate::rotation::note_returning_secrets;
 use crate::store::PendingState;
+use crate::volumes::protected::task_lease;
 use crate::volumes::{anonymous, changes};
 
 /// Applies steps in order, all in the open log entry.
@@ -176,7 +177,9 @@ fn assign(pending: &mut PendingState, random: &mut Random, task: TaskId, node: N
     for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), task, node) {
         pending.change(volume, |volume| drop(volume.users.insert(task, volume_user)));
     }
+    let lease = pending.tables().task(task).and_then(|task| task_lease(pending.tables(), task, node)).cloned();
     pending.change(task, |task| {
+        task.service_labels.extend(lease.map(|delay| (FAILOVER_AFTER.to_owned(), delay)));
         task.node = Some(node);
         task.generic = generic;
         task.status = TaskStatus::new(TaskState::Assigned, message, now);

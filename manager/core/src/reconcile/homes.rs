@@ -4,19 +4,20 @@
 use std::sync::Arc;
 
 use shoal_collections::SortedMap;
-use shoal_proto::model::{Home, TaskId, TaskReason};
+use shoal_proto::model::{Home, Task, TaskId, TaskReason};
 
 use super::readiness::release_stage;
 use super::scheduler::{NoHome, Occasion, choose_home};
 use crate::names::truncate_middle;
 use crate::plan::{Plan, Step};
-use crate::predicates::is_live;
+use crate::predicates::{accepts_tasks, is_current, is_live};
 use crate::store::{Tables, occupies};
 use crate::volumes::changes;
 use crate::volumes::groups::{Group, awaited_spec, required_home};
+use crate::volumes::protected::task_lease;
 use crate::volumes::reports::ReportedVolumes;
 
-/// Returns the tasks that need a home, by the name of their service. A move places the tasks that it holds.
+/// Returns the tasks that need a home, by the name of their service.
 pub(crate) fn unassigned(tables: &Tables) -> SortedMap<String, Vec<TaskId>> {
     let mut waiting: SortedMap<String, Vec<TaskId>> = SortedMap::new();
     if !tables.has_groups() && tables.home_count() == 0 {
@@ -24,7 +25,7 @@ pub(crate) fn unassigned(tables: &Tables) -> SortedMap<String, Vec<TaskId>> {
     }
     for task in tables.unassigned_tasks() {
         let has_home = tables.service(task.service).is_some_and(|service| service.spec.has_home());
-        if has_home && tables.move_holding(task).is_none() {
+        if has_home {
             waiting.entry(task.service_name.clone()).or_default().push(task.id);
         }
     }
@@ -47,7 +48,8 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
     }
     let is_switching =
         group.members.iter().any(|spec| tables.service_protections(&spec.name).any(|slot| slot.switch.is_some()));
-    let occasion = if waiting.is_empty() || is_switching { Occasion::Change } else { Occasion::Task };
+    let is_moving = waiting.iter().filter_map(|id| tables.task(*id)).any(|task| tables.move_holding(task).is_some());
+    let occasion = if waiting.is_empty() || is_switching || is_moving { Occasion::Change } else { Occasion::Task };
     let mut error = String::new();
     match choose_home(&group, reports, occasion) {
         Ok(steps) if steps.is_empty() => plan.steps = evict(tables, name),
@@ -78,7 +80,8 @@ fn is_obsolete(tables: &Tables, home: &Arc<Home>) -> bool {
     home.all_paths().next().is_none() && !(is_removed && tables.service_volume_records(&home.service).next().is_some())
 }
 
-/// Replaces the service's tasks on other nodes than its home. Those of a job may finish.
+/// Replaces the service's tasks on other nodes than its home, and those that the group's labels give or take a lease. Those
+/// of a job may finish.
 fn evict(tables: &Tables, name: &str) -> Vec<Step> {
     let Some(service) = tables.service_named(name) else { return Vec::new() };
     let Some(home) = required_home(tables, service) else { return Vec::new() };
@@ -87,6 +90,12 @@ fn evict(tables: &Tables, name: &str) -> Vec<Step> {
         return Vec::new();
     }
     let placed = tables.service_tasks(service.id).filter(|task| is_live(task) && occupies(task));
-    let away = placed.filter(|task| task.node != Some(home.node) && tables.move_holding(task).is_none());
-    away.flat_map(|task| changes::replace(tables, task)).collect()
+    let has_wrong_lease = |task: &Task| {
+        let needs_lease = service.spec.is_leased() || task_lease(tables, task, home.node).is_some();
+        let can_restart = tables.node(home.node).is_some_and(|node| accepts_tasks(node));
+        task.is_leased() != needs_lease && can_restart && is_current(tables, service, task)
+    };
+    let wrong = placed
+        .filter(|task| (task.node != Some(home.node) || has_wrong_lease(task)) && tables.move_holding(task).is_none());
+    wrong.flat_map(|task| changes::replace(tables, task)).collect()
 }

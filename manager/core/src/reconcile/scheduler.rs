@@ -37,7 +37,7 @@ use volume_affinity::{VolumeAffinity, lacks_home};
 pub(crate) use conflicts::{capacity_conflict, exclusive_conflict, fits_after};
 pub(crate) use filter_results::evaluate_filters;
 pub(crate) use home::{NoHome, Occasion, can_host, choose_home};
-pub(crate) use move_target::{MoveTargets, rejection};
+pub(crate) use move_target::{MoveTargets, check_room};
 pub use rebalance::{is_rebalance_enabled, rebalance};
 pub(crate) use spread::label_value;
 pub(crate) use volume_affinity::is_pinned_by_data;

@@ -19,7 +19,11 @@ pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Tas
     let is_unreachable = is_lost(tables, task) && node.spec.availability != Availability::Drain;
     // A host that is shutting down can still stop the task first.
     let may_overlap = if node.status.is_shutting_down() { may_start_first } else { may_overlap };
-    task.status.state == TaskState::Running && is_unreachable && (is_global || may_overlap(service, &task.spec))
+    let has_group_lease = service.spec.has_home() && task.is_leased();
+    task.status.state == TaskState::Running
+        && is_unreachable
+        && (is_global || may_overlap(service, &task.spec))
+        && !has_group_lease
 }
 
 /// Returns when a replacement for a task on an unreachable node should start.

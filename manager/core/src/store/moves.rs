@@ -1,17 +1,18 @@
-//! Moves by ID, and by the slot that they hold.
+//! Moves by ID, and by the slot or the services that they hold.
 
 use std::sync::Arc;
 
 use shoal_proto::model::{Id, Move, MoveId, MovePhase, NodeId, ServiceId, Task};
 
 use super::cow_map::CowMap;
-use super::{Slot, Tables};
+use super::{Slot, Tables, fold_case};
 
 /// The table of moves.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Moves {
     by_id: CowMap<MoveId, Arc<Move>>,
     by_held_slot: CowMap<((ServiceId, u64), MoveId), ()>,
+    by_held_member: CowMap<(String, MoveId), ()>,
 }
 
 impl Tables {
@@ -25,30 +26,58 @@ impl Tables {
         self.moves.by_id.values()
     }
 
-    /// Returns the move that decides where the task's slot may run. A slot has at most one.
+    /// Returns the move that decides where the task's slot may run. A slot has at most one. A service that has got another
+    /// home since is no longer held.
     #[must_use]
     pub fn move_holding(&self, task: &Task) -> Option<&Arc<Move>> {
+        let first = MoveId::from_random(0);
         let slot = (task.service, task.slot);
-        let ((held, id), ()) = self.moves.by_held_slot.iter_from((slot, MoveId::from_random(0))).next()?;
-        self.move_by_id(*id).filter(|_| *held == slot)
+        let has_same_home =
+            |object: &Move| self.home_of(&task.service_name).is_some_and(|home| home.node == object.home);
+        if let Some(((held, id), ())) = self.moves.by_held_slot.iter_from((slot, first)).next()
+            && *held == slot
+        {
+            let has_home = self.service(task.service).is_some_and(|service| service.spec.has_home());
+            return self.move_by_id(*id).filter(|object| !has_home || has_same_home(object));
+        }
+        // This is called for every task, and a move of a group is rare.
+        if self.moves.by_held_member.len() == 0 {
+            return None;
+        }
+        let ((_, id), ()) = self.moves.by_held_member.iter_from((fold_case(&task.service_name), first)).next()?;
+        self.move_by_id(*id).filter(|object| object.subject.includes(task) && has_same_home(object))
     }
 
     /// Returns the tasks of the slots whose volumes are being copied to the node.
     pub fn tasks_moving_to(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
         let incoming = self.moves().filter(move |it| it.target == node && it.phase < MovePhase::Committed);
-        let slots = incoming.filter_map(|object| object.subject.slot());
-        slots.flat_map(|(service, slot)| self.slot_tasks((service, Slot::Number(slot))))
+        incoming.flat_map(|object| {
+            let slot = object.subject.slot().map(|(service, slot)| self.slot_tasks((service, Slot::Number(slot))));
+            let members = object.subject.members().iter().filter_map(|name| self.service_named(name));
+            members.flat_map(|member| self.service_tasks(member.id)).chain(slot.unwrap_or_default())
+        })
     }
 
     /// Sets or removes a move and returns the previous value.
     pub(super) fn set_move(&mut self, id: MoveId, object: Option<Arc<Move>>) -> Option<Arc<Move>> {
-        let Moves { by_id, by_held_slot } = &mut self.moves;
-        let held = |object: Option<&Arc<Move>>| object.filter(|it| it.holds_slot).and_then(|it| it.subject.slot());
-        if let Some(slot) = held(by_id.get(&id)) {
+        let Moves { by_id, by_held_slot, by_held_member } = &mut self.moves;
+        if let Some(before) = by_id.get(&id)
+            && let Some(slot) = before.subject.slot()
+        {
             by_held_slot.remove(&(slot, id));
+            for member in before.subject.members() {
+                by_held_member.remove(&(fold_case(member), id));
+            }
         }
-        if let Some(slot) = held(object.as_ref()) {
-            by_held_slot.insert((slot, id), ());
+        if let Some(after) = object.as_ref().filter(|after| after.holds_slot)
+            && let Some(slot) = after.subject.slot()
+        {
+            if after.subject.members().is_empty() {
+                by_held_slot.insert((slot, id), ());
+            }
+            for member in after.subject.members() {
+                by_held_member.insert((fold_case(member), id), ());
+            }
         }
         match object {
             Some(object) => by_id.insert(id, object),

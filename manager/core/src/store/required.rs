@@ -158,6 +158,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Node { object, .. } if object.has_recorded_volumes => V6,
         Write::VolumeRecord { object, .. } if object.identity.is_some() => V12,
         Write::VolumeRecord { object, .. } if object.user.as_ref().is_some_and(|user| user.stack.is_some()) => V12,
+        Write::Move { object, .. } if !object.subject.members().is_empty() => V13,
         Write::Move { object, .. } if object.confinement.is_some() => V12,
         Write::VolumeRecord { .. } => V6,
         Write::Certificate { .. } => V8,

@@ -9,10 +9,9 @@ use shoal_proto::model::{
     WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 use shoal_syntax::human::counted;
-use shoal_syntax::label::SNAPSHOT_BINDS;
 
 use super::groups::{self, Group};
-use super::protected::ProtectedSlot;
+use super::protected::{ProtectedSlot, has_path, protections_of};
 use super::records::{self, host_name, user_name};
 use super::waiting::{chosen_setting, wait_policy};
 use crate::limits::LOSSES_MAX;
@@ -173,17 +172,27 @@ pub(crate) fn path_list(tables: &Tables, nodes: &SortedSet<NodeId>) -> Vec<Strin
     let mut all = SortedSet::new();
     for home in nodes.iter().flat_map(|node| tables.node_homes(*node)) {
         let Some(spec) = tables.service_named(&home.service).map(|service| &service.spec) else { continue };
-        if spec.has_home() && !spec.labels.contains_key(SNAPSHOT_BINDS) {
-            all.extend(data_paths(&spec.task).map(|path| format!("{path} of {}", spec.name)));
+        if !spec.has_home() {
+            continue;
         }
+        let mut copies = Vec::new();
+        for record in protections_of(tables, &spec.name, 1) {
+            copies.extend(record.standby.iter().filter(|it| !nodes.contains(&it.copy.node)).map(|it| &it.point));
+            copies.extend(&record.backup);
+        }
+        let has_copy = |path: &str| copies.iter().any(|point| has_path(point.trees.iter(), path));
+        all.extend(
+            data_paths(&spec.task).filter(|path| !has_copy(path)).map(|path| format!("{path} of {}", spec.name)),
+        );
     }
     all.into_iter().take(LOSSES_MAX).collect()
 }
 
 /// Says how a task whose node is lost can start with a copy of its data.
 pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
-    let protection = tables.protection_of(&task.service_name, task.slot)?;
-    let remedies = join([standby_remedy(tables, task), restore_remedy(protection)]);
+    let restore =
+        protections_of(tables, &task.service_name, task.slot).iter().find_map(|record| restore_remedy(record));
+    let remedies = join([standby_remedy(tables, task), restore]);
     if remedies.is_empty() { None } else { Some(remedies) }
 }
 
@@ -194,7 +203,8 @@ pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<St
 
 /// Like [`remedy`], but only for a standby copy that has a volume or a directory of the task.
 pub(crate) fn standby_remedy(tables: &Tables, task: &Task) -> Option<String> {
-    let protection = tables.protection_of(&task.service_name, task.slot)?;
+    let protection =
+        protections_of(tables, &task.service_name, task.slot).into_iter().find(|record| record.standby.is_some())?;
     let point = &protection.standby.as_ref()?.point;
     let is_relevant = ProtectedSlot::new(tables, protection).trees().iter().any(|tree| point.trees.contains(tree));
     is_relevant.then(|| {

@@ -5,13 +5,14 @@
 use std::sync::Arc;
 
 use shoal_collections::SortedMap;
-use shoal_proto::model::{Move, MovePhase, NodeId, Task, TaskState, VolumeRecord};
+use shoal_proto::model::{Move, MovePhase, NodeId, RestartCondition, Task, TaskState, VolumeRecord};
 
+use super::groups::move_homes;
 use super::records::{is_user, unused_copies};
 use super::upgrade::new_record;
 use crate::names::node_name;
 use crate::plan::Step;
-use crate::predicates::is_live;
+use crate::predicates::{initial_desired_state, is_live};
 use crate::store::mounts::{LocalMount, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, SlotKey, Tables};
 
@@ -87,7 +88,7 @@ fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, new: 
     unused_copies(tables, task, &new.name).into_iter().map(leave).collect()
 }
 
-/// Makes the records follow a move's change from `before` to `after`.
+/// Makes the records and the homes follow a move's change from `before` to `after`.
 pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step> {
     let volumes = after.subject.volumes();
     let records_on = |node| volumes.iter().flat_map(move |name| tables.copy_records(node, name));
@@ -105,6 +106,11 @@ pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step
             steps.push(Step::CreateVolumeRecord(Box::new(on_source)));
             steps.push(set(VolumeRecord { is_current: !is_back, ..record }));
         }
+    }
+    if before.home != after.home {
+        let mut members = after.subject.members().to_vec();
+        members.retain(|name| tables.home_of(name).is_some_and(|home| home.node == before.home));
+        steps.extend(move_homes(tables, &members, after.home));
     }
     steps
 }
@@ -138,6 +144,20 @@ pub(crate) fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
         steps.push(Step::Create { service: task.service, slot, run: task.job_iteration, desired: TaskState::Ready });
     }
     steps
+}
+
+/// Creates the task that follows one which is stopped for a move or a switch, unless that is a job that must not run twice.
+pub(crate) fn successor(tables: &Tables, task: &Task) -> Option<Step> {
+    let service = tables.service(task.service)?;
+    let run = task.job_iteration;
+    if run.is_some()
+        && task.spec.restart.condition == RestartCondition::None
+        && task.status.state >= TaskState::Starting
+    {
+        return None;
+    }
+    let desired = initial_desired_state(service, if run.is_some() { TaskState::Complete } else { TaskState::Running });
+    Some(Step::Create { service: service.id, slot: Slot::of(task), run, desired })
 }
 
 fn set(record: VolumeRecord) -> Step {

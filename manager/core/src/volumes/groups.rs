@@ -12,8 +12,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::HOME;
 
-use super::protected::home_name;
-use super::records::is_in_use;
+use super::records::{home_name, is_in_use};
 use super::waiting::{setting, wait_policy};
 use crate::limits::EARLIER_PATHS_MAX;
 use crate::names::{display_name, name_list};

@@ -1,19 +1,23 @@
-//! What the backups and the standby copy of a slot hold, and which node has its data.
+//! What the backups and the standby copy of a slot hold, and which node has its data. In a group, they hold the data
+//! of every member.
 //!
 //! Placement and moves depend on this. `backups` decides when copies are made and used.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Labels, Node, NodeDescription, NodeId, NodeState, Protection, Service, Task, TaskState, Tree, VolumeRecord,
-    WaitForVolumes,
+    CONFINED, Labels, Node, NodeDescription, NodeId, NodeState, Protection, Service, ServiceSpec, Switch, Task,
+    TaskState, Tree, VolumeRecord, WaitForVolumes,
 };
-use shoal_syntax::label::SNAPSHOT_BINDS;
+use shoal_syntax::label::{self, FAILOVER_AFTER, SNAPSHOT_BINDS, SNAPSHOT_MAX_FREEZE, STANDBY, STANDBY_MAX_AGE};
 
-use super::records;
+use super::groups::Group;
+use super::records::{self, home_name};
+use super::slot_set::{SlotSet, member_tasks, members};
 use super::waiting::wait_policy;
 use crate::labels::backups::{Settings, bind_source};
 use crate::names::{display_name, node_name};
@@ -31,9 +35,11 @@ pub(crate) struct ProtectedSlot<'a> {
     /// The labels of the service, or of the swarm.
     pub(crate) labels: Option<&'a Labels>,
     pub(crate) settings: Settings,
-    /// The task that the slot would get now.
-    pub(crate) next: Option<Task>,
-    /// The slot's tasks, oldest first.
+    /// The slot, and the others of its group that its labels may act on. Empty if the service has been removed.
+    pub(crate) slots: SlotSet,
+    /// The members that a deployer's labels may not act on.
+    pub(crate) foreign: Vec<String>,
+    /// The tasks of those slots, each slot's oldest first.
     pub(crate) tasks: Vec<&'a Arc<Task>>,
 }
 
@@ -46,14 +52,61 @@ impl<'a> ProtectedSlot<'a> {
         } else {
             service.map(|service| &service.spec.labels)
         };
-        Self {
+        let settings = labels.and_then(|labels| Settings::from_labels(labels).ok()).unwrap_or_default();
+        let mut slot = Self {
             tables,
             service,
             labels,
-            settings: labels.and_then(|labels| Settings::from_labels(labels).ok()).unwrap_or_default(),
-            next: service.map(|service| next_task(tables, service.id, &record.service, record.slot)),
-            tasks: service.map_or(Vec::new(), |service| tables.slot_tasks((service.id, Slot::Number(record.slot)))),
+            settings,
+            slots: SlotSet::default(),
+            foreign: Vec::new(),
+            tasks: Vec::new(),
+        };
+        let Some(service) = service else { return slot };
+        slot.slots = SlotSet::around(tables, next_task(tables, service.id, &record.service, record.slot));
+        if slot.slots.is_group() {
+            slot.join_group(&service.spec, record.slot);
+        } else {
+            slot.tasks = tables.slot_tasks((service.id, Slot::Number(record.slot)));
         }
+        slot
+    }
+
+    /// Leaves out the members that the labels may not act on, and the copies that another record makes.
+    fn join_group(&mut self, own: &ServiceSpec, number: u64) {
+        let tables = self.tables;
+        let members = std::mem::take(&mut self.slots.members).into_iter();
+        (self.slots.members, self.foreign) =
+            members.partition(|name| tables.service_named(name).is_some_and(|member| may_protect(own, &member.spec)));
+        self.slots.next.retain(|next| !self.foreign.contains(&next.service_name));
+        self.tasks = member_tasks(tables, &self.slots.members, &[]);
+        let makes_same_copy = |other: &ServiceSpec| {
+            let keys = [STANDBY, FAILOVER_AFTER, STANDBY_MAX_AGE, SNAPSHOT_MAX_FREEZE];
+            other.name < own.name
+                && may_protect(other, own)
+                && keys.iter().all(|key| other.labels.get(*key) == own.labels.get(*key))
+        };
+        let is_repeated = self.settings.command.is_none() && self.specs().any(makes_same_copy);
+        if is_repeated || number > 1 {
+            self.settings.standby = None;
+        }
+        // The record of another replica stays only to restore the backups from before the group.
+        if number > 1
+            && let Some(backup) = &mut self.settings.backup
+        {
+            backup.schedule = None;
+            backup.is_manual = true;
+        }
+    }
+
+    /// Returns the task that the record's own slot would get now.
+    pub(crate) fn next(&self) -> Option<&Task> {
+        self.slots.next.first()
+    }
+
+    /// Returns the specs of the group's members, or nothing without a group.
+    pub(crate) fn specs(&self) -> impl Iterator<Item = &'a ServiceSpec> {
+        self.slots.members.iter().filter_map(|name| self.tables.service_named(name)).map(|service| &service.spec)
     }
 
     /// Returns whether the slot has a task that should run.
@@ -63,7 +116,8 @@ impl<'a> ProtectedSlot<'a> {
 
     /// Returns whether the slot's tasks stop when their node's lease expires.
     pub(crate) fn is_leased(&self) -> bool {
-        self.service.is_some_and(|service| service.spec.is_leased())
+        self.service
+            .is_some_and(|service| service.spec.is_leased() || group_lease(self.tables, &service.spec.name).is_some())
     }
 
     /// Returns how long the home may be unreachable before an automatic failover, or `None` if failovers are manual.
@@ -73,7 +127,7 @@ impl<'a> ProtectedSlot<'a> {
 
     /// Returns the records of the volumes that the slot has written and that its next task mounts.
     pub(crate) fn needed_volumes(&self) -> records::Records {
-        self.next.as_ref().map_or(Vec::new(), |next| records::needed_by(self.tables, next))
+        self.slots.next.iter().flat_map(|next| records::needed_by(self.tables, next)).collect()
     }
 
     /// Returns the node that has the slot's data now. For the swarm's own state, that is a manager.
@@ -81,7 +135,12 @@ impl<'a> ProtectedSlot<'a> {
         if record.service.is_empty() {
             return ready_manager(self.tables, record.home);
         }
-        let volumes = if self.next.is_some() {
+        if self.slots.is_group()
+            && let Some(home) = self.tables.home_of(&record.service)
+        {
+            return Some(home.node);
+        }
+        let volumes = if self.service.is_some() {
             self.needed_volumes()
         } else {
             let all = self.tables.slot_volume_records(&record.service, record.slot);
@@ -101,10 +160,19 @@ impl<'a> ProtectedSlot<'a> {
         started.and_then(|task| task.node).or(record.home)
     }
 
-    /// Returns the trees that the next task needs. A volume that it only reads belongs to the slot that writes it, if any.
+    /// Returns the trees that the next tasks need. A volume that they only read belongs to the slot that writes it, if any.
     pub(crate) fn trees(&self) -> Vec<Tree> {
-        let Some(next) = &self.next else { return Vec::new() };
         let mut trees = SortedSet::new();
+        for (index, next) in self.slots.next.iter().enumerate() {
+            self.add_volumes(next, &mut trees);
+            // The binds of the record's own slot have the same names with and without a group.
+            let owner = if index == 0 { String::new() } else { format!("{}.{}:", next.service_name, next.slot) };
+            self.add_binds(next, &owner, &mut trees);
+        }
+        trees.into_iter().collect()
+    }
+
+    fn add_volumes(&self, next: &Task, trees: &mut SortedSet<Tree>) {
         for mount in local_mounts(&next.spec) {
             let name = mount.name(next);
             let is_shared = || self.tables.named_volume_records(&name).any(|volume| self.is_used_by_other(volume));
@@ -114,14 +182,23 @@ impl<'a> ProtectedSlot<'a> {
                 Some(_) | None => false,
             };
         }
+    }
+
+    fn add_binds(&self, next: &Task, owner: &str, trees: &mut SortedSet<Tree>) {
+        let Some(labels) = self.tables.service(next.service).map(|service| &service.spec.labels) else { return };
+        // Only for a deployer's job does the node check that a deployer's path is no symlink.
+        if labels.contains_key(CONFINED) && !self.labels.is_some_and(|own| own.contains_key(CONFINED)) {
+            return;
+        }
+        let binds = label::entries(labels, SNAPSHOT_BINDS);
         for mount in &next.spec.container.mounts {
-            if let Some(source) = self.settings.binds.iter().find_map(|listed| bind_source(mount, listed)) {
-                let name = mount.target.trim_matches('/').replace('%', "%25").replace('-', "%2D").replace('/', "-");
-                let path = volume_name(next, &NodeDescription::default(), source);
-                trees.insert(Tree::Directory { name: format!("{BIND_PREFIX}{name}"), path });
+            let Some(source) = binds.iter().find_map(|listed| bind_source(mount, listed)) else { continue };
+            let name = mount.target.trim_matches('/').replace('%', "%25").replace('-', "%2D").replace('/', "-");
+            let path = volume_name(next, &NodeDescription::default(), source);
+            if owner.is_empty() || !has_path(trees.iter(), &path) {
+                trees.insert(Tree::Directory { name: format!("{BIND_PREFIX}{owner}{name}"), path });
             }
         }
-        trees.into_iter().collect()
     }
 
     /// Like [`Self::trees`], without the volumes that no task on the node has had yet.
@@ -143,9 +220,51 @@ impl<'a> ProtectedSlot<'a> {
 
     /// Returns whether a volume has the current data of another slot that still mounts it.
     pub(crate) fn is_used_by_other(&self, volume: &VolumeRecord) -> bool {
-        let is_own = self.next.as_ref().is_some_and(|next| records::is_user(volume, next));
-        volume.is_current && !is_own && records::is_in_use(self.tables, volume)
+        volume.is_current && !self.slots.has_user(volume) && records::is_in_use(self.tables, volume)
     }
+}
+
+/// Returns whether one member's labels may act on another. Those of a deployer reach only what the stack's deployers have
+/// deployed.
+pub(crate) fn may_protect(labelled: &ServiceSpec, member: &ServiceSpec) -> bool {
+    !labelled.labels.contains_key(CONFINED)
+        || (member.labels.contains_key(CONFINED) && member.stack() == labelled.stack())
+}
+
+/// Returns the value of the label with which a member makes the service's group fail over automatically. All tasks of the
+/// group then need a lease.
+pub(crate) fn group_lease<'a>(tables: &'a Tables, service: &str) -> Option<&'a String> {
+    let group = Group::of(tables, service)?;
+    let own = group.members.iter().find(|spec| spec.name.eq_ignore_ascii_case(service))?;
+    group.members.iter().filter(|spec| may_protect(spec, own)).find_map(|spec| spec.labels.get(FAILOVER_AFTER))
+}
+
+/// Like [`group_lease`], for a task on a node. One that is too old would ignore the lease.
+pub(crate) fn task_lease<'a>(tables: &'a Tables, task: &Task, node: NodeId) -> Option<&'a String> {
+    let has_home = tables.service(task.service)?.spec.has_home();
+    let can_lease = tables.node(node)?.description.format_version >= FormatVersion::V9;
+    if has_home && can_lease { group_lease(tables, &task.service_name) } else { None }
+}
+
+/// Returns the record of a slot, or in a group those of all members.
+pub(crate) fn protections_of<'a>(tables: &'a Tables, service: &str, slot: u64) -> Vec<&'a Arc<Protection>> {
+    if tables.protections().next().is_none() {
+        return Vec::new();
+    }
+    match &members(tables, service)[..] {
+        [] => tables.protection_of(service, slot).into_iter().collect(),
+        members => members.iter().flat_map(|name| tables.service_protections(name)).collect(),
+    }
+}
+
+/// Returns the restore or failover of a slot or its group.
+pub(crate) fn switch_of<'a>(tables: &'a Tables, service: &str, slot: u64) -> Option<&'a Switch> {
+    protections_of(tables, service, slot).into_iter().find_map(|record| record.switch.as_ref())
+}
+
+/// Returns whether a directory among the trees is or contains this path of the host.
+pub(crate) fn has_path<'a>(mut trees: impl Iterator<Item = &'a Tree>, wanted: &str) -> bool {
+    trees.any(|tree| matches!(tree, Tree::Directory { path, .. } if Path::new(wanted).starts_with(path)))
 }
 
 /// Begins the name of a tree that is a bind mount, and not a volume.
@@ -176,19 +295,20 @@ pub(crate) fn home_of_binds(tables: &Tables, task: &Task) -> Option<NodeId> {
 
 /// Returns whether the standby copy has a volume that the slot's other volumes have outlived.
 pub(crate) fn lacks_volume(tables: &Tables, task: &Task) -> bool {
-    let record = tables.protection_of(&task.service_name, task.slot);
-    record.is_some_and(|record| ProtectedSlot::new(tables, record).check_complete(record).is_err())
+    let records = protections_of(tables, &task.service_name, task.slot);
+    records.iter().any(|record| ProtectedSlot::new(tables, record).check_complete(record).is_err())
+}
+
+/// Returns whether the labels ask for a standby copy of the task's slot or its group.
+pub(crate) fn wants_standby(tables: &Tables, task: &Task) -> bool {
+    let records = protections_of(tables, &task.service_name, task.slot);
+    let mut services = records.iter().filter_map(|record| tables.service_named(&record.service));
+    services.any(|service| service.spec.labels.contains_key(STANDBY))
 }
 
 /// Returns whether the node is ready, or has yet to report to a new leader.
 pub(crate) fn is_up(tables: &Tables, node: NodeId) -> bool {
     tables.node(node).is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))
-}
-
-/// Names a node that has data, also if it has been removed.
-pub(crate) fn home_name(tables: &Tables, node: NodeId) -> String {
-    let volume = tables.node_volume_records(node).next();
-    volume.map_or_else(|| node_name(tables, node), |volume| records::host_name(tables, volume))
 }
 
 /// Checks that a node can be given jobs.

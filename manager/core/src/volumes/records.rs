@@ -6,7 +6,7 @@ use shoal_collections::SortedSet;
 use shoal_proto::model::{Id, NodeId, Task, TaskId, TaskState, Timestamp, VolumeRecord, VolumeUser};
 
 use super::upgrade;
-use crate::names::display_name;
+use crate::names::{display_name, node_name};
 use crate::plan::tasks::new_task;
 use crate::store::mounts::{has_local_volumes, is_mounted};
 use crate::store::{Slot, SlotKey, Tables};
@@ -133,6 +133,12 @@ pub(crate) fn is_service_data(tables: &Tables, record: &VolumeRecord) -> bool {
 /// Returns the display name of the record's node, also if that has been removed.
 pub(crate) fn host_name(tables: &Tables, record: &VolumeRecord) -> String {
     tables.node(record.node).map_or_else(|| record.hostname.clone(), |node| display_name(node))
+}
+
+/// Names a node that has data, also if it has been removed.
+pub(crate) fn home_name(tables: &Tables, node: NodeId) -> String {
+    let volume = tables.node_volume_records(node).next();
+    volume.map_or_else(|| node_name(tables, node), |volume| host_name(tables, volume))
 }
 
 /// Returns the record's user as task lists name it, or the name of a global service.

@@ -5,12 +5,41 @@ use shoal_proto::model::{Node, NodeId, ServiceId, Task};
 
 use super::candidate::Candidate;
 use super::filter::first_rejection;
-use crate::store::Tables;
+use crate::names::display_name;
+use crate::store::{Slot, Tables};
+use crate::volumes::slot_set::is_wanted;
 
-/// Returns why the node cannot run the task, or `None` if it can.
-pub(crate) fn rejection(tables: &Tables, task: &Task, node: &Node) -> Option<String> {
-    let candidate = Candidate::for_service(tables, node, task.service);
-    first_rejection(task, &candidate).map(|reason| reason.detail())
+/// The tasks of each service that are about to be added to each node.
+type Added = SortedMap<(ServiceId, NodeId), u64>;
+
+/// Checks that the node can run the next tasks of these slots together.
+pub(crate) fn check_room(tables: &Tables, next: &[Task], node: &Node) -> Result<(), String> {
+    let load = tables.load(node.id);
+    add_all(&mut Candidate::new(tables, node, Some(&load)), next, &mut Added::new())
+}
+
+/// Adds the tasks to the node, or fails with the first that does not fit. In a group, that of an idle slot, such as a
+/// finished job, only has to fit alone.
+fn add_all(candidate: &mut Candidate<'_>, next: &[Task], added: &mut Added) -> Result<(), String> {
+    let Candidate { tables, node, .. } = *candidate;
+    let is_alone = next.len() == 1;
+    let is_needed = |task: &&Task| {
+        is_alone || tables.slot_tasks((task.service, Slot::of(task))).into_iter().any(|task| is_wanted(task))
+    };
+    let (needed, idle): (Vec<&Task>, Vec<&Task>) = next.iter().partition(is_needed);
+    for (index, task) in idle.iter().chain(&needed).enumerate() {
+        let count = added.entry((task.service, node.id)).or_default();
+        candidate.service_tasks = tables.active_on(task.service, node.id) + *count;
+        if let Some(reason) = first_rejection(task, candidate) {
+            let name = if is_alone { "the task" } else { &task.service_name };
+            return Err(format!("{name} cannot run on {}: {}", display_name(node), reason.detail()));
+        }
+        if index >= idle.len() {
+            candidate.add_task(task);
+            *count += 1;
+        }
+    }
+    Ok(())
 }
 
 /// Chooses the targets of several moves. Each choice counts against its node.
@@ -18,40 +47,42 @@ pub(crate) fn rejection(tables: &Tables, task: &Task, node: &Node) -> Option<Str
 pub(crate) struct MoveTargets<'a> {
     tables: &'a Tables,
     nodes: Vec<Candidate<'a>>,
-    chosen: SortedMap<(ServiceId, NodeId), u64>,
+    chosen: Added,
 }
 
 impl<'a> MoveTargets<'a> {
     pub(crate) fn new(tables: &'a Tables) -> Self {
         let nodes = tables.loaded_nodes().map(|(_, node, load)| Candidate::new(tables, node, load)).collect();
-        Self { tables, nodes, chosen: SortedMap::new() }
+        Self { tables, nodes, chosen: Added::new() }
     }
 
-    /// Returns the best node for the task among those that pass `check` and have room.
+    /// Returns the best node for the tasks, of which there is at least one, among those that pass `check` and have room.
     ///
     /// # Errors
     /// Returns why the least loaded node other than `source` was rejected.
     pub(crate) fn choose(
         &mut self,
-        task: &Task,
+        next: &[Task],
         source: NodeId,
         check: impl Fn(&Node) -> Result<(), String>,
     ) -> Result<NodeId, String> {
+        let service = next[0].service;
         for candidate in &mut self.nodes {
-            let chosen = self.chosen.get(&(task.service, candidate.node.id)).copied().unwrap_or(0);
-            candidate.service_tasks = self.tables.active_on(task.service, candidate.node.id) + chosen;
+            let chosen = self.chosen.get(&(service, candidate.node.id)).copied().unwrap_or(0);
+            candidate.service_tasks = self.tables.active_on(service, candidate.node.id) + chosen;
         }
         self.nodes.sort_by_key(Candidate::rank);
         let mut first_reason = None;
         for candidate in self.nodes.iter_mut().filter(|candidate| candidate.node.id != source) {
-            let reason = check(candidate.node).err();
-            let reason = reason.or_else(|| first_rejection(task, candidate).map(|reason| reason.detail()));
-            if reason.is_none() {
-                candidate.add_task(task);
-                *self.chosen.entry((task.service, candidate.node.id)).or_default() += 1;
-                return Ok(candidate.node.id);
+            let mut filled = Candidate { load: candidate.load.clone(), ..*candidate };
+            let mut chosen = self.chosen.clone();
+            if let Err(reason) = check(candidate.node).and_then(|()| add_all(&mut filled, next, &mut chosen)) {
+                first_reason.get_or_insert(reason);
+                continue;
             }
-            first_reason = first_reason.or(reason);
+            *candidate = filled;
+            self.chosen = chosen;
+            return Ok(candidate.node.id);
         }
         Err(first_reason.unwrap_or_else(|| "the swarm has no other node".to_owned()))
     }

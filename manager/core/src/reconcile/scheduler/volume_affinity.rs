@@ -25,7 +25,7 @@ use crate::store::{Slot, Tables, is_active, occupies};
 use crate::volumes::advice::{self, give_up_home};
 use crate::volumes::evidence::Evidence;
 use crate::volumes::groups::{self, Group, earlier_home, required_home};
-use crate::volumes::protected::{home_of_binds, lacks_volume};
+use crate::volumes::protected::{home_of_binds, lacks_volume, switch_of, wants_standby};
 use crate::volumes::records::{self, Records};
 use crate::volumes::reports::is_being_moved;
 use crate::volumes::waiting::wait_policy;
@@ -74,8 +74,7 @@ impl<'a> VolumeAffinity<'a> {
             return Self::Anywhere;
         }
         let held_by = tables.move_holding(task).filter(|holder| tables.node(holder.home).is_some());
-        let switch = tables.protection_of(&task.service_name, task.slot).and_then(|record| record.switch.as_ref());
-        if let Some(switch) = switch.filter(|switch| switch.stops_slot()) {
+        if let Some(switch) = switch_of(tables, &task.service_name, task.slot).filter(|switch| switch.stops_slot()) {
             return *Self::blocked(format!("a {} is replacing its data", switch.activity()), "see shoal backup status");
         }
         let has_binds = || home_of_binds(tables, task).or_else(|| earlier_home(tables, task)).is_some();
@@ -119,7 +118,7 @@ impl<'a> Search<'a, '_> {
 
     /// For a volume that was removed or forgotten: the standby copy may be all that is left of its data.
     fn check_no_standby(&self) -> Result<(), Box<VolumeAffinity<'a>>> {
-        if self.service.spec.labels.contains_key(STANDBY)
+        if wants_standby(self.tables, self.task)
             && let Some(remedy) = advice::standby_remedy(self.tables, self.task)
         {
             let remedy =
@@ -206,7 +205,7 @@ impl<'a> Search<'a, '_> {
         if let Some(group) = &group {
             self.check_earlier_spec(group, node)?;
         }
-        if lacks_volume(tables, task) || (own.is_empty() && home_of_binds(tables, task).is_none()) {
+        if lacks_volume(tables, task) {
             self.check_no_standby()?;
         }
         if let Some(away) = group.and_then(|group| self.member_away_from(&group, node.id)) {
@@ -331,15 +330,21 @@ impl<'a> Search<'a, '_> {
         let Some(node) = tables.node(holder.home) else { return Ok(None) };
         let volumes = holder.subject.volumes().join(", ");
         let is_in_use = tables.slot_tasks((task.service, Slot::of(task))).iter().any(|task| !is_stopped(tables, task));
-        let on_home = |reason| format!("its volume {volumes} is on {}, but {reason}", display_name(node));
+        let what =
+            if holder.subject.members().is_empty() { format!("its volume {volumes}") } else { "its group".to_owned() };
+        let on_home = |reason| format!("{what} is on {}, but {reason}", display_name(node));
         let is_copying = holder.phase == MovePhase::Stopping || (is_in_use && holder.phase < MovePhase::Stopping);
         let reason = if is_copying {
-            format!("its volume {volumes} is being moved to {}", node_name(tables, holder.target))
+            format!("{what} is being moved to {}", node_name(tables, holder.target))
         } else if is_in_use {
             on_home("another task of its slot has not stopped")
         } else if holder.phase.is_outcome() && holder.awaits(holder.home) {
             on_home("that node has not cleaned up after a move")
         } else {
+            if self.service.spec.has_home() {
+                // A release may have changed the mounts since the move began.
+                self.at_home()?;
+            }
             let mut copies = self.awaited(records::needed_by(tables, task));
             if self.waits() && copies.iter().any(|copy| copy.node != node.id) {
                 return Err(VolumeAffinity::blocked(self.locations(&copies), SEE_MOVES));

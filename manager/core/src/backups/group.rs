@@ -1,0 +1,133 @@
+//! What a group adds to the record of one member: its other records, and the data that must change nodes together.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{Confinement, MountKind, Protection, Switch, SwitchCause, SwitchStage, Tree};
+use shoal_syntax::label::{self, SNAPSHOT_BINDS, SNAPSHOT_SKIP};
+
+use crate::labels::backups::bind_source;
+use crate::limits::GROUP_TREES_MAX;
+use crate::store::mounts::data_paths;
+use crate::volumes::advice::forget_command;
+use crate::volumes::groups::Group;
+use crate::volumes::protected::{ProtectedSlot, has_path, has_tree, is_up, protections_of};
+use crate::volumes::records::home_name;
+
+impl<'a> ProtectedSlot<'a> {
+    /// Returns the other records of the group. They copy the same data, so only one record switches at a time.
+    pub(super) fn other_records(&self, record: &Protection) -> Vec<&'a Arc<Protection>> {
+        let mut records = protections_of(self.tables, &record.service, record.slot);
+        records.retain(|other| other.id != record.id);
+        records
+    }
+
+    pub(super) fn check_no_other_switch(&self, record: &Protection) -> Result<(), String> {
+        match self.other_records(record).into_iter().find_map(|other| Some((other, other.switch.as_ref()?))) {
+            Some((other, switch)) => Err(format!("a {} of {} is in progress", switch.activity(), other.subject())),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the group needs this record, or `None` without a group.
+    pub(super) fn is_needed_by_group(&self, record: &Protection) -> Option<bool> {
+        let has_backups = self.settings.backup.is_some() && (record.slot == 1 || record.backup.is_some());
+        self.slots.is_group().then_some(has_backups || self.settings.standby.is_some())
+    }
+
+    /// Returns the limits of a deployer's jobs, with the volumes that any member may use.
+    pub(super) fn confinement(&self) -> Option<Confinement> {
+        let mut confinement = Confinement::from_labels(self.labels?)?;
+        let of_members = self.specs().filter_map(|spec| Confinement::from_labels(&spec.labels));
+        for name in of_members.flat_map(|member| member.allowed_volumes) {
+            if !confinement.allowed_volumes.contains(&name) {
+                confinement.allowed_volumes.push(name);
+            }
+        }
+        Some(confinement)
+    }
+
+    /// Checks the size of a group's snapshots. Admission sees only one service.
+    pub(super) fn check_trees(&self) -> Result<(), String> {
+        if !self.slots.is_group() {
+            return Ok(());
+        }
+        match self.trees().len() {
+            0 => Err(format!("its group mounts no named local volume, and lists no bind mount in {SNAPSHOT_BINDS}")),
+            1..=GROUP_TREES_MAX => Ok(()),
+            _ => Err(format!("a snapshot can hold at most {GROUP_TREES_MAX} mounts of a group")),
+        }
+    }
+
+    /// Describes data of the group that its snapshots leave out, although the user has not chosen that.
+    pub(super) fn left_out_of_group(&self) -> Option<String> {
+        if let Some(name) = self.foreign.first() {
+            return Some(format!(
+                "snapshots leave out service {name}, which a deployer's labels cannot act on: ask an administrator to set them"
+            ));
+        }
+        let mut skipped = Vec::new();
+        for spec in self.specs() {
+            let listed = label::entries(&spec.labels, SNAPSHOT_SKIP);
+            let mounts = spec.task.container.mounts.iter();
+            skipped.extend(mounts.filter_map(|mount| listed.iter().find_map(|path| bind_source(mount, path))));
+        }
+        let trees = self.trees();
+        self.specs().find_map(|spec| {
+            let listed = label::entries(&spec.labels, SNAPSHOT_BINDS);
+            let mount = spec.task.container.mounts.iter().find(|mount| {
+                let MountKind::Bind { source, .. } = &mount.kind else { return false };
+                // The trees have the expanded form of a template.
+                let is_template = source.contains("{{") && listed.iter().any(|path| bind_source(mount, path).is_some());
+                let is_settled = is_template || has_path(trees.iter(), source) || skipped.contains(&source);
+                !is_settled && data_paths(&spec.task).any(|path| path == source)
+            })?;
+            Some(format!(
+                "snapshots leave out {} of {}, so the group cannot change nodes: list it in that service's label \
+                 {SNAPSHOT_BINDS}, or in {SNAPSHOT_SKIP} if it needs no copy",
+                mount.target, spec.name
+            ))
+        })
+    }
+
+    /// Checks that a switch to another node leaves no member and none of their data behind.
+    pub(super) fn check_takes_group(&self, record: &Protection, switch: &Switch) -> Result<(), String> {
+        let tables = self.tables;
+        let Some(home) = record.home.filter(|home| self.slots.is_group() && *home != switch.to.node) else {
+            return Ok(());
+        };
+        if let Some(problem) = self.left_out_of_group() {
+            return Err(problem);
+        }
+        if let Some(other) =
+            Group::of(tables, &record.service).iter().flat_map(Group::homes).find(|other| other.node != home)
+        {
+            return Err(format!("the home of {} is another node: see shoal explain {0}", other.service));
+        }
+        // The last snapshot will have every tree.
+        if switch.stage == SwitchStage::LastSync {
+            return Ok(());
+        }
+        let trees = self.trees_on(home);
+        let volumes = self.needed_volumes();
+        let mut names = trees.iter().map(Tree::name).chain(volumes.iter().map(|volume| volume.name.as_str()));
+        let Some(name) = names.find(|name| !has_tree(&switch.point.trees, name)) else { return Ok(()) };
+        let host = home_name(tables, home);
+        let remedy = match tables.copy_records(home, name).next() {
+            _ if switch.cause == SwitchCause::Restore && is_up(tables, home) => {
+                "restore it there, and then move the group".to_owned()
+            }
+            Some(volume) => format!("to go on without that volume: {}", forget_command(tables, volume)),
+            None => format!("to go on without it, move it from the label {SNAPSHOT_BINDS} to {SNAPSHOT_SKIP}"),
+        };
+        Err(format!("the copy lacks {name}, which its group has on {host}; {remedy}"))
+    }
+
+    /// Names the data of the group that a restore has not replaced.
+    pub(super) fn not_restored(&self, switch: &Switch) -> Option<String> {
+        let trees = self.trees_on(switch.to.node);
+        let kept: Vec<&str> =
+            trees.iter().map(Tree::name).filter(|name| !has_tree(&switch.point.trees, name)).collect();
+        let is_partial = self.slots.is_group() && switch.cause == SwitchCause::Restore && !kept.is_empty();
+        is_partial.then(|| format!("the backup lacks these, which keep their present data: {}", kept.join(", ")))
+    }
+}

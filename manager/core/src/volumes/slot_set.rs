@@ -1,0 +1,98 @@
+//! The slots whose data is moved, copied and replaced together: one slot, or every slot of a group.
+
+use std::sync::Arc;
+
+use shoal_collections::SortedSet;
+use shoal_proto::model::{Id, NodeId, ServiceId, Task, VolumeRecord};
+
+use super::groups::Group;
+use super::records;
+use crate::plan::tasks::next_task;
+use crate::predicates::is_live;
+use crate::store::Tables;
+
+#[derive(Debug, Default)]
+pub(crate) struct SlotSet {
+    /// The sorted names of the group's services. Empty for a slot without a group.
+    pub(crate) members: Vec<String>,
+    /// The task that each slot would get now, beginning with the slot that was asked for.
+    pub(crate) next: Vec<Task>,
+}
+
+impl SlotSet {
+    /// Returns the slot of the task, with those of the members that have the same home.
+    pub(crate) fn around(tables: &Tables, next: Task) -> Self {
+        let members = members(tables, &next.service_name);
+        let mut set = Self { members, next: Vec::new() };
+        for name in &set.members {
+            let service = tables.service_named(name).map_or(ServiceId::from_random(0), |service| service.id);
+            let users = tables.service_volume_records(name).filter_map(|record| record.user.as_ref());
+            let mut slots: SortedSet<u64> = users.map(|user| user.slot).chain([1]).collect();
+            slots.extend(tables.service_tasks(service).filter(|task| is_live(task)).map(|task| task.slot));
+            slots.retain(|slot| *slot > 0 && (*name != next.service_name || *slot != next.slot));
+            set.next.extend(slots.into_iter().map(|slot| next_task(tables, service, name, slot)));
+        }
+        set.next.insert(0, next);
+        set
+    }
+
+    pub(crate) fn is_group(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    fn has_member(&self, service: &str, slot: u64) -> bool {
+        slot > 0 && self.members.iter().any(|member| member.eq_ignore_ascii_case(service))
+    }
+
+    /// Returns whether the task fills one of the slots, or is a one-off task of a member.
+    pub(crate) fn has_task(&self, task: &Task) -> bool {
+        self.has_member(&task.service_name, task.slot)
+            || self.next.first().is_some_and(|next| (next.service, next.slot) == (task.service, task.slot))
+    }
+
+    /// Returns whether the record's user is one of the slots.
+    pub(crate) fn has_user(&self, record: &VolumeRecord) -> bool {
+        record.user.as_ref().is_some_and(|user| self.has_member(&user.service_name, user.slot))
+            || self.next.first().is_some_and(|next| records::is_user(record, next))
+    }
+}
+
+/// Returns the members of a service's group, without those that a merge has left on another home. The removed services of
+/// a stack count as one group on each node, because they may be deployed again.
+pub(crate) fn members(tables: &Tables, service: &str) -> Vec<String> {
+    let home = tables.home_of(service);
+    let mut names = SortedSet::new();
+    match (tables.service_named(service), home) {
+        (Some(own), _) if own.spec.has_home() => {
+            let group = Group::of(tables, service);
+            let labelled = group.iter().flat_map(Group::services).filter(|member| member.spec.has_home());
+            names.extend(labelled.map(|member| member.spec.name.clone()));
+        }
+        (None, Some(home)) => {
+            let removed =
+                tables.stack_homes(&home.stack).filter(|other| tables.service_named(&other.service).is_none());
+            names.extend(removed.map(|other| other.service.clone()));
+        }
+        (Some(_), _) | (None, None) => {}
+    }
+    names.retain(|name| home.zip(tables.home_of(name)).is_none_or(|(own, other)| own.node == other.node));
+    names.into_iter().collect()
+}
+
+/// Returns whether the task is live and has not ended. That of a job stays live after it has completed.
+pub(crate) fn is_wanted(task: &Task) -> bool {
+    is_live(task) && !task.status.state.is_terminal()
+}
+
+/// Returns the members' tasks, and on these nodes also their one-off tasks and those of removed services.
+pub(crate) fn member_tasks<'a>(tables: &'a Tables, members: &[String], nodes: &[NodeId]) -> Vec<&'a Arc<Task>> {
+    let mut tasks = Vec::new();
+    for name in members {
+        let service = tables.service_named(name).map(|service| service.id);
+        let on_nodes = nodes.iter().flat_map(|node| tables.node_tasks(*node));
+        tasks.extend(on_nodes.filter(|task| task.service_name == *name && Some(task.service) != service));
+        tasks.extend(service.into_iter().flat_map(|id| tables.service_slots(id)).flat_map(|(_, tasks)| tasks));
+    }
+    tasks.retain(|task| task.slot > 0);
+    tasks
+}
