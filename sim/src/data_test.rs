@@ -4,6 +4,8 @@
 mod autoscaling;
 mod canaries;
 mod generated;
+mod group_backups;
+mod group_moves;
 mod groups;
 mod last_copy;
 mod moves;

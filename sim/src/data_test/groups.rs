@@ -2,14 +2,16 @@
 //!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds of the generated test.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use shoal_proto::model::{
     ANONYMOUS, Availability, ControlErrorKind, ControlReply, ControlRequest, DEPENDS_ON, HOME, HOME_PATHS_ON,
-    HOME_PREFER, MountKind, NAMESPACES, OneOff, ReleaseTarget, Rollback, ServiceMode, ServiceSpec, StackSpecs,
-    TaskReason, UpdateOrder, WAIT_FOR_VOLUMES,
+    HOME_PREFER, MountKind, MovePhase, NAMESPACES, OneOff, ReleaseTarget, Rollback, ServiceMode, ServiceSpec,
+    StackSpecs, TaskReason, UpdateOrder, WAIT_FOR_VOLUMES,
 };
 
+use super::group_moves::{make_movable, move_or_fail_over};
 use super::project::{Project, data, labelled, member, on, specs};
 use super::swarm::{Fault, HOSTS, MANAGERS};
 use crate::network::HostId;
@@ -348,11 +350,14 @@ fn generate_stack(before: &StackSpecs, rng: &mut SimRng) -> StackSpecs {
 }
 
 /// Performs one random operation. Admission refuses some of them, which changes nothing.
-fn step(it: &mut Project, stack: &mut StackSpecs, rng: &mut SimRng) -> String {
+fn step(it: &mut Project, stack: &mut StackSpecs, has_moves: bool, rng: &mut SimRng) -> String {
     it.swarm.run_until("there is a leader", |_| true);
     let up = it.swarm.world.hosts.iter().filter(|host| host.up).map(|host| host.id);
     let hosts: Vec<HostId> = up.chain(it.swarm.writers()).chain(it.swarm.world.leader()).collect();
     let host = hosts[rng.index(hosts.len())];
+    if has_moves && rng.chance(400) {
+        return move_or_fail_over(it, host, rng);
+    }
     match rng.index(16) {
         0 | 1 => {
             it.swarm.fail_containers(host);
@@ -374,7 +379,10 @@ fn step(it: &mut Project, stack: &mut StackSpecs, rng: &mut SimRng) -> String {
         }
         8 => format!("roll back: {:?}", it.send(ReleaseTarget::Revision(None)).err()),
         _ => {
-            let next = generate_stack(stack, rng);
+            let mut next = generate_stack(stack, rng);
+            if has_moves {
+                make_movable(&mut next, rng);
+            }
             let refusal = it.send(ReleaseTarget::Specs(next.clone())).err();
             let describe = |(spec, _): &(ServiceSpec, _)| {
                 let mounts = spec.task.container.mounts.iter().map(|mount| (&mount.target, mount.read_only));
@@ -389,8 +397,8 @@ fn step(it: &mut Project, stack: &mut StackSpecs, rng: &mut SimRng) -> String {
     }
 }
 
-/// Returns the number of containers that have started.
-fn run(seed: u64) -> usize {
+/// Returns the number of containers that have started, and the number of moves that have succeeded.
+fn run(seed: u64, has_moves: bool) -> (usize, usize) {
     let mut it = Project::new(seed);
     let mut rng = SimRng::new(!seed);
     let mut stack = StackSpecs::default();
@@ -400,11 +408,13 @@ fn run(seed: u64) -> usize {
             it.swarm.lose_and_remove(HostId(MANAGERS));
         }
         // The test harness shows this if the test fails.
-        println!("seed {seed} at {:?}: {}", it.swarm.world.now(), step(&mut it, &mut stack, &mut rng));
+        println!("seed {seed} at {:?}: {}", it.swarm.world.now(), step(&mut it, &mut stack, has_moves, &mut rng));
         let longest = [50, 500, 3000][rng.index(3)];
         it.swarm.run_for(rng.millis(0..longest));
     }
     let starts = it.swarm.world.scenario.starts.len();
+    it.swarm.run_until("the moves have ended", |tables| tables.moves().all(|it| it.phase >= MovePhase::Committed));
+    let moves = it.swarm.tables().unwrap().moves().filter(|it| it.phase == MovePhase::Started).count();
     if removal.is_none() {
         // Once every node is back, new services find each piece of data on exactly one node.
         it.swarm.run_for(Duration::from_secs(5));
@@ -413,13 +423,23 @@ fn run(seed: u64) -> usize {
         let reader = |(index, source): (usize, &&str)| member(&format!("last{index}"), &[source]);
         it.up(&Vec::from_iter(SOURCES.iter().enumerate().map(reader)));
     }
-    starts
+    (starts, moves)
+}
+
+fn seeds() -> Range<u64> {
+    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| SEEDS.to_owned());
+    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+#[test]
+fn no_move_or_failover_separates_a_group() {
+    let moves: Vec<usize> = seeds().map(|seed| run(seed, true).1).collect();
+    assert!(2 * moves.iter().sum::<usize>() >= moves.len(), "too few moves succeeded to show anything: {moves:?}");
 }
 
 #[test]
 fn no_service_of_a_group_runs_on_a_copy_that_another_does_not_see() {
-    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| SEEDS.to_owned());
-    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
-    let starts: Vec<usize> = (first.parse().unwrap()..end.parse().unwrap()).map(run).collect();
+    let starts: Vec<usize> = seeds().map(|seed| run(seed, false).0).collect();
     assert!(starts.iter().sum::<usize>() >= 5 * starts.len(), "too few tasks ran to show anything: {starts:?}");
 }

@@ -29,7 +29,9 @@ impl SharedData {
             let data = &host.kernel.data;
             for task in host.kernel.running() {
                 for mount in data.mounts.get(&task).into_iter().flatten() {
-                    for ((slot, name), last) in swarm.acknowledged.iter().filter(|((_, name), _)| *name == mount.name) {
+                    let is_expected =
+                        |key: &(u64, String)| key.1 == mount.name && !swarm.reported_losses.contains_key(key);
+                    for ((slot, name), last) in swarm.acknowledged.iter().filter(|(key, _)| is_expected(key)) {
                         let found = data.copies[name].get(slot);
                         assert_eq!(found, Some(last), "{}: {:?} runs on another copy of {name}", swarm.case, host.id);
                     }

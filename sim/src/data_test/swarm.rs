@@ -101,7 +101,7 @@ pub(super) struct Swarm {
     /// The number and the time of each write that a volume should have.
     history: SortedMap<(u64, String), Vec<(u64, Timestamp)>>,
     /// A restore or a failover has reported that it loses the writes to a volume since this time.
-    reported_losses: SortedMap<(u64, String), Timestamp>,
+    pub(super) reported_losses: SortedMap<(u64, String), Timestamp>,
     /// The data on disks that are not mounted, with their hosts.
     pub(super) unmounted: Vec<(HostId, String, Content)>,
     /// For a volume that a test has destroyed: the last write in its standby copy, which is now the last copy.
@@ -349,9 +349,11 @@ impl Swarm {
                 continue;
             };
             for tree in &switch.point.trees {
-                let since =
-                    self.reported_losses.entry((object.slot, tree.name().to_owned())).or_insert(switch.point.at);
-                *since = switch.point.at.min(*since);
+                let others = self.history.keys().filter(|(_, name)| self.shared.is_some() && name == tree.name());
+                for key in others.cloned().chain([(object.slot, tree.name().to_owned())]) {
+                    let since = self.reported_losses.entry(key).or_insert(switch.point.at);
+                    *since = switch.point.at.min(*since);
+                }
             }
         }
     }
@@ -371,6 +373,11 @@ impl Swarm {
                 lost[0]
             );
             self.losses += usize::from(!lost.is_empty());
+            // A reader does not write again, which would end the loss.
+            match content.get(&key.0) {
+                Some(last) => self.acknowledged.insert(key.clone(), *last),
+                None => self.acknowledged.remove(&key),
+            };
         } else if self.acknowledged.get(&key).is_some_and(|last| content.get(&key.0) != Some(last)) {
             match &mut self.empty_starts {
                 Some(count) => *count += 1,

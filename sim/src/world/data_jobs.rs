@@ -73,9 +73,15 @@ impl<S: Scenario> World<S> {
             DataWork::Restore { copy, at } => {
                 let all = self.hosts.iter().flat_map(|host| &host.kernel.data.backups);
                 let matching = all.filter(|(of, time, _)| of == subject && at.is_none_or(|at| *time <= at));
-                let (_, time, volumes) = matching.max().cloned().ok_or("no such backup")?;
+                let (_, time, mut volumes) = matching.max().cloned().ok_or("no such backup")?;
+                let mut missing: Vec<String> = job.trees.iter().map(|tree| tree.name().to_owned()).collect();
+                volumes.retain(|name, _| missing.contains(name));
+                missing.retain(|name| !volumes.contains_key(name));
+                if volumes.is_empty() || !(missing.is_empty() || assignment.allows_missing) {
+                    return Err("the backup lacks a volume");
+                }
                 self.hosts[id.0].kernel.data.staged.insert(*copy, volumes);
-                return Ok(DataJobSuccess { backup: Some((String::new(), time)), ..Default::default() });
+                return Ok(DataJobSuccess { backup: Some((String::new(), time)), missing, ..Default::default() });
             }
 
             DataWork::Publish { copy, .. } => {

@@ -94,7 +94,7 @@ impl<S: Scenario> World<S> {
         if volume_names(&assignment.subject).iter().any(|name| kernel.data.copies.contains_key(name)) {
             return Err("the name is in use");
         }
-        kernel.images.extend(assignment.task.iter().map(|it| it.task.spec.container.image.clone()));
+        kernel.images.extend(assignment.tasks().map(|it| it.task.spec.container.image.clone()));
         kernel.data.records.insert(assignment.id, stored(assignment.id, &assignment.subject, MoveStage::Staging));
         Ok(())
     }

@@ -1,0 +1,208 @@
+//! Backups, standby copies and failovers of whole groups.
+
+use shoal_proto::model::{
+    Activity, ActivityOutcome, CONFINED, ControlReply, ControlRequest, FAILOVER_AFTER, HOME, ProtectionRequest,
+    SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, TaskState,
+};
+
+use super::group_moves::{SOURCE, STANDBY, TARGET, shop};
+use super::project::{Project, data, labelled, member, on};
+use super::protection::{BACKUPS, FAULTS, FORCED, RESTORE, assert_has, seconds, standbys};
+use super::swarm::{Fault, forget};
+
+const SNAPSHOT_SKIP: &str = "shoal.snapshot.skip";
+const FAILOVER: ProtectionRequest = ProtectionRequest::Failover { is_forced: false };
+
+fn with_backups(spec: &mut ServiceSpec) {
+    spec.labels.extend(BACKUPS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+}
+
+fn restore_on_target() -> ProtectionRequest {
+    ProtectionRequest::Restore { at: None, node: Some("h4".to_owned()) }
+}
+
+fn started(seed: u64, services: &[ServiceSpec]) -> Project {
+    let mut it = Project::new(seed);
+    let spec = SecretOrConfigSpec {
+        name: "keys".to_owned(),
+        data: b"RESTIC_PASSWORD=x".to_vec().into(),
+        ..Default::default()
+    };
+    let request = ControlRequest::CreateSecretOrConfig { kind: SecretOrConfigKind::Secret, spec: Box::new(spec) };
+    it.swarm.request(request).unwrap();
+    it.up_on_source(services);
+    it
+}
+
+impl Project {
+    /// Performs a request. Returns its outcome, or why it was refused.
+    fn protect(
+        &mut self,
+        service: &str,
+        request: ProtectionRequest,
+        activity: Activity,
+    ) -> Result<ActivityOutcome, String> {
+        let reply = self.swarm.request(ControlRequest::Protect { reference: service.to_owned(), request });
+        let ControlReply::Protections(views) = reply.map_err(|error| error.message)? else { panic!("no records") };
+        let id = views[0].object.id;
+        self.swarm.run_until("the work ends", |tables| {
+            tables.protection(id).is_some_and(|record| record.switch.is_none() && record.job(activity).is_none())
+        });
+        Ok(self.swarm.tables().unwrap().protection(id).unwrap().outcomes[&activity].clone())
+    }
+
+    /// Waits for a snapshot that begins after this call, and returns its trees.
+    fn fresh_standby(&mut self) -> Vec<String> {
+        let began =
+            self.swarm.tables().unwrap().protections().filter_map(|it| Some(it.standby.as_ref()?.point.at)).max();
+        self.swarm.run_for(seconds(5));
+        self.swarm.run_until("the standby copy is fresh", |tables| {
+            tables.protections().filter_map(|it| it.standby.as_ref()).any(|standby| Some(standby.point.at) > began)
+        });
+        let standby = self.swarm.tables().unwrap().protections().find_map(|it| it.standby.as_ref()).unwrap();
+        standby.point.trees.iter().map(|tree| tree.name().to_owned()).collect()
+    }
+
+    fn problems(&mut self) -> String {
+        let reply = self.swarm.request(ControlRequest::ListProtections { reference: None });
+        let Ok(ControlReply::Protections(views)) = reply else { panic!("no records") };
+        views.into_iter().flat_map(|view| view.problems).map(|(_, text)| text).collect()
+    }
+}
+
+#[test]
+fn the_labels_of_any_member_make_one_copy_and_a_failover_takes_every_member() {
+    let mut services = shop();
+    for index in [1, 3] {
+        services[index].labels.insert(STANDBY.to_owned(), "2s".to_owned());
+    }
+    let mut it = started(1, &services);
+    assert_eq!(it.fresh_standby(), ["cache-1", "cache-2", "data", "keys", "uploads"]);
+    assert_eq!((it.swarm.tables().unwrap().protections().count(), standbys(&it.swarm)), (1, vec![TARGET]));
+    let Ok(ControlReply::VolumeRecords(views)) = it.swarm.request(ControlRequest::ListVolumeRecords) else { panic!() };
+    assert!(
+        views.iter().filter(|view| view.record.is_written).all(|view| view.at_risk.contains("standby on h4")),
+        "{views:?}"
+    );
+
+    assert_has(&it.protect("s_key", FAILOVER, Activity::Failover).unwrap().message, "with all writes");
+    it.expect_on(TARGET, 4);
+    it.fresh_standby();
+    assert_eq!((it.swarm.copies(), it.swarm.world.hosts[SOURCE.0].kernel.data.set_aside.len()), (vec![TARGET], 5));
+    assert_eq!(it.swarm.losses, 0);
+}
+
+#[test]
+fn every_member_gets_a_lease_for_an_automatic_failover() {
+    for (seed, fault) in (2..).zip(FAULTS) {
+        let mut services = shop();
+        let mut it = started(seed, &services);
+        // The other members' specs do not change.
+        services[0] = labelled(labelled(services[0].clone(), STANDBY, "2s"), FAILOVER_AFTER, "1s");
+        it.up(&services);
+        it.fresh_standby();
+        let running = it.swarm.tables().unwrap().tasks().filter(|task| task.status.state == TaskState::Running);
+        assert_eq!(Vec::from_iter(running.map(|task| task.is_leased())), [true; 4]);
+        it.swarm.begin_fault(SOURCE, fault);
+        it.expect_on(TARGET, 4);
+        it.swarm.repair(SOURCE);
+        it.fresh_standby();
+        assert_eq!(it.swarm.copies(), [TARGET]);
+
+        it.up(&shop());
+        it.swarm.run_until("the leases end", |tables| {
+            tables.tasks().all(|task| !task.is_leased() || task.status.state.is_terminal())
+        });
+        it.expect_on(TARGET, 4);
+    }
+}
+
+#[test]
+fn no_member_starts_on_the_old_home_after_a_forced_failover() {
+    let mut services = shop();
+    services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
+    let mut it = started(5, &services);
+    it.fresh_standby();
+    it.swarm.begin_fault(SOURCE, Fault::Partition);
+    it.swarm.begin_fault(SOURCE, Fault::Reboot);
+    it.swarm.run_for(seconds(30));
+    assert_has(&it.protect("s_web", FAILOVER, Activity::Failover).unwrap_err(), "make sure that the host is off");
+    it.protect("s_web", FORCED, Activity::Failover).unwrap();
+    it.swarm.world.boot(SOURCE);
+    it.swarm.run_for(seconds(10));
+    assert_eq!(it.swarm.world.hosts[SOURCE.0].kernel.running().count(), 0);
+    it.expect_on(TARGET, 4);
+}
+
+#[test]
+fn a_restore_takes_the_group_and_keeps_the_standby_copy_of_another_member() {
+    let mut services = shop();
+    with_backups(&mut services[0]);
+    services[1].labels.insert(STANDBY.to_owned(), "2s".to_owned());
+    let mut it = started(6, &services);
+    it.protect("s_db", ProtectionRequest::Backup, Activity::Backup).unwrap();
+    it.fresh_standby();
+    assert_has(&it.protect("s_key", RESTORE, Activity::Restore).unwrap_err(), "name one of s_db, s_web");
+    assert_has(&it.protect("s_web", RESTORE, Activity::Restore).unwrap_err(), "s_db does that for its group");
+    assert_has(&it.protect("s_db", restore_on_target(), Activity::Restore).unwrap().message, "restored the backup");
+    it.expect_on(TARGET, 4);
+    it.fresh_standby();
+    let set_aside = [SOURCE, TARGET].map(|host| it.swarm.world.hosts[host.0].kernel.data.set_aside.len());
+    assert_eq!((set_aside, it.swarm.copies()), ([5, 5], vec![TARGET]));
+}
+
+#[test]
+fn a_backup_from_before_the_group_leaves_no_volume_behind() {
+    let mut services = [member("db", &["data"]), member("web", &["uploads"])];
+    with_backups(&mut services[0]);
+    let mut before = services.clone().map(|spec| on(SOURCE.0, spec));
+    before.iter_mut().for_each(|spec| drop(spec.labels.remove(HOME)));
+    let mut it = started(7, &before);
+    it.protect("s_db", ProtectionRequest::Backup, Activity::Backup).unwrap();
+    services[1].task.container.mounts.push(data("data:ro"));
+    it.up(&services);
+
+    let failed = it.protect("s_web", restore_on_target(), Activity::Restore).unwrap();
+    assert_has(&failed.message, "the copy lacks uploads, which its group has on h3; restore it there");
+    let restored = it.protect("s_web", RESTORE, Activity::Restore).unwrap();
+    assert_has(&restored.details.warning, "keep their present data: uploads");
+    it.expect_on(SOURCE, 2);
+
+    it.swarm.lose_and_remove(SOURCE);
+    let failed = it.protect("s_db", restore_on_target(), Activity::Restore).unwrap();
+    assert_has(&failed.message, "shoal volume forget uploads --node h3");
+    it.allow_copies();
+    it.swarm.request(forget("uploads", SOURCE)).unwrap();
+    assert_has(&it.protect("s_db", restore_on_target(), Activity::Restore).unwrap().message, "restored the backup");
+    it.expect_on(TARGET, 2);
+}
+
+#[test]
+fn a_failover_needs_a_choice_about_each_host_path() {
+    let mut services = shop();
+    services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
+    services[1].task.container.mounts.push(data("/srv/logs"));
+    let mut it = started(8, &services);
+    it.fresh_standby();
+    assert_has(&it.problems(), "snapshots leave out /mnt/-srv-logs of s_web");
+    assert_has(&it.protect("s_db", FORCED, Activity::Failover).unwrap_err(), SNAPSHOT_SKIP);
+    services[1].labels.insert(SNAPSHOT_SKIP.to_owned(), "/mnt/-srv-logs".to_owned());
+    it.up(&services);
+    assert_eq!(it.problems(), "");
+    it.swarm.shared = None;
+    assert_has(&it.protect("s_db", FAILOVER, Activity::Failover).unwrap().message, "with all writes");
+    it.expect_on(TARGET, 4);
+}
+
+#[test]
+fn a_deployers_labels_reach_no_other_stack() {
+    let mut own = labelled(member("web", &["shared"]), CONFINED, "true,shared");
+    own = labelled(labelled(own, STANDBY, "2s"), FAILOVER_AFTER, "1s");
+    let mut it = started(9, &[own]);
+    let bank = ServiceSpec { name: "bank".to_owned(), ..member("bank", &["shared:ro", "accounts"]) };
+    it.swarm.request(ControlRequest::CreateService { spec: Box::new(bank) }).unwrap();
+    it.expect_on(SOURCE, 2);
+    assert_eq!(it.fresh_standby(), ["shared"]);
+    assert!(it.swarm.tables().unwrap().tasks().all(|task| task.is_leased() == (task.service_name == "s_web")));
+    assert_has(&it.protect("s_web", FORCED, Activity::Failover).unwrap_err(), "snapshots leave out service bank");
+}
