@@ -43,6 +43,7 @@ mod external_ca;
 mod formats;
 mod full_disk;
 mod generic_resources;
+mod group_moves;
 mod host_firewalls;
 mod host_setups;
 mod image_transfer;
