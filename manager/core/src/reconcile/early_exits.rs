@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     FailureAction, RestartCondition, RevisionEntry, Service, StackRevision, Task, TaskState, Timestamp,
@@ -13,6 +14,7 @@ use shoal_proto::model::{
 use crate::limits::UNCHECKED_START;
 use crate::predicates::{has_failed, is_live, is_lost};
 use crate::store::Tables;
+use crate::store::mounts::namespace_owners;
 use crate::versions::can_store;
 
 /// Returns the entry by which an atomic release in progress has given the service its spec.
@@ -73,13 +75,25 @@ pub(crate) fn is_fatal(
 /// Returns whether `service` may be waiting for `other` to start. Two services that keep exiting must not excuse each
 /// other forever, so such a service counts only as a dependency, which has no cycles and fails the release by itself.
 fn may_be_awaited(tables: &Tables, service: &Service, other: &Service) -> bool {
-    if other.id == service.id || other.cron_state.is_some() {
+    if other.id == service.id || other.cron_state.is_some() || joins(tables, other, service) {
         return false;
     }
     let own = tables.service_tasks(other.id).filter(|task| task.spec_version == other.spec_version);
     let keeps_exiting = own.filter(|task| has_failed(task)).nth(1).is_some();
     let is_dependency = || service.spec.dependencies().unwrap_or_default().iter().any(|it| it.0 == other.spec.name);
     !keeps_exiting || (may_exit_early(tables, other) && is_dependency())
+}
+
+/// Returns whether `joiner` runs in a namespace of `owner`, directly or not. It then starts again with each of its exits.
+fn joins(tables: &Tables, joiner: &Service, owner: &Service) -> bool {
+    let mut open: Vec<&str> = namespace_owners(&joiner.spec.task).collect();
+    let mut seen = SortedSet::new();
+    while let Some(name) = open.pop() {
+        if seen.insert(name) {
+            open.extend(tables.service_named(name).into_iter().flat_map(|next| namespace_owners(&next.spec.task)));
+        }
+    }
+    seen.contains(owner.spec.name.as_str())
 }
 
 /// Returns the time from which the task can be expected to serve, or `None` if it is still starting.

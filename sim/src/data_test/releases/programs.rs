@@ -132,6 +132,18 @@ fn old_tasks_serve_until_a_program_that_keeps_exiting_fails_the_release() {
 }
 
 #[test]
+fn a_service_that_waits_for_the_namespace_of_a_failing_one_does_not_delay_the_failure() {
+    let mut services = [program("app", 1, ""), program("vpn", 1, "")];
+    services[0].task.container.labels.insert("shoal.namespaces".to_owned(), "network=service:s_vpn".to_owned());
+    for spec in &mut services {
+        spec.labels.insert("shoal.home".to_owned(), "true".to_owned());
+    }
+    let mut it = Releases::empty(16, FormatVersion::CURRENT);
+    it.deploy(project(services));
+    assert_eq!(it.finish_failing("s_vpn 1"), RevisionState::Reverted);
+}
+
+#[test]
 fn a_program_that_exits_late_in_each_watch_fails_the_release() {
     let mut it = Releases::empty(4, FormatVersion::CURRENT);
     it.policy.monitor = seconds(30);
