@@ -111,7 +111,13 @@ pub(crate) fn common_fields(mut spec: model::ContainerSpec) -> ContainerSpec {
         image_mounts.push(ImageMount { source, image_id: String::new(), target: mount.target.clone(), subpath });
         false
     });
+    // A service cannot say `entrypoint: []` in any other way. As in Compose, the image's command then still applies.
+    let clear_entrypoint = spec.command == [""] && spec.args.is_empty();
+    if clear_entrypoint {
+        spec.command.clear();
+    }
     ContainerSpec {
+        clear_entrypoint,
         image_mounts,
         image: spec.image,
         labels: spec.labels,
@@ -172,6 +178,12 @@ mod tests {
         };
         let problems = process_problems(&spec);
         assert!(problems.is_empty(), "{problems:?}");
+    }
+
+    #[test]
+    fn an_empty_entrypoint_without_arguments_keeps_the_command_of_the_image() {
+        let spec = common_fields(model::ContainerSpec { command: vec![String::new()], ..Default::default() });
+        assert!(spec.clear_entrypoint && spec.entrypoint.is_empty());
     }
 
     #[test]
