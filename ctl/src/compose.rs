@@ -6,13 +6,14 @@
 //! [`yaml`] parses a file, [`variables`] interpolates `${NAME}`, and [`merge`] combines several files. [`shape`] checks
 //! the result against the [`schema`]. It is then decoded into the types of [`file`](mod@file) and [`container_file`],
 //! which [`service`], [`container`] and [`mounts`] convert to specs.
-//! [`paths`] makes relative paths absolute.
+//! [`paths`] makes relative paths absolute. For `shoal up`, [`meaning`] and [`one_host`] first rewrite the document.
 
 mod build;
 mod container;
 mod container_file;
 mod dotenv;
 mod file;
+mod meaning;
 mod merge;
 mod mounts;
 mod one_host;
@@ -21,10 +22,12 @@ mod paths;
 mod project;
 mod schema;
 mod scope;
+mod security;
 mod service;
 mod shape;
 mod shorthands;
 mod variables;
+mod words;
 mod yaml;
 
 use std::cell::RefCell;
@@ -41,12 +44,13 @@ pub(crate) use build::Build;
 use container_file::ContainerFile;
 pub(crate) use dotenv::parse_dotenv;
 use file::{NetworkFile, ServiceFile};
-pub(crate) use merge::{cut, merge_projects, replaced_keys};
+pub(crate) use merge::{cut, map_to_list, merge_projects, replaced_keys};
 pub(crate) use paths::make_absolute;
-pub(crate) use project::{include, select_profiles, take, texts};
-pub(crate) use scope::{Dialect, IMAGE_LABEL, STACK_LABEL, StackContext, path};
+pub(crate) use project::{include, select_profiles, services, take, texts};
+pub(crate) use scope::{Dialect, IMAGE_LABEL, STACK_LABEL, StackContext, path, service_name};
 use scope::{Named, Scope};
-pub(crate) use variables::expand;
+pub(crate) use security::seccomp_file;
+pub(crate) use variables::{Expansion, Lookup, expand};
 pub(crate) use yaml::{TagPath, apply_tags, ignored_tag, with_line};
 
 use crate::error::StackError;
@@ -67,10 +71,33 @@ pub(crate) struct Stack {
     pub(crate) services: Vec<StackService>,
     /// Keys and options that were present but have no effect in a swarm.
     pub(crate) ignored: SortedSet<String>,
+    pub(crate) warnings: Vec<String>,
     /// The services of inactive profiles, which a deploy neither changes nor prunes.
     pub(crate) inactive_services: Vec<String>,
     /// The caller's environment, and the variables of `--env-file`.
     pub(crate) variables: SortedMap<String, String>,
+}
+
+impl Stack {
+    /// Returns each use of a variable by its name alone, whose value is copied later. It may return other text too.
+    pub(crate) fn named_variables(&self) -> Vec<&String> {
+        let mut names = Vec::new();
+        let mut sources: Vec<_> = self.secrets.iter().chain(&self.configs).map(|item| &item.source).collect();
+        for service in &self.services {
+            names.extend(service.spec.task_template.container_spec.iter().flat_map(|container| &container.env));
+            names.extend(service.pre_start.iter().flat_map(|step| &step.env));
+            if let Some(build) = &service.build {
+                names.extend(&build.args);
+                sources.extend(build.secrets.iter().map(|(_, source)| source));
+            }
+        }
+        for source in sources {
+            if let DataSource::Variable(name) = source {
+                names.push(name);
+            }
+        }
+        names
+    }
 }
 
 /// A secret or config. Configs use the same spec type, without a driver.
@@ -100,6 +127,8 @@ pub(crate) struct StackService {
     pub(crate) build: Option<Build>,
     /// It is a job only because another service waits for it to complete.
     pub(crate) is_implied_job: bool,
+    /// It belongs to a project, and has neither `restart` nor `deploy`.
+    pub(crate) lacks_restart: bool,
     /// The file sets the order of updates.
     pub(crate) has_order: bool,
     pub(crate) has_rollback_order: bool,
@@ -119,8 +148,8 @@ pub(crate) fn parse(text: &str) -> Result<Value, StackError> {
 }
 
 /// Checks the keys and values of one interpolated file, because merging could hide its mistakes. It may be empty.
-pub(crate) fn check(document: &Value) -> Result<(), StackError> {
-    if document.is_null() { Ok(()) } else { shape::check_part(document.clone()) }
+pub(crate) fn check(document: &Value, dialect: Dialect) -> Result<(), StackError> {
+    if document.is_null() { Ok(()) } else { shape::check_part(document.clone(), dialect) }
 }
 
 /// Merges documents, with each one overriding those before it.
@@ -130,11 +159,24 @@ pub(crate) fn merged(documents: Vec<Value>) -> Value {
 
 /// Converts a document to a stack.
 pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, StackError> {
+    if context.dialect != Dialect::Project {
+        return convert(document, context, &SortedSet::new());
+    }
+    paths::make_devices_absolute(&mut document, context.directory);
+    let findings = meaning::rewrite(&mut document)?;
+    Ok(Stack { warnings: findings.warnings, ..convert(document, context, &findings.without_restart)? })
+}
+
+fn convert(
+    mut document: Value,
+    context: StackContext<'_>,
+    without_restart: &SortedSet<String>,
+) -> Result<Stack, StackError> {
     let mut late_keys = take_late_keys(&mut document, context);
     if context.dialect == Dialect::Project {
         one_host::take_static_addresses(&mut document, &mut late_keys)?;
     }
-    let mut ignored = shape::normalize(&mut document)?;
+    let mut ignored = shape::normalize(&mut document, context.dialect)?;
     let mut exclusive = SortedSet::new();
     if context.dialect == Dialect::Project {
         exclusive = one_host::adapt(&mut document, &mut late_keys, context.stack)?;
@@ -177,7 +219,8 @@ pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Sta
         let service = service.into_spec(&name, container, &scope)?;
         let mut service = StackService { pre_start, build, is_implied_job, has_order, has_rollback_order, ..service };
         order::set_label(&name, &mut service.spec, &dependencies, context.stack);
-        one_host::set_security_options(&path, &late_keys[&name]["security_opt"], &mut service.spec)?;
+        service.lacks_restart = without_restart.contains(&name);
+        security::set_options(&path, &late_keys[&name]["security_opt"], &mut service.spec)?;
         if context.dialect.is_atomic() {
             order::set_update_order(&mut service.spec, has_order, has_rollback_order);
         }
@@ -199,8 +242,7 @@ fn take_late_keys(document: &mut Value, context: StackContext<'_>) -> Map<String
     if context.dialect == Dialect::Project {
         keys.extend(one_host::KEYS);
     }
-    let services = document.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten();
-    services
+    services(document)
         .map(|(name, service)| (name.clone(), keys.iter().map(|key| (*key, take(service, key))).collect()))
         .collect()
 }
@@ -218,13 +260,19 @@ impl Scope<'_> {
     }
 
     fn network(&self, key: &str, network: &NetworkFile) -> NetworkCreateRequest {
-        let config =
-            network.ipam.config.iter().map(|it| IpamConfig { subnet: it.subnet.clone(), ..IpamConfig::default() });
+        let config = network.ipam.config.iter().cloned().map(|it| IpamConfig {
+            subnet: it.subnet,
+            ip_range: it.ip_range,
+            gateway: it.gateway,
+            auxiliary_addresses: it.aux_addresses,
+        });
         let driver = &network.ipam.driver;
         NetworkCreateRequest {
             name: self.name_of(key, network),
             driver: if network.driver.is_empty() { "overlay".to_owned() } else { network.driver.clone() },
             ipam: Some(Ipam { driver: driver.clone(), config: config.collect(), ..Ipam::default() }),
+            enable_ipv4: network.enable_ipv4,
+            enable_ipv6: network.enable_ipv6,
             internal: network.internal,
             attachable: network.attachable,
             options: network.driver_opts.clone().into_map(),

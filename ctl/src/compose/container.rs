@@ -140,7 +140,10 @@ fn health(file: HealthFile) -> HealthConfig {
 fn hosts(file: HostsFile) -> Result<Vec<String>, <HostEntry as std::str::FromStr>::Err> {
     let lines = match file {
         HostsFile::Lines(lines) => lines,
-        HostsFile::ByName(names) => names.into_iter().map(|(name, address)| format!("{name}:{address}")).collect(),
+        HostsFile::ByName(names) => names
+            .into_iter()
+            .flat_map(|(name, addresses)| addresses.into_list().into_iter().map(move |it| format!("{name}:{it}")))
+            .collect(),
     };
     lines.iter().map(|line| line.parse::<HostEntry>().map(|entry| entry.line())).collect()
 }

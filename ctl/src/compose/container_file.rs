@@ -126,12 +126,12 @@ pub(super) struct HealthFile {
     pub(super) disable: Option<bool>,
 }
 
-/// A list of `NAME:ADDRESS`, or a map from name to address.
+/// A list of `NAME:ADDRESS`, or a map from name to addresses.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum HostsFile {
     Lines(Vec<String>),
-    ByName(SortedMap<String, String>),
+    ByName(SortedMap<String, OneOrMore>),
 }
 
 impl Default for HostsFile {

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::tests::{error_text, stack};
-use super::{StackContext, check, ignored_tag, merged, parse, read, replaced_keys};
+use super::{Dialect, StackContext, ignored_tag, merged, parse, read, replaced_keys};
 
 /// Returns a file with one service that has these keys.
 fn file(keys: &str) -> String {
@@ -198,6 +198,7 @@ fn a_later_declaration_replaces_the_earlier_one() {
     )
     .unwrap();
     assert_eq!(stack.secrets[0].spec.name, "shop_key");
+    let check = |document: &Value| super::check(document, Dialect::Stack);
     assert!(check(&parse("services: {web: {labels: a}}").unwrap()).is_err(), "a merge would drop this value");
     assert!(check(&parse("services: {web: {ulimits: {nofile: {soft: 1}}}}").unwrap()).is_ok());
     assert!(check(&parse("# empty").unwrap()).is_ok());

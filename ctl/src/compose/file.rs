@@ -21,6 +21,8 @@ pub(super) struct ServiceFile {
     pub(super) logging: Logging,
     /// The restart policy to use if `deploy` has none.
     pub(super) restart: String,
+    /// The limit of memory and swap together, or -1.
+    pub(super) memswap_limit: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -185,6 +187,10 @@ pub(super) struct NetworkFile {
     pub(super) internal: bool,
     #[serde(deserialize_with = "truth")]
     pub(super) attachable: bool,
+    #[serde(deserialize_with = "truth")]
+    pub(super) enable_ipv4: Option<bool>,
+    #[serde(deserialize_with = "truth")]
+    pub(super) enable_ipv6: Option<bool>,
     pub(super) labels: Pairs,
 }
 
@@ -199,6 +205,9 @@ pub(super) struct IpamFile {
 #[serde(default)]
 pub(super) struct SubnetFile {
     pub(super) subnet: String,
+    pub(super) gateway: String,
+    pub(super) ip_range: String,
+    pub(super) aux_addresses: SortedMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 use shoal_collections::{SortedMap, SortedSet};
 
 use super::DECLARATIONS;
+use super::project::texts;
 
 /// Returns `base` with `overlay` merged over it. As in Docker, a network, volume, secret or config that is declared
 /// again replaces the earlier declaration as a whole.
@@ -14,7 +15,7 @@ pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
             earlier.retain(|name, _| !later.contains_key(name));
         }
     }
-    merge_value("", base, overlay)
+    merge_value("", base, overlay, false)
 }
 
 /// Returns the keys of declarations that are lost because a later document declares the object again without them.
@@ -31,9 +32,32 @@ pub(crate) fn replaced_keys(documents: &[Value]) -> Vec<String> {
     lost
 }
 
-/// Like [`merge_documents`], but declarations are merged too, as in Compose.
+/// Like [`merge_documents`], but by the rules of Compose, in which declarations are merged too. It also merges two
+/// services.
 pub(crate) fn merge_projects(base: Value, overlay: Value) -> Value {
-    merge_value("", base, overlay)
+    merge_value("", base, overlay, true)
+}
+
+/// Keeps only the last of the entries in a service's lists that have the same target, as Compose does.
+pub(super) fn remove_repeats(service: &mut Value) {
+    for key in ["volumes", "secrets", "configs", "tmpfs"] {
+        let Some(entries) = service.get_mut(key).and_then(Value::as_array_mut) else { continue };
+        let mut later = SortedSet::new();
+        entries.reverse();
+        entries.retain(|entry| target(key, entry).is_none_or(|target| later.insert(target)));
+        entries.reverse();
+    }
+}
+
+/// Returns the path in the container that an entry of the list `key` is for.
+fn target(key: &str, entry: &Value) -> Option<String> {
+    let target = match entry.as_str() {
+        Some(text) if key == "tmpfs" => text.split(':').next()?,
+        Some(text) => text.split(':').nth(1).unwrap_or(text),
+        None => entry["target"].as_str().filter(|target| !target.is_empty()).or(entry["source"].as_str())?,
+    };
+    let directory = if key == "secrets" { "/run/secrets/" } else { "/" };
+    Some(target.strip_prefix(directory).unwrap_or(target).trim_end_matches('/').to_owned())
 }
 
 /// Removes the value at `path`. The last key may name an entry in a list of `KEY=VALUE`.
@@ -52,14 +76,23 @@ pub(super) fn long_build(build: Value) -> Value {
     if build.is_string() { serde_json::json!({"context": build}) } else { build }
 }
 
-fn merge_value(key: &str, base: Value, overlay: Value) -> Value {
+fn merge_value(key: &str, base: Value, overlay: Value, is_project: bool) -> Value {
     match (base, overlay) {
+        (_, Value::Null) if is_project && matches!(key, "command" | "entrypoint" | "test") => Value::Null,
         (base, Value::Null) => base,
+        (base, overlay) if is_project && key == "extra_hosts" => {
+            let [base, overlay] = [base, overlay].map(|hosts| elements(map_to_list(hosts)));
+            merge_strings(base, overlay, |host| Some(host.replace('=', ":")))
+        }
+        (base, Value::Array(names)) if is_project && key == "depends_on" => {
+            let started = |name| (name, serde_json::json!({"condition": "service_started"}));
+            merge_value(key, base, names.iter().flat_map(texts).map(started).collect(), true)
+        }
         (base, overlay) if key == "build" && base.is_string() != overlay.is_string() => {
-            merge_value(key, long_build(base), long_build(overlay))
+            merge_value(key, long_build(base), long_build(overlay), is_project)
         }
         (base, overlay) if key == "args" && base.is_array() != overlay.is_array() => {
-            merge_value("environment", base, overlay)
+            merge_value("environment", base, overlay, is_project)
         }
         (base, overlay) if PAIRS.contains(&key) => {
             merge_strings(elements(map_to_list(base)), elements(map_to_list(overlay)), |pair| {
@@ -70,26 +103,28 @@ fn merge_value(key: &str, base: Value, overlay: Value) -> Value {
             merge_strings(one_or_more(base), one_or_more(overlay), |text| Some(text.to_owned()))
         }
         (base @ Value::Array(_), overlay @ Value::Object(_)) if matches!(key, "networks" | "depends_on") => {
-            merge_value(key, list_to_map(base), overlay)
+            merge_value(key, list_to_map(base), overlay, is_project)
         }
         (base @ Value::Object(_), overlay @ Value::Array(_)) if matches!(key, "networks" | "depends_on") => {
-            merge_value(key, base, list_to_map(overlay))
+            merge_value(key, base, list_to_map(overlay), is_project)
         }
         (Value::Object(base), Value::Object(overlay)) if key == "logging" && is_other_driver(&base, &overlay) => {
             Value::Object(overlay)
         }
         (Value::Object(mut base), Value::Object(overlay)) => {
-            let has_names = NAMED.contains(&key);
+            let has_names = NAMED.contains(&key) || key == "depends_on";
             for (key, value) in overlay {
                 match base.get_mut(&key) {
                     Some(before) => {
-                        *before = merge_value(if has_names { "" } else { &key }, std::mem::take(before), value);
+                        let rule = if has_names { "" } else { &key };
+                        *before = merge_value(rule, before.take(), value, is_project);
                     }
                     None => drop(base.insert(key, value)),
                 }
             }
             Value::Object(base)
         }
+        (Value::Array(base), Value::Array(overlay)) if is_project => merge_project_lists(key, base, overlay),
         (Value::Array(base), Value::Array(overlay)) => match key {
             "command" | "entrypoint" | "test" | "aliases" => Value::Array(overlay),
             "ports" => merge_lists(base, overlay, published_port),
@@ -101,15 +136,38 @@ fn merge_value(key: &str, base: Value, overlay: Value) -> Value {
     }
 }
 
-/// Converts `{A: b, C: }` to `["A=b", "C"]`. A list is returned unchanged.
-pub(super) fn map_to_list(value: Value) -> Value {
+fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> Value {
+    match key {
+        "command" | "entrypoint" | "test" => Value::Array(overlay),
+        "ports" => merge_lists(base, overlay, |port| Some(format!("{} {}", address(port), published_port(port)?))),
+        "volumes" | "secrets" | "configs" | "devices" => merge_lists(base, overlay, |entry| target(key, entry)),
+        "pre_start" => {
+            base.extend(overlay);
+            Value::Array(base)
+        }
+        // The subnets of a network.
+        "config" => {
+            let earlier = |later: &Value| base.iter().find(|earlier| earlier["subnet"] == later["subnet"]).cloned();
+            overlay.into_iter().map(|later| merge_projects(earlier(&later).unwrap_or_default(), later)).collect()
+        }
+        _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
+    }
+}
+
+/// Returns the address that a port is published on. It is empty for all addresses.
+fn address(port: &Value) -> &str {
+    let address = port.as_str().map_or(port["host_ip"].as_str(), |text| text.rsplitn(3, ':').nth(2));
+    address.filter(|address| *address != "0.0.0.0").unwrap_or_default().trim_matches(['[', ']'])
+}
+
+/// Converts `{A: b, C: , D: [e, f]}` to `["A=b", "C", "D=e", "D=f"]`. A list is returned unchanged.
+pub(crate) fn map_to_list(value: Value) -> Value {
     let Value::Object(map) = value else { return value };
-    let pair = |(name, value): (String, Value)| match value {
-        Value::Null => Value::String(name),
-        Value::String(text) => Value::String(format!("{name}={text}")),
-        value => Value::String(format!("{name}={value}")),
+    let pairs = |(name, value): (String, Value)| match value {
+        Value::Null => vec![name],
+        value => texts(&value).iter().map(|text| format!("{name}={text}")).collect(),
     };
-    Value::Array(map.into_iter().map(pair).collect())
+    map.into_iter().flat_map(pairs).collect()
 }
 
 /// Converts `[front, back]` to `{front: , back: }`.
@@ -178,4 +236,4 @@ const NAMED: &[&str] = &["services", "networks", "volumes", "secrets", "configs"
 const PAIRS: &[&str] = &["environment", "labels", "sysctls", "extra_hosts"];
 
 /// Keys whose values are a string or a list of strings.
-const ONE_OR_MORE: &[&str] = &["dns", "dns_search", "tmpfs", "env_file"];
+const ONE_OR_MORE: &[&str] = &["dns", "dns_search", "tmpfs", "env_file", "label_file"];

@@ -4,16 +4,14 @@ mod addresses;
 mod namespaces;
 
 use serde_json::{Map, Value, json};
-use shoal_api::types::ServiceSpec;
 use shoal_collections::SortedSet;
 use shoal_syntax::label::VIRTUAL_IPS;
 
 pub(super) use self::addresses::take_static_addresses;
+use super::DEFAULT;
 use super::merge::list_to_map;
 use super::project::{take, texts};
-use super::schema::STANDALONE;
 use super::shorthands::append;
-use super::{DEFAULT, decode_at};
 use crate::error::StackError;
 
 /// `expose` needs nothing, because a network reaches every port.
@@ -93,28 +91,6 @@ fn add_aliases(networks: &mut Value, aliases: &[String]) {
     for attachment in networks.as_object_mut().into_iter().flat_map(Map::values_mut) {
         append(&mut attachment["aliases"], aliases.to_vec());
     }
-}
-
-pub(super) fn set_security_options(path: &str, options: &Value, spec: &mut ServiceSpec) -> Result<(), StackError> {
-    let mut privileges = Value::Null;
-    for option in texts(options) {
-        match option.replacen(':', "=", 1).as_str() {
-            "no-new-privileges" | "no-new-privileges=true" => privileges["NoNewPrivileges"] = true.into(),
-            "seccomp=unconfined" => privileges["Seccomp"]["Mode"] = "unconfined".into(),
-            "apparmor=unconfined" => privileges["AppArmor"]["Mode"] = "disabled".into(),
-            "no-new-privileges=false" | "label=disable" => {}
-            _ => {
-                return Err(StackError::at(
-                    format!("{path}.security_opt"),
-                    format!("a service cannot have {option:?}: {STANDALONE}"),
-                ));
-            }
-        }
-    }
-    if !privileges.is_null() {
-        spec.task_template.container_spec.get_or_insert_default().privileges = Some(decode_at(path, privileges)?);
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::file::parse_bool;
 use super::merge::list_to_map;
 use super::project::texts;
 use super::schema::DEPENDS_ON;
-use super::scope::Dialect;
+use super::scope::{Dialect, service_name};
 use super::{decode_at, shape};
 use crate::error::StackError;
 
@@ -63,6 +63,15 @@ pub(super) fn read(
             }
         }
     }
+    // A link is a dependency too. Earlier releases accepted any, so one that cannot be is skipped.
+    for (name, keys) in services {
+        for link in texts(&keys["links"]) {
+            let other = link.split(':').next().unwrap_or_default();
+            if services.contains_key(other) && route(&all, other, name).is_none() {
+                all.entry(name.clone()).or_default().entry(other.to_owned()).or_default();
+            }
+        }
+    }
     for problem in problems {
         if dialect.is_atomic() {
             return Err(problem);
@@ -98,10 +107,9 @@ pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, 
             label.push(',');
         }
         // The managers add the prefix only to a name that does not begin with it.
-        if other.starts_with(&prefix) {
-            label.push_str(&prefix);
-        }
-        label.extend([other, *condition]);
+        let full = service_name(stack, other);
+        let short = &full[prefix.len()..];
+        label.extend([if short.starts_with(&prefix) { full.as_str() } else { short }, *condition]);
     }
 }
 

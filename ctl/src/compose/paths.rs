@@ -6,8 +6,9 @@ use serde_json::Value;
 
 use super::scope::path;
 
-/// Resolves the paths of secrets, configs, environment files, builds and bind mounts against `directory`.
+/// Resolves the paths of secrets, configs, environment and label files, builds and bind mounts against `directory`.
 pub(crate) fn make_absolute(document: &mut Value, directory: &Path) {
+    make_devices_absolute(document, directory);
     for section in ["secrets", "configs"] {
         each(document.get_mut(section), |declaration| rewrite(declaration.get_mut("file"), directory));
     }
@@ -17,13 +18,15 @@ pub(crate) fn make_absolute(document: &mut Value, directory: &Path) {
             Some(context) => rewrite_context(context, directory),
             None => {}
         }
-        match service.get_mut("env_file") {
-            Some(Value::Array(files)) => {
-                for file in files {
-                    rewrite(if file.is_object() { file.get_mut("path") } else { Some(file) }, directory);
+        for key in ["env_file", "label_file"] {
+            match service.get_mut(key) {
+                Some(Value::Array(files)) => {
+                    for file in files {
+                        rewrite(if file.is_object() { file.get_mut("path") } else { Some(file) }, directory);
+                    }
                 }
+                file => rewrite(file, directory),
             }
-            file => rewrite(file, directory),
         }
         each(service.get_mut("volumes"), |mount| match mount {
             Value::String(text) if text.starts_with(['.', '~']) && text.contains(':') => {
@@ -35,6 +38,15 @@ pub(crate) fn make_absolute(document: &mut Value, directory: &Path) {
             }
             _ => {}
         });
+    });
+}
+
+/// Resolves the `device` of the local volumes that bind a directory.
+pub(super) fn make_devices_absolute(document: &mut Value, directory: &Path) {
+    each(document.get_mut("volumes"), |volume| {
+        if volume["driver"].as_str().unwrap_or("local") == "local" && volume["driver_opts"]["o"] == "bind" {
+            rewrite(volume["driver_opts"].get_mut("device"), directory);
+        }
     });
 }
 

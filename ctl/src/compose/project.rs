@@ -3,6 +3,8 @@
 use serde_json::Value;
 
 use super::DECLARATIONS;
+use super::merge::merge_projects;
+use super::scope::Dialect;
 use crate::error::StackError;
 
 /// Returns a single value or the elements of a list, as text.
@@ -20,11 +22,20 @@ pub(crate) fn take(mapping: &mut Value, key: &str) -> Value {
     mapping.as_object_mut().and_then(|entries| entries.shift_remove(key)).unwrap_or_default()
 }
 
-/// Adds the objects of an included project. The same file may be included along several paths.
-pub(crate) fn include(document: &mut Value, included: &Value) -> Result<(), StackError> {
+pub(crate) fn services(document: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
+    document.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten()
+}
+
+/// Adds the objects of an included project. The same file may be included along several paths. In a project, an
+/// object that `document` already has is merged over the included one.
+pub(crate) fn include(document: &mut Value, included: &Value, dialect: Dialect) -> Result<(), StackError> {
     for section in DECLARATIONS.into_iter().chain(["services"]) {
         for (name, object) in included[section].as_object().into_iter().flatten() {
-            if document[section].get(name).is_some_and(|known| known != object) {
+            if let Some(known) = document[section].get(name).filter(|known| *known != object) {
+                if dialect == Dialect::Project {
+                    document[section][name] = merge_projects(object.clone(), known.clone());
+                    continue;
+                }
                 let reason = "an included file defines it differently: rename one, or change it in an override file";
                 return Err(StackError::at(format!("{section}.{name}"), reason));
             }

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use super::file::{FileMode, parse_bool};
 use crate::flags::quantity::{Bytes, NanoCpus};
-use Shape::{Checked, Choice, Either, Fields, Ignored, List, Named, Required, Text, Variables};
+use Shape::{Checked, Choice, Either, Fields, Ignored, InProject, List, Named, Required, Text, Variables};
 
 /// The form of a value.
 pub(super) enum Shape {
@@ -27,6 +27,8 @@ pub(super) enum Shape {
     Required(&'static Shape),
     /// Accepted with a warning, because it has no effect in a swarm.
     Ignored,
+    /// Applied by `shoal up`, and otherwise ignored.
+    InProject(&'static Shape),
 }
 
 pub(super) type Field = (&'static str, Shape);
@@ -78,7 +80,7 @@ const SERVICE: Shape = Fields(&[
     ("cap_drop", TEXTS),
     ("labels", PAIRS),
     ("sysctls", PAIRS),
-    ("extra_hosts", PAIRS),
+    ("extra_hosts", Either(&Named(&ONE_OR_MORE), &TEXTS)),
     ("init", BOOL),
     ("read_only", BOOL),
     ("privileged", BOOL),
@@ -139,6 +141,7 @@ pub(super) const BUILD: Shape = Fields(&[
     ("cache_to", Ignored),
     ("entitlements", Ignored),
     ("isolation", Ignored),
+    ("no_cache_filter", Ignored),
     ("privileged", Ignored),
     ("provenance", Ignored),
     ("sbom", Ignored),
@@ -167,6 +170,26 @@ const DEVICE: Shape = Fields(&[("source", Required(&Text)), ("target", Text), ("
 pub(super) const IGNORED_KEYS: &[&str] = &[
     "build", "cgroup_parent", "cgroupns_mode", "container_name", "depends_on", "domainname", "expose", "external_links",
     "ipc", "links", "mac_address", "network_mode", "pid", "security_opt", "userns_mode",
+];
+
+/// Service keys that only `shoal up` accepts. Those that it ignores only tune a container.
+pub(super) const PROJECT_KEYS: &[Field] = &[
+    ("label_file", ONE_OR_MORE),
+    ("volumes_from", TEXTS),
+    ("runtime", Text),
+    ("cpu_quota", INTEGER),
+    ("cpu_period", INTEGER),
+    ("memswap_limit", Text),
+    ("blkio_config", Ignored),
+    ("cpu_count", Ignored),
+    ("cpu_percent", Ignored),
+    ("cpu_rt_period", Ignored),
+    ("cpu_rt_runtime", Ignored),
+    ("cpu_shares", Ignored),
+    ("cpuset", Ignored),
+    ("mem_swappiness", Ignored),
+    ("oom_kill_disable", Ignored),
+    ("storage_opt", Ignored),
 ];
 
 /// Service keys from other Compose file versions, with advice on what to use in a stack.
@@ -309,12 +332,16 @@ const NETWORK: Shape = Fields(&[
     ("external", EXTERNAL),
     ("internal", BOOL),
     ("attachable", BOOL),
-    ("enable_ipv4", Ignored),
-    ("enable_ipv6", Ignored),
+    ("enable_ipv4", InProject(&BOOL)),
+    ("enable_ipv6", InProject(&BOOL)),
 ]);
 
-const SUBNET: Shape =
-    Fields(&[("subnet", Text), ("gateway", Ignored), ("ip_range", Ignored), ("aux_addresses", Ignored)]);
+const SUBNET: Shape = Fields(&[
+    ("subnet", Text),
+    ("gateway", InProject(&Text)),
+    ("ip_range", InProject(&Text)),
+    ("aux_addresses", InProject(&Named(&Text))),
+]);
 
 const VOLUME: Shape = Fields(&[
     ("name", Text),

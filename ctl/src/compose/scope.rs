@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 
+use sha2::{Digest, Sha256};
 use shoal_api::types::{Driver, SecretSpec};
 use shoal_collections::{SortedMap, SortedSet};
 
@@ -142,6 +143,22 @@ impl Scope<'_> {
     pub(super) fn path(&self, text: &str) -> PathBuf {
         path(self.context.directory, text)
     }
+}
+
+/// Returns the name that a project's service has in the swarm. Compose allows keys that a swarm does not, such as
+/// `app.test`. Those are made valid, and get a hash that keeps them distinct.
+pub(crate) fn service_name(stack: &str, key: &str) -> String {
+    const LENGTH_MAX: usize = 63;
+    let name = format!("{stack}_{key}");
+    let has_valid_end = key.ends_with(|last: char| last.is_ascii_alphanumeric());
+    let is_for_compose = key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+    if !is_for_compose || (has_valid_end && !key.contains('.') && name.len() <= LENGTH_MAX) {
+        return name;
+    }
+    let hash: String = Sha256::digest(key)[..3].iter().map(|byte| format!("{byte:02x}")).collect();
+    let mut key = key.replace('.', "-");
+    key.truncate(LENGTH_MAX.saturating_sub(format!("{stack}_-{hash}").len()));
+    format!("{stack}_{key}-{hash}")
 }
 
 /// Resolves a path against `directory`, expanding `~` to the user's home directory.

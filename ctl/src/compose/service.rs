@@ -12,11 +12,12 @@ use super::file::{
     AttachmentFile, Attachments, Deploy, GenericFile, Mode, NetworkFile, PlacementFile, PortFile, ResourceAmounts,
     ResourcesFile, RestartFile, Scalar, ServiceFile, UpdateFile,
 };
-use super::scope::{Dialect, IMAGE_LABEL, Scope};
+use super::scope::{Dialect, IMAGE_LABEL, Scope, service_name};
 use super::{DEFAULT, EnvFile, StackService};
 use crate::error::StackError;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::publish::{PublishError, PublishedPorts};
+use crate::flags::quantity::Bytes;
 
 impl Attachments {
     /// The networks' keys in the file.
@@ -58,6 +59,10 @@ impl ServiceFile {
         // Sort as Docker does. Otherwise, deploying an unchanged file with the other client would replace every task.
         networks.indirect_sort_by(|left, right| left.target.cmp(&right.target));
         ports.indirect_sort_by_key(|port| port.published_port);
+        let is_project = scope.context.dialect == Dialect::Project;
+        if is_project {
+            ports.dedup();
+        }
         let log_driver = Driver { name: self.logging.driver, options: self.logging.options.into_map() };
         let deploy = self.deploy;
         let mode = mode(&deploy);
@@ -75,12 +80,15 @@ impl ServiceFile {
         let mut labels = scope.with_stack_label(&deploy.labels);
         labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
         let env_files = env_files(std::mem::take(&mut container.env_file), scope);
+        let mut resources = resources(deploy.resources);
+        resources.swap_bytes = swap(&self.memswap_limit, &resources)
+            .map_err(|reason| StackError::at(format!("services.{name}.memswap_limit"), reason))?;
         let spec = ServiceSpec {
-            name: scope.prefixed(name),
+            name: if is_project { service_name(scope.context.stack, name) } else { scope.prefixed(name) },
             mode,
             task_template: TaskSpec {
                 container_spec: Some(container.into_spec(name, scope)?),
-                resources: Some(resources(deploy.resources)),
+                resources: Some(resources),
                 restart_policy,
                 placement: Some(placement(deploy.placement)),
                 networks,
@@ -177,6 +185,17 @@ fn resources(file: ResourcesFile) -> ResourceRequirements {
             generic_resources: file.reservations.generic_resources.into_iter().map(generic).collect(),
         }),
         ..ResourceRequirements::default()
+    }
+}
+
+/// Converts the limit of memory and swap together to a limit of swap.
+fn swap(total: &str, resources: &ResourceRequirements) -> Result<Option<i64>, String> {
+    let memory = resources.limits.as_ref().map_or(0, |limits| limits.memory_bytes);
+    match (total, total.parse::<Bytes>()) {
+        ("" | "0", _) => Ok(None),
+        ("-1", _) => Ok((memory > 0).then_some(-1)),
+        (_, Ok(Bytes(total))) if (1..=total).contains(&memory) => Ok(Some(total - memory)),
+        _ => Err(format!("invalid value {total:?}: set mem_limit, and use a size that is at least as large, or -1")),
     }
 }
 

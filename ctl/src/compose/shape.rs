@@ -7,18 +7,19 @@ use serde_json::{Map, Value};
 use shoal_collections::SortedSet;
 
 use super::merge::map_to_list;
-use super::schema::{FILE, Field, IGNORED_KEYS, OTHER_VERSION_KEYS, Shape};
+use super::schema::{FILE, Field, IGNORED_KEYS, OTHER_VERSION_KEYS, PROJECT_KEYS, Shape};
+use super::scope::Dialect;
 use super::yaml::child;
 use crate::error::StackError;
 
 /// Checks and normalizes a document. Returns the keys in it that have no effect in a swarm.
-pub(super) fn normalize(document: &mut Value) -> Result<SortedSet<String>, StackError> {
-    run(document, Checker::default())
+pub(super) fn normalize(document: &mut Value, dialect: Dialect) -> Result<SortedSet<String>, StackError> {
+    run(document, Checker { dialect, ..Checker::default() })
 }
 
 /// Checks one of several files. Another file may supply a required key.
-pub(super) fn check_part(mut document: Value) -> Result<(), StackError> {
-    run(&mut document, Checker { is_part: true, ..Checker::default() }).map(drop)
+pub(super) fn check_part(mut document: Value, dialect: Dialect) -> Result<(), StackError> {
+    run(&mut document, Checker { is_part: true, dialect, ..Checker::default() }).map(drop)
 }
 
 /// Like [`normalize`], for the part of a document at `path`.
@@ -32,7 +33,9 @@ fn run(document: &mut Value, mut checker: Checker) -> Result<SortedSet<String>, 
     if !document.is_object() {
         return Err(StackError::NoMapping);
     }
-    check_version(&document["version"])?;
+    if checker.dialect != Dialect::Project {
+        check_version(&document["version"])?;
+    }
     checker.value("", document, &FILE)?;
     Ok(checker.ignored)
 }
@@ -47,6 +50,7 @@ fn check_version(version: &Value) -> Result<(), StackError> {
 #[derive(Default)]
 struct Checker {
     is_part: bool,
+    dialect: Dialect,
     ignored: SortedSet<String>,
 }
 
@@ -88,7 +92,15 @@ impl Checker {
             }
             (Shape::Fields(fields), Value::Object(entries)) => self.fields(path, entries, fields)?,
             (_, single) => {
-                let text = scalar(single).unwrap_or_default();
+                let mut text = scalar(single).unwrap_or_default();
+                if self.dialect == Dialect::Project && path.ends_with(".restart_policy.condition") {
+                    // Compose also takes the values of `restart` here.
+                    match text.as_str() {
+                        "always" | "unless-stopped" => "any".clone_into(&mut text),
+                        "no" => "none".clone_into(&mut text),
+                        _ => {}
+                    }
+                }
                 let invalid = |reason: String| StackError::at(path, format!("invalid value {text:?}: {reason}"));
                 *single = normalize_text(&text, form).map_err(invalid)?;
             }
@@ -97,8 +109,11 @@ impl Checker {
     }
 
     fn fields(&mut self, path: &str, entries: &mut Map<String, Value>, fields: &[Field]) -> Result<(), StackError> {
+        let is_project = self.dialect == Dialect::Project;
+        let further = if is_project && is_service(fields) { PROJECT_KEYS } else { &[] };
         for (key, mut value) in std::mem::take(entries) {
-            match fields.iter().find(|(name, _)| *name == key) {
+            match fields.iter().chain(further).find(|(name, _)| *name == key) {
+                Some((_, Shape::InProject(_))) if !is_project => self.ignored.extend([child(path, &key)]),
                 Some((_, Shape::Ignored)) => self.ignored.extend([child(path, &key)]),
                 Some(_) if value.is_null() || value.as_array().is_some_and(Vec::is_empty) => {}
                 Some((_, shape)) => {
@@ -119,7 +134,7 @@ impl Checker {
     /// Handles a key that is not among `fields`.
     fn other_key(&mut self, path: &str, key: String, fields: &[Field]) -> Result<(), StackError> {
         let location = path.to_owned();
-        let is_service = fields.iter().any(|(name, _)| *name == "deploy");
+        let is_service = is_service(fields);
         if is_service && IGNORED_KEYS.contains(&key.as_str()) {
             self.ignored.insert(key);
             return Ok(());
@@ -133,6 +148,10 @@ impl Checker {
             }
         })
     }
+}
+
+fn is_service(fields: &[Field]) -> bool {
+    fields.iter().any(|(name, _)| *name == "deploy")
 }
 
 /// Returns the known key that `key` is most likely a misspelling of.
@@ -161,7 +180,7 @@ impl Shape {
     fn form_of(&self, value: &Value) -> Option<&Self> {
         let fits = match self {
             Self::Either(first, second) => return first.form_of(value).or_else(|| second.form_of(value)),
-            Self::Required(shape) => return shape.form_of(value),
+            Self::Required(shape) | Self::InProject(shape) => return shape.form_of(value),
             Self::List(_) => value.is_array(),
             Self::Named(_) | Self::Variables | Self::Fields(_) => value.is_object(),
             Self::Text | Self::Checked(_) | Self::Choice(_) | Self::Ignored => scalar(value).is_some(),
@@ -172,7 +191,7 @@ impl Shape {
     fn describe(&self) -> String {
         match self {
             Self::Either(first, second) => format!("{} or {}", first.describe(), second.describe()),
-            Self::Required(shape) => shape.describe(),
+            Self::Required(shape) | Self::InProject(shape) => shape.describe(),
             Self::List(_) => "a list".to_owned(),
             Self::Named(_) | Self::Variables | Self::Fields(_) => "a mapping".to_owned(),
             Self::Text | Self::Checked(_) | Self::Choice(_) | Self::Ignored => "a single value".to_owned(),

@@ -4,17 +4,29 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
+use super::project::{take, texts};
 use crate::error::StackError;
 use crate::flags::quantity::{Bytes, NanoCpus};
+
+/// The kernel's default for `cpu_period`.
+const CPU_PERIOD_MICROSECONDS: f64 = 100_000.0;
 
 /// `service` is normalized, and `path` is its location.
 pub(super) fn rewrite(path: &str, service: &mut Value) -> Result<(), StackError> {
     copy_to_deploy(path, service, "mem_limit", "resources.limits.memory", |size: Bytes| size.0)?;
     copy_to_deploy(path, service, "mem_reservation", "resources.reservations.memory", |size: Bytes| size.0)?;
     copy_to_deploy(path, service, "cpus", "resources.limits.cpus", |cpus: NanoCpus| cpus.0)?;
-    if service["pids_limit"] == "-1" {
+    let positive = |key: &str| service[key].as_str()?.parse::<f64>().ok().filter(|number| *number > 0.0);
+    if let Some(quota) = positive("cpu_quota") {
+        let cpus = quota / positive("cpu_period").unwrap_or(CPU_PERIOD_MICROSECONDS);
+        service["cpu_quota"] = format!("{cpus:.9}").into();
+        copy_to_deploy(path, service, "cpu_quota", "resources.limits.cpus", |cpus: NanoCpus| cpus.0)?;
+    }
+    for pointer in ["/pids_limit", "/deploy/resources/limits/pids"] {
         // Both mean no limit, but a service accepts only 0.
-        service["pids_limit"] = "0".into();
+        if let Some(limit) = service.pointer_mut(pointer).filter(|limit| **limit == "-1") {
+            *limit = "0".into();
+        }
     }
     copy_to_deploy(path, service, "pids_limit", "resources.limits.pids", |count: i64| count)?;
     copy_to_deploy(path, service, "scale", "replicas", |count: i64| count)?;
@@ -23,12 +35,19 @@ pub(super) fn rewrite(path: &str, service: &mut Value) -> Result<(), StackError>
             platform_constraints(platform).map_err(|reason| StackError::at(format!("{path}.platform"), reason))?;
         append(&mut service["deploy"]["placement"]["constraints"], constraints);
     }
-    let reserved = service.pointer_mut("/deploy/resources/reservations").map(|it| super::project::take(it, "devices"));
+    let reserved = service.pointer_mut("/deploy/resources/reservations").map(|it| take(it, "devices"));
     for gpus in [service["gpus"].clone(), reserved.unwrap_or_default()].iter().filter(|gpus| !gpus.is_null()) {
         let devices = gpu_devices(gpus).map_err(|reason| StackError::at(format!("{path}.gpus"), reason))?;
         append(&mut service["devices"], devices);
     }
-    Ok(())
+    let has_gpus = texts(&service["devices"]).iter().any(|device| device.starts_with("nvidia.com/"));
+    let advice = match service["runtime"].as_str().unwrap_or_default() {
+        "" | "runc" | "crun" | "io.containerd.runc.v2" => return Ok(()),
+        "nvidia" if has_gpus => return Ok(()),
+        "nvidia" => "add `gpus: all`, or list the GPUs there",
+        _ => "remove it, if a container's usual isolation is enough",
+    };
+    Err(StackError::at(format!("{path}.runtime"), format!("Shoal has no runtime {}: {advice}", service["runtime"])))
 }
 
 fn copy_to_deploy<T: FromStr>(

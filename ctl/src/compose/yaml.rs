@@ -162,7 +162,7 @@ fn describe(error: &Error) -> String {
     let problem = match cause {
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("the key {key:?} is repeated: remove one of them"),
         Error::MultipleDocuments { .. } => {
-            "a second document starts here: remove the --- before it, or pass it as another file with -c".to_owned()
+            "a second document starts here: remove the --- before it, or pass it as another file".to_owned()
         }
         Error::UnknownAnchor { .. } => {
             "this alias has no anchor: define &NAME before *NAME, or quote a value that starts with *".to_owned()

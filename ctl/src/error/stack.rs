@@ -58,4 +58,6 @@ pub(crate) enum VariableError {
     Syntax(String),
     #[error("required variable {name} is missing a value: {message}")]
     Required { name: String, message: String },
+    #[error("the files expand to more than {0} MiB: shorten the variables or services that repeat others")]
+    TooLarge(usize),
 }

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use shoal_collections::SortedMap;
+use shoal_collections::{SortedMap, SortedSet};
 
-use crate::compose::{self, Dialect, TagPath, take, texts};
+use crate::compose::{self, Dialect, Expansion, Lookup, TagPath, take, texts};
 use crate::error::{Error, StackError};
 use crate::input;
 use crate::limits::{SPEC_BYTES_MAX, STACK_DEPTH_MAX, STACK_REFERENCES_MAX};
@@ -17,7 +17,8 @@ pub(super) type Variables = SortedMap<String, String>;
 pub(super) struct Reader {
     dialect: Dialect,
     /// The variables that were already reported as unset.
-    unset: Vec<String>,
+    unset: SortedSet<String>,
+    pub(super) expansion: Expansion,
     /// The `include` and `extends` references that are being resolved, outermost first.
     open: Vec<String>,
     reference_count: usize,
@@ -30,26 +31,26 @@ impl Reader {
 
     /// Returns `outer` and the variables in `files`. `outer` takes precedence, and then a later file.
     pub(super) fn variables(&mut self, files: &[PathBuf], outer: &Variables) -> Result<Variables, Error> {
-        let mut variables = self.env_files(files, outer)?;
+        let mut variables = Variables::new();
+        for file in files {
+            self.env_file(file, &mut variables, &|name| outer.get(name).cloned())?;
+        }
         variables.extend(outer.clone());
         Ok(variables)
     }
 
-    /// Returns only the variables in `files`, whose values can use `outer`.
-    pub(super) fn env_files(&mut self, files: &[PathBuf], outer: &Variables) -> Result<Variables, Error> {
-        let mut variables = Variables::new();
-        let mut unset = Vec::new();
-        for file in files {
-            let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
-            compose::parse_dotenv(&text, &mut variables, outer, &mut unset).map_err(in_file(file))?;
-            if let Some(error) = encoding_error
-                && variables.values().any(|value| value.contains(char::REPLACEMENT_CHARACTER))
-            {
-                return Err(error);
-            }
+    /// Adds the variables in `file`, whose values can use `outer`.
+    pub(super) fn env_file(&mut self, file: &Path, variables: &mut Variables, outer: Lookup<'_>) -> Result<(), Error> {
+        let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
+        self.expansion.count(text.len()).map_err(in_file(file))?;
+        compose::parse_dotenv(&text, variables, outer, &mut self.expansion).map_err(in_file(file))?;
+        if let Some(error) = encoding_error
+            && variables.values().any(|value| value.contains(char::REPLACEMENT_CHARACTER))
+        {
+            return Err(error);
         }
-        self.report_unset(unset);
-        Ok(variables)
+        self.report_unset();
+        Ok(())
     }
 
     /// Merges `files`, whose paths are relative to `directory`. Without variables, no other file is read.
@@ -94,24 +95,26 @@ impl Reader {
         }
         let mut tags = Vec::new();
         if self.dialect.is_atomic() {
-            tags = compose::apply_tags(&text, &mut document).map_err(StackError::from).map_err(in_file(file))?;
+            tags = compose::apply_tags(&text, &mut document).map_err(in_file(file))?;
         } else if let Some(warning) = compose::ignored_tag(&text) {
             note(&format!("WARNING: {}: {warning}", file.display()));
         }
         if let Some(variables) = variables {
-            let unset =
-                compose::expand(&mut document, |name| variables.get(name).cloned(), self.dialect == Dialect::Project);
-            self.report_unset(unset.map_err(StackError::from).map_err(in_file(file))?);
-            compose::check(&document).map_err(|source| compose::with_line(source, &text)).map_err(in_file(file))?;
+            self.expansion
+                .value(&mut document, &|name| variables.get(name).cloned(), self.dialect == Dialect::Project)
+                .map_err(in_file(file))?;
+            self.report_unset();
+            compose::check(&document, self.dialect)
+                .map_err(|source| compose::with_line(source, &text))
+                .map_err(in_file(file))?;
         }
         Ok((document, tags))
     }
 
-    fn report_unset(&mut self, names: Vec<String>) {
-        for name in names {
-            if !self.unset.contains(&name) {
+    fn report_unset(&mut self) {
+        for name in std::mem::take(&mut self.expansion.unset) {
+            if self.unset.insert(name.clone()) {
                 note(&format!("The variable {name} is not set; using an empty string."));
-                self.unset.push(name);
             }
         }
     }
@@ -127,11 +130,56 @@ impl Reader {
                 env_files.extend(Some(directory.join(".env")).filter(|file| file.is_file()));
             }
             let variables = self.variables(&env_files, source.variables)?;
+            self.expansion.count(variables.values().map(String::len).sum()).map_err(in_file(source.file))?;
             self.enter(first.display().to_string()).map_err(|reason| source.error("include", &reason))?;
             let mut included = self.merged(&files, &directory, Some(&variables))?;
             self.open.pop();
+            self.expansion.count_copy(&included).map_err(in_file(source.file))?;
             compose::make_absolute(&mut included, &directory);
-            compose::include(document, &included).map_err(in_file(source.file))?;
+            if self.dialect == Dialect::Project {
+                self.complete_environments(&mut included, &variables).map_err(in_file(first))?;
+                source.tags.iter().for_each(|path| compose::cut(&mut included, path));
+            }
+            compose::include(document, &included, self.dialect).map_err(in_file(source.file))?;
+        }
+        Ok(())
+    }
+
+    /// Gives a value to the variables of services that have only a name, while the included project's are known.
+    fn complete_environments(&mut self, included: &mut Value, variables: &Variables) -> Result<(), StackError> {
+        for (_, service) in compose::services(included) {
+            let Some(environment) = service.get_mut("environment") else { continue };
+            *environment = compose::map_to_list(environment.take());
+            for entry in environment.as_array_mut().into_iter().flatten() {
+                let name = entry.as_str().unwrap_or_default();
+                if let Some(value) = self.expansion.look_up(name, &|name| variables.get(name).cloned())? {
+                    *entry = format!("{name}={value}").into();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the names of label files and seccomp profiles in a project's services with their content.
+    pub(super) fn read_service_files(&mut self, document: &mut Value, directory: &Path) -> Result<(), Error> {
+        for (_, service) in compose::services(document) {
+            let mut labels = Variables::new();
+            for file in texts(&take(service, "label_file")) {
+                self.env_file(&compose::path(directory, &file), &mut labels, &|_| None)?;
+            }
+            if !labels.is_empty() {
+                *service = compose::merge_projects(json!({"labels": labels}), service.take());
+            }
+            for option in service.get_mut("security_opt").and_then(Value::as_array_mut).into_iter().flatten() {
+                if let Some(file) = option.as_str().and_then(compose::seccomp_file) {
+                    let file = compose::path(directory, file);
+                    let (profile, _) = input::read_commented_text(&file, SPEC_BYTES_MAX)?;
+                    let invalid = |error| StackError::at("invalid seccomp profile", error);
+                    let profile: Value = serde_json::from_str(&profile).map_err(invalid).map_err(in_file(&file))?;
+                    self.expansion.count_copy(&profile).map_err(in_file(&file))?;
+                    *option = format!("seccomp={profile}").into();
+                }
+            }
         }
         Ok(())
     }
@@ -160,9 +208,12 @@ impl Reader {
             None => self.extended(document, &base_name, source)?,
         };
         self.open.pop();
-        let mut documents = [base, service].map(|service| json!({"services": {name: service}}));
-        source.tags.iter().for_each(|path| compose::cut(&mut documents[0], path));
-        Ok(compose::merged(documents.into())["services"][name].take())
+        self.expansion.count_copy(&base).map_err(in_file(source.file))?;
+        let [mut base, own] = [base, service].map(|service| json!({"services": {name: service}}));
+        source.tags.iter().for_each(|path| compose::cut(&mut base, path));
+        let is_project = self.dialect == Dialect::Project;
+        let mut merged = if is_project { compose::merge_projects(base, own) } else { compose::merged(vec![base, own]) };
+        Ok(merged["services"][name].take())
     }
 
     fn enter(&mut self, reference: String) -> Result<(), String> {
@@ -211,6 +262,6 @@ impl Source<'_> {
     }
 }
 
-fn in_file(file: &Path) -> impl Fn(StackError) -> Error {
-    move |source| Error::Stack { path: file.into(), source }
+fn in_file<E: Into<StackError>>(file: &Path) -> impl Fn(E) -> Error {
+    move |source| Error::Stack { path: file.into(), source: source.into() }
 }

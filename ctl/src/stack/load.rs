@@ -82,13 +82,21 @@ impl FileFlags {
         if !inactive.is_empty() {
             note(&format!("Skipping services that need a --profile: {}", inactive.join(", ")));
         }
+        if dialect == Dialect::Project {
+            reader.read_service_files(&mut document, &directory)?;
+        }
         let context = StackContext { stack: name, directory: &directory, dialect, builds };
         let stack = compose::read(document.clone(), context).map_err(|source| self.error(source))?;
         if !stack.ignored.is_empty() {
             let keys: Vec<&str> = stack.ignored.iter().map(String::as_str).collect();
             note(&format!("Ignoring options that swarm services do not support: {}", keys.join(", ")));
         }
-        let inactive_services = inactive.iter().map(|key| format!("{name}_{key}")).collect();
+        stack.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
+        for variable in stack.named_variables() {
+            let bytes = variables.get(variable).map_or(0, String::len);
+            reader.expansion.count(bytes).map_err(|source| self.error(source.into()))?;
+        }
+        let inactive_services = inactive.iter().map(|key| compose::service_name(name, key)).collect();
         Ok((document, Stack { inactive_services, variables, ..stack }))
     }
 

@@ -1,15 +1,17 @@
 //! Turns a stack into the request for its release: reads its data and environment files, and checks its references.
 
+mod environment;
+
 use shoal_api::types::{
-    NetworkResource, ReleaseRequest, ReleaseService, ReplicatedService, Secret, SecretSpec, ServiceMode, ServiceSpec,
+    NetworkResource, ReleaseRequest, ReleaseService, ReplicatedService, RestartCondition, RestartPolicy, Secret,
+    SecretSpec, ServiceMode, ServiceSpec,
 };
-use shoal_collections::{IndirectSort, SortedMap};
+use shoal_collections::SortedMap;
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
-use crate::compose::{DataSource, Dialect, Stack, StackSecretOrConfig, StackService};
+use crate::compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
 use crate::error::{Error, FlagError};
-use crate::flags::pair::environment;
 use crate::input;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use crate::secret_config::Kind;
@@ -30,8 +32,17 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
         rerun: stack.dialect == Dialect::Project,
         ..ReleaseRequest::default()
     };
+    let mut reader = Reader::default();
     for service in &stack.services {
-        let mut spec = with_environment(service.clone(), &stack.variables)?;
+        let mut spec = service.spec.clone();
+        spec.task_template.container_spec.get_or_insert_default().env =
+            environment::of_service(service, stack, &mut reader)?;
+        // Compose leaves such a service stopped once it has succeeded. One that an earlier release created keeps running.
+        let is_older = known.service(&spec.name).is_some_and(|known| known.spec.task_template.restart_policy.is_none());
+        if service.lacks_restart && !is_older {
+            let policy = RestartPolicy { condition: RestartCondition::OnFailure, ..RestartPolicy::default() };
+            spec.task_template.restart_policy.get_or_insert(policy);
+        }
         // The mode of an existing service cannot change.
         if service.is_implied_job && known.service(&spec.name).is_some_and(|known| known.spec.mode.replicated.is_some())
         {
@@ -41,6 +52,7 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
         let mut pre_start = service.pre_start.clone();
         for step in &mut pre_start {
             step.env = with_values(&step.env, &stack.variables);
+            environment::escape_templates(&mut step.env, &spec.name, stack);
         }
         request.services.push(ReleaseService { spec, pre_start, registry_auth: None });
     }
@@ -62,28 +74,6 @@ async fn check_networks(client: &Client, external: &[String]) -> Result<(), Erro
         }
     }
     Ok(())
-}
-
-/// Returns a service's spec with variables from its environment files and from the user's environment.
-fn with_environment(service: StackService, variables: &Variables) -> Result<ServiceSpec, Error> {
-    let mut spec = service.spec;
-    let container = spec.task_template.container_spec.get_or_insert_default();
-    let mut all = Vec::new();
-    for file in service.env_files {
-        if !file.is_required && matches!(file.path.try_exists(), Ok(false)) {
-            continue;
-        }
-        if file.is_raw {
-            all.extend(environment(&[file.path], &[])?);
-        } else {
-            let own = Reader::default().env_files(&[file.path], variables)?;
-            all.extend(own.iter().map(|(name, value)| format!("{name}={value}")));
-        }
-    }
-    all.extend(with_values(&container.env, variables));
-    container.env = environment(&[] as &[&str], &all)?;
-    container.env.indirect_sort();
-    Ok(spec)
 }
 
 /// Completes the entries that have only a name.

@@ -1,5 +1,7 @@
 //! What `shoal up` sends for a Compose project, and what it refuses.
 
+mod meaning;
+
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -153,8 +155,8 @@ fn up_refuses_what_it_cannot_apply_and_stack_deploy_still_accepts_it() {
         ("depends_on: [c]", "c is not among the active services"),
         ("depends_on: {b: {condition: up}}", "use one of service_started"),
         ("volumes: [{type: bind, source: ./absent, target: /a}]", "bind source path does not exist"),
-        ("network_mode: 'service:b'", "reach other services by their names"),
-        ("pid: host", "`shoal run`"),
+        ("network_mode: 'service:c'", "is not among the active services"),
+        ("ipc: none", "`shoal run`"),
         ("security_opt: [apparmor=strict]", "cannot have \"apparmor=strict\""),
         ("build: {contxt: .}", "did you mean context?"),
         ("build: app", "Dockerfile: no such file"),

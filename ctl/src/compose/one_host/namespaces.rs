@@ -5,6 +5,7 @@ use shoal_syntax::label::NAMESPACES;
 
 use super::set_label;
 use crate::compose::schema::STANDALONE;
+use crate::compose::service_name;
 use crate::error::StackError;
 
 /// Returns the service whose namespace a value of `key` names, if it names one.
@@ -35,7 +36,7 @@ pub(super) fn join(
     let mut owners = Vec::new();
     for (key, kind) in [("network_mode", "network"), ("pid", "pid"), ("ipc", "ipc")] {
         if let Some(owner) = owner(keys, name, key)? {
-            entries.push(format!("{kind}=service:{stack}_{owner}"));
+            entries.push(format!("{kind}=service:{}", service_name(stack, &owner)));
             add_dependency(&mut keys[name]["depends_on"], &owner);
             owners.push(owner);
             continue;
