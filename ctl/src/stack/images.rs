@@ -13,7 +13,7 @@ use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
 use super::request::{read_data, with_values};
-use crate::compose::{Build, IMAGE_LABEL, Stack, StackService};
+use crate::compose::{Build, IMAGE_LABEL, Stack, StackService, service_name};
 use crate::error::Error;
 use crate::image::build_for_stack;
 use crate::input;
@@ -261,7 +261,7 @@ fn jobs(stack: &Stack) -> Result<Vec<Job>, Error> {
         build.args = with_values(&build.args, &stack.variables);
         for entry in &mut build.additional_contexts {
             if let Some((key, other)) = entry.split_once("=service:") {
-                let found = stack.services.iter().find(|it| it.spec.name == format!("{}_{other}", stack.name));
+                let found = stack.services.iter().find(|it| it.spec.name == service_name(&stack.name, other));
                 let missing =
                     || Error::usage(format!("the build context {entry} names no active service"), "correct the name");
                 *entry = format!("{key}=docker-image://{}", image(&found.ok_or_else(missing)?.spec));

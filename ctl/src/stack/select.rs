@@ -6,7 +6,7 @@ use shoal_syntax::label::{self, DEPENDS_ON, Value};
 use shoal_syntax::namespaces::Namespaces;
 
 use super::members::StackObjects;
-use crate::compose::{Stack, StackService};
+use crate::compose::{Stack, StackService, service_name};
 use crate::error::Error;
 
 /// Full names of services.
@@ -21,7 +21,7 @@ pub(super) fn key<'a>(stack: &str, name: &'a str) -> &'a str {
 pub(super) fn resolve(stack: &str, keys: &[String], known: &Names) -> Result<Names, Error> {
     let mut names = Names::new();
     for wanted in keys {
-        let name = format!("{stack}_{wanted}");
+        let name = service_name(stack, wanted);
         if !known.contains(&name) {
             let keys: Vec<&str> = known.iter().map(|name| key(stack, name)).collect();
             let listed = if keys.is_empty() { "none".to_owned() } else { keys.join(", ") };
@@ -82,7 +82,7 @@ pub(super) fn part(stack: &Stack, names: &Names) -> Stack {
     let mut needed = names.clone();
     extend(&mut needed, &|name| {
         let contexts = find(stack, name).into_iter().flat_map(|it| &it.build).flat_map(|it| &it.additional_contexts);
-        contexts.filter_map(|entry| Some(format!("{}_{}", stack.name, entry.split_once("=service:")?.1))).collect()
+        contexts.filter_map(|entry| Some(service_name(&stack.name, entry.split_once("=service:")?.1))).collect()
     });
     let mut part = stack.clone();
     let all = stack.services.iter().map(|service| service.spec.name.clone());

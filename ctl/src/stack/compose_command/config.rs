@@ -43,7 +43,7 @@ pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Er
     let mut names = select::named(&stack, &args.names)?;
     select::add_dependencies(&stack, &mut names);
     if let Some(services) = document["services"].as_object_mut() {
-        services.retain(|key, _| names.contains(&format!("{name}_{key}")));
+        services.retain(|key, _| names.contains(&compose::service_name(&name, key)));
     }
     let sections = [(args.services, "services"), (args.volumes, "volumes"), (args.networks, "networks")];
     if let Some((_, section)) = sections.into_iter().find(|(is_wanted, _)| *is_wanted) {

@@ -3,7 +3,7 @@
 use shoal_api::types::Service;
 use shoal_syntax::label::ONE_OFF_OF;
 
-use crate::compose::select_profiles;
+use crate::compose::{select_profiles, service_name};
 use crate::error::Error;
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
@@ -23,7 +23,7 @@ impl Deployed {
         let stack = project.name()?;
         let mut all = stack_services(client, &stack).await?;
         all.retain(|service| !service.spec.labels.contains_key(ONE_OFF_OF));
-        let full_name = |key: &String| format!("{stack}_{key}");
+        let full_name = |key: &String| service_name(&stack, key);
         let mut known: Names = all.iter().map(|service| service.spec.name.clone()).collect();
         if keys.iter().any(|key| !known.contains(&full_name(key))) {
             let document = project.outline(&[])?.unwrap_or_default();

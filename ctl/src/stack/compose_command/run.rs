@@ -54,7 +54,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     let keys = &args.service_and_command[..1];
     let stack = project.load(keys, true)?;
     let mut names = select::named(&stack, keys)?;
-    let name = format!("{}_{}", stack.name, keys[0]);
+    let name = crate::compose::service_name(&stack.name, &keys[0]);
     let known = StackObjects::fetch(client, &stack.name).await?;
     let deployed = known.service(&name).and_then(|service| service.spec.task_template.container_spec.as_ref());
     let mut spec = OneOffSpec::default();

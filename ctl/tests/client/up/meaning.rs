@@ -169,6 +169,7 @@ fn a_key_that_a_swarm_refuses_gets_a_valid_name_and_stays_the_host_name() {
     assert_eq!(sent.spec(0)["TaskTemplate"]["Networks"][0]["Aliases"], json!(["app.test"]));
     assert_eq!(sent.spec(1)["Name"].as_str().unwrap().len(), 63);
     assert_eq!(sent.spec(1)["Labels"]["shoal.depends-on"], name["myshop_".len()..]);
+    assert_eq!(run(&[("compose.yaml", &main)], "up app.test").release["Services"].as_array().unwrap().len(), 1);
 }
 
 #[test]
