@@ -171,9 +171,11 @@ impl<'a> Sender<'a> {
             Storage::Copy { .. } if decision.is_writable => {
                 "is sent with the release and is read-only, although it is mounted without :ro".to_owned()
             }
+            Storage::Copy { left_out } if !left_out.is_empty() => {
+                "is sent with the release, without the writable paths in it".to_owned()
+            }
             Storage::Copy { .. } if !path.exists() => "does not exist, so an empty directory is mounted".to_owned(),
-            Storage::Copy { left_out } if left_out.is_empty() => "is sent with the release".to_owned(),
-            Storage::Copy { .. } => "is sent with the release, without the writable paths in it".to_owned(),
+            Storage::Copy { .. } => "is sent with the release".to_owned(),
             Storage::Bind { source, node, reason } => {
                 let node = node.as_ref().map_or("its node", |id| self.site.hostname(id));
                 match reason {
