@@ -127,11 +127,21 @@ pub(crate) struct StackService {
     pub(crate) build: Option<Build>,
     /// It is a job only because another service waits for it to complete.
     pub(crate) is_implied_job: bool,
+    pub(crate) pull: Pull,
     /// It belongs to a project, and has neither `restart` nor `deploy`.
     pub(crate) lacks_restart: bool,
     /// The file sets the order of updates.
     pub(crate) has_order: bool,
     pub(crate) has_rollback_order: bool,
+}
+
+/// When to ask a registry for an image.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Pull {
+    #[default]
+    Always,
+    Missing,
+    Never,
 }
 
 #[derive(Clone, Debug, PartialEq)]

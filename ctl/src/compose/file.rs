@@ -23,6 +23,7 @@ pub(super) struct ServiceFile {
     pub(super) restart: String,
     /// The limit of memory and swap together, or -1.
     pub(super) memswap_limit: String,
+    pub(super) pull_policy: String,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -64,7 +64,7 @@ const SERVICE: Shape = Fields(&[
     ("annotations", Ignored),
     ("attach", Ignored),
     ("develop", Ignored),
-    ("pull_policy", Ignored),
+    ("pull_policy", InProject(&Text)),
     ("pull_refresh_after", Ignored),
     ("group_add", TEXTS),
     ("dns_opt", TEXTS),

@@ -13,7 +13,7 @@ use super::file::{
     ResourcesFile, RestartFile, Scalar, ServiceFile, UpdateFile,
 };
 use super::scope::{Dialect, IMAGE_LABEL, Scope, service_name};
-use super::{DEFAULT, EnvFile, StackService};
+use super::{DEFAULT, EnvFile, Pull, StackService};
 use crate::error::StackError;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::publish::{PublishError, PublishedPorts};
@@ -101,7 +101,8 @@ impl ServiceFile {
             endpoint_spec: Some(EndpointSpec { mode: deploy.endpoint_mode, ports }),
             ..ServiceSpec::default()
         };
-        Ok(StackService { spec, env_files, ..StackService::default() })
+        let pull = pull(&self.pull_policy, name, scope);
+        Ok(StackService { spec, env_files, pull, ..StackService::default() })
     }
 
     /// Builds a network attachment, with the service's name in the file as an alias.
@@ -118,6 +119,17 @@ impl ServiceFile {
         let driver_opts = details.driver_opts.into_map();
         Ok(NetworkAttachmentConfig { target: scope.name_of(&key, network), aliases, driver_opts })
     }
+}
+
+fn pull(policy: &str, service: &str, scope: &Scope<'_>) -> Pull {
+    match policy {
+        "missing" | "if_not_present" => return Pull::Missing,
+        "never" => return Pull::Never,
+        "" | "always" | "build" => {}
+        // A period, such as `daily`.
+        _ => scope.ignore(format!("services.{service}.pull_policy")),
+    }
+    Pull::Always
 }
 
 fn env_files(files: EnvFiles, scope: &Scope<'_>) -> Vec<EnvFile> {

@@ -13,7 +13,7 @@ use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
 use super::request::{read_data, with_values};
-use crate::compose::{Build, IMAGE_LABEL, Stack, StackService, service_name};
+use crate::compose::{Build, IMAGE_LABEL, Pull, Stack, StackService, service_name};
 use crate::error::Error;
 use crate::image::build_for_stack;
 use crate::input;
@@ -44,13 +44,6 @@ enum Resolve {
     Always,
     /// Only if the image name has changed since the last deploy.
     Changed,
-    Never,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Pull {
-    Always,
-    Missing,
     Never,
 }
 
@@ -151,7 +144,7 @@ impl ImageFlags {
         Ok(image_volumes)
     }
 
-    /// Adds the images that `--pull missing` or `--pull never` decide without a registry.
+    /// Adds the images that need no registry, because `--pull` or else `pull_policy` is `missing` or `never`.
     pub(super) async fn pin_present(
         &self,
         client: &Client,
@@ -159,8 +152,11 @@ impl ImageFlags {
         known: &StackObjects,
         pins: &mut Pins,
     ) -> Result<(), Error> {
-        let Some(policy @ (Pull::Missing | Pull::Never)) = self.pull else { return Ok(()) };
-        for StackService { spec, pre_start, .. } in &stack.services {
+        for StackService { spec, pre_start, pull, .. } in &stack.services {
+            let policy = self.pull.unwrap_or(*pull);
+            if policy == Pull::Always {
+                continue;
+            }
             let deployed = known.service(&spec.name).map(|service| &service.spec);
             let deployed = deployed.filter(|deployed| deployed.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL));
             let steps = pre_start.iter().filter(|step| !step.image.is_empty()).map(|step| (step.image.as_str(), None));

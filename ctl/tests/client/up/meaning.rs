@@ -138,6 +138,15 @@ volumes: {data: {driver: local, driver_opts: {type: none, o: bind, device: ./app
 }
 
 #[test]
+fn pull_policy_decides_whether_a_registry_is_asked_unless_the_flag_does() {
+    for (policy, command, lookups) in [("always", "up", 1), ("never", "up", 0), ("never", "up --pull always", 1)] {
+        let sent = with_keys(&format!("pull_policy: {policy}"), command);
+        assert_eq!(sent.targets("/distribution").len(), lookups, "{policy}, {command}");
+        assert_eq!(sent.stderr, "");
+    }
+}
+
+#[test]
 fn keys_that_tune_are_applied_or_reported_and_those_that_protect_are_refused() {
     let keys = "cpu_quota: 50000, mem_limit: 8m, memswap_limit: 12m, cpu_shares: 2, runtime: nvidia, gpus: all";
     let sent = with_keys(keys, "up");
