@@ -74,6 +74,8 @@ pub(crate) struct Stack {
     pub(crate) warnings: Vec<String>,
     /// The services of inactive profiles, which a deploy neither changes nor prunes.
     pub(crate) inactive_services: Vec<String>,
+    /// The services that set the failure action `pause`, which a spec cannot tell from the default.
+    pub(crate) fail_fast: Vec<String>,
     /// The caller's environment, and the variables of `--env-file`.
     pub(crate) variables: SortedMap<String, String>,
 }
@@ -222,6 +224,7 @@ fn convert(
         let is_implied_job = context.dialect.is_atomic() && order::set_defaults(&name, &mut value, &dependencies);
         let has_order = !value["deploy"]["update_config"]["order"].is_null() || exclusive.contains(&name);
         let has_rollback_order = !value["deploy"]["rollback_config"]["order"].is_null();
+        let fails_fast = value["deploy"]["update_config"]["failure_action"] == "pause";
         let pre_start = order::pre_start(&path, &value)?;
         let container: ContainerFile = decode_at(&path, value.clone())?;
         let service: ServiceFile = decode_at(&path, value)?;
@@ -233,6 +236,9 @@ fn convert(
         security::set_options(&path, &late_keys[&name]["security_opt"], &mut service.spec)?;
         if context.dialect.is_atomic() {
             order::set_update_order(&mut service.spec, has_order, has_rollback_order);
+        }
+        if fails_fast && context.dialect.is_atomic() {
+            stack.fail_fast.push(service.spec.name.clone());
         }
         stack.services.push(service);
     }

@@ -30,6 +30,7 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
         networks: super::networks::missing(stack, &known.networks)?,
         keep: stack.inactive_services.clone(),
         rerun: stack.dialect == Dialect::Project,
+        fail_fast: stack.fail_fast.clone(),
         ..ReleaseRequest::default()
     };
     let mut reader = Reader::default();

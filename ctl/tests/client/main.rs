@@ -30,6 +30,7 @@ mod tls_proxy;
 mod ui;
 mod ui_harness;
 mod up;
+mod up_release;
 mod up_state;
 mod usage_errors;
 mod volume_records;
