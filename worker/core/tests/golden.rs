@@ -141,7 +141,7 @@ impl Harness {
     /// Applies changes such as `t1=running`, `t1=running@n1`, `t1=running+p1`, `-t1`, `p1`, `unavailable=p1`, `-p1`,
     /// `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80`, `route=t1:80`, `route=t1:80:limited`, `route=t1:80:ready`,
     /// `busy=t1` and `drained=t1`. `p1` is a secret and `s` is the service. `join=t2` and `join=t2:healthy` make a
-    /// task join that service's network namespace.
+    /// task join that service's network and PID namespaces.
     fn assign(&mut self, changes: &[&str]) -> Vec<Action> {
         let before = if self.revision == Revision(0) { AssignmentSet::default() } else { self.set.clone() };
         for change in changes {
@@ -190,7 +190,7 @@ impl Harness {
             "app".clone_into(&mut assigned.task.service_name);
             assigned.task.service_labels.insert(DEPENDS_ON.to_owned(), format!("web:{condition}"));
             let labels = &mut Arc::make_mut(&mut assigned.task.spec).container.labels;
-            labels.insert(NAMESPACES.to_owned(), "network=service:web".to_owned());
+            labels.insert(NAMESPACES.to_owned(), "network=service:web,pid=service:web".to_owned());
         } else if let Some(name) = change.strip_prefix("busy=") {
             Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).has_open_requests = true;
         } else if let Some(name) = change.strip_prefix("drained=") {

@@ -3,22 +3,37 @@
 //! A container is created and started only while its owners run. When one of them stops, a task that has started is
 //! stopped too and ends as shut down, so that the managers replace it whatever its restart policy.
 
-use shoal_proto::model::{Condition, STACK_LABEL, ServiceSpec, Task, TaskId};
+use std::time::Duration;
+
+use shoal_proto::model::{Condition, STACK_LABEL, ServiceSpec, Task, TaskId, Timestamp};
+use shoal_syntax::namespaces::Owner;
 
 use super::WorkerCore;
 use crate::step::Step;
-use crate::task::TaskMachine;
+use crate::task::{ContainerPhase, TaskMachine};
 use crate::{JoinedTasks, Operation};
+
+/// How long a killed task waits for the exit of its PID namespace's owner, which the kernel reports after its own.
+const OWNER_EXIT_WAIT: Duration = Duration::from_secs(1);
+
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
 
 impl WorkerCore {
     /// Replaces a step that would leave a container in namespaces whose owner does not run.
-    pub(super) fn follow_owners(&self, machine: &TaskMachine, step: Step) -> Step {
+    pub(super) fn follow_owners(&self, machine: &TaskMachine, step: Step, now: Timestamp) -> Step {
         if !self.joiners.contains(&machine.id) || !machine.is_wanted() || self.is_shutting_down {
             return step;
         }
         let has_lost_owner = !machine.joined.values().all(|owner| self.tasks.get(owner).is_some_and(keeps_running));
         match step {
             _ if machine.is_running() && has_lost_owner => Step::LoseOwner,
+            Step::End(_) => match killed_in_joined_pid_namespace(machine) {
+                Some(_) if has_lost_owner => Step::LoseOwner,
+                // The clock may have been set back since the exit.
+                Some(at) if now.since(at).max(at.since(now)) < OWNER_EXIT_WAIT => Step::WaitUntil(at + OWNER_EXIT_WAIT),
+                Some(_) | None => step,
+            },
             Step::Perform(Operation::StartContainer) if has_lost_owner => Step::Perform(Operation::RemoveContainer),
             Step::Perform(Operation::CreateContainer) => match self.find_owners(machine) {
                 Ok(owners) if owners == machine.joined => step,
@@ -62,6 +77,13 @@ impl WorkerCore {
 /// A task that is being drained still counts, because those that joined it may serve its ports.
 fn keeps_running(machine: &TaskMachine) -> bool {
     machine.is_running() && machine.operation != Some(Operation::StopContainer)
+}
+
+/// Returns when the task was killed, if the end of another task's PID namespace may have done that.
+fn killed_in_joined_pid_namespace(machine: &TaskMachine) -> Option<Timestamp> {
+    let ContainerPhase::Exited(Some(ended)) = &machine.container else { return None };
+    let is_joined = matches!(machine.namespaces().pid, Some(Owner::Service(_)));
+    (is_joined && ended.exit.code == KILLED && !ended.exit.oom_killed).then_some(ended.finished_at)
 }
 
 /// A VPN is healthy once its tunnel is up, so this condition holds for every start and not only in a release.

@@ -38,7 +38,7 @@ impl WorkerCore {
             is_shutting_down: self.is_shutting_down,
         };
         let step = self.unless_volumes_are_held(machine, decide(machine, &context));
-        let step = self.follow_owners(machine, step);
+        let step = self.follow_owners(machine, step, out.now);
         if step == Step::Perform(Operation::RemoveContainer) && self.awaits_takeover(machine) {
             return self.apply_step(id, Step::WaitUntil(out.now + self.config.limits.retry_max), out);
         }
