@@ -2,7 +2,7 @@
 //!
 //! [`site`] reads what the swarm has, and [`paths`] decides from that what becomes of each path of the [`directory`].
 //! [`mounting`] carries that out, and sends the [`tree`]s. [`anonymous`] names volumes, and [`homes`] sets the labels by
-//! which the managers keep services with their data. An [`old_swarm`] gets none of this.
+//! which the managers keep services with their data and their [`ports`]. An [`old_swarm`] gets none of this.
 
 mod anonymous;
 mod directory;
@@ -11,6 +11,7 @@ mod host_paths;
 mod mounting;
 mod old_swarm;
 mod paths;
+mod ports;
 mod site;
 mod tree;
 
@@ -113,19 +114,21 @@ impl State {
         sender.finish(request, quiet)
     }
 
-    /// Says on which nodes the state lives.
+    /// Says on which nodes the state lives, and where the ports with an address are.
     pub(super) fn report(&self, revision: &Revision, quiet: bool) {
-        let Some(Plan { stack, .. }) = &self.0 else { return };
+        let Some(Plan { stack, site, .. }) = &self.0 else { return };
+        if quiet {
+            return;
+        }
         let mut by_node: SortedMap<&str, Vec<&str>> = SortedMap::new();
         for home in &revision.homes {
-            if stack.services.iter().any(|service| service.spec.name == home.service) {
+            if let Some(service) = stack.services.iter().find(|service| service.spec.name == home.service) {
                 by_node.entry(&home.hostname).or_default().push(&home.service);
+                ports::report(&service.spec, home, site);
             }
         }
-        if !quiet {
-            for (node, services) in by_node {
-                note(&format!("The state of {} lives on {node}", services.join(", ")));
-            }
+        for (node, services) in by_node {
+            note(&format!("The state of {} lives on {node}", services.join(", ")));
         }
     }
 }

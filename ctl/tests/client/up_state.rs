@@ -377,3 +377,19 @@ fn an_old_swarm_gets_nothing_that_it_would_ignore() {
         refused.says(expected);
     }
 }
+
+#[test]
+fn a_port_on_one_address_has_a_home_and_is_reported() {
+    let project =
+        Project::new("  web: {image: a, ports: ['127.0.0.1:8080:80']}\n  lan: {image: a, ports: ['10.0.0.2:81:80']}");
+    let mut nodes = nodes(13);
+    nodes[1]["Status"] = json!({"Addr": "10.0.0.2"});
+    project.respond("/nodes", nodes);
+    project.respond("/shoal/stacks/shop/homes", json!([{"Service": "shop_web", "NodeID": "a", "Hostname": "host-a"}]));
+    project.run_on(Some("a"));
+    let local = project.run("up");
+    assert_eq!([local.home("web"), local.home("lan")], ["true a -", "true b -"]);
+    local.says("Port 80 of shop_web is open only at 127.0.0.1 on host-a\n");
+    project.run_on(None);
+    project.run("up").says("from here, run `shoal service port-forward shop_web 8080:80`");
+}

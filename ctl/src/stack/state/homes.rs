@@ -8,6 +8,7 @@ use shoal_syntax::namespaces::{Namespaces, Owner};
 
 use super::directory::{binds, mounts, normalize, overlap};
 use super::host_paths::{is_socket_or_device, is_system_path};
+use super::ports::node_with_address;
 use super::site::Site;
 use crate::compose::Stack;
 use crate::output::console::note;
@@ -69,7 +70,7 @@ pub(super) fn set_labels(spec: &mut ServiceSpec, stack: &Stack, site: &Site, pat
     }
     let prefer = match known {
         Some(known) => known.labels.get(HOME_PREFER),
-        None if uses_host => site.usable_node(),
+        None if uses_host => node_with_address(spec, site).or(site.usable_node()),
         None => None,
     };
     for (key, node) in [(HOME_PREFER, prefer.cloned()), (HOME_PATHS_ON, paths_on)] {
