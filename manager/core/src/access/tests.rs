@@ -597,3 +597,23 @@ fn a_deployer_cannot_move_or_restore_a_group_with_a_service_of_another_stack() {
     swarm.apply(ControlRequest::CreateService { spec: Box::new(other) }).unwrap();
     assert_eq!(allowed(&swarm), [false; 2]);
 }
+
+#[test]
+fn a_deployer_joins_only_the_namespaces_of_what_it_could_deploy() {
+    let mut swarm = Swarm::new();
+    let may_join = |swarm: &Swarm, namespaces: &str| {
+        let mut spec = ServiceSpec { name: "shop_app".to_owned(), ..web(|_| ()) };
+        label(&mut spec.task.container.labels, &format!("shoal.namespaces={namespaces}"));
+        swarm.check("deployer", ControlRequest::CreateService { spec: Box::new(spec) }).is_some()
+    };
+    assert!(may_join(&swarm, "network=service:shop_web,pid=service:shop_new"));
+    for namespaces in ["pid=host", "ipc=host", "network=service:bank_web", "pid=service:shop_eu_web", "ipc=service:db"]
+    {
+        assert!(!may_join(&swarm, namespaces), "{namespaces}");
+    }
+    swarm.run(web(|it| label(&mut it.task.container.labels, "shoal.namespaces=pid=host")));
+    assert!(!may_join(&swarm, "pid=service:shop_web"));
+    // The administrator's task still runs.
+    swarm.0.change(swarm.service(), |service| service.spec = web(|_| ()));
+    assert!(!may_join(&swarm, "pid=service:shop_web"));
+}

@@ -86,6 +86,7 @@ mod s3_backups;
 mod secret_drivers;
 mod secrets;
 mod service_devices;
+mod shared_namespaces;
 mod shutdown;
 mod simulate;
 mod snapshots;
