@@ -1,7 +1,7 @@
 # Each stage stands in for a published image, with the volumes, ports and variables that Compose files expect of it.
 
 FROM debian-packages AS nginx
-RUN rm /etc/nginx/sites-enabled/default
+RUN rm /etc/nginx/sites-enabled/default && mkdir -p /var/log/nginx
 STOPSIGNAL SIGQUIT
 CMD ["nginx", "-g", "daemon off; error_log stderr;"]
 
@@ -26,6 +26,7 @@ RUN rm -rf /var/www/html/* && mkdir -p /run/php && sed -i 's/^listen = .*/listen
 COPY <<'END' /usr/share/wordpress/wp-config.php
 <?php
 foreach (['HOST', 'NAME', 'USER', 'PASSWORD'] as $key) define("DB_$key", getenv("WORDPRESS_DB_$key"));
+define('WP_SITEURL', getenv('WORDPRESS_URL'));
 define('WP_HTTP_BLOCK_EXTERNAL', true);
 define('DISABLE_WP_CRON', true);
 $table_prefix = 'wp_';

@@ -15,6 +15,7 @@ services:
     depends_on:
       - db
     environment:
+      WORDPRESS_URL: http://127.0.0.1:8080
       WORDPRESS_DB_HOST: db
       WORDPRESS_DB_NAME: wordpress
       WORDPRESS_DB_USER: wordpress
