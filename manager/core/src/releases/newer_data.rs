@@ -6,8 +6,8 @@ use std::sync::Arc;
 use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Condition, ContainerSpec, MountKind, RevisionEntry, RevisionOrigin, StackRevision, Task, TaskSpec, TaskState,
-    Timestamp,
+    Condition, ContainerSpec, MountKind, RevisionEntry, RevisionOrigin, ServiceSpec, StackRevision, Task, TaskSpec,
+    TaskState, Timestamp,
 };
 use shoal_syntax::label::SCHEDULE;
 
@@ -16,6 +16,7 @@ use crate::predicates::has_run_for;
 use crate::store::Tables;
 use crate::store::mounts::{data_paths, overlap};
 use crate::versions::can_store;
+use crate::volumes::anonymous;
 
 /// The services that a revert leaves as they are.
 #[derive(Default)]
@@ -50,8 +51,12 @@ pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<Rev
         if before.mode.is_job() && !before.labels.contains_key(SCHEDULE) {
             continue;
         }
+        let mut restored = ServiceSpec::clone(before);
+        if let Some(current) = current {
+            anonymous::keep_volumes(current, &mut restored);
+        }
         let mut newer = writers.iter().filter(|(writer, task)| is_newer(writer, &task.spec.container));
-        let written = newer.find_map(|(writer, task)| Some((&writer.name, shared_data(&before.task, &task.spec)?)));
+        let written = newer.find_map(|(writer, task)| Some((&writer.name, shared_data(&restored.task, &task.spec)?)));
         let Some((writer, data)) = written else { continue };
         let name = &entry.name;
         kept.reasons.push(format!("{name} was not reverted, because the new image of {writer} has written to {data}"));

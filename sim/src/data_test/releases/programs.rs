@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    FailureAction, HealthCheck, ReleaseFailure, ReleaseTarget, RestartCondition, RevisionState, ServiceMode,
+    FailureAction, HealthCheck, MountKind, ReleaseFailure, ReleaseTarget, RestartCondition, RevisionState, ServiceMode,
     ServiceSpec, StackSpecs, UpdateOrder, UpdateState,
 };
 
@@ -276,6 +276,24 @@ fn a_revert_leaves_a_healthy_newer_image_on_its_data_until_a_rollback() {
     it.send(ReleaseTarget::Revision(None)).unwrap();
     assert_eq!(it.finish(), RevisionState::Succeeded);
     assert_eq!(it.versions(), "app=1 db=1");
+}
+
+#[test]
+fn a_revert_keeps_a_volume_that_took_over_an_anonymous_one_and_puts_no_older_image_on_it() {
+    for (image, expected) in [("registry.example/db:1", "app=1 db=1"), ("registry.example/db:2", "app=1 db=2")] {
+        let app = |version| once(program("app", version, "db:healthy"));
+        let mut it = Releases::new(11, project([app(1), checked(program("db", 1, ""))]));
+        let mut db = with_data(checked(program("db", 2, "")));
+        image.clone_into(&mut db.task.container.image);
+        db.task.placement.constraints.clear();
+        let MountKind::Volume { options, .. } = &mut db.task.container.mounts[0].kind else { unreachable!() };
+        options.labels.insert("shoal.anonymous".to_owned(), "true".to_owned());
+        let mounts = db.task.container.mounts.clone();
+        it.deploy(project([app(2), db]));
+        it.finish_failing("s_app 2");
+        assert_eq!(it.versions(), expected);
+        assert_eq!(it.swarm.tables().unwrap().service_named("s_db").unwrap().spec.task.container.mounts, mounts);
+    }
 }
 
 #[test]
