@@ -37,17 +37,19 @@ pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Erro
             note(&format!("Nothing found in stack: {stack}"));
             continue;
         }
-        remove_members(client, &members, &mut failures).await?;
-        if !args.detach {
+        // The other objects cannot be removed before the services that use them.
+        let earlier_failures = failures.len();
+        remove_services(client, members.services.iter(), &mut failures).await?;
+        let are_services_gone = failures.len() == earlier_failures;
+        remove_other_members(client, &members, &mut failures).await?;
+        if !args.detach && are_services_gone {
             until_stopped(client, &stack_filters(stack), args.timeout).await?;
         }
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-/// Removes the services first, because objects that they use cannot be removed before them.
-async fn remove_members(client: &Client, members: &StackObjects, failures: &mut Vec<Error>) -> Result<(), Error> {
-    remove_services(client, members.services.iter(), failures).await?;
+async fn remove_other_members(client: &Client, members: &StackObjects, failures: &mut Vec<Error>) -> Result<(), Error> {
     let secrets = members.secrets.iter().map(|one| ("secret", "remove the secret", &one.id, &one.spec.name));
     let configs = members.configs.iter().map(|one| ("config", "remove the config", &one.id, &one.spec.name));
     let networks = members.networks.iter().map(|one| ("network", "remove the network", &one.id, &one.name));

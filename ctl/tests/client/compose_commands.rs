@@ -257,3 +257,15 @@ fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
     assert!(refused.code == 1 && refused.stderr.contains("node host2 is down"), "{}", refused.stderr);
     assert_eq!(refused.deleted_volumes(), [""; 0]);
 }
+
+#[test]
+fn a_refused_down_waits_for_no_task_and_deletes_no_volume() {
+    let refused = run("down -v", |it| match (it.method.as_str(), it.path()) {
+        ("DELETE", _) => Some(error_response(403, "access denied")),
+        (_, "/tasks") => Some(ok(json!([task("web", "running")]))),
+        (_, "/shoal/volumes") => Some(volumes("")),
+        _ => None,
+    });
+    assert!(refused.code == 1 && refused.stderr.contains("access denied"), "{}", refused.stderr);
+    assert_eq!(refused.deleted_volumes(), [""; 0]);
+}
