@@ -126,15 +126,20 @@ impl Entry<'_> {
         let container = task.status.container_status.clone().unwrap_or_default();
         let image = task.spec.container_spec.as_ref().map_or("", |spec| spec.image.as_str());
         let node = nodes.iter().find(|node| node.id == task.node_id);
+        let hostname = node.map_or(&task.node_id, |node| &node.description.hostname);
+        let name = match self.name.split_once('.') {
+            Some((service, slot)) if slot == task.node_id => format!("{service}.{hostname}"),
+            _ => self.name.clone(),
+        };
         let mut ports = vec![port::ingress(&service.endpoint.ports), port::host(&task.status.port_status.ports)];
         ports.retain(|text| !text.is_empty());
         Row::default()
             .with("ID", if no_trunc { &container.container_id } else { human::short_id(&container.container_id) })
-            .with("Name", &self.name)
+            .with("Name", name)
             .with("Image", if no_trunc { image } else { familiar(image) })
             .with("Project", stack)
             .with("Service", select::key(stack, &service.spec.name))
-            .with("Node", node.map_or(&task.node_id, |node| &node.description.hostname))
+            .with("Node", hostname)
             .with("State", self.state)
             .with("Status", self.status(container.exit_code))
             .with("Health", self.health())
