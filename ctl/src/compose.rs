@@ -186,7 +186,7 @@ fn convert(
 ) -> Result<Stack, StackError> {
     let mut late_keys = take_late_keys(&mut document, context);
     if context.dialect == Dialect::Project {
-        one_host::take_static_addresses(&mut document, &mut late_keys)?;
+        one_host::take_static_addresses(&mut document, &mut late_keys);
     }
     let mut ignored = shape::normalize(&mut document, context.dialect)?;
     let mut exclusive = SortedSet::new();

@@ -14,7 +14,7 @@ use super::name::name;
 use super::release::{self, ReleaseFlags, revisions_path};
 use super::select::{self, Names};
 use super::state::State;
-use super::{one_by_one, request, wait};
+use super::{networks, one_by_one, request, wait};
 use crate::compose::{Dialect, Stack};
 use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use crate::follow::Follow;
@@ -78,9 +78,12 @@ impl DeployFlags {
         request.prune = self.prune;
         request.options = options;
         let state = State::plan(client, stack, &known).await?;
+        if stack.dialect == Dialect::Project {
+            networks::drop_static_addresses(&mut request, &known, !state.has_plan());
+        }
         let mut built = images::build(client, &part, flags.dry_run, flags.wait.quiet).await?;
         self.images.pin_present(client, &part, &known, &mut built).await?;
-        let volumes = self.images.pin(client, &mut request, &known, built, state.needs_image_volumes()).await?;
+        let volumes = self.images.pin(client, &mut request, &known, built, state.has_plan()).await?;
         state.apply(client, &mut request, &volumes, flags.wait.quiet).await?;
         let call = client.post(revisions_path(&stack.name), "release the stack").json(&request);
         let admitted = call.fetch::<Revision>().await.map_err(Error::or_unsupported);

@@ -6,9 +6,10 @@
 
 use std::net::IpAddr;
 
-use shoal_api::types::{IpamConfig, NetworkCreateRequest, NetworkResource, StringMap};
-use shoal_syntax::label::DECLARED;
+use shoal_api::types::{IpamConfig, NetworkCreateRequest, NetworkResource, ReleaseRequest, StringMap};
+use shoal_syntax::label::{DECLARED, VIRTUAL_IPS};
 
+use super::members::StackObjects;
 use crate::compose::{Dialect, Stack};
 use crate::error::Error;
 use crate::output::console::note;
@@ -53,6 +54,25 @@ pub(super) fn missing(stack: &Stack, known: &[NetworkResource]) -> Result<Vec<Ne
         }
     }
     Error::all(failures).map(|()| missing)
+}
+
+/// Removes the static addresses that a project cannot get, with a warning. Earlier releases ignored them, so an old swarm
+/// does not know the label, and a network from then may have given the addresses to others.
+pub(super) fn drop_static_addresses(request: &mut ReleaseRequest, known: &StackObjects, is_old_swarm: bool) {
+    let has_old_network = known.networks.iter().any(|network| !network.labels.contains_key(DECLARED));
+    for spec in request.services.iter_mut().map(|service| &mut service.spec) {
+        let is_applied = known.service(&spec.name).is_some_and(|known| known.spec.labels.contains_key(VIRTUAL_IPS));
+        if (is_old_swarm || has_old_network)
+            && !is_applied
+            && let Some(addresses) = spec.labels.remove(VIRTUAL_IPS)
+        {
+            note(&format!(
+                "WARNING: service {} does not get the address {addresses}: once all nodes are upgraded, run `shoal down`, \
+                 which keeps the volumes, and then this command again",
+                spec.name
+            ));
+        }
+    }
 }
 
 /// Returns the file's keys whose values the network does not have. It omits the values, because options may be secret.

@@ -80,8 +80,8 @@ impl State {
         Ok(Self(Some(Plan { stack: stack.clone(), site, paths })))
     }
 
-    /// Returns whether [`Self::apply`] needs the images' volumes.
-    pub(super) fn needs_image_volumes(&self) -> bool {
+    /// Returns whether there are decisions, for which [`Self::apply`] needs the images' volumes.
+    pub(super) fn has_plan(&self) -> bool {
         self.0.is_some()
     }
 

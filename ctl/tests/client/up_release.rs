@@ -95,6 +95,17 @@ fn up_accepts_an_unchanged_network() {
 }
 
 #[test]
+fn addresses_that_an_earlier_release_ignored_do_not_fail_its_project() {
+    let file = "services: {web: {image: web, networks: {default: {ipv4_address: 10.0.1.2, ipv6_address: 'fd00::2'}}}}";
+    let address = |release: &Value| release["Services"][0]["Spec"]["Labels"]["shoal.virtual-ips"].clone();
+    let (release, stderr) = run(file, existing(&json!({})), "up -p shop");
+    assert!(!release.is_null() && address(&release).is_null(), "{release}");
+    assert!(stderr.contains("does not get the address 10.0.1.2") && stderr.contains("ipv6_address"), "{stderr}");
+    let (release, _) = run(file, existing(&json!({"Labels": declared("")})), "up -p shop");
+    assert_eq!(address(&release), "10.0.1.2");
+}
+
+#[test]
 fn only_up_reruns_jobs_and_an_explicit_failure_action_is_marked() {
     let file = "
 services:

@@ -13,20 +13,15 @@ use crate::flags::publish::PublishedPorts;
 pub(super) const STATIC: &str = "ipv4_address";
 
 /// Moves the static addresses to `keys`, before the schema reports them as ignored.
-pub(crate) fn take_static_addresses(document: &mut Value, keys: &mut Map<String, Value>) -> Result<(), StackError> {
+pub(crate) fn take_static_addresses(document: &mut Value, keys: &mut Map<String, Value>) {
     for (name, service) in document.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten() {
         let mut addresses = Vec::new();
-        for (network, attachment) in service.get_mut("networks").and_then(Value::as_object_mut).into_iter().flatten() {
-            let path = format!("services.{name}.networks.{network}");
-            if texts(&take(attachment, "ipv6_address")).iter().any(|address| !address.is_empty()) {
-                let reason = "a service's IPv6 address follows from its IPv4 address: remove it";
-                return Err(StackError::at(format!("{path}.ipv6_address"), reason));
-            }
+        let networks = service.get_mut("networks").and_then(Value::as_object_mut);
+        for attachment in networks.into_iter().flat_map(Map::values_mut) {
             addresses.extend(texts(&take(attachment, STATIC)).into_iter().filter(|address| !address.is_empty()));
         }
         keys[name][STATIC] = addresses.into();
     }
-    Ok(())
 }
 
 /// Publishes each port that has an address in host mode. Returns whether there is one.

@@ -73,7 +73,6 @@ fn what_cannot_be_applied_is_refused() {
         ("pid: 'service:db', depends_on: db", "expected a list"),
         ("ports: ['localhost:80:80']", "\"localhost\" is not an IP address"),
         ("ports: ['127.0.0.1:80:80'], scale: 2", "only one replica can bind 127.0.0.1 port 80"),
-        ("networks: {default: {ipv6_address: 'fd00::2'}}", "follows from its IPv4 address"),
     ] {
         let error = specs(&format!("db: {{image: a}}, web: {{image: a, {keys}}}")).unwrap_err();
         assert!(error.contains(expected), "{keys}: {error}");

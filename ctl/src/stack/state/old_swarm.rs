@@ -35,7 +35,8 @@ fn new_feature(spec: &ServiceSpec) -> Option<String> {
     let of_container = spec.task_template.container_spec.iter().map(|container| &container.labels);
     let of_volumes = mounts(spec).filter_map(|mount| Some(&mount.volume_options.as_ref()?.labels));
     let keys = [&spec.labels].into_iter().chain(of_container).chain(of_volumes).flat_map(|labels| labels.keys());
-    let mut rows = keys.filter_map(|key| label::find(key));
+    // Static addresses are dropped with a warning instead.
+    let mut rows = keys.filter(|key| *key != label::VIRTUAL_IPS).filter_map(|key| label::find(key));
     if let Some(row) = rows.find(|row| row.manager_format.max(row.worker_format) >= HOMES_VERSION) {
         let is_namespace = row.key == label::NAMESPACES;
         return Some(format!("{}the label {}", if is_namespace { "a shared namespace, by " } else { "" }, row.key));
