@@ -14,7 +14,7 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
     let ignore = |option: &str| scope.ignore(format!("{option} in {path}"));
     let file = match file {
         MountFile::Long(long) => *long,
-        MountFile::Short(text) => parse_short_syntax(&text, ignore).map_err(invalid)?,
+        MountFile::Short(text) => parse_short_syntax(&text, scope.context.dialect, ignore).map_err(invalid)?,
     };
     let kind = mount_type(&file, ignore).map_err(invalid)?;
     let mut mount = Mount {
@@ -120,7 +120,7 @@ fn volume(
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTION,...]`. A source that looks like a path is a bind mount; any other is a volume name.
-fn parse_short_syntax(text: &str, ignore: impl Fn(&str)) -> Result<LongMount, String> {
+fn parse_short_syntax(text: &str, dialect: Dialect, ignore: impl Fn(&str)) -> Result<LongMount, String> {
     let mut parts = text.splitn(3, ':');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next());
     let (source, target) = second.map_or(("", first), |target| (first, target));
@@ -148,7 +148,8 @@ fn parse_short_syntax(text: &str, ignore: impl Fn(&str)) -> Result<LongMount, St
             }
             // Services support neither relabeling nor mount flags.
             "z" | "Z" | "U" | "bind" | "rbind" | "exec" | "noexec" | "nosuid" | "nodev" => ignore(option),
-            _ if is_ignored_mount_option(option) => ignore(option),
+            // Compose skips any option that it does not know.
+            _ if dialect == Dialect::Project || is_ignored_mount_option(option) => ignore(option),
             _ => {
                 return Err(format!("unknown option {option:?} in {text:?}: use ro, rw, nocopy or a propagation mode"));
             }

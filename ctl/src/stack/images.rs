@@ -153,8 +153,7 @@ impl ImageFlags {
         pins: &mut Pins,
     ) -> Result<(), Error> {
         for StackService { spec, pre_start, pull, .. } in &stack.services {
-            let policy = self.pull.unwrap_or(*pull);
-            if policy == Pull::Always {
+            if self.pull.unwrap_or(*pull) == Pull::Always {
                 continue;
             }
             let deployed = known.service(&spec.name).map(|service| &service.spec);
@@ -162,10 +161,17 @@ impl ImageFlags {
             let steps = pre_start.iter().filter(|step| !step.image.is_empty()).map(|step| (step.image.as_str(), None));
             for (name, deployed) in steps.chain([(image(spec), deployed)]) {
                 let name = with_tag(name);
-                if !pins.contains_key(&name)
-                    && let Some(pin) = present(client, &name, deployed, policy).await?
-                {
+                if pins.contains_key(&name) {
+                    continue;
+                }
+                // Only the flag refuses an absent image, because earlier releases accepted any `pull_policy`.
+                if let Some(pin) = present(client, &name, deployed, self.pull.unwrap_or(Pull::Missing)).await? {
                     pins.insert(name, pin);
+                } else if self.pull.is_none() && *pull == Pull::Never && !name.contains('@') {
+                    note(&format!(
+                        "WARNING: the manager has no image {name}, so {} pulls it despite pull_policy: to fail instead, add --pull never",
+                        spec.name
+                    ));
                 }
             }
         }

@@ -153,6 +153,8 @@ fn keys_that_tune_are_applied_or_reported_and_those_that_protect_are_refused() {
     let resources = &sent.spec(0)["TaskTemplate"]["Resources"];
     assert_eq!(json!([resources["Limits"]["NanoCPUs"], resources["SwapBytes"]]), json!([500_000_000, 4 << 20]));
     assert!(sent.stderr.contains("do not support: services.web.cpu_shares\n"), "{}", sent.stderr);
+    let misspelt = with_keys("volumes: ['/etc/localtime:/a:roz']", "up");
+    assert!(misspelt.stderr.contains("roz in services.web.volumes"), "{}", misspelt.stderr);
     assert!(with_keys("cpu_shares: 2", DEPLOY).release.is_null());
     for (keys, expected) in [
         ("runtime: runsc", "Shoal has no runtime \"runsc\""),
