@@ -617,3 +617,24 @@ fn a_deployer_joins_only_the_namespaces_of_what_it_could_deploy() {
     swarm.0.change(swarm.service(), |service| service.spec = web(|_| ()));
     assert!(!may_join(&swarm, "pid=service:shop_web"));
 }
+
+#[test]
+fn a_service_that_a_deployer_has_joined_does_not_return_with_more_rights() {
+    let mut swarm = Swarm::new();
+    let create = |name: &str, namespaces: &str| {
+        let mut spec = ServiceSpec { name: name.to_owned(), ..web(|_| ()) };
+        spec.labels.insert(HOME.to_owned(), "true".to_owned());
+        label(&mut spec.task.container.labels, &format!("shoal.namespaces={namespaces}"));
+        ControlRequest::CreateService { spec: Box::new(spec) }
+    };
+    swarm.apply(swarm.update(web(|it| label(&mut it.labels, "shoal.home=true")), Rollback::No)).unwrap();
+    swarm.apply(create("shop_db", "pid=service:shop_web")).unwrap();
+    let confined = swarm.check("deployer", create("shop_app", "pid=service:shop_db")).unwrap();
+    swarm.apply(confined).unwrap();
+    swarm.apply(ControlRequest::RemoveService { reference: "shop_web".to_owned() }).unwrap();
+
+    let error = swarm.apply(ControlRequest::CreateService { spec: Box::new(web(|_| ())) }).unwrap_err();
+    assert!(error.message.contains("shop_db cannot join the namespaces of shop_web"), "{error}");
+    let error = swarm.apply(create("shop_web", "pid=host")).unwrap_err();
+    assert!(error.message.contains("a deployer's service shop_app"), "{error}");
+}

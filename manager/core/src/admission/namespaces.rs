@@ -10,12 +10,9 @@ use crate::allowances::allow_list::AllowList;
 use crate::store::mounts::namespace_owners;
 use crate::store::{Tables, fold_case};
 
-/// Checks `spec` both as a service that joins others and as one that others join. `before` is the spec that it replaces.
-pub(crate) fn check_namespaces(
-    tables: &Tables,
-    before: Option<&ServiceSpec>,
-    spec: &ServiceSpec,
-) -> Result<(), ControlError> {
+/// Checks `spec` both as a service that joins others and as one that others join. Those may have outlived an earlier
+/// service of its name.
+pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     match Namespaces::from_labels(&spec.task.container.labels) {
         Ok(namespaces) if namespaces.network.is_some() => check_no_own_network(spec, &mut problems),
@@ -31,13 +28,16 @@ pub(crate) fn check_namespaces(
     problems.add_if(joins_itself(tables, spec), || {
         format!("container label {NAMESPACES}: {} would join its own namespaces in a cycle: remove an entry", spec.name)
     });
-    // Only a service with a home can have been joined.
-    if spec.has_home() || before.is_some_and(ServiceSpec::has_home) {
-        let joins =
-            |other: &ServiceSpec| namespace_owners(&other.task).any(|name| name.eq_ignore_ascii_case(&spec.name));
-        for joiner in tables.services().filter(|other| joins(&other.spec) && !other.spec.is_one_off()) {
-            check_pair(&joiner.spec, spec, &mut problems);
+    for joiner in tables.namespace_joiners(&spec.name) {
+        check_pair(&joiner.spec, spec, &mut problems);
+    }
+    // A task that joins another also enters the namespaces that this one has joined.
+    let mut open = tables.namespace_joiners(&spec.name);
+    let mut seen = SortedSet::new();
+    while let Some(joiner) = open.pop() {
+        if seen.insert(joiner.id) {
             check_confined_joiner(tables, &joiner.spec, spec, &mut problems);
+            open.extend(tables.namespace_joiners(&joiner.spec.name));
         }
     }
     problems.into_result()

@@ -124,7 +124,7 @@ pub(super) fn check_labels(
         check_dependencies(tables, spec).map_err(invalid)?;
     }
     check_virtual_ips(tables, spec).map_err(|error| invalid(error.into()))?;
-    check_namespaces(tables, before, spec)
+    check_namespaces(tables, spec)
 }
 
 /// Refuses a request that only sets the replicas of an autoscaled service. In a stack, that cannot be told from a redeploy,

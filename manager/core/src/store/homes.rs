@@ -99,6 +99,14 @@ impl Tables {
         services
     }
 
+    /// Returns the services that join namespaces of the service with this name, which may not exist.
+    pub(crate) fn namespace_joiners(&self, owner: &str) -> Vec<&Arc<Service>> {
+        let link = Link::NamespacesOf(fold_case(owner));
+        let from = self.homes.services_by_link.iter_from((link.clone(), ServiceId::from_random(0)));
+        let linked = from.take_while(|(key, ())| key.0 == link).filter_map(|(key, ())| self.service(key.1));
+        linked.filter(|service| !service.spec.name.eq_ignore_ascii_case(owner)).collect()
+    }
+
     /// Sets or removes a home and returns the previous value.
     pub(super) fn set_home(&mut self, id: HomeId, home: Option<Arc<Home>>) -> Option<Arc<Home>> {
         let Homes { by_id, by_service, by_stack, by_node, .. } = &mut self.homes;
