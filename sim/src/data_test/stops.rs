@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{AUTOSCALE, ControlRequest, STACK_LABEL, ServiceMode, ServiceSpec, TaskState};
 
-use super::swarm::{Swarm, waiting};
+use super::swarm::{Swarm, service, waiting};
 
 const STOPPED: &str = "shoal.stopped";
 const SCHEDULE: &str = "shoal.schedule";
@@ -37,6 +37,30 @@ fn a_stopped_service_returns_to_its_data_and_leaves_no_trace_in_the_history() {
     let tables = swarm.tables().unwrap();
     assert_eq!(tables.service_named("db").unwrap().previous_spec, None);
     assert_eq!(tables.stack_revisions("s").len(), 1);
+}
+
+#[test]
+fn a_stopped_service_starts_in_the_slot_that_it_had() {
+    let running_slots = |swarm: &Swarm| -> Vec<u64> {
+        let tasks = swarm.tables().unwrap().tasks();
+        tasks.filter(|task| task.status.state == TaskState::Running).map(|task| task.slot).collect()
+    };
+    let mut spec = service("data-{{.Task.Slot}}");
+    spec.mode = ServiceMode::Replicated { replicas: 2 };
+    spec.task.restart.delay = Some(Duration::from_secs(60));
+    let mut swarm = Swarm::new(3, Some(spec), "slots");
+    swarm.run_while("both run", |swarm| running_slots(swarm).len() < 2);
+    let node = swarm.tables().unwrap().tasks().find(|task| task.slot == 1).unwrap().node;
+    let host = swarm.world.hosts.iter().find(|host| Some(host.node) == node).unwrap().id;
+    swarm.fail_containers(host);
+    swarm.run_while("the first has failed", |swarm| running_slots(swarm) != [2]);
+    swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
+    swarm.run_for(Duration::from_secs(2));
+    swarm.update(stop);
+    swarm.run_while("the task ends", |swarm| !running_slots(swarm).is_empty());
+    swarm.update(start);
+    swarm.run_while("a task runs", |swarm| running_slots(swarm).is_empty());
+    assert_eq!(running_slots(&swarm), [2]);
 }
 
 #[test]

@@ -64,16 +64,29 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
         while taken.next_if(|taken| taken < slot).is_some() {}
         taken.next_if_eq(slot).is_none()
     });
-    // A service wakes in the slot that has its data.
-    let woken = match &service.scale {
-        Some(scale) if kept == 0 => scale.last_slot.map(Slot::Number),
-        _ => None,
-    };
-    for slot in woken.into_iter().chain(free.filter(|slot| Some(*slot) != woken)).filter(is_replica).take(missing) {
+    let resumed = slots_with_data(tables, service, &dead, kept);
+    let others = free.filter(|slot| !resumed.contains(slot));
+    for slot in resumed.iter().copied().chain(others).filter(is_replica).take(missing) {
         let desired = if must_wait(tables, service, slot) { TaskState::Ready } else { desired };
         plan.push(Step::Create { service: service.id, slot, run: None, desired });
     }
     plan
+}
+
+/// Returns the empty slots in which the service was stopped or went to sleep. They need not have the lowest numbers.
+fn slots_with_data(tables: &Tables, service: &Service, dead: &SortedSet<Slot>, kept: usize) -> SortedSet<Slot> {
+    let mut slots = SortedSet::new();
+    if !service.spec.task.container.mounts.is_empty() {
+        for slot in dead.iter().copied() {
+            if tables.slot_tasks((service.id, slot)).iter().any(|task| task.desired == TaskState::Shutdown) {
+                slots.insert(slot);
+            }
+        }
+    }
+    if kept == 0 && slots.is_empty() {
+        slots.extend(service.scale.as_ref().and_then(|scale| scale.last_slot).map(Slot::Number));
+    }
+    slots
 }
 
 /// A request may wake a service, or a user start it, while its last task is still stopping. The two must not write to the
