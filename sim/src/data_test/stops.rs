@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_proto::model::{AUTOSCALE, ControlRequest, STACK_LABEL, ServiceMode, ServiceSpec, TaskState};
+use shoal_proto::model::{AUTOSCALE, ControlRequest, Rollback, STACK_LABEL, ServiceMode, ServiceSpec, TaskState};
 
 use super::swarm::{Swarm, service, waiting};
 
@@ -61,6 +61,24 @@ fn a_stopped_service_starts_in_the_slot_that_it_had() {
     swarm.update(start);
     swarm.run_while("a task runs", |swarm| running_slots(swarm).is_empty());
     assert_eq!(running_slots(&swarm), [2]);
+}
+
+#[test]
+fn a_rollback_does_not_stop_a_service_that_an_update_has_started() {
+    let mut swarm = Swarm::new(4, Some(waiting("always")), "rollback");
+    swarm.update(stop);
+    swarm.update(|spec| {
+        start(spec);
+        spec.task.container.args.push("changed".to_owned());
+    });
+    swarm.run_for(Duration::from_secs(20));
+    let db = swarm.tables().unwrap().service_named("db").unwrap().clone();
+    let spec = Box::new(db.spec.clone());
+    let rollback = Rollback::Previous;
+    swarm.request(ControlRequest::UpdateService { service: db.id, version: db.meta.version, spec, rollback }).unwrap();
+    let restored = &swarm.tables().unwrap().service_named("db").unwrap().spec;
+    assert!(restored.task.container.args.is_empty());
+    assert!(!restored.is_stopped());
 }
 
 #[test]

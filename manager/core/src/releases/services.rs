@@ -262,6 +262,10 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     };
     anonymous::keep_volumes(&service.spec, &mut spec);
+    // The update may have been the one that started the service again.
+    if spec.is_stopped() {
+        copy_stopped(&service.spec, &mut spec);
+    }
     // Tasks that have a version are taken to have its spec.
     if service.previous_spec.take().is_some_and(|previous| previous.task != spec.task) {
         version = pending_state.version();
