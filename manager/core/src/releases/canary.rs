@@ -56,7 +56,7 @@ pub(crate) fn put_updated(
     let (stable, stable_version) = baseline(before);
     let is_new = replaces(tables, &service, stable, &others);
     let continues = is_new && running.is_some() && !replaces(tables, &service, &before.spec, &canaries);
-    let has_replicas = service.mode().replicas() != Some(0);
+    let has_replicas = service.mode().replicas() != Some(0) && !service.spec.is_stopped();
     let has_version_to_protect = || running.is_some() || has_served(tables, before, stable);
     let starts = is_new && has_replicas && kind == UpdateKind::Forward && has_version_to_protect();
     let is_on_trial = continues || starts;
