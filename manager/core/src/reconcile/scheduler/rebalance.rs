@@ -25,6 +25,7 @@ use crate::predicates::{
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::unreachable::is_presumed_running;
 use crate::store::{Slot, Tables};
+use crate::volumes::groups::earlier_home;
 use crate::volumes::records;
 
 /// Returns whether rebalancing is enabled for the service. The service's label overrides the swarm's.
@@ -112,13 +113,14 @@ fn failed_recently(task: &Task, now: Timestamp) -> bool {
     exited_on_its_own(task) && now < backoff::retry_at(task).max(task.status.timestamp + REBALANCE_COOLDOWN)
 }
 
-/// Returns whether the task writes to a named volume or reads what its slot has written. That data would be left behind.
+/// Returns whether the task writes to a named volume or to the host paths of an earlier home, or reads what its slot has
+/// written. That data would be left behind.
 fn has_data(tables: &Tables, task: &Task) -> bool {
     let writes = task.spec.container.mounts.iter().any(|mount| match &mount.kind {
         MountKind::Volume { source, .. } => !source.is_empty() && !mount.read_only,
         _ => false,
     });
-    writes || !records::needed_by(tables, task).is_empty()
+    writes || !records::needed_by(tables, task).is_empty() || earlier_home(tables, task).is_some()
 }
 
 /// Returns the worst-placed task that is worth moving, and the index of its best destination.
