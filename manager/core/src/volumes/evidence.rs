@@ -159,6 +159,17 @@ impl<'a> Evidence<'a> {
     fn add_tasks(&mut self, spec: &ServiceSpec, service: &Service) -> bool {
         let tables = self.tables;
         let mut has_paths = false;
+        // The tasks of a sleeping service have been deleted.
+        let last_node = service.scale.as_ref().and_then(|scale| tables.node(scale.last_node?));
+        if let Some(node) = last_node
+            && service.is_asleep()
+            && !service.spec.has_home()
+        {
+            for path in data_paths(&service.spec.task).filter(|path| mounts_path(spec, path)) {
+                self.add(format!("host path {path}"), Kind::Used, node.id, [stop_command(service)]);
+                has_paths = true;
+            }
+        }
         for task in tables.slots_of(service.id).filter_map(|slot| last_started(tables, slot)) {
             let Some(node) = task.node.and_then(|node| tables.node(node)) else { continue };
             // A service that has the label and no record may have been told to give this node up.
