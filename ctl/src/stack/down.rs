@@ -7,15 +7,14 @@ use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{NodeVolume, SwarmVolumes, VolumeRecord};
 use shoal_collections::SortedSet;
-use shoal_syntax::label::ANONYMOUS;
+use shoal_syntax::label::{ANONYMOUS, FILL_FROM};
 use tokio::time::{Instant, sleep};
 
 use super::members::stack_services;
 use super::project::ProjectFlags;
 use super::remove::{RemoveArgs, remove};
-use super::state::is_generated_name;
 use super::wait::check_timeout;
-use crate::compose::{STACK_LABEL, texts};
+use crate::compose::{STACK_LABEL, service_name, texts};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{POLL_INTERVAL, VOLUME_RELEASE_WAIT};
 use crate::output::console::{note, print_line};
@@ -52,14 +51,13 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
 impl DownFlags {
     pub(super) async fn run(self, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
         let stack = project.name()?;
-        let declared = if self.volumes { project.outline(&["volumes"])? } else { None };
+        let document = if self.volumes { project.outline(&["volumes"])? } else { None };
         if self.timeout.is_some() {
             check_timeout(self.timeout, &stack_services(client, &stack).await?)?;
         }
         remove(RemoveArgs { detach: false, timeout: self.timeout, stacks: vec![stack.clone()] }, client).await?;
         if self.volumes {
-            let owner = Owner { stack, declared: declared.map(|document| document["volumes"].clone()) };
-            remove_volumes(client, &owner).await?;
+            remove_volumes(client, &Owner { stack, document }).await?;
         }
         Ok(EXIT_SUCCESS)
     }
@@ -68,8 +66,8 @@ impl DownFlags {
 /// Tells the project's volumes from others.
 struct Owner {
     stack: String,
-    /// The top-level `volumes`, or `None` if there are no files.
-    declared: Option<Value>,
+    /// The merged files, if there are any.
+    document: Option<Value>,
 }
 
 impl Owner {
@@ -78,12 +76,23 @@ impl Owner {
         Some(*project == self.stack)
     }
 
+    /// Returns whether a service of the files has lost this copy. Its labels are gone with it, and its record would make
+    /// the next `up` wait.
+    fn has_lost(&self, document: &Value, volume: &NodeVolume) -> bool {
+        let is_in_files = |name: &str| {
+            let mut keys = document["services"].as_object().into_iter().flat_map(|services| services.keys());
+            keys.any(|key| service_name(&self.stack, key) == name)
+        };
+        let is_lost = |record: &VolumeRecord| (record.node_removed || record.missing) && is_in_files(&record.service);
+        volume.unlisted && volume.records.iter().any(is_lost)
+    }
+
     fn owns(&self, volume: &NodeVolume) -> bool {
         let has_label = self.has_label(volume);
-        let Some(declared) = &self.declared else { return has_label == Some(true) };
-        let is_generated = volume.labels.contains_key(ANONYMOUS) || is_generated_name(&volume.name);
-        let mut is_own = has_label == Some(true) && is_generated;
-        for (key, declaration) in declared.as_object().into_iter().flatten() {
+        let Some(document) = &self.document else { return has_label == Some(true) };
+        let is_generated = volume.labels.contains_key(ANONYMOUS) || volume.labels.contains_key(FILL_FROM);
+        let mut is_own = (has_label == Some(true) && is_generated) || self.has_lost(document, volume);
+        for (key, declaration) in document["volumes"].as_object().into_iter().flatten() {
             let external = &declaration["external"];
             let is_false = |word: &String| matches!(word.to_lowercase().as_str(), "false" | "no" | "n" | "off");
             let is_external = !texts(external).iter().all(is_false);

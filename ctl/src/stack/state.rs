@@ -26,7 +26,6 @@ use crate::compose::{Dialect, STACK_LABEL, Stack};
 use crate::error::Error;
 use crate::output::console::note;
 use crate::transport::Client;
-pub(super) use directory::is_generated_name;
 use directory::{Directory, binds, mounts, normalize};
 use mounting::Sender;
 use paths::{Decisions, Facts, PathUse};

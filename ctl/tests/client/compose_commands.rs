@@ -220,8 +220,11 @@ fn volumes(error: &str) -> FakeResponse {
         {"Name": "shop_adopted", "Labels": {"com.docker.compose.project": "shop"}},
         {"Name": "shop_slot2", "Labels": own},
         {"Name": "shop_web_tmp.1", "Labels": {"com.docker.stack.namespace": "shop", "shoal.anonymous": "true"}},
-        {"Name": "shop_uploads-0123456789", "Labels": own},
+        {"Name": "shop_uploads-0123456789", "Labels": {"com.docker.stack.namespace": "shop", "shoal.fill-from": "a"}},
+        {"Name": "shop_dump-1735689600", "Labels": own},
         {"Name": "shop_lost", "Unlisted": true},
+        {"Name": "shop_db-tmp-1", "Unlisted": true, "Records": [{"Service": "shop_db", "NodeRemoved": true}]},
+        {"Name": "shop_eu_db-tmp-1", "Unlisted": true, "Records": [{"Service": "shop_eu_db", "NodeRemoved": true}]},
         {"Name": "shop_moved", "Labels": own},
         {"Name": "shop_undeclared", "Labels": own},
         {"Name": "shop_shared", "Labels": own, "Records": [{"InUse": true}]},
@@ -248,6 +251,7 @@ fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
             "shop_web_tmp.1?node=a",
             "shop_uploads-0123456789?node=a",
             "volume-records/shop_lost?node=a",
+            "volume-records/shop_db-tmp-1?node=a",
             "shop_data?node=b"
         ]
     );

@@ -66,12 +66,6 @@ pub(super) fn name_for(prefix: &str, path: &str, kind: &str) -> String {
     format!("{prefix}{readable}-{}", hex::encode(&digest[..DIGEST_BYTES]))
 }
 
-/// Returns whether a name has the form that [`name_for`] gives.
-pub(in crate::stack) fn is_generated_name(name: &str) -> bool {
-    let Some((_, digest)) = name.rsplit_once('-') else { return false };
-    digest.len() == 2 * DIGEST_BYTES && digest.bytes().all(|digit| digit.is_ascii_hexdigit())
-}
-
 /// Removes `.` and `..` from an absolute path without reading the disk, as Compose does.
 pub(super) fn normalize(path: &Path) -> PathBuf {
     let mut normal = PathBuf::new();
