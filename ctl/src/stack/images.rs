@@ -188,6 +188,8 @@ async fn present(
 ) -> Result<Option<Pin>, Error> {
     let found = match client.get(format!("/images/{name}/json"), "inspect the image").fetch::<ImageInspect>().await {
         Err(Error::Api { status: 404, .. }) => None,
+        // A user who may not build cannot read the manager's images.
+        Err(Error::Api { status: 403, .. }) if policy == Pull::Missing || deployed.is_some() => None,
         found => Some(found?),
     };
     let digest = found.iter().flat_map(|found| &found.repo_digests).find_map(|digest| digest.split_once('@'));

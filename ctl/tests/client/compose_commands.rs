@@ -138,6 +138,15 @@ fn pull_never_asks_no_registry() {
 }
 
 #[test]
+fn pull_missing_needs_no_right_to_read_images() {
+    let sent = run("up --env-file tag.env --pull missing mail", |it| {
+        it.path().starts_with("/images").then(|| error_response(403, "access denied"))
+    });
+    let image = &sent.release()["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"];
+    assert_eq!(image, "mail:latest@sha256:new");
+}
+
+#[test]
 fn names_and_flags_that_cannot_be_applied_are_refused() {
     for (arguments, expected) in [
         ("compose logs wbe", "no such service: wbe\nhint: project shop has db, mail, tool, web\n"),
