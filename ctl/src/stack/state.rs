@@ -137,12 +137,26 @@ fn is_in_project(source: &str, stack: &Stack) -> bool {
     let path = Path::new(source);
     let directory = normalize(&stack.directory);
     let is_below = path.starts_with(&stack.directory) || normalize(path).starts_with(&directory);
+    // A checkout may itself be below a system path, such as /usr/src.
+    let is_of_host = host_paths::is_system_path(&normalize(path)) && !host_paths::is_system_path(&directory);
     // Every path is below a project in the root directory, and only a node can expand a template.
-    is_below && directory.parent().is_some() && !source.contains("{{") && !host_paths::is_system_path(&normalize(path))
+    is_below && directory.parent().is_some() && !source.contains("{{") && !is_of_host
 }
 
 /// The volumes that the files declare have the stack's label.
 fn is_external(mount: &Mount) -> bool {
     let is_own = mount.volume_options.as_ref().is_some_and(|options| options.labels.contains_key(STACK_LABEL));
     mount.kind == Some(MountType::Volume) && !mount.source.is_empty() && !mount.source.contains("{{") && !is_own
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_system_path_belongs_only_to_a_project_that_is_in_one() {
+        let project = |directory: &str| Stack { directory: directory.into(), ..Stack::default() };
+        assert!(is_in_project("/usr/src/app/data", &project("/usr/src/app")));
+        assert!(!is_in_project("/etc/localtime", &project("/etc")));
+    }
 }
