@@ -606,16 +606,17 @@ fn a_deployer_joins_only_the_namespaces_of_what_it_could_deploy() {
         label(&mut spec.task.container.labels, &format!("shoal.namespaces={namespaces}"));
         swarm.check("deployer", ControlRequest::CreateService { spec: Box::new(spec) }).is_some()
     };
-    assert!(may_join(&swarm, "network=service:shop_web,pid=service:shop_new"));
-    for namespaces in ["pid=host", "ipc=host", "network=service:bank_web", "pid=service:shop_eu_web", "ipc=service:db"]
+    assert!(may_join(&swarm, "network=service:shop_web,ipc=service:shop_new"));
+    assert!(!may_join(&swarm, "pid=service:shop_web"));
+    for namespaces in ["pid=host", "ipc=host", "network=service:bank_web", "ipc=service:shop_eu_web", "ipc=service:db"]
     {
         assert!(!may_join(&swarm, namespaces), "{namespaces}");
     }
     swarm.run(web(|it| label(&mut it.task.container.labels, "shoal.namespaces=pid=host")));
-    assert!(!may_join(&swarm, "pid=service:shop_web"));
+    assert!(!may_join(&swarm, "ipc=service:shop_web"));
     // The administrator's task still runs.
     swarm.0.change(swarm.service(), |service| service.spec = web(|_| ()));
-    assert!(!may_join(&swarm, "pid=service:shop_web"));
+    assert!(!may_join(&swarm, "ipc=service:shop_web"));
 }
 
 #[test]
@@ -628,8 +629,8 @@ fn a_service_that_a_deployer_has_joined_does_not_return_with_more_rights() {
         ControlRequest::CreateService { spec: Box::new(spec) }
     };
     swarm.apply(swarm.update(web(|it| label(&mut it.labels, "shoal.home=true")), Rollback::No)).unwrap();
-    swarm.apply(create("shop_db", "pid=service:shop_web")).unwrap();
-    let confined = swarm.check("deployer", create("shop_app", "pid=service:shop_db")).unwrap();
+    swarm.apply(create("shop_db", "ipc=service:shop_web")).unwrap();
+    let confined = swarm.check("deployer", create("shop_app", "ipc=service:shop_db")).unwrap();
     swarm.apply(confined).unwrap();
     swarm.apply(ControlRequest::RemoveService { reference: "shop_web".to_owned() }).unwrap();
 

@@ -208,7 +208,9 @@ let ContainerSpec {
 
     /// Joining a service's namespaces is like entering its tasks, so deployers must be allowed all that those have.
     fn namespaces(&mut self, namespaces: Namespaces<'_>) {
-        self.refuse_if([namespaces.pid, namespaces.ipc].contains(&Some(Owner::Host)), "a namespace of the host");
+        self.refuse_if(namespaces.ipc == Some(Owner::Host), "a namespace of the host");
+        // `/proc/PID/root` leads to the other task's volumes, whose owners only a node can check.
+        self.refuse_if(namespaces.pid.is_some(), "another PID namespace");
         let tables = self.tables;
         for name in namespaces.services() {
             if self.joined.iter().any(|known| known == name) {
