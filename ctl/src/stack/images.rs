@@ -76,9 +76,13 @@ impl Pin {
         Self {
             image: format!("{name}@{digest}"),
             platforms: vec![Platform { architecture: found.architecture.clone(), os: found.os.clone() }],
-            volumes: Some(found.config.volumes.iter().flat_map(|paths| paths.keys().cloned()).collect()),
+            volumes: Some(volume_paths(found)),
         }
     }
+}
+
+fn volume_paths(image: &ImageInspect) -> Vec<String> {
+    image.config.volumes.iter().flat_map(|paths| paths.keys().cloned()).collect()
 }
 
 impl ImageFlags {
@@ -127,6 +131,10 @@ impl ImageFlags {
                 spec.task_template.container_spec.get_or_insert_default().image = image;
                 spec.task_template.placement.get_or_insert_default().platforms = platforms;
             }
+            if with_volumes && !image_volumes.contains_key(&spec.name) {
+                let paths = self.local_volumes(client, spec, unchanged(spec).is_none()).await;
+                image_volumes.extend(paths.map(|paths| (spec.name.clone(), paths)));
+            }
             if self.with_registry_auth {
                 *auth = Some(registry_auth::for_registry(client, registry_auth::registry_of(&name))?);
             }
@@ -142,6 +150,21 @@ impl ImageFlags {
             }
         }
         Ok(image_volumes)
+    }
+
+    /// Reads the `VOLUME` paths from the manager's copy of an image that was not looked up, if the user can.
+    async fn local_volumes(&self, client: &Client, spec: &ServiceSpec, is_new: bool) -> Option<Vec<String>> {
+        let name = image(spec);
+        let found = client.get(format!("/images/{name}/json"), "inspect the image").fetch::<ImageInspect>().await;
+        // A lookup that has failed has its own warning.
+        if found.is_err() && is_new && self.resolve_image == Resolve::Never {
+            note(&format!(
+                "WARNING: the volumes of image {name} are unknown, so an update of {} may lose their data: mount a named \
+                 volume at each, or omit --resolve-image",
+                spec.name
+            ));
+        }
+        found.ok().map(|found| volume_paths(&found))
     }
 
     /// Adds the images that need no registry, because `--pull` or else `pull_policy` is `missing` or `never`.
