@@ -70,7 +70,7 @@ impl UpFlags {
         if !self.no_deps {
             select::add_dependencies(&stack, &mut names);
         }
-        if deploy.release.wait.detach && self.wait {
+        if self.wait && (deploy.release.wait.detach || self.wait_timeout.is_some()) {
             deploy.release.wait.detach = false;
             deploy.release.until_ready = true;
         }
