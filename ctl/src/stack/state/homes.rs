@@ -51,6 +51,8 @@ pub(super) fn set_labels(spec: &mut ServiceSpec, stack: &Stack, site: &Site, pat
     let known = site.specs.get(&spec.name).filter(|known| has_home(known));
     // The client's node stands for "this host". A home that it has given is kept from anywhere.
     let has_host = site.usable_node().is_some() || known.is_some() || site.homes.contains_key(&spec.name);
+    // One that an earlier release has placed stays on the host that it uses.
+    let was_placed = site.specs.get(&spec.name).is_some_and(|earlier| uses_host(earlier, stack, has_host));
     let uses_host = paths_on.is_some() || uses_host(spec, stack, has_host);
     if !spec.labels.contains_key(HOME)
         && (uses_host || mounts(spec).any(is_shared_volume) || shares_namespace(spec, stack))
@@ -70,7 +72,7 @@ pub(super) fn set_labels(spec: &mut ServiceSpec, stack: &Stack, site: &Site, pat
     }
     let prefer = match known {
         Some(known) => known.labels.get(HOME_PREFER),
-        None if uses_host => node_with_address(spec, site).or(site.usable_node()),
+        None if uses_host && !was_placed => node_with_address(spec, site).or(site.usable_node()),
         None => None,
     };
     for (key, node) in [(HOME_PREFER, prefer.cloned()), (HOME_PATHS_ON, paths_on)] {
