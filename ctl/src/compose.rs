@@ -76,6 +76,8 @@ pub(crate) struct Stack {
     pub(crate) inactive_services: Vec<String>,
     /// The services that set the failure action `pause`, which a spec cannot tell from the default.
     pub(crate) fail_fast: Vec<String>,
+    /// `shoal compose` releases it, so a new service without a restart policy may complete.
+    pub(crate) has_compose_defaults: bool,
     /// The caller's environment, and the variables of `--env-file`.
     pub(crate) variables: SortedMap<String, String>,
 }

@@ -38,9 +38,14 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
         let mut spec = service.spec.clone();
         spec.task_template.container_spec.get_or_insert_default().env =
             environment::of_service(service, stack, &mut reader)?;
-        // Compose leaves such a service stopped once it has succeeded. One that an earlier release created keeps running.
-        let is_older = known.service(&spec.name).is_some_and(|known| known.spec.task_template.restart_policy.is_none());
-        if service.lacks_restart && !is_older {
+        // Compose leaves such a service stopped once it has succeeded, and `shoal up` restarts it. Neither changes the
+        // other's choice, which would replace the tasks.
+        let may_complete = match known.service(&spec.name).map(|known| &known.spec.task_template.restart_policy) {
+            Some(Some(policy)) => stack.has_compose_defaults || policy.condition == RestartCondition::OnFailure,
+            Some(None) => false,
+            None => stack.has_compose_defaults,
+        };
+        if service.lacks_restart && may_complete {
             let policy = RestartPolicy { condition: RestartCondition::OnFailure, ..RestartPolicy::default() };
             spec.task_template.restart_policy.get_or_insert(policy);
         }

@@ -48,7 +48,7 @@ pub(crate) struct UpFlags {
 }
 
 pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
-    args.flags.run(&args.project, client).await
+    args.flags.run(&args.project, false, client).await
 }
 
 impl UpFlags {
@@ -57,11 +57,12 @@ impl UpFlags {
         self.deploy.release.wait.detach |= self.wait;
         self.wait = true;
         self.deploy.release.keeps_failed = managers_are_current(client).await?;
-        self.run(project, client).await
+        self.run(project, true, client).await
     }
 
-    async fn run(self, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-        let stack = project.load(&self.services, !self.no_build)?;
+    async fn run(self, project: &ProjectFlags, has_compose_defaults: bool, client: &Client) -> Result<u8, Error> {
+        let mut stack = project.load(&self.services, !self.no_build)?;
+        stack.has_compose_defaults = has_compose_defaults;
         let mut names = select::named(&stack, &self.services)?;
         let mut deploy = self.deploy;
         if self.force_recreate {

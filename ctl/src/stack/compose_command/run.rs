@@ -52,7 +52,8 @@ pub(super) struct RunArgs {
 pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     check_terminal(args.process.has_tty(), args.process.is_interactive())?;
     let keys = &args.service_and_command[..1];
-    let stack = project.load(keys, true)?;
+    let mut stack = project.load(keys, true)?;
+    stack.has_compose_defaults = true;
     let mut names = select::named(&stack, keys)?;
     let name = crate::compose::service_name(&stack.name, &keys[0]);
     let known = StackObjects::fetch(client, &stack.name).await?;

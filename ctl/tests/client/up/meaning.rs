@@ -184,12 +184,13 @@ fn a_key_that_a_swarm_refuses_gets_a_valid_name_and_stays_the_host_name() {
 }
 
 #[test]
-fn a_new_service_without_a_restart_policy_is_not_restarted_after_success() {
+fn only_compose_up_lets_a_service_without_a_restart_policy_complete() {
     let policy = |keys, command| with_keys(keys, command).spec(0)["TaskTemplate"]["RestartPolicy"]["Condition"].clone();
-    assert_eq!(policy("mem_limit: 8m", "up"), "on-failure");
+    assert_eq!(policy("mem_limit: 8m", "compose up"), "on-failure");
+    assert!(policy("mem_limit: 8m", "up").is_null());
     assert_eq!(policy("restart: always", "up"), "any");
     assert_eq!(policy("deploy: {restart_policy: {condition: no}}", "up"), "none");
-    assert!(policy("deploy: {replicas: 2}", "up").is_null());
+    assert!(policy("deploy: {replicas: 2}", "compose up").is_null());
     assert!(policy("", DEPLOY).is_null());
 }
 
