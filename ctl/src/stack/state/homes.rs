@@ -102,6 +102,7 @@ fn uses_host(spec: &ServiceSpec, stack: &Stack, has_host: bool) -> bool {
     let Namespaces { pid, ipc, .. } = namespaces(spec);
     let joins_host = [pid, ipc].contains(&Some(Owner::Host)) || task.networks.iter().any(|it| it.target == "host");
     binds(spec).any(needs_path)
+        || mounts(spec).any(|mount| is_shared_volume(mount) && has_device(mount))
         || is_single && joins_host
         || task.container_spec.iter().any(|container| container.labels.contains_key(DEVICES))
         || spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports).any(|port| !port.host_ip.is_empty())
@@ -116,6 +117,12 @@ fn is_shared_volume(mount: &Mount) -> bool {
         || option("o").split(',').any(|flag| matches!(flag, "bind" | "rbind"));
     let is_shared = !mount.source.is_empty() && !mount.source.contains(".Task.") && !mount.source.contains(".Node.");
     mount.kind == Some(MountType::Volume) && is_shared && matches!(driver.name.as_str(), "" | "local") && is_on_host
+}
+
+/// Returns whether the volume's options name a device, such as a directory of the host.
+fn has_device(mount: &Mount) -> bool {
+    let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+    driver.is_some_and(|driver| driver.options.contains_key("device"))
 }
 
 /// The managers refuse a malformed label.
