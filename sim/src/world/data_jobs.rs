@@ -74,12 +74,7 @@ impl<S: Scenario> World<S> {
                 let all = self.hosts.iter().flat_map(|host| &host.kernel.data.backups);
                 let matching = all.filter(|(of, time, _)| of == subject && at.is_none_or(|at| *time <= at));
                 let (_, time, mut volumes) = matching.max().cloned().ok_or("no such backup")?;
-                let mut missing: Vec<String> = job.trees.iter().map(|tree| tree.name().to_owned()).collect();
-                volumes.retain(|name, _| missing.contains(name));
-                missing.retain(|name| !volumes.contains_key(name));
-                if volumes.is_empty() || !(missing.is_empty() || assignment.allows_missing) {
-                    return Err("the backup lacks a volume");
-                }
+                let missing = select_trees(&mut volumes, assignment)?;
                 self.hosts[id.0].kernel.data.staged.insert(*copy, volumes);
                 return Ok(DataJobSuccess { backup: Some((String::new(), time)), missing, ..Default::default() });
             }
@@ -118,6 +113,17 @@ impl Host {
 
 fn has_job(host: &Host, id: DataJobId) -> bool {
     host.agent.as_ref().is_some_and(|agent| agent.data_jobs.contains_key(&id))
+}
+
+/// Keeps the volumes of a backup that a restore asks for, and returns the names of those that it lacks.
+fn select_trees(volumes: &mut Copies, assignment: &DataJobAssignment) -> Result<Vec<String>, &'static str> {
+    let mut missing: Vec<String> = assignment.job.trees.iter().map(|tree| tree.name().to_owned()).collect();
+    volumes.retain(|name, _| missing.contains(name));
+    missing.retain(|name| !volumes.contains_key(name));
+    if volumes.is_empty() || !(missing.is_empty() || assignment.allows_missing) {
+        return Err("the backup lacks a volume");
+    }
+    Ok(missing)
 }
 
 fn set_aside(host: &mut Host, job: &DataJob) -> Result<(), &'static str> {
