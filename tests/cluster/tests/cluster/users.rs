@@ -38,6 +38,8 @@ fn a_team_shares_a_swarm() {
         deployer.wait_output("docker events --since 1h --until 0s -f type=service", &format!("shoal.author={author}"));
     }
     deployer.wait_output("shoal stack history shop --format '<{{.Author}}>'", "<ci>");
+    // `shoal up` has given it a home, which it would otherwise wait for.
+    deployer.run("docker service update -d --label-add shoal.wait-for-volumes=false shop_web").ok();
     deployer
         .run("docker service update -d --constraint-rm node.role==worker --constraint-add node.role==manager shop_web")
         .ok();
