@@ -443,3 +443,8 @@ fn no_service_of_a_group_runs_on_a_copy_that_another_does_not_see() {
     let starts: Vec<usize> = seeds().map(|seed| run(seed, false).0).collect();
     assert!(starts.iter().sum::<usize>() >= 5 * starts.len(), "too few tasks ran to show anything: {starts:?}");
 }
+
+#[test]
+fn a_service_that_is_being_removed_creates_no_volume_that_another_reads_elsewhere() {
+    run(24, false);
+}

@@ -200,6 +200,13 @@ impl<'a> Search<'a, '_> {
                 format!("if the host still has the data, join it again first; {remedy}"),
             ));
         };
+        // The services that remain no longer form a group with this one, and may have been given another home.
+        let is_new = |name: String| !tables.copy_records(node.id, &name).any(|record| records::has_data(record));
+        let mut written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
+        if groups::is_pruned(tables, &self.service.spec) && written.any(|mount| is_new(mount.name(task))) {
+            let reason = "the running release removes its service, so it creates no volume".to_owned();
+            return Err(VolumeAffinity::blocked(reason, ""));
+        }
         let own = records::needed_by(tables, task);
         let group = Group::of(tables, &task.service_name);
         if let Some(group) = &group {
