@@ -448,3 +448,8 @@ fn no_service_of_a_group_runs_on_a_copy_that_another_does_not_see() {
 fn a_service_that_is_being_removed_creates_no_volume_that_another_reads_elsewhere() {
     run(24, false);
 }
+
+#[test]
+fn a_drain_puts_no_volume_into_two_moves() {
+    run(60, true);
+}

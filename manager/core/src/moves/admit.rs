@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shoal_collections::{IndirectSort, SortedSet};
+use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, ControlErrorKind, Id, Move, MovePhase, MoveSubject, Node, NodeId, NodeState, ONE_OFF_OF, Service,
@@ -127,7 +127,8 @@ fn admit_drained_groups(
 ) -> Result<Vec<AdmittedMove>, ControlError> {
     let mut admitted: Vec<AdmittedMove> = Vec::new();
     let mut names: Vec<&String> = tables.node_homes(source.id).map(|home| &home.service).collect();
-    names.indirect_sort();
+    // A volume that a service shares with a removed one moves for the former.
+    names.sort_by_cached_key(|name| (tables.service_named(name).is_none(), *name));
     let mut seen = SortedSet::new();
     for name in names {
         let mut moves = tables.moves().filter(|other| other.source == source.id && other.phase < MovePhase::Committed);
@@ -140,7 +141,11 @@ fn admit_drained_groups(
         if !slots.is_group() {
             continue;
         }
-        match choose_target(tables, &slots, source, targets) {
+        let chosen = choose_target(tables, &slots, source, targets).and_then(|chosen| {
+            admitted.iter().try_for_each(|other| check_separate(&chosen.subject, &other.subject))?;
+            Ok(chosen)
+        });
+        match chosen {
             Ok(chosen) if chosen.subject.volumes().is_empty() && tables.service(service).is_none() => {}
             Ok(chosen) => admitted.push(chosen),
             Err(_) if Group::of(tables, name).is_none_or(|group| group.may_leave()) => {}
@@ -207,6 +212,9 @@ fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &N
     for earlier in tables.moves().filter(|other| is_same_subject(&other.subject, subject)) {
         check_earlier_move(tables, earlier, [source.id, target.id])?;
     }
+    for other in tables.moves().filter(|other| other.source == source.id && other.phase < MovePhase::Committed) {
+        check_separate(subject, &other.subject)?;
+    }
     if source.id == target.id {
         return Err(format!("it is already on node {}", display_name(target)));
     }
@@ -225,6 +233,15 @@ fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &N
     match source.description.peer_address {
         Some(_) => Ok(()),
         None => Err(format!("node {} accepts no connections from other nodes: check its log", display_name(source))),
+    }
+}
+
+/// A group also takes the volumes that it has written and no longer mounts, so two moves from a node could name the same.
+fn check_separate(subject: &MoveSubject, other: &MoveSubject) -> Result<(), String> {
+    let has_group = !subject.members().is_empty() || !other.members().is_empty();
+    match subject.volumes().iter().find(|name| other.volumes().contains(name)) {
+        Some(name) if has_group => Err(format!("volume {name} also moves with {other}: let that move finish first")),
+        Some(_) | None => Ok(()),
     }
 }
 
