@@ -73,7 +73,7 @@ fn add(ports: &mut Vec<Value>, port: Value) {
     }
 }
 
-/// Returns a port's address, and the rest in the short syntax. A port in host mode already means what it says.
+/// Returns a port's address, and the rest in the short syntax. A port in host mode needs no conversion.
 fn split_address(port: &Value) -> Option<(&str, String)> {
     if let Some(text) = port.as_str() {
         let (front, target) = text.rsplit_once(':')?;

@@ -56,7 +56,7 @@ impl Directory {
 
 const DIGEST_BYTES: usize = 5;
 
-/// Returns `PREFIX`, the end of the path for people to read, and a digest that tells similar paths apart.
+/// Returns a name made of the prefix, the readable end of the path, and a digest that makes it unique.
 pub(super) fn name_for(prefix: &str, path: &str, kind: &str) -> String {
     const READABLE_LENGTH: usize = 20;
     let words: Vec<&str> = path.split(|it: char| !it.is_ascii_alphanumeric()).filter(|it| !it.is_empty()).collect();

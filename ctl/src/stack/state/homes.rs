@@ -49,7 +49,7 @@ pub(super) fn may_run_here(spec: &ServiceSpec, site: &Site) -> bool {
 /// `spec` has its final mounts, and `paths_on` is the node that has those from the project's directory.
 pub(super) fn set_labels(spec: &mut ServiceSpec, stack: &Stack, site: &Site, paths_on: Option<String>) {
     let known = site.specs.get(&spec.name).filter(|known| has_home(known));
-    // The client's node stands for "this host". A home that it has given is kept from anywhere.
+    // Host paths refer to the client's node. A service that has a home keeps it wherever the client runs.
     let has_host = site.usable_node().is_some() || known.is_some() || site.homes.contains_key(&spec.name);
     // One that an earlier release has placed stays on the host that it uses.
     let was_placed = site.specs.get(&spec.name).is_some_and(|earlier| uses_host(earlier, stack, has_host));

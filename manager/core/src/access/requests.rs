@@ -341,7 +341,7 @@ impl Check<'_> {
             .allowed(&release.stack, |list| specs.iter().for_each(|spec| list.service(spec)))
     }
 
-    /// Checks access to a service's data. What changes it acts on the service's whole group.
+    /// Checks access to a service's data. A request that changes the data affects the service's whole group.
     fn data(&self, right: Right, service: Option<&Service>) -> Checked {
         let Some(service) = service else { return self.swarm(Right::Administer) };
         self.own_data(right, service)?;

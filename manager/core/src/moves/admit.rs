@@ -58,7 +58,7 @@ pub(crate) fn admit_task_move(
     slot: u64,
     target: &Node,
 ) -> Result<AdmittedMove, ControlError> {
-    // A one-off job stands for the group of its service.
+    // Moving a one-off job moves the group of its service.
     let parent = service.spec.labels.get(ONE_OFF_OF).and_then(|name| tables.service_named(name));
     let service = parent.filter(|parent| parent.spec.has_home()).map_or(service, AsRef::as_ref);
     let name = &service.spec.name;

@@ -41,7 +41,7 @@ pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result
 fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
     for next in &slots.next {
         let name = &next.service_name;
-        let of_removed = tables.home_of(name).filter(|_| tables.service_named(name).is_none());
+        let of_removed = if tables.service_named(name).is_none() { tables.home_of(name) } else { None };
         if let Some(path) = data_paths(&next.spec).next().or_else(|| Some(of_removed?.paths.first()?.as_str())) {
             return Err(format!(
                 "a move does not copy the host path {path} of {name}: list it in that service's label {SNAPSHOT_BINDS}, \
@@ -54,7 +54,7 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         let is_mounted = slots.next.iter().any(|next| is_mounted(tables, next, record));
         // A volume that the members no longer mount stays with a service that does.
         let is_kept = || tables.copy_records(source.id, &record.name).any(|other| records::is_in_use(tables, other));
-        // Nothing says what a removed service will mount when it is deployed again.
+        // A removed service has no spec, so it may need any of its volumes when it is deployed again.
         let may_be_needed = record.is_written || tables.service(slots.next[0].service).is_none();
         if !is_mounted && (!may_be_needed || !slots.has_user(record) || is_kept()) {
             continue;
