@@ -86,7 +86,7 @@ impl Processes {
         self.has_others = true;
         let running = self.running().await?;
         let missing = ports.into_iter().filter(|port| !self.listeners.contains_key(port));
-        let bound: io::Result<Vec<_>> = missing.map(|port| Ok((port, listen(port)?))).collect();
+        let bound = listen_on_all(missing.collect());
         // A keeper that has crashed has lost the sockets, and only their proxies' exit frees the ports.
         if bound.is_err() && self.listeners.is_empty() {
             self.stop_others().await?;
@@ -241,8 +241,22 @@ impl Processes {
     }
 }
 
-/// Listens on IPv4, and on IPv6 if the kernel has it.
-fn listen(port: u16) -> io::Result<OwnedFd> {
+/// Binds every port before it listens on any, so that a node that cannot serve accepts no connection.
+fn listen_on_all(ports: Vec<u16>) -> io::Result<Vec<(u16, OwnedFd)>> {
+    let mut sockets = Vec::new();
+    for port in ports {
+        sockets.push((port, bind(port).map_err(|error| name_holder(port, error))?));
+    }
+    let mut listeners = Vec::new();
+    for (port, socket) in sockets {
+        let listener = socket.listen(u16::MAX.into()).map_err(|error| name_holder(port, error))?;
+        listeners.push((port, listener.into_std()?.into()));
+    }
+    Ok(listeners)
+}
+
+/// Binds on IPv4, and on IPv6 if the kernel has it.
+fn bind(port: u16) -> io::Result<TcpSocket> {
     let (socket, address) = match TcpSocket::new_v6() {
         Ok(socket) => {
             sockopt::set_ipv6_v6only(&socket, false)?;
@@ -251,11 +265,16 @@ fn listen(port: u16) -> io::Result<OwnedFd> {
         Err(_) => (TcpSocket::new_v4()?, SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))),
     };
     socket.set_reuseaddr(true)?;
-    match socket.bind(address).and_then(|()| socket.listen(u16::MAX.into())) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(io::Error::other(format!(
-            "port {port} is taken by {}: stop that, or leave this node out with `shoal swarm update --proxy-nodes`",
-            describe_holder(PortProtocol::Tcp, port)
-        ))),
-        listener => Ok(listener?.into_std()?.into()),
+    socket.bind(address)?;
+    Ok(socket)
+}
+
+fn name_holder(port: u16, error: io::Error) -> io::Error {
+    if error.kind() != io::ErrorKind::AddrInUse {
+        return error;
     }
+    io::Error::other(format!(
+        "port {port} is taken by {}: stop that, or leave this node out with `shoal swarm update --proxy-nodes`",
+        describe_holder(PortProtocol::Tcp, port)
+    ))
 }
