@@ -8,7 +8,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The newest format version that this build reads and writes. It reads every earlier version too.
-pub const FORMAT_VERSION: u32 = 13;
+pub const FORMAT_VERSION: u32 = 14;
 
 /// A format version that a node supports, or that some data requires of its readers.
 ///
@@ -44,6 +44,8 @@ impl FormatVersion {
     pub const V12: Self = Self(12);
     /// The first version with home nodes, image mounts of services, and namespaces that services share.
     pub const V13: Self = Self(13);
+    /// The first version with problems, notifications, the nodes' history and searches of logs.
+    pub const V14: Self = Self(14);
     /// The version of this build.
     pub const CURRENT: Self = Self(FORMAT_VERSION);
 

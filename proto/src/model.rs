@@ -5,6 +5,7 @@
 //! is what the leader sends to a worker. [`ControlRequest`] is what the API and the CLI send to the leader.
 
 mod access;
+mod alert;
 mod assignment;
 mod attachment;
 mod autoscale;
@@ -22,6 +23,7 @@ mod endpoint_options;
 mod explanation;
 mod generic_resource;
 mod given_parts;
+mod health_report;
 mod home;
 mod id;
 mod image_distribution;
@@ -35,6 +37,7 @@ mod network;
 mod node;
 mod old_messages;
 mod peers;
+mod problem;
 mod protection;
 mod release;
 mod route;
@@ -50,6 +53,7 @@ mod volume;
 mod volume_record;
 
 pub use access::{AccessRequest, Actor, ActorKind, Confinement, StackPolicy, User, UserKey, UserPort};
+pub use alert::{AlertChannel, AlertChannelSpec, AlertRequest, DeliveryFailure, Silence, SilenceScope};
 pub use assignment::{
     AssignmentDiff, AssignmentSet, AttachmentDiff, Drained, HostAttachment, NetworkAssignment, NetworkService,
     NetworkTask, PeerEndpoints, Revision, RouteCheck, SecretOrConfigAssignment, ServiceBackend, ServiceEndpoints,
@@ -85,11 +89,12 @@ pub use endpoint_options::{EndpointOptionError, EndpointOptions, InterfaceSysctl
 pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceExplanation, Stage, TaskExplanation};
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
+pub use health_report::{FailingRoute, FillingDisk, HealthReport, MemoryKills, Workload};
 pub use home::{Home, HomeView};
 pub use id::{
-    AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, HomeId, Id, IdError, MoveId, NetworkId, NodeId,
-    ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId, ServiceId, StackPolicyId, TaskId, UserId, VolumeId,
-    VolumeRecordId,
+    AlertChannelId, AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, HomeId, Id, IdError, MoveId,
+    NetworkId, NodeId, ProblemId, ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId, ServiceId, SilenceId,
+    StackPolicyId, TaskId, UserId, VolumeId, VolumeRecordId,
 };
 pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,
@@ -112,6 +117,7 @@ pub use node::{
     NodeState, NodeStatus, Platform, Plugin, Reachability, Role,
 };
 pub use peers::{PeerTable, Peers};
+pub use problem::{Announced, Problem, ProblemEnd, ProblemRecord, ProblemSubject, ProblemView};
 pub use protection::{
     Activity, ActivityOutcome, ActivityView, Protection, ProtectionRequest, ProtectionView, RecoveryPoint, Standby,
     Switch, SwitchCause, SwitchStage,
@@ -139,6 +145,7 @@ pub use shoal_syntax::label::{
     NAMESPACES, NODE_GRACE_PERIOD, ONE_OFF_OF, PRE_START, REBALANCE, RESCHEDULE_AFTER, ROUTE, SCHEDULE,
     SCHEDULE_CONCURRENCY, SCHEDULE_MISSED, WAIT_FOR_VOLUMES,
 };
+pub use shoal_syntax::problem::{ChannelKind, ProblemState, Rule, Severity, SubjectKind};
 pub use shoal_syntax::reason::{ErrorCode, TaskReason, UpdateReason};
 pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskStatus};
 pub use traffic_split::{BURST_REQUESTS_MAX, RequestOutcome, Side, TrafficSplit};

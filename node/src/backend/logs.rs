@@ -146,6 +146,7 @@ fn log_options(query: &LogsQuery, service: &str) -> LogOptions {
         // Without the merge, a node would open all logs of its archive at once.
         ordered: query.ordered || query.archived,
         archive: query.archived.then(|| service.to_owned()),
+        grep: None,
     }
 }
 

@@ -171,6 +171,12 @@ identifiers! {
     UserId,
     /// Identifies the allowances of a stack.
     StackPolicyId,
+    /// Identifies one occurrence of a problem.
+    ProblemId,
+    /// Identifies a destination of notifications.
+    AlertChannelId,
+    /// Identifies a silence of notifications.
+    SilenceId,
     /// Identifies the certificate of a route.
     CertificateId,
     /// Identifies a revision of a stack.

@@ -53,6 +53,9 @@ pub struct LogOptions {
     /// Include the removed and one-off tasks of the service with this name. If the target is a task, any name will do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<String>,
+    /// Return only the lines that match this regular expression. A node before format version 14 ignores it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grep: Option<String>,
 }
 
 impl LogOptions {

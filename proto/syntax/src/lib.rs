@@ -15,6 +15,7 @@ pub mod human;
 pub mod json_keys;
 pub mod label;
 pub mod namespaces;
+pub mod problem;
 pub mod project_files;
 pub mod reason;
 pub mod reference;

@@ -33,6 +33,7 @@ mod network;
 mod node;
 mod plugin;
 mod port;
+mod problem;
 mod progress;
 mod protection;
 mod release;
@@ -47,6 +48,7 @@ mod system;
 mod task;
 mod timestamp;
 mod usage;
+mod usage_history;
 mod volume;
 mod volume_records;
 
@@ -100,6 +102,7 @@ pub use plugin::{
     PluginNetwork, PluginRootFs, PluginSettings, PluginUser,
 };
 pub use port::{PortConfig, PortProtocol, PublishMode};
+pub use problem::{Problem, ProblemList, ProblemSubject};
 pub use progress::{ErrorDetail, ErrorResponse, IdResponse, ProgressDetail, ProgressMessage, UpperIdResponse};
 pub use protection::{EndedActivity, Protection, RecoveryPoint, RunningActivity, StoredBackup};
 pub use release::{
@@ -137,6 +140,7 @@ pub use usage::{
     CpuStats, CpuUsage, DiskUsage, ImagesPruneResponse, InterfaceStats, LogUsage, MemoryStats, PidsStats, ProcessList,
     ThrottlingData, VolumesPruneResponse,
 };
+pub use usage_history::{UsageHistory, UsagePoint};
 pub use volume::{
     AccessMode, CapacityRange, ClusterVolume, ClusterVolumeInfo, ClusterVolumeSpec, MountVolume, NodeCsiInfo,
     PublishStatus, Topology, TopologyRequirement, Volume, VolumeCreateRequest, VolumeListResponse, VolumeScope,

@@ -173,6 +173,9 @@ table! {
     /// Default: `60s`.
     NODE_GRACE_PERIOD = "shoal.node-grace-period", [Swarm], User, Refused, 1/1,
         Duration(time::Duration::ZERO..=time::Duration::from_hours(24));
+    /// The longest time that a problem must last before it is announced, and that it must stay away before its end is.
+    /// Default: each rule's own delay.
+    ALERT_DELAY = "shoal.alert-delay", [Swarm], User, Refused, 14/1, Duration(SECOND..=time::Duration::from_hours(1));
     /// Where the managers serve users.
     USERS_PORT = "shoal.users.port", [Swarm], User, Refused, 10/1, Port;
     /// More names in that port's certificate. New contexts use the first.

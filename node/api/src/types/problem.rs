@@ -1,0 +1,53 @@
+//! The swarm's problems.
+
+use serde::{Deserialize, Serialize};
+use shoal_syntax::problem::{ProblemState, Rule, Severity, SubjectKind};
+
+use super::Timestamp;
+use super::json::unset;
+
+/// `GET /shoal/problems`: the current problems that the caller may see, worst first. With `since`, it also has the
+/// problems that have ended since then, and the events, newest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ProblemList {
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Problem {
+    /// `RULE:SUBJECT_ID`. It is the same whenever this subject has this problem.
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub rule: Rule,
+    pub severity: Severity,
+    pub state: ProblemState,
+    pub subject: ProblemSubject,
+    pub since: Timestamp,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Timestamp>,
+    pub title: String,
+    pub cause: String,
+    /// Commands are in backticks.
+    pub fix: String,
+    /// The subjects of the problems that this one causes, which are not listed separately.
+    #[serde(skip_serializing_if = "unset")]
+    pub affected: Vec<ProblemSubject>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silenced_until: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ProblemSubject {
+    pub kind: SubjectKind,
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+    #[serde(skip_serializing_if = "unset")]
+    pub stack: String,
+    /// The service that the subject is or belongs to.
+    #[serde(skip_serializing_if = "unset")]
+    pub service: String,
+}

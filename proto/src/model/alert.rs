@@ -1,0 +1,104 @@
+//! The channels to which problems are announced, and the silences that hold announcements back.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    AlertChannelId, Announced, ChannelKind, Meta, Problem, ProblemId, Reference, Sensitive, Severity, SilenceId,
+    Timestamp,
+};
+
+/// A destination of notifications.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AlertChannel {
+    pub id: AlertChannelId,
+    pub meta: Meta,
+    pub spec: AlertChannelSpec,
+    /// Set from a failed delivery until the next one that succeeds.
+    pub failure: Option<DeliveryFailure>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AlertChannelSpec {
+    pub name: String,
+    pub kind: ChannelKind,
+    /// Empty in replies, like `secret`.
+    pub url: Sensitive,
+    /// A password, a token or a signing key, depending on the kind.
+    pub secret: Sensitive,
+    /// The part of the URL that may be shown, such as its host.
+    pub destination: String,
+    /// Root certificates in PEM that are trusted besides the host's.
+    pub ca_pem: String,
+    /// Limits the channel to the problems of these stacks, unless it is empty.
+    pub stacks: Vec<String>,
+    /// The lowest severity that is announced.
+    pub severity: Severity,
+    /// Successful releases are announced too.
+    pub releases: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveryFailure {
+    pub since: Timestamp,
+    /// It contains neither the URL nor the secret.
+    pub message: String,
+}
+
+/// While it lasts, the start of a matching problem is not announced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Silence {
+    pub id: SilenceId,
+    pub meta: Meta,
+    pub scope: SilenceScope,
+    pub until: Timestamp,
+    pub author: String,
+    pub comment: String,
+}
+
+/// Selects the problems that match every field that is not empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SilenceScope {
+    /// A rule's name, or a problem's key.
+    pub problem: String,
+    pub stack: String,
+    /// A service's name.
+    pub service: String,
+    /// A reference in a request, and an ID once it is stored.
+    pub node: String,
+}
+
+/// A change of the channels or the silences, or a manager's report on what it has sent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AlertRequest {
+    AddChannel(AlertChannelSpec),
+    RemoveChannel {
+        name: String,
+    },
+    AddSilence {
+        scope: SilenceScope,
+        duration: Duration,
+        comment: String,
+    },
+    RemoveSilence {
+        reference: Reference,
+    },
+    /// The channel's receiver has accepted a message about these records. It also ends the channel's failure.
+    Delivered {
+        channel: AlertChannelId,
+        records: Vec<(ProblemId, Announced)>,
+    },
+    DeliveryFailed {
+        channel: AlertChannelId,
+        message: String,
+    },
+    /// A manager has had no leader until now, and has told these channels itself. The leader announces the end.
+    RecordOutage {
+        id: ProblemId,
+        problem: Problem,
+        channels: Vec<AlertChannelId>,
+    },
+}

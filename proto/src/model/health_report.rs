@@ -1,0 +1,60 @@
+//! The conditions that only a node can observe, from which the leader derives problems. They are never stored.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ServiceId, Timestamp};
+
+/// The complete current state. It lists only what has crossed a threshold, so a healthy node's report is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthReport {
+    pub filling_disks: Vec<FillingDisk>,
+    /// When the node's certificate expires, if that is less than a week away and its renewal is overdue.
+    pub certificate_expiry: Option<Timestamp>,
+    /// Why the node does not serve its routes.
+    pub proxy_error: Option<String>,
+    /// The kills of the last half hour.
+    pub out_of_memory: Vec<MemoryKills>,
+    /// The percentage is of the memory limit.
+    pub near_memory_limit: Vec<(Workload, u8)>,
+    /// The percentage is of the scheduler's periods.
+    pub throttled: Vec<(Workload, u8)>,
+    pub failing_routes: Vec<FailingRoute>,
+}
+
+/// The owner of a container.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Workload {
+    Service(ServiceId),
+    /// A standalone container, by name.
+    Container(String),
+}
+
+/// A disk of the data root that will be full within a day at its recent rate, or that has little space left.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FillingDisk {
+    pub path: String,
+    pub used_percent: u8,
+    /// `None` if the used space is not growing.
+    pub hours_left: Option<u32>,
+}
+
+/// The processes of one workload that the kernel has killed for lack of memory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemoryKills {
+    pub workload: Workload,
+    pub count: u64,
+    pub first_at: Timestamp,
+    pub last_at: Timestamp,
+    /// The memory limit of the last container, in bytes. Zero if it had none, so that the host ran out.
+    pub limit: u64,
+}
+
+/// A route for which this node's proxy has recently returned too many 5xx responses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailingRoute {
+    /// The service's name.
+    pub service: String,
+    pub url: String,
+    pub error_percent: u8,
+}
