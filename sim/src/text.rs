@@ -107,6 +107,9 @@ fn change(change: &shoal_manager_core::Change) -> String {
             format!("revision entry {:?}", difference.after.as_ref().map(|it| (&it.name, it.stage)))
         }
         Change::Home(difference) => format!("home {:?}", difference.after),
+        Change::ProblemRecord(difference) => format!("problem {:?}", difference.after),
+        Change::AlertChannel(difference) => format!("channel {:?}", difference.after),
+        Change::Silence(difference) => format!("silence {:?}", difference.after),
         Change::User(difference) => format!("user {:?}", difference.after),
         Change::StackPolicy(difference) => format!("policy {:?}", difference.after),
         Change::Protection(difference) => format!("protection {:?}", difference.after),

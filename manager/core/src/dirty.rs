@@ -126,6 +126,9 @@ impl Dirty {
             Change::SecretOrConfig(_)
             | Change::RevisionEntry(_)
             | Change::Certificate(_)
+            | Change::ProblemRecord(_)
+            | Change::AlertChannel(_)
+            | Change::Silence(_)
             | Change::User(_)
             | Change::StackPolicy(_) => {}
             Change::Cluster(cluster) => {

@@ -166,7 +166,8 @@ impl Dispatcher {
     /// Marks what a committed change makes stale, and for which workers. If a node was removed, returns the output that
     /// closes its session.
     pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables) -> Option<Output> {
-        self.is_urgent |= !matches!(change, Change::Task(_) | Change::VolumeRecord(_) | Change::Home(_));
+        self.is_urgent |=
+            !matches!(change, Change::Task(_) | Change::VolumeRecord(_) | Change::Home(_) | Change::ProblemRecord(_));
         self.routes.on_change(change);
         match change {
             Change::Task(task) => self.on_task_change(task, tables),
@@ -184,6 +185,9 @@ impl Dispatcher {
             | Change::RevisionEntry(_)
             | Change::Certificate(_)
             | Change::Home(_)
+            | Change::ProblemRecord(_)
+            | Change::AlertChannel(_)
+            | Change::Silence(_)
             | Change::User(_)
             | Change::StackPolicy(_) => {}
             Change::Volume(volume) => self.on_volume_change(volume),

@@ -5,6 +5,7 @@
 //!
 //! `kinds` lists the kinds of objects, and says how to add one.
 
+mod alerts;
 mod change;
 mod command;
 mod cow_map;

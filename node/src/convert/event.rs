@@ -51,6 +51,9 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         | Change::RevisionEntry(_)
         | Change::Certificate(_)
         | Change::Home(_)
+        | Change::ProblemRecord(_)
+        | Change::AlertChannel(_)
+        | Change::Silence(_)
         | Change::User(_)
         | Change::StackPolicy(_) => None,
         Change::Protection(difference) => unprotected_event(difference, now).or_else(|| protection_event(difference)),

@@ -76,6 +76,17 @@ macro_rules! with_kinds {
                 list: "stack_policies", get: stack_policy, all: stack_policies, set: set_stack_policy,
                 weight: SERVICE_WEIGHT, order: 5
             }
+            ProblemRecord(ProblemId) {
+                list: "problem_records", get: problem_record, all: problem_records, set: set_problem_record,
+                weight: NODE_WEIGHT, order: 6
+            }
+            AlertChannel(AlertChannelId) {
+                list: "alert_channels", get: alert_channel, all: alert_channels, set: set_alert_channel,
+                weight: SERVICE_WEIGHT, order: 5
+            }
+            Silence(SilenceId) {
+                list: "silences", get: silence, all: silences, set: set_silence, weight: NODE_WEIGHT, order: 5
+            }
         }
     };
 }

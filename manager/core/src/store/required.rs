@@ -34,6 +34,7 @@ const V10: FormatVersion = FormatVersion::V10;
 const V11: FormatVersion = FormatVersion::V11;
 const V12: FormatVersion = FormatVersion::V12;
 const V13: FormatVersion = FormatVersion::V13;
+const V14: FormatVersion = FormatVersion::V14;
 
 /// Returns the newest version in one column of the table of labels, among the labels that apply to the object.
 fn for_rows(labels: &Labels, object: Object, column: fn(&Label) -> u32) -> FormatVersion {
@@ -150,6 +151,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => {
             for_service(&object.spec).max(V11)
         }
+        Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,
         Write::User { .. } | Write::StackPolicy { .. } => V10,
         Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
@@ -187,6 +189,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             ObjectKey::Move(_) => FormatVersion::V5,
             ObjectKey::VolumeRecord(_) => V6,
             ObjectKey::Home(_) => V13,
+            ObjectKey::ProblemRecord(_) | ObjectKey::AlertChannel(_) | ObjectKey::Silence(_) => V14,
             ObjectKey::Certificate(_) => V8,
             ObjectKey::Protection(_) => V9,
             ObjectKey::User(_) | ObjectKey::StackPolicy(_) => V10,

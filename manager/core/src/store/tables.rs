@@ -8,6 +8,7 @@ use shoal_proto::model::{
     ServiceId, Task, TaskId, TaskSpec, Timestamp, Version,
 };
 
+use super::alerts::Alerts;
 use super::cow_map::CowMap;
 use super::homes::Homes;
 use super::index::{Addresses, TaskIndex};
@@ -33,6 +34,7 @@ pub struct Tables {
     networks: Networks,
     pub(super) secrets_and_configs: SecretsAndConfigs,
     pub(super) volumes: Volumes,
+    pub(super) alerts: Alerts,
     pub(super) homes: Homes,
     pub(super) moves: Moves,
     pub(super) protections: Protections,

@@ -128,7 +128,13 @@ checked_fields! {
     Protection {
         id, meta, service, slot, home, standby, lost_at, next_standby, repository, backup, scheduled_until, switch, jobs, outcomes
     }
-        User { id, meta, name, rights, serial, expires, oidc }
+    User { id, meta, name, rights, serial, expires, oidc }
+    ProblemRecord { id, meta, problem, end, announced }
+    Problem { rule, subject, severity, since, title, cause, fix, caused_by }
+    AlertChannel { id, meta, spec, failure }
+    AlertChannelSpec { name, kind, url, secret, destination, ca_pem, stacks, severity, releases }
+    Silence { id, meta, scope, until, author, comment }
+    SilenceScope { problem, stack, service, node }
     StackPolicy { id, meta, stack, allowed }
     Standby { copy, point }
     StagedCopy { id, node }
