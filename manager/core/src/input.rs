@@ -8,9 +8,9 @@ use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Actor, AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, DataJobReports,
-    Departure, ImageReport, JoinTokens, LoadReport, MoveReports, NodeDescription, NodeId, NodePressure, PathFaults,
-    ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskId, TaskReport,
-    Timestamp, Verification, VolumeReport,
+    Departure, HealthReport, ImageReport, JoinTokens, LoadReport, MoveReports, NodeDescription, NodeId, NodePressure,
+    PathFaults, ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId, Sensitive, SensitiveBytes, TaskId,
+    TaskReport, Timestamp, Verification, VolumeReport,
 };
 
 use crate::Member;
@@ -176,6 +176,8 @@ pub enum Input {
     LocalVolumes { node: NodeId, session: SessionId, report: VolumeReport },
     /// A worker's samples for canaries and autoscaling.
     Load { node: NodeId, session: SessionId, report: LoadReport },
+    /// The conditions that a worker has observed on its host.
+    Health { node: NodeId, session: SessionId, report: HealthReport },
     /// The result of [`crate::Output::AskDriver`].
     DriverAnswered {
         /// The ID from the request.

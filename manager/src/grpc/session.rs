@@ -216,6 +216,7 @@ impl Session {
             }
             WorkerKind::Images(it) => Input::Images { node, session, report: parse(&it.report, "image report")? },
             WorkerKind::Load(it) => Input::Load { node, session, report: parse(&it.report, "load report")? },
+            WorkerKind::Health(it) => Input::Health { node, session, report: parse(&it.report, "health report")? },
             WorkerKind::LocalVolumes(it) => {
                 Input::LocalVolumes { node, session, report: parse(&it.report, "volume report")? }
             }

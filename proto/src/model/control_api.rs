@@ -9,12 +9,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec, CronStatus, CsiVolume, ErrorCode,
-    Forecast, HomeView, HostVerification, MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId,
-    NodeSpec, OneOff, ProtectionRequest, ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig,
-    SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec,
-    Survival, Task, TaskEndpoint, TaskExplanation, TaskState, Version, Volume, VolumeId, VolumeOperation,
-    VolumeOutcome, VolumeRecordView, VolumeSpec, WhatIf,
+    AccessRequest, AlertChannel, AlertRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec,
+    CronStatus, CsiVolume, ErrorCode, Forecast, HomeView, HostVerification, MoveRequest, MoveView, Network, NetworkId,
+    NetworkSpec, Node, NodeId, NodeSpec, OneOff, ProblemView, ProtectionRequest, ProtectionView, Reachability, Release,
+    RevisionView, Rotation, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec, Service,
+    ServiceExplanation, ServiceId, ServiceSpec, Silence, Survival, Task, TaskEndpoint, TaskExplanation, TaskState,
+    Timestamp, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeRecordView, VolumeSpec, WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -157,6 +157,13 @@ pub enum ControlRequest {
     Access { request: Box<AccessRequest> },
     /// Promotes the canary, unless the spec has changed since `version`. Reply: `Done`.
     PromoteService { reference: Reference, version: Option<Version> },
+    /// Lists the current problems, worst first, and then those that have ended since the given time, with the events,
+    /// newest first. Reply: `Problems`.
+    ListProblems { since: Option<Timestamp> },
+    /// Lists the channels without their secrets, and the silences. Reply: `Alerts`.
+    ListAlerts,
+    /// Reply: `Alerts` with the channel or the silence that was added or removed, or else `Done`.
+    Alert { request: Box<AlertRequest> },
 }
 
 /// Selects the spec that an update applies.
@@ -246,6 +253,11 @@ pub enum ControlReply {
     VolumeRecords(Vec<VolumeRecordView>),
     /// Sorted by service.
     Homes(Vec<HomeView>),
+    Problems(Vec<ProblemView>),
+    Alerts {
+        channels: Vec<AlertChannel>,
+        silences: Vec<Silence>,
+    },
     /// The notes say which copy each slot gets instead.
     VolumeForgotten {
         notes: Vec<String>,

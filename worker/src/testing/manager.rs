@@ -246,6 +246,7 @@ impl LeaderSession {
             | FromWorker::DataJobs(_)
             | FromWorker::LocalVolumes(_)
             | FromWorker::Load(_)
+            | FromWorker::Health(_)
             | FromWorker::VolumesReleased(_) => {}
         }
     }

@@ -87,6 +87,8 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         // The API shows no values from the specs in revisions. The others are public, or their request was checked.
         ControlReply::Revisions(_)
         | ControlReply::Homes(_)
+        | ControlReply::Problems(_)
+        | ControlReply::Alerts { .. }
         | ControlReply::Done
         | ControlReply::Nodes(_)
         | ControlReply::Node(_)

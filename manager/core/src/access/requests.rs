@@ -114,6 +114,9 @@ impl Check<'_> {
             | Request::ReportVolume { .. }
             | Request::ForgetVolume { .. }
             | Request::ForgetHome { .. }
+            | Request::ListProblems { .. }
+            | Request::ListAlerts
+            | Request::Alert { .. }
             | Request::DrainWithVolumes { .. }
             | Request::CreateMove { subject: MoveRequest::Container { .. }, .. }
             | Request::PutCertificate { .. }

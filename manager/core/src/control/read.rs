@@ -45,6 +45,8 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ListVolumeOperations
         | Request::ListVolumeRecords
         | Request::ListHomes { .. }
+        | Request::ListProblems { .. }
+        | Request::ListAlerts
         | Request::ListMoves
         | Request::ListProtections { .. }
         | Request::CheckRelease { .. }
@@ -71,6 +73,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ReportVolume { .. }
         | Request::ForgetVolume { .. }
         | Request::ForgetHome { .. }
+        | Request::Alert { .. }
         | Request::CreateMove { .. }
         | Request::Protect { .. }
         | Request::Access { .. }

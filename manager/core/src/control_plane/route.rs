@@ -184,6 +184,7 @@ fn session_of(input: &Input) -> Option<(NodeId, SessionId)> {
         | Input::Images { node, session, .. }
         | Input::LocalVolumes { node, session, .. }
         | Input::Load { node, session, .. }
+        | Input::Health { node, session, .. }
         | Input::SessionClosed { node, session } => Some((*node, *session)),
         _ => None,
     }

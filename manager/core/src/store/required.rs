@@ -69,6 +69,7 @@ fn for_swarm_labels(labels: &Labels) -> FormatVersion {
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        Request::ListProblems { .. } | Request::ListAlerts | Request::Alert { .. } => V14,
         // An older leader would run the service's entrypoint.
         Request::RunTask { one_off, .. } if !one_off.command.is_empty() => V13,
         Request::ListHomes { .. } | Request::ForgetHome { .. } => V13,
