@@ -12,6 +12,7 @@
 pub mod access;
 mod address_book;
 mod admission;
+pub mod alerts;
 mod allowances;
 pub mod backups;
 mod config;

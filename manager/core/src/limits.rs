@@ -1,6 +1,7 @@
 //! All limits and timing constants of this crate, each with its reason.
 
 mod access;
+mod alerts;
 mod backups;
 mod certificates;
 mod distribution;
@@ -12,6 +13,7 @@ mod volumes;
 use std::time::Duration;
 
 pub(crate) use access::*;
+pub(crate) use alerts::*;
 pub(crate) use backups::*;
 pub(crate) use certificates::*;
 pub(crate) use distribution::*;

@@ -121,7 +121,7 @@ pub(crate) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
     }
 }
 
-fn by_prefix<'a, T>(
+pub(crate) fn by_prefix<'a, T>(
     kind: &str,
     reference: &str,
     all: impl Iterator<Item = (String, &'a Arc<T>)>,

@@ -1,9 +1,9 @@
-//! How messages name nodes, tasks and times, and how they shorten long text.
+//! How messages name nodes, tasks and times, how they shorten long text, and which names are valid.
 
 use shoal_collections::IndirectSort;
-use shoal_proto::model::{Node, NodeId, Task, Timestamp};
+use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeId, Task, Timestamp};
 
-use crate::limits::{OUTDATED_NODES_NAMED, PROBLEM_BYTES};
+use crate::limits::{OUTDATED_NODES_NAMED, PROBLEM_BYTES, USER_NAME_LENGTH};
 use crate::store::Tables;
 
 /// Returns the node's hostname, or its ID if it has not reported one.
@@ -49,6 +49,20 @@ pub(crate) fn truncate_middle(text: String) -> String {
     let (head, tail) =
         (text.floor_char_boundary(PROBLEM_BYTES / 2), text.ceil_char_boundary(text.len() - PROBLEM_BYTES / 2));
     format!("{}[...]{}", &text[..head], &text[tail..])
+}
+
+/// Checks the name of a user or a channel, or of a stack that one of them refers to.
+pub(crate) fn check_name(kind: &str, name: &str, signs: &str) -> Result<(), ControlError> {
+    if name.len() <= USER_NAME_LENGTH
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "invalid {kind} name {name:?}: use up to {USER_NAME_LENGTH} letters, digits and any of {signs:?}, and begin with a letter or digit"
+    );
+    Err(ControlError::new(ControlErrorKind::Invalid, truncate_middle(text)))
 }
 
 /// Formats a time as in RFC 3339, rounded down to a second.

@@ -130,7 +130,11 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
         pending_state.put(Node { status, has_recorded_volumes: false, ..node });
     }
     let has_backups = pending_state.tables().protections().any(|object| object.repository.is_some());
-    if has_backups && let Some(cluster) = pending_state.tables().cluster() {
+    let has_channels = pending_state.tables().alert_channels().next().is_some();
+    crate::alerts::requests::stop_heartbeats(&mut pending_state);
+    if (has_backups || has_channels)
+        && let Some(cluster) = pending_state.tables().cluster()
+    {
         pending_state.put(Cluster { restored_at: Some(now), ..Cluster::clone(cluster) });
     }
     let mut own = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);

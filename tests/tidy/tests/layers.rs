@@ -18,7 +18,7 @@ const LAYERS: &[&[&str]] = &[
     &["admission"],
     &["backups", "routes"],
     &["reconcile"],
-    &["volumes", "rotation", "allowances"],
+    &["volumes", "rotation", "allowances", "alerts"],
     &["plan", "lookup", "versions"],
     &["predicates"],
     &["constraint"],

@@ -80,6 +80,10 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
             view.object.subject.slot().and_then(|(id, _)| tables.service(id)).is_some_and(|it| sees(&it.spec.labels))
         }),
         ControlReply::Protections(views) => views.retain(|view| sees_named(&view.object.service)),
+        ControlReply::Alerts { channels, silences } => {
+            channels.clear();
+            silences.retain(|it| rights.has(Right::View, (!it.scope.stack.is_empty()).then_some(&it.scope.stack)));
+        }
         // A service that does not exist is the one in the request.
         ControlReply::Planned(forecast) => forecast
             .services
@@ -88,7 +92,6 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         ControlReply::Revisions(_)
         | ControlReply::Homes(_)
         | ControlReply::Problems(_)
-        | ControlReply::Alerts { .. }
         | ControlReply::Done
         | ControlReply::Nodes(_)
         | ControlReply::Node(_)

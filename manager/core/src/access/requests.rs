@@ -3,13 +3,14 @@
 use std::sync::LazyLock;
 
 use shoal_proto::model::{
-    AccessRequest, Actor, ActorKind, CONFINED, Confinement, ControlError, ControlErrorKind, ControlRequest, Labels,
-    MoveRequest, ONE_OFF_OF, ProtectionRequest, Release, ReleaseTarget, Rollback, STACK_LABEL, Service, ServiceSpec,
-    StackSpecs, Task, WhatIf,
+    AccessRequest, Actor, ActorKind, AlertRequest, CONFINED, Confinement, ControlError, ControlErrorKind,
+    ControlRequest, Labels, MoveRequest, ONE_OFF_OF, ProtectionRequest, Release, ReleaseTarget, Rollback, STACK_LABEL,
+    Service, ServiceSpec, StackSpecs, Task, WhatIf,
 };
 use shoal_syntax::access::{DENIED, Right, Rights, UserRole, WHOLE_SWARM};
 
 use super::replies::{may_see_network, may_see_secret_or_config, stack_of};
+use crate::alerts::requests::find_silence;
 use crate::allowances::allow_list::AllowList;
 use crate::allowances::entry::check_entry;
 use crate::allowances::{confine, confinement};
@@ -33,6 +34,14 @@ pub(crate) fn authorize<'a>(
     request: &mut ControlRequest,
 ) -> Result<Option<&'a Rights>, ControlError> {
     let Some(Actor { name, kind }) = actor else { return Ok(None) };
+    if let ControlRequest::Alert { request } = request
+        && matches!(
+            **request,
+            AlertRequest::Delivered { .. } | AlertRequest::DeliveryFailed { .. } | AlertRequest::RecordOutage { .. }
+        )
+    {
+        return Err(forbidden(format!("{DENIED}only a manager can report what it has sent")));
+    }
     let rights = match kind {
         ActorKind::Host => return Ok(None),
         ActorKind::Task => &OF_TASKS,
@@ -100,6 +109,7 @@ impl Check<'_> {
             | Request::ListVolumes
             | Request::ListVolumeRecords
             | Request::ListMoves
+            | Request::ListAlerts
             | Request::ListProtections { reference: None } => {
                 self.unless(self.rights.has_anywhere(Right::View), Right::View, "any stack", "")
             }
@@ -115,8 +125,6 @@ impl Check<'_> {
             | Request::ForgetVolume { .. }
             | Request::ForgetHome { .. }
             | Request::ListProblems { .. }
-            | Request::ListAlerts
-            | Request::Alert { .. }
             | Request::DrainWithVolumes { .. }
             | Request::CreateMove { subject: MoveRequest::Container { .. }, .. }
             | Request::PutCertificate { .. }
@@ -202,6 +210,7 @@ impl Check<'_> {
                 self.data(right, self.protected(reference)?)
             }
             Request::Access { request } => self.access(request),
+            Request::Alert { request } => self.alert(request),
         }
     }
 
@@ -375,6 +384,33 @@ impl Check<'_> {
 
     fn protected(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
         if reference.is_empty() { Ok(None) } else { Ok(Some(find_service(self.tables, split_slot(reference).0)?)) }
+    }
+
+    /// A silence of a service, or of one problem, is limited to the stack that it is in.
+    fn alert(&self, request: &mut AlertRequest) -> Checked {
+        let operates = |stack: &str| self.rights.has(Right::Operate, (!stack.is_empty()).then_some(stack));
+        match request {
+            AlertRequest::AddSilence { scope, .. } if !scope.service.is_empty() => {
+                self.service(Right::Operate, find_service(self.tables, &scope.service)?)
+            }
+            AlertRequest::AddSilence { scope, .. } if !scope.stack.is_empty() => {
+                self.stack(Right::Operate, &scope.stack)
+            }
+            AlertRequest::AddSilence { scope, .. } => {
+                let record = self.tables.newest_problem_record(&scope.problem);
+                scope.stack = record.and_then(|it| it.problem.subject.stack.clone()).unwrap_or_default();
+                self.unless(operates(&scope.stack), Right::Operate, "the whole swarm", "")
+            }
+            AlertRequest::RemoveSilence { reference } => {
+                let stack = &find_silence(self.tables, reference)?.scope.stack;
+                self.unless(operates(stack), Right::Operate, "silence", reference)
+            }
+            AlertRequest::AddChannel(_)
+            | AlertRequest::RemoveChannel { .. }
+            | AlertRequest::Delivered { .. }
+            | AlertRequest::DeliveryFailed { .. }
+            | AlertRequest::RecordOutage { .. } => self.swarm(Right::Administer),
+        }
     }
 
     fn access(&self, request: &AccessRequest) -> Checked {

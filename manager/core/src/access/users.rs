@@ -6,8 +6,8 @@ use shoal_syntax::access::{Allowances, OidcTrust, WHOLE_SWARM};
 
 use crate::ObjectKey;
 use crate::allowances::check_allowances;
-use crate::limits::{ACCESS_OBJECT_BYTES, USER_NAME_LENGTH, USERS_MAX};
-use crate::names::truncate_middle;
+use crate::limits::{ACCESS_OBJECT_BYTES, USERS_MAX};
+use crate::names::{check_name, truncate_middle};
 use crate::objects::{not_found, unused_id};
 use crate::random::Random;
 use crate::store::PendingState;
@@ -82,18 +82,6 @@ fn put_user(pending: &mut PendingState, user: User) -> Result<(), ControlError> 
     check_size(&user)?;
     pending.put(user);
     Ok(())
-}
-
-fn check_name(kind: &str, name: &str, signs: &str) -> Result<(), ControlError> {
-    if name.len() <= USER_NAME_LENGTH
-        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
-    {
-        return Ok(());
-    }
-    Err(invalid(format!(
-        "invalid {kind} name {name:?}: use up to {USER_NAME_LENGTH} letters, digits and any of {signs:?}, and begin with a letter or digit"
-    )))
 }
 
 fn check_size(object: &impl serde::Serialize) -> Result<(), ControlError> {

@@ -23,7 +23,7 @@ use crate::store::Tables;
 use crate::traffic::controller::Controller;
 use crate::volumes::groups;
 use crate::volumes::reports::ReportedVolumes;
-use crate::{backups, moves};
+use crate::{alerts, backups, moves};
 
 /// Returns whether `Reader` serves the request.
 pub(crate) fn is_read(request: &ControlRequest) -> bool {
@@ -108,9 +108,8 @@ impl Reader<'_> {
         let tables = self.tables;
         Ok(match request {
             ControlRequest::GetCluster => {
-                let cluster = tables.cluster().ok_or_else(|| {
-                    ControlError::new(ControlErrorKind::NotFound, "there is no swarm: this node must init or join one")
-                })?;
+                let text = "there is no swarm: this node must init or join one";
+                let cluster = tables.cluster().ok_or_else(|| ControlError::new(ControlErrorKind::NotFound, text))?;
                 ControlReply::Cluster(Box::new((**cluster).clone()))
             }
             ControlRequest::ListNodes => ControlReply::Nodes(tables.nodes().map(|node| self.node(node)).collect()),
@@ -168,6 +167,7 @@ impl Reader<'_> {
             ControlRequest::ListProtections { reference } => {
                 backups::requests::list(tables, self.data_jobs, reference.as_deref(), self.now)?
             }
+            ControlRequest::ListAlerts => alerts::requests::list(tables, self.now),
             ControlRequest::ListMoves => ControlReply::Moves(moves::requests::list(tables, self.moves)),
             ControlRequest::GetMove { reference } => moves::requests::get(tables, self.moves, reference)?,
             write => {

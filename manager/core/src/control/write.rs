@@ -19,7 +19,7 @@ use crate::releases::{admit, direct, history, one_off, services};
 use crate::store::{PendingState, required};
 use crate::versions::{check_managers, check_new_manager, in_use};
 use crate::volumes::reports::ReportedVolumes;
-use crate::{ObjectKey, backups, moves};
+use crate::{ObjectKey, alerts, backups, moves};
 
 /// Validates and applies a write request.
 pub(crate) fn write(
@@ -91,6 +91,7 @@ fn apply(
             backups::requests::apply(pending_state, random, &reference, &request)
         }
         ControlRequest::Access { request } => users::apply(pending_state, random, *request),
+        ControlRequest::Alert { request } => alerts::requests::apply(pending_state, random, *request),
         ControlRequest::Release { release } => admit::release(pending_state, random, reports, &release),
         ControlRequest::RunTask { reference, suffix, one_off } => {
             let parent = find_service(pending_state.tables(), &reference)?.clone();

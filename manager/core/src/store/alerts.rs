@@ -1,8 +1,9 @@
 //! The records of problems, the channels and the silences.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
-use shoal_proto::model::{AlertChannel, AlertChannelId, ProblemId, ProblemRecord, Silence, SilenceId};
+use shoal_proto::model::{AlertChannel, AlertChannelId, Id, ProblemId, ProblemRecord, Silence, SilenceId, Timestamp};
 
 use super::Tables;
 use super::cow_map::CowMap;
@@ -10,14 +11,26 @@ use super::cow_map::CowMap;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Alerts {
     records: CowMap<ProblemId, Arc<ProblemRecord>>,
+    records_by_key: CowMap<(String, Reverse<Timestamp>, ProblemId), ()>,
     channels: CowMap<AlertChannelId, Arc<AlertChannel>>,
     silences: CowMap<SilenceId, Arc<Silence>>,
 }
+
+/// Stands for the end of an open record.
+const NEVER: Timestamp = Timestamp(i64::MAX);
 
 impl Tables {
     #[must_use]
     pub fn problem_record(&self, id: ProblemId) -> Option<&Arc<ProblemRecord>> {
         self.alerts.records.get(&id)
+    }
+
+    /// Returns the open record of the problem with this key, or else the one that ended last.
+    #[must_use]
+    pub fn newest_problem_record(&self, key: &str) -> Option<&Arc<ProblemRecord>> {
+        let first = (key.to_owned(), Reverse(NEVER), ProblemId::from_random(0));
+        let ((found, _, id), ()) = self.alerts.records_by_key.iter_from(first).next()?;
+        if found == key { self.problem_record(*id) } else { None }
     }
 
     /// Returns the open and the ended records in ID order.
@@ -49,6 +62,14 @@ impl Tables {
         id: ProblemId,
         record: Option<Arc<ProblemRecord>>,
     ) -> Option<Arc<ProblemRecord>> {
+        let entry =
+            |record: &ProblemRecord| (record.problem.key(), Reverse(record.end.map_or(NEVER, |end| end.at)), id);
+        if let Some(before) = self.alerts.records.get(&id) {
+            self.alerts.records_by_key.remove(&entry(before));
+        }
+        if let Some(after) = &record {
+            self.alerts.records_by_key.insert(entry(after), ());
+        }
         set(&mut self.alerts.records, id, record)
     }
 

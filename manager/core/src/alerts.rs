@@ -1,0 +1,18 @@
+//! Decides which channel is told of which problem, and when. internals/problems.md describes the mechanism.
+//!
+//! There is no queue: the news that is due follows from the records, the channels and the silences in the store. The
+//! shell formats and sends the messages that the [`Planner`] returns.
+
+mod due;
+mod message;
+mod outage;
+mod planner;
+pub(crate) mod requests;
+#[cfg(test)]
+mod tests;
+
+pub use due::{delay_cap, is_due, silenced_until, skip_unheard};
+pub use message::{Item, Message, Purpose};
+pub use outage::DescribeOutage;
+pub use planner::{Due, Planner, SendError, Standing};
+pub use requests::find_channel;

@@ -1,0 +1,173 @@
+//! The content of one notification, apart from its channel's format.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    AlertChannel, Announced, Problem, ProblemEnd, ProblemId, ProblemSubject, Rule, Severity, Timestamp,
+};
+
+use crate::cron::format_duration;
+use crate::limits::MESSAGE_TITLE_BYTES;
+use crate::names::{name_list, truncate_middle, utc};
+use crate::store::Tables;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// The leader's news of stored records.
+    News,
+    /// This manager has no leader.
+    Outage,
+    /// It has no items.
+    Heartbeat,
+    Test,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Message {
+    /// The same news has the same ID, whichever manager sends it and however often.
+    pub id: String,
+    pub purpose: Purpose,
+    pub channel: Arc<AlertChannel>,
+    /// The start of the swarm's ID. A restored copy adds when it was restored.
+    pub swarm: String,
+    /// Describes the first of the `records`.
+    pub items: Vec<Item>,
+    pub records: Vec<(ProblemId, Announced)>,
+}
+
+/// The start or the end of a problem, or an event. Each text is one line of bounded length.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item {
+    pub problem: Problem,
+    pub end: Option<ProblemEnd>,
+    /// The names of the subjects whose problems this one causes. A long list is capped.
+    pub affected: String,
+}
+
+impl Item {
+    pub(super) fn new(problem: &Problem, end: Option<ProblemEnd>, affected: Vec<String>) -> Self {
+        let problem = Problem {
+            title: shorten(one_line(&problem.title), MESSAGE_TITLE_BYTES),
+            cause: one_line(&problem.cause),
+            fix: one_line(&problem.fix),
+            ..problem.clone()
+        };
+        Self { problem, end, affected: one_line(&name_list(affected)) }
+    }
+
+    /// Returns the end of a problem. An event has none.
+    #[must_use]
+    pub fn resolution(&self) -> Option<ProblemEnd> {
+        if self.problem.rule.is_event() { None } else { self.end }
+    }
+
+    fn headline(&self) -> String {
+        let Problem { title, severity, since, .. } = &self.problem;
+        let state = match (self.resolution(), severity) {
+            (Some(end), _) if end.is_removed => format!("Removed after {}", format_duration(end.at.since(*since))),
+            (Some(end), _) => format!("Resolved after {}", format_duration(end.at.since(*since))),
+            (None, Severity::Info) => "Info".to_owned(),
+            (None, Severity::Warning) => "Warning".to_owned(),
+            (None, Severity::Critical) => "Critical".to_owned(),
+        };
+        format!("{state}: {title}")
+    }
+}
+
+impl Message {
+    pub(super) fn new(
+        tables: &Tables,
+        channel: &Arc<AlertChannel>,
+        purpose: Purpose,
+        items: Vec<Item>,
+        records: Vec<(ProblemId, Announced)>,
+    ) -> Self {
+        let swarm = tables.cluster().map_or_else(String::new, |cluster| match cluster.restored_at {
+            Some(at) => format!("{:.12} (restored {})", cluster.id, utc(at)),
+            None => format!("{:.12}", cluster.id),
+        });
+        let id = format!("msg_{:032x}", hash(&format!("{swarm} {} {records:?}", channel.id)));
+        Self { id, purpose, channel: channel.clone(), swarm, items, records }
+    }
+
+    /// Returns the message of `shoal alert test`.
+    #[must_use]
+    pub fn test(tables: &Tables, channel: &Arc<AlertChannel>, now: Timestamp) -> Self {
+        let problem = Problem {
+            rule: Rule::Unknown,
+            subject: ProblemSubject { id: format!("test-{}", now.0), ..ProblemSubject::default() },
+            severity: Severity::Info,
+            since: now,
+            title: format!("Test of the channel {}", channel.spec.name),
+            cause: "An administrator ran `shoal alert test`.".to_owned(),
+            fix: "Nothing is wrong.".to_owned(),
+            caused_by: None,
+        };
+        let message =
+            Self::new(tables, channel, Purpose::Test, vec![Item::new(&problem, None, Vec::new())], Vec::new());
+        Self { id: format!("{}_{}", message.id, now.0), ..message }
+    }
+
+    /// Returns one line with the first item and the swarm.
+    #[must_use]
+    pub fn subject(&self) -> String {
+        let headline = self.items.first().map(Item::headline).unwrap_or_default();
+        match self.records.len() {
+            0 | 1 => format!("{headline} [swarm {}]", self.swarm),
+            count => format!("{headline} (and {} more) [swarm {}]", count - 1, self.swarm),
+        }
+    }
+
+    /// Returns plain text of at most `limit` bytes, in which `escape` has been applied to everything that users can
+    /// influence. Later items are left out first, then the first item's cause is shortened, and only then its fix.
+    #[must_use]
+    pub fn text(&self, limit: usize, escape: fn(&str) -> String) -> String {
+        let footer = |shown: usize| match self.records.len().saturating_sub(shown) {
+            0 => format!("Swarm {}", self.swarm),
+            more => format!("and {more} more: run `shoal status`\n\nSwarm {}", self.swarm),
+        };
+        let room = limit.saturating_sub(footer(0).len() + "\n\n".len());
+        let mut text = String::new();
+        let mut shown = 0;
+        for item in &self.items {
+            let Problem { since, cause, fix, .. } = &item.problem;
+            let head = escape(&format!("{}\nBegan: {}", item.headline(), utc(*since)));
+            let details = escape(&(line("Cause", cause) + &line("Affected", &item.affected)));
+            let fix = escape(&line(if item.resolution().is_some() { "Fix, if it returns" } else { "Fix" }, fix));
+            let details_room = room.saturating_sub(text.len() + head.len() + fix.len());
+            if shown > 0 && details.len() >= details_room {
+                break;
+            }
+            text += &shorten(head + &shorten(details, details_room) + &fix, room);
+            text += "\n\n";
+            shown += 1;
+        }
+        text + &footer(shown)
+    }
+}
+
+fn line(label: &str, text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("\n{label}: {text}") }
+}
+
+fn shorten(text: String, bytes: usize) -> String {
+    if text.len() <= bytes {
+        return text;
+    }
+    match bytes.checked_sub("...".len()) {
+        Some(kept) => format!("{}...", &text[..text.floor_char_boundary(kept)]),
+        None => String::new(),
+    }
+}
+
+/// Bounds a text, and replaces the characters that start a line, control a terminal or reorder text.
+pub(super) fn one_line(text: &str) -> String {
+    let is_special = |it: char| it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    truncate_middle(text.replace(is_special, " "))
+}
+
+/// FNV-1a.
+pub(super) fn hash(text: &str) -> u128 {
+    let step = |hash: u128, byte: u8| (hash ^ u128::from(byte)).wrapping_mul((1 << 88) + 0x13b);
+    text.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, step)
+}

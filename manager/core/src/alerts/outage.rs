@@ -1,0 +1,94 @@
+//! A time in which a manager has no leader. The manager announces the start itself, and hands the end to the next leader.
+
+use std::sync::Arc;
+
+use shoal_collections::SortedSet;
+use shoal_proto::model::{
+    AlertChannel, AlertChannelId, AlertRequest, Announced, Id, Meta, NodeId, Problem, ProblemEnd, ProblemId,
+    ProblemRecord, Rule, Timestamp,
+};
+
+use super::due::{delay_cap, is_wanted, skip_unheard};
+use super::message::{Item, Message, Purpose, hash};
+use crate::limits::{OUTAGE_DELAY, OUTAGE_DELAY_MIN, OUTAGE_STAGGER};
+use crate::store::{PendingState, Tables};
+
+/// Describes the problem of a manager that has had no leader since the given time.
+pub type DescribeOutage = fn(&Tables, NodeId, Timestamp) -> Problem;
+
+#[derive(Debug)]
+pub(super) struct Outage {
+    pub(super) id: ProblemId,
+    pub(super) problem: Problem,
+    /// The channels that have accepted the start.
+    pub(super) told: Vec<AlertChannelId>,
+}
+
+/// Returns when a manager announces an outage, or `None` if it leaves that to another. Of the managers that reach each
+/// other, the one with the lowest ID speaks.
+pub(super) fn speaks_at(
+    tables: &Tables,
+    own: NodeId,
+    reachable: &SortedSet<NodeId>,
+    since: Timestamp,
+) -> Option<Timestamp> {
+    tables.node(own)?.manager.as_ref()?;
+    if reachable.first().is_some_and(|first| *first < own) {
+        return None;
+    }
+    let rank = tables.managers().filter(|manager| manager.id < own).count();
+    Some(since + delay_cap(tables, OUTAGE_DELAY).max(OUTAGE_DELAY_MIN) + OUTAGE_STAGGER * rank as u32)
+}
+
+impl Outage {
+    pub(super) fn new(own: NodeId, problem: Problem) -> Self {
+        Self { id: ProblemId::from_random(hash(&format!("{own} {}", problem.since.0))), problem, told: Vec::new() }
+    }
+
+    pub(super) fn message(&self, tables: &Tables, channel: &Arc<AlertChannel>, now: Timestamp) -> Option<Message> {
+        if self.told.contains(&channel.id) || !is_wanted(tables, channel, &self.problem, now) {
+            return None;
+        }
+        let items = vec![Item::new(&self.problem, None, Vec::new())];
+        let records = vec![(self.id, Announced::Start(self.problem.severity))];
+        Some(Message::new(tables, channel, Purpose::Outage, items, records))
+    }
+
+    pub(super) fn report(&self) -> AlertRequest {
+        AlertRequest::RecordOutage { id: self.id, problem: self.problem.clone(), channels: self.told.clone() }
+    }
+}
+
+/// Stores an outage as ended. Overlapping reports share one record, so that the end is announced once.
+pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem, told: &[AlertChannelId]) {
+    let tables = pending.tables();
+    let now = pending.now();
+    // If a leader noticed that a node was missing, the swarm had its quorum, and has announced the loss of that node.
+    let had_leader = tables.problem_records().any(|record| {
+        matches!(record.problem.rule, Rule::NodeDown | Rule::ManagerUnreachable)
+            && record.meta.created_at > problem.since + OUTAGE_DELAY_MIN
+    });
+    if had_leader && told.is_empty() {
+        return;
+    }
+    let start = Announced::Start(problem.severity);
+    let overlaps =
+        |record: &&Arc<ProblemRecord>| record.id == id || record.end.is_some_and(|it| it.at >= problem.since);
+    let mut record = match tables.newest_problem_record(&problem.key()).filter(overlaps) {
+        Some(record) => ProblemRecord::clone(record),
+        None => {
+            let meta = Meta { created_at: now, ..Meta::default() };
+            let end = Some(ProblemEnd { at: now, is_removed: false });
+            ProblemRecord { id, meta, problem, end, announced: Default::default() }
+        }
+    };
+    for channel in tables.alert_channels() {
+        if told.contains(&channel.id) {
+            record.announced.entry(channel.id).or_insert(start);
+        } else if had_leader {
+            record.announced.entry(channel.id).or_insert(Announced::End);
+        }
+    }
+    skip_unheard(tables, &mut record, now);
+    pending.put(record);
+}

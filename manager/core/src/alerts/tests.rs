@@ -1,0 +1,445 @@
+//! Drives planners against one store, with receivers that record what they accept.
+
+use std::time::Duration;
+
+use shoal_proto::model::*;
+use shoal_syntax::access::{Rights, UserRole, WHOLE_SWARM};
+
+use super::*;
+use crate::access::{authorize, filter};
+use crate::random::Random;
+use crate::store::{PendingState, Tables, new_node};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Swarm {
+    pending: PendingState,
+    random: Random,
+    planner: Planner,
+    standing: Standing,
+    /// The channels whose receivers fail.
+    broken: Vec<(&'static str, SendError)>,
+    attempts: Vec<(Timestamp, Message)>,
+    is_storing: bool,
+}
+
+fn node(number: u128) -> NodeId {
+    NodeId::from_random(number)
+}
+
+fn problem(rule: Rule, id: &str, stack: Option<&str>) -> Problem {
+    let subject = ProblemSubject {
+        id: id.to_owned(),
+        name: id.to_owned(),
+        stack: stack.map(str::to_owned),
+        ..ProblemSubject::default()
+    };
+    Problem {
+        rule,
+        subject,
+        severity: Severity::Warning,
+        since: Timestamp(0),
+        title: id.to_owned(),
+        cause: "cause".to_owned(),
+        fix: "fix".to_owned(),
+        caused_by: None,
+    }
+}
+
+fn caused(id: &str, stack: &str, cause: &Problem) -> Problem {
+    Problem { caused_by: Some(cause.key()), ..problem(Rule::NoRunningTask, id, Some(stack)) }
+}
+
+fn planner(number: u128) -> Planner {
+    Planner::new(node(number), |_, _, since| Problem { since, ..problem(Rule::NoLeader, "quorum", None) })
+}
+
+fn spec(name: &str, kind: ChannelKind) -> AlertChannelSpec {
+    let url = Sensitive("https://example.com/hidden".to_owned());
+    AlertChannelSpec { name: name.to_owned(), kind, secret: url.clone(), url, ..AlertChannelSpec::default() }
+}
+
+fn silence(scope: SilenceScope, seconds: u32) -> AlertRequest {
+    AlertRequest::AddSilence { scope, duration: SECOND * seconds, comment: String::new() }
+}
+
+fn in_stack(stack: &str) -> SilenceScope {
+    SilenceScope { stack: stack.to_owned(), ..SilenceScope::default() }
+}
+
+fn leaderless(reachable: &[u128]) -> Standing {
+    Standing::Leaderless(reachable.iter().map(|number| node(*number)).collect())
+}
+
+impl Swarm {
+    /// Has three managers and the Slack channel `ops`.
+    fn new() -> Self {
+        let mut pending = PendingState::new(Tables::default(), 1, Timestamp(0) + SECOND);
+        for number in 1..=3 {
+            let manager = Some(ManagerStatus { raft_id: number as u64, address: String::new() });
+            pending.put(Node { manager, ..new_node(node(number), Role::Manager, Availability::Active, Timestamp(0)) });
+        }
+        let mut swarm = Self {
+            pending,
+            random: Random::new([1; 4]),
+            planner: planner(1),
+            standing: Standing::Leader,
+            broken: Vec::new(),
+            attempts: Vec::new(),
+            is_storing: true,
+        };
+        swarm.add(spec("ops", ChannelKind::Slack));
+        swarm
+    }
+
+    fn apply(&mut self, request: AlertRequest) -> Result<ControlReply, ControlError> {
+        requests::apply(&mut self.pending, &mut self.random, request)
+    }
+
+    fn add(&mut self, spec: AlertChannelSpec) {
+        self.apply(AlertRequest::AddChannel(spec)).unwrap();
+    }
+
+    fn start(&mut self, problem: &Problem) -> ProblemId {
+        let id = self.random.id();
+        let meta = Meta { created_at: self.pending.now(), ..Meta::default() };
+        let problem = Problem { since: meta.created_at, ..problem.clone() };
+        self.pending.put(ProblemRecord { id, meta, problem, end: None, announced: Default::default() });
+        id
+    }
+
+    fn end(&mut self, id: ProblemId) {
+        let mut record = ProblemRecord::clone(self.pending.tables().problem_record(id).unwrap());
+        record.end = Some(ProblemEnd { at: self.pending.now(), is_removed: false });
+        skip_unheard(self.pending.tables(), &mut record, self.pending.now());
+        self.pending.put(record);
+    }
+
+    /// Plans only when a shell would, and returns the accepted messages as `CHANNEL +STARTED -ENDED(AFFECTED)`.
+    fn run(&mut self, seconds: u32) -> Vec<String> {
+        let end = self.pending.now() + SECOND * seconds;
+        let mut accepted = Vec::new();
+        loop {
+            let now = self.pending.now();
+            let due = self.planner.plan(self.pending.tables(), &self.standing, now);
+            let has_results = !due.messages.is_empty() || !due.reports.is_empty();
+            for message in due.messages {
+                let error = self.broken.iter().find(|(name, _)| *name == message.channel.spec.name);
+                if error.is_none() {
+                    accepted.push(summary(&message));
+                }
+                self.attempts.push((now, message.clone()));
+                self.planner.sent(message, error.map_or(Ok(()), |(_, error)| Err(error.clone())), now);
+            }
+            for report in due.reports {
+                if self.is_storing {
+                    self.apply(report.clone()).unwrap();
+                    self.planner.stored(&report);
+                }
+            }
+            if !has_results {
+                let wake = due.wake.filter(|wake| *wake <= end);
+                self.pending.set_now(wake.unwrap_or(end));
+                if wake.is_none() {
+                    accepted.sort();
+                    return accepted;
+                }
+            }
+        }
+    }
+
+    /// Returns the seconds between the attempts.
+    fn pauses(&self, name: &str) -> Vec<u64> {
+        let attempts: Vec<_> = self.attempts.iter().filter(|(_, it)| it.channel.spec.name == name).collect();
+        attempts.windows(2).map(|pair| pair[1].0.since(pair[0].0).as_secs()).collect()
+    }
+
+    fn user(&mut self, role: UserRole, scope: &str) -> Actor {
+        let id = self.random.id();
+        let name = format!("{role}@{scope}");
+        let rights = Rights::of(role, scope);
+        let meta = Meta::default();
+        self.pending.put(User { id, meta, name: name.clone(), rights, serial: 0, expires: None, oidc: None });
+        Actor { name, kind: ActorKind::User(UserKey { id, serial: 0 }) }
+    }
+
+    fn allows(&self, actor: &Actor, request: AlertRequest) -> bool {
+        let mut request = ControlRequest::Alert { request: Box::new(request) };
+        authorize(self.pending.tables(), Some(actor), &mut request).is_ok()
+    }
+}
+
+fn summary(message: &Message) -> String {
+    let mut text = message.channel.spec.name.clone();
+    for item in &message.items {
+        text += &format!(" {}{}", if item.end.is_some() { '-' } else { '+' }, item.problem.title);
+        if !item.affected.is_empty() {
+            text += &format!("({})", item.affected);
+        }
+    }
+    text
+}
+
+#[test]
+fn a_cause_is_one_message_for_those_who_get_it() {
+    let mut swarm = Swarm::new();
+    swarm.add(AlertChannelSpec { stacks: vec!["shop".to_owned()], ..spec("team", ChannelKind::Slack) });
+    let host = problem(Rule::NodeDown, "host", None);
+    let web = caused("web", "shop", &host);
+    let ids = [&host, &web, &caused("route", "shop", &web), &caused("db", "bank", &host)].map(|it| swarm.start(it));
+    assert_eq!(swarm.run(1), ["ops +host(db, route, web)", "team +web(route)"]);
+    swarm.planner = planner(2);
+    assert_eq!(swarm.run(600), [""; 0]);
+    swarm.end(ids[0]);
+    assert_eq!(swarm.run(10), ["ops -host(db, route, web)"]);
+    ids[1..].iter().for_each(|id| swarm.end(*id));
+    swarm.pending.remove(crate::ObjectKey::ProblemRecord(ids[0]));
+    assert_eq!(swarm.run(600), ["team -web(route)"]);
+    assert!(!swarm.pending.tables().problem_records().any(|it| is_due(swarm.pending.tables(), it, Timestamp(0))));
+}
+
+#[test]
+fn channels_filter_by_severity_and_releases_and_hear_no_history() {
+    let mut swarm = Swarm::new();
+    let past = swarm.start(&problem(Rule::CrashLoop, "past", None));
+    swarm.end(past);
+    let disk = swarm.start(&problem(Rule::DiskFull, "disk", None));
+    assert_eq!(swarm.run(5), ["ops +disk -past"]);
+    swarm.add(AlertChannelSpec { severity: Severity::Critical, ..spec("pager", ChannelKind::PagerDuty) });
+    swarm.add(AlertChannelSpec { releases: true, ..spec("new", ChannelKind::Slack) });
+    assert_eq!(swarm.run(5), ["new +disk"]);
+    swarm.pending.change(disk, |record| record.problem.severity = Severity::Critical);
+    assert_eq!(swarm.run(5), ["new +disk", "ops +disk", "pager +disk"]);
+    swarm.pending.change(disk, |record| record.problem.severity = Severity::Warning);
+    let release = swarm.start(&problem(Rule::Release, "v2", None));
+    swarm.end(release);
+    assert_eq!(swarm.run(5), ["new -v2"]);
+    swarm.end(disk);
+    assert_eq!(swarm.run(5), ["new -disk", "ops -disk", "pager -disk"]);
+}
+
+#[test]
+fn many_problems_are_one_capped_message_except_for_programs() {
+    let mut swarm = Swarm::new();
+    swarm.add(spec("hook", ChannelKind::Webhook));
+    (0..30).for_each(|number| _ = swarm.start(&problem(Rule::CrashLoop, &number.to_string(), None)));
+    swarm.start(&Problem { severity: Severity::Critical, ..problem(Rule::DiskFull, "disk", None) });
+    assert_eq!(swarm.run(60).len(), 31 + 1);
+    let (_, message) = swarm.attempts.iter().find(|(_, it)| it.channel.spec.name == "ops").unwrap();
+    assert!(message.subject().starts_with("Critical: disk (and 30 more)"));
+    assert!(message.text(4000, str::to_owned).contains("\nand 21 more"));
+}
+
+#[test]
+fn a_failing_receiver_gets_the_latest_state_once_and_delays_no_other() {
+    let mut swarm = Swarm::new();
+    swarm.add(spec("other", ChannelKind::Slack));
+    swarm.broken.push(("ops", SendError { message: "refused\n".to_owned(), retry_after: None }));
+    let id = swarm.start(&problem(Rule::CrashLoop, "web", None));
+    assert_eq!(swarm.run(1), ["other +web"]);
+    swarm.run(900);
+    assert_eq!(swarm.pauses("ops"), [2, 4, 8, 16, 32, 64, 128, 256, 300]);
+    swarm.planner = planner(2);
+    swarm.broken[0].1.retry_after = Some(SECOND * 77);
+    swarm.run(100);
+    assert_eq!(swarm.pauses("ops").last(), Some(&77));
+    let mut ids: Vec<_> = swarm.attempts.iter().map(|(_, message)| &message.id).collect();
+    ids.sort();
+    ids.dedup();
+    assert_eq!(ids.len(), 2, "one for each channel");
+    let failure = |swarm: &Swarm| find_channel(swarm.pending.tables(), "ops").unwrap().failure.clone();
+    let since = Timestamp(0) + SECOND * 2;
+    assert_eq!(failure(&swarm), Some(DeliveryFailure { since, message: "refused ".to_owned() }));
+    swarm.end(id);
+    swarm.broken.clear();
+    assert_eq!(swarm.run(600), ["ops -web", "other -web"]);
+    assert_eq!(failure(&swarm), None);
+}
+
+#[test]
+fn a_result_that_cannot_be_stored_repeats_no_message() {
+    let mut swarm = Swarm::new();
+    swarm.is_storing = false;
+    swarm.start(&problem(Rule::CrashLoop, "web", None));
+    assert_eq!(swarm.run(600), ["ops +web"]);
+    swarm.is_storing = true;
+    swarm.standing = Standing::Follower;
+    swarm.run(10);
+    swarm.planner = planner(2);
+    swarm.standing = Standing::Leader;
+    assert_eq!(swarm.run(600), [""; 0]);
+}
+
+#[test]
+fn a_silence_holds_back_only_starts_and_only_until_it_expires() {
+    let mut swarm = Swarm::new();
+    let before = swarm.start(&problem(Rule::CrashLoop, "before", Some("shop")));
+    swarm.run(5);
+    swarm.apply(silence(in_stack("shop"), 100)).unwrap();
+    let brief = swarm.start(&problem(Rule::CrashLoop, "brief", Some("shop")));
+    swarm.start(&problem(Rule::CrashLoop, "lasting", Some("shop")));
+    swarm.start(&problem(Rule::CrashLoop, "other", Some("bank")));
+    swarm.end(before);
+    swarm.end(brief);
+    assert_eq!(swarm.run(99), ["ops +other -before"]);
+    assert_eq!(swarm.run(600), ["ops +lasting"]);
+    swarm.apply(silence(in_stack("bank"), 100)).unwrap();
+    assert_eq!(swarm.pending.tables().silences().count(), 1);
+}
+
+#[test]
+fn a_silence_of_a_node_covers_what_it_causes() {
+    let mut swarm = Swarm::new();
+    swarm.add(AlertChannelSpec { stacks: vec!["shop".to_owned()], ..spec("team", ChannelKind::Slack) });
+    swarm.apply(silence(SilenceScope { node: node(2).to_string(), ..SilenceScope::default() }, 100)).unwrap();
+    let host = problem(Rule::NodeDown, &node(2).to_string(), None);
+    let db = caused("db", "bank", &host);
+    for problem in [&host, &db, &caused("web", "shop", &db), &problem(Rule::CrashLoop, "own", Some("shop"))] {
+        swarm.start(problem);
+    }
+    assert_eq!(swarm.run(99), ["ops +own", "team +own"]);
+}
+
+#[test]
+fn only_a_leader_sends_the_heartbeat_and_no_restored_copy_does() {
+    let mut swarm = Swarm::new();
+    swarm.add(spec("beat", ChannelKind::Heartbeat));
+    swarm.run(150);
+    assert_eq!(swarm.pauses("beat"), [60, 60]);
+    for standing in [Standing::Follower, leaderless(&[0])] {
+        swarm.standing = standing;
+        assert_eq!(swarm.run(600), [""; 0]);
+    }
+    swarm.standing = Standing::Leader;
+    requests::stop_heartbeats(&mut swarm.pending);
+    assert_eq!(swarm.run(600), [""; 0]);
+    assert!(find_channel(swarm.pending.tables(), "beat").unwrap().failure.is_some());
+}
+
+#[test]
+fn an_outage_is_announced_by_one_of_those_that_hear_each_other_and_ends_once() {
+    let mut swarm = Swarm::new();
+    swarm.planner = planner(2);
+    swarm.standing = leaderless(&[1]);
+    assert_eq!(swarm.run(600), [""; 0]);
+    swarm.standing = Standing::Follower;
+    swarm.run(1);
+    swarm.standing = leaderless(&[3]);
+    assert_eq!(swarm.run(60), [""; 0]);
+    assert_eq!(swarm.run(600), ["ops +quorum"]);
+    let second = std::mem::replace(&mut swarm.planner, planner(1));
+    swarm.standing = leaderless(&[]);
+    assert_eq!(swarm.run(60), ["ops +quorum"]);
+    swarm.standing = Standing::Leader;
+    assert_eq!(swarm.run(10), ["ops -quorum"]);
+    swarm.planner = planner(2);
+    swarm.planner.succeed(second);
+    assert_eq!(swarm.run(600), [""; 0]);
+    assert_eq!(swarm.pending.tables().problem_records().count(), 1);
+}
+
+#[test]
+fn an_outage_that_reached_nobody_is_sent_as_ended_unless_the_swarm_had_a_leader() {
+    for (had_leader, expected) in [(false, "ops -quorum"), (true, "ops +host")] {
+        let mut swarm = Swarm::new();
+        swarm.broken.push(("ops", SendError::default()));
+        swarm.standing = leaderless(&[]);
+        swarm.run(100);
+        if had_leader {
+            swarm.start(&problem(Rule::NodeDown, "host", None));
+        }
+        swarm.broken.clear();
+        swarm.standing = Standing::Leader;
+        assert_eq!(swarm.run(600), [expected]);
+    }
+}
+
+#[test]
+fn a_node_that_is_no_manager_announces_no_outage() {
+    let mut swarm = Swarm::new();
+    swarm.pending.change(node(1), |node| node.manager = None);
+    swarm.standing = leaderless(&[]);
+    assert_eq!(swarm.run(600), [""; 0]);
+}
+
+#[test]
+fn invalid_requests_are_refused_and_no_reply_has_a_secret() {
+    let mut swarm = Swarm::new();
+    let add = AlertRequest::AddChannel;
+    let scope = SilenceScope::default;
+    for request in [
+        add(spec("ops", ChannelKind::Slack)),
+        add(spec("a\nb", ChannelKind::Slack)),
+        add(spec("https://example.com/hidden", ChannelKind::Slack)),
+        add(AlertChannelSpec { stacks: vec![String::new()], ..spec("a", ChannelKind::Slack) }),
+        add(AlertChannelSpec { ca_pem: "a".repeat(70_000), ..spec("a", ChannelKind::Slack) }),
+        add(AlertChannelSpec { releases: true, ..spec("a", ChannelKind::Heartbeat) }),
+        add(AlertChannelSpec { releases: true, ..spec("a", ChannelKind::PagerDuty) }),
+        AlertRequest::RemoveChannel { name: "none".to_owned() },
+        AlertRequest::RemoveSilence { reference: String::new() },
+        AlertRequest::AddSilence { scope: scope(), duration: SECOND, comment: "\x1b[2J".to_owned() },
+        silence(scope(), 0),
+        silence(scope(), 31 * 86_400),
+        silence(SilenceScope { problem: "node-down".to_owned(), ..scope() }, 1),
+        silence(SilenceScope { node: "none".to_owned(), ..scope() }, 1),
+        silence(SilenceScope { service: "none".to_owned(), ..scope() }, 1),
+    ] {
+        let error = swarm.apply(request).unwrap_err();
+        assert!(!error.message.contains("hidden"), "{error}");
+    }
+    let added = swarm.apply(add(spec("a", ChannelKind::Slack))).unwrap();
+    let removed = swarm.apply(AlertRequest::RemoveChannel { name: "a".to_owned() }).unwrap();
+    for reply in [added, removed, requests::list(swarm.pending.tables(), Timestamp(0))] {
+        let ControlReply::Alerts { channels, .. } = reply else { panic!("unexpected reply") };
+        assert_eq!(channels[0].spec.url.0.clone() + &channels[0].spec.secret.0, "");
+    }
+    assert_eq!((0..200).filter(|_| swarm.apply(silence(in_stack("shop"), 1)).is_ok()).count(), 100);
+    swarm.apply(silence(in_stack("bank"), 1)).unwrap();
+    let added = (0..60).filter(|number| swarm.apply(add(spec(&number.to_string(), ChannelKind::Slack))).is_ok());
+    assert_eq!(added.count(), 49);
+}
+
+#[test]
+fn users_silence_and_see_only_their_stacks_and_no_client_reports() {
+    let mut swarm = Swarm::new();
+    let viewer = swarm.user(UserRole::Viewer, "shop");
+    let operator = swarm.user(UserRole::Operator, "shop");
+    let deployer = swarm.user(UserRole::Deployer, WHOLE_SWARM);
+    let admin = swarm.user(UserRole::Admin, WHOLE_SWARM);
+    let host = Actor { name: "root".to_owned(), kind: ActorKind::Host };
+    let [shop, bank] = ["shop", "bank"].map(|stack| {
+        swarm.start(&problem(Rule::CrashLoop, stack, Some(stack)));
+        swarm.apply(silence(in_stack(stack), 100)).unwrap();
+        let id = swarm.pending.tables().silences().find(|it| it.scope.stack == stack).unwrap().id;
+        AlertRequest::RemoveSilence { reference: id.to_string() }
+    });
+    let of = |key: &str| silence(SilenceScope { problem: key.to_owned(), ..SilenceScope::default() }, 1);
+    let channel = AlertChannelId::from_random(1);
+    let outage = problem(Rule::NoLeader, "quorum", None);
+    for (request, allowed) in [
+        (silence(in_stack("shop"), 1), 4),
+        (of("crash_loop:shop"), 4),
+        (shop, 4),
+        (silence(in_stack("bank"), 1), 3),
+        (of("crash_loop:bank"), 3),
+        (of("crash_loop"), 3),
+        (bank, 3),
+        (AlertRequest::AddChannel(spec("a", ChannelKind::Slack)), 2),
+        (AlertRequest::RemoveChannel { name: "ops".to_owned() }, 2),
+        (AlertRequest::Delivered { channel, records: Vec::new() }, 0),
+        (AlertRequest::DeliveryFailed { channel, message: String::new() }, 0),
+        (AlertRequest::RecordOutage { id: ProblemId::from_random(1), problem: outage, channels: Vec::new() }, 0),
+    ] {
+        for (rank, actor) in [&host, &admin, &deployer, &operator, &viewer].into_iter().enumerate() {
+            assert_eq!(swarm.allows(actor, request.clone()), rank < allowed, "{} {request:?}", actor.name);
+        }
+    }
+    let tables = swarm.pending.tables();
+    let rights = authorize(tables, Some(&viewer), &mut ControlRequest::ListAlerts).unwrap();
+    let ControlReply::Alerts { channels, silences } = filter(tables, rights, requests::list(tables, Timestamp(0)))
+    else {
+        panic!("unexpected reply")
+    };
+    assert_eq!(channels, []);
+    assert_eq!(silences.iter().map(|it| &it.scope.stack).collect::<Vec<_>>(), ["shop"]);
+}
