@@ -357,8 +357,16 @@ impl SubscriptionState {
         self.has_ended() && (now >= self.last_activity + LOG_SETTLE || (is_complete && is_one))
     }
 
-    /// Returns whether the target can write no more lines.
+    /// Returns whether the target can write no more lines, and no node is still searching the old ones.
     fn has_ended(&self) -> bool {
+        let is_searching = |(node, source): (&NodeId, &LogSource)| {
+            source.phase == Phase::Publishing
+                && !source.is_caught_up
+                && self.nodes.get(node).is_some_and(|node| node.has_archive)
+        };
+        if self.merge.is_some() && self.sources.iter().any(is_searching) {
+            return false;
+        }
         match self.target {
             LogTarget::Service(_) => self.target_removed && self.tasks.is_empty(),
             LogTarget::Task(_) => self.target_removed || self.tasks.values().all(|state| state.is_terminal()),

@@ -218,3 +218,21 @@ fn following_a_task_ends_with_its_publication() {
     state.update_task(&task(1, 1, TaskState::Failed), now);
     assert_eq!(state.step(now), [SubscriptionAction::End]);
 }
+
+#[test]
+fn following_a_finished_task_waits_for_a_silent_search() {
+    let now = Instant::now();
+    let options = LogOptions { follow: true, ordered: true, ..LogOptions::default() };
+    let mut state = SubscriptionState::new(LogTarget::Task(TaskId::from_random(1)), &options, Timestamp(0), now);
+    let mut host = node(1, NodeState::Ready);
+    host.description.format_version = FormatVersion::V14;
+    state.update_node(&host, now);
+    state.update_task(&task(1, 1, TaskState::Failed), now);
+    assert_eq!(state.step(now), [request(1)]);
+    assert!(state.begin_publication(id(1)));
+    let later = now + LOG_SETTLE * 600;
+    assert_eq!(state.step(later), []);
+    assert!(state.next_wake(later) > later);
+    state.record_caught_up(id(1));
+    assert_eq!(state.step(later), [SubscriptionAction::End]);
+}
