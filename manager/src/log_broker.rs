@@ -45,7 +45,6 @@ pub struct LogLine {
     pub service: ServiceId,
     pub task: TaskId,
     pub time: Timestamp,
-    /// Warnings about missing output use standard error.
     pub stream: LogStream,
     /// The labels and environment variables that the log options select.
     pub details: SortedMap<String, String>,
@@ -58,6 +57,8 @@ pub struct LogLine {
 pub enum LogStream {
     Stdout,
     Stderr,
+    /// The manager's warning about missing output.
+    Warning,
 }
 
 /// Returns the wall clock time.

@@ -96,7 +96,7 @@ fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<(Vec<LogLi
             service,
             task: task(&gap.task_id)?,
             time: crate::log_broker::now(),
-            stream: LogStream::Stderr,
+            stream: LogStream::Warning,
             details: Default::default(),
             text: format!("warning: logs of this task are missing: {}\n", gap.reason).into(),
         });

@@ -140,7 +140,7 @@ impl SubscriptionTask {
             service: self.service,
             task,
             time: now(),
-            stream: LogStream::Stderr,
+            stream: LogStream::Warning,
             details: Default::default(),
             text: text.into(),
         }

@@ -31,3 +31,6 @@ pub use server::{
     ListenAccess, ListenAddress, ListenError, Listener, PeerServer, ServerTls, TlsError, TlsFiles, endpoint_table,
     get_from_node, remove_volume_from_node, serve, serve_with_idle_timeout,
 };
+
+/// Set on logs to which the parameter `grep` was applied. A daemon before format version 14 ignores the parameter.
+pub const GREP_HEADER: &str = "x-shoal-grep";

@@ -19,7 +19,7 @@ use shoal_volume::VolumeError;
 use shoal_worker::WorkerHandle;
 
 use super::images::{bytes, image_error};
-use super::logs::nanoseconds;
+use super::logs::{log_pattern, nanoseconds};
 use super::networks::network_error;
 use crate::convert;
 use crate::settings::Settings;
@@ -49,6 +49,7 @@ impl ContainerBackend for Containers {
             since: query.since.map(nanoseconds),
             until: query.until.map(nanoseconds),
             tail: query.tail,
+            grep: log_pattern(query.grep.as_deref())?,
         };
         let (tty, records) = self.worker.containers().logs(id, log_query).await.map_err(container_error)?;
         let records = records.map(|record| record.map(log_record).map_err(container_error)).boxed();

@@ -3,8 +3,13 @@
 use futures_util::stream::{self, unfold};
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_api::{ApiError, Caller, ErrorKind, LogFeed, LogRecord, LogsQuery, OutputStream};
+use shoal_collections::SortedSet;
+use shoal_engine::LogPattern;
 use shoal_manager::{LogLine, LogStream, Tables};
-use shoal_proto::model::{Id, Labels, LogOptions, LogTarget, STACK_LABEL, ServiceId, ServiceView, TaskSpec, Timestamp};
+use shoal_proto::model::{
+    Id, Labels, LogOptions, LogTarget, NodeId, STACK_LABEL, ServiceId, ServiceView, TaskSpec, Timestamp,
+};
+use shoal_spawn::spawn_blocking;
 use shoal_syntax::access::{Right, Rights};
 
 use super::control::ControlClient;
@@ -66,12 +71,19 @@ async fn logs_of_removed(
         return Err(error);
     }
     let options = LogOptions { follow: false, ..options };
-    let mut feed = collect_logs(control, target, ServiceId::from_random(0), &TaskSpec::default(), options).await?;
+    let spec = TaskSpec::default();
+    let collect = |options| collect_logs(control, target, ServiceId::from_random(0), &spec, options);
+    // Any line shows that the target existed, even if none matches.
+    let tail = if options.grep.is_some() { None } else { options.tail };
+    let mut feed = collect(LogOptions { grep: None, tail, ..options.clone() }).await?;
     // Warnings about nodes may come first.
     let mut first = Vec::new();
     while let Some(record) = feed.records.try_next().await? {
         let is_of_task = record.details.contains_key(convert::TASK_NAME_LABEL);
         first.push(Ok(record));
+        if is_of_task && options.grep.is_some() {
+            return collect(options).await;
+        }
         if is_of_task {
             return Ok(LogFeed { tty: false, records: stream::iter(first).chain(feed.records).boxed() });
         }
@@ -95,8 +107,19 @@ async fn collect_logs(
     let caller = Caller::current();
     let is_limited = options.archive.is_some() && !caller.rights.has(Right::Logs, None);
     let tables = if is_limited { Some(control.tables().await?) } else { None };
+    let has_tail = options.tail.is_some_and(|lines| lines > 0);
+    let pattern = log_pattern(options.grep.as_deref())?;
+    let filter = pattern.map(|pattern| Filter { pattern, has_tail, warned: SortedSet::new() });
     let lines = control.logs(target, service, options).await?;
-    let batches = unfold(lines, |mut lines| async move { lines.recv().await.map(|set| (set, lines)) });
+    let batches = unfold((lines, filter), |(mut lines, filter)| async move {
+        match (lines.recv().await?, filter) {
+            (Ok(set), Some(mut filter)) => {
+                let (set, filter) = spawn_blocking(move || (filter.apply(set), filter)).await.ok()?;
+                Some((Ok(set), (lines, Some(filter))))
+            }
+            (set, filter) => Some((set, (lines, filter))),
+        }
+    });
     let records = batches
         .map_ok(move |mut set| {
             if let Some(tables) = &tables {
@@ -108,6 +131,36 @@ async fn collect_logs(
         .try_flatten()
         .boxed();
     Ok(LogFeed { tty: spec.container.tty, records })
+}
+
+pub(super) fn log_pattern(grep: Option<&str>) -> Result<Option<LogPattern>, ApiError> {
+    grep.map(LogPattern::new).transpose().map_err(|error| ApiError::invalid_parameter(error.to_string()))
+}
+
+/// Applies the pattern for the nodes before format version 14, which send all lines.
+struct Filter {
+    pattern: LogPattern,
+    /// Such a node then sends only its last lines, so earlier matches are missing.
+    has_tail: bool,
+    warned: SortedSet<NodeId>,
+}
+
+impl Filter {
+    fn apply(&mut self, lines: Vec<LogLine>) -> Vec<LogLine> {
+        let mut kept = Vec::new();
+        for line in lines {
+            if line.stream == LogStream::Warning || self.pattern.matches(&line.text) {
+                kept.push(line);
+            } else if self.has_tail && self.warned.insert(line.node) {
+                let text = format!(
+                    "warning: node {} runs an older release, so only its last lines were searched: upgrade it, or omit --tail\n",
+                    line.node
+                );
+                kept.push(LogLine { stream: LogStream::Warning, text: text.into(), ..line });
+            }
+        }
+        kept
+    }
 }
 
 /// The nodes search their archives by a service's name, which several stacks may have had in turn.
@@ -143,10 +196,11 @@ fn log_options(query: &LogsQuery, service: &str) -> LogOptions {
         since: query.since.map(nanoseconds),
         until: query.until.map(nanoseconds),
         tail: query.tail,
-        // Without the merge, a node would open all logs of its archive at once.
-        ordered: query.ordered || query.archived,
+        // Without the merge, a node would open all logs of its archive at once, and the manager could not tell a
+        // long search from the end of the logs.
+        ordered: query.ordered || query.archived || query.grep.is_some(),
         archive: query.archived.then(|| service.to_owned()),
-        grep: None,
+        grep: query.grep.clone(),
     }
 }
 
@@ -169,10 +223,40 @@ fn record(line: LogLine) -> LogRecord {
     LogRecord {
         stream: match line.stream {
             LogStream::Stdout => OutputStream::Stdout,
-            LogStream::Stderr => OutputStream::Stderr,
+            LogStream::Stderr | LogStream::Warning => OutputStream::Stderr,
         },
         time: convert::timestamp(line.time),
         details,
         line: line.text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::TaskId;
+
+    use super::*;
+
+    #[test]
+    fn the_lines_of_an_older_node_are_filtered_and_warnings_are_kept() {
+        let line = |stream, text: &'static str| LogLine {
+            node: NodeId::from_random(1),
+            service: ServiceId::from_random(1),
+            task: TaskId::from_random(1),
+            time: Timestamp(0),
+            stream,
+            details: Default::default(),
+            text: text.into(),
+        };
+        let matching = line(LogStream::Stderr, "error\n");
+        let other = line(LogStream::Stdout, "ok\n");
+        let warning = line(LogStream::Warning, "a node is down\n");
+        let lines = vec![matching.clone(), other.clone(), warning.clone(), other];
+        let mut filter = Filter { pattern: LogPattern::new("err").unwrap(), has_tail: false, warned: SortedSet::new() };
+        assert_eq!(filter.apply(lines.clone()), [matching, warning]);
+
+        filter.has_tail = true;
+        let streams: Vec<_> = filter.apply(lines).iter().map(|line| line.stream).collect();
+        assert_eq!(streams, [LogStream::Stderr, LogStream::Warning, LogStream::Warning], "one warning for each node");
     }
 }

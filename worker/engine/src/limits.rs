@@ -69,6 +69,13 @@ pub(crate) const LOG_JOINED_BYTES_MAX: usize = 1 << 20;
 /// How much output of the other stream `tail` passes over in search of the earlier parts of a line. Without a bound, a
 /// rarely used stream would make it read the whole log.
 pub(crate) const LOG_TAIL_LOOKBACK_BYTES: usize = 256 << 10;
+/// The size of a pattern that lines are searched for, as text and compiled. The time per byte of a log grows with it.
+pub(crate) const LOG_PATTERN_BYTES_MAX: usize = 500;
+pub(crate) const LOG_PATTERN_COMPILED_BYTES_MAX: usize = 32 << 10;
+/// The lines that are matched at a time. A search that is cancelled stops after them.
+pub(crate) const LOG_MATCH_LINES: usize = 512;
+/// A search for the last matches first tries this many lines for each, and only then the whole log.
+pub(crate) const LOG_LINES_PER_MATCH: u64 = 100;
 /// The largest datagram for a log collector: the payload limit of UDP over IPv4.
 pub(crate) const LOG_DATAGRAM_BYTES: usize = 65_507;
 /// How often a log is polled if no inotify instance is available. The default limit is 128 per user.

@@ -78,6 +78,8 @@ pub struct LogsQuery {
     pub ordered: bool,
     /// Include removed tasks. Docker's client fails at a line whose task it cannot inspect.
     pub archived: bool,
+    /// Return only the lines that match this regular expression, which the backend validates.
+    pub grep: Option<String>,
 }
 
 /// The streams to include. At least one is set.

@@ -18,7 +18,7 @@ use super::stdcopy::{FrameStream, Framed, MULTIPLEXED, RAW, frame, notice};
 use super::version::ApiVersion;
 use crate::limits::LOG_BATCH_LINES_MAX;
 use crate::types::{StringMap, Timestamp};
-use crate::{ApiError, LogFeed, LogRecord, LogStreams, LogsQuery};
+use crate::{ApiError, GREP_HEADER, LogFeed, LogRecord, LogStreams, LogsQuery};
 
 /// How lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub(super) struct LineFormat {
     details: bool,
     /// Lines that are ready share an HTTP chunk. This is on request, because some clients take each chunk for a line.
     batched: bool,
+    /// The response confirms the parameter `grep`.
+    is_filtered: bool,
 }
 
 /// Parses the parameters that the container, task and service log endpoints share.
@@ -37,10 +39,12 @@ pub(super) fn parse_params(params: &Params) -> Result<(LogsQuery, LineFormat), A
             "Bad parameters: you must choose at least one stream (stdout=1, stderr=1)",
         ));
     }
+    let grep = params.all("grep").into_iter().next();
     let line_format = LineFormat {
         timestamps: params.flag("timestamps"),
         details: params.flag("details"),
         batched: params.flag("batched"),
+        is_filtered: grep.is_some(),
     };
     let query = LogsQuery {
         follow: params.flag("follow"),
@@ -51,6 +55,7 @@ pub(super) fn parse_params(params: &Params) -> Result<(LogsQuery, LineFormat), A
         details: line_format.details,
         ordered: params.flag("ordered"),
         archived: params.flag("archived"),
+        grep,
     };
     Ok((query, line_format))
 }
@@ -69,7 +74,9 @@ pub(super) fn stream(
     });
     let chunks = if line_format.batched { batches(chunks).boxed() } else { chunks.boxed() };
     let content_type = if tty || version.before(42) { RAW } else { MULTIPLEXED };
-    ([(header::CONTENT_TYPE, content_type)], Extension(Framed(!tty)), body(chunks, !tty, shutdown)).into_response()
+    let confirmation = line_format.is_filtered.then_some([(GREP_HEADER, "1")]);
+    ([(header::CONTENT_TYPE, content_type)], confirmation, Extension(Framed(!tty)), body(chunks, !tty, shutdown))
+        .into_response()
 }
 
 /// Joins the chunks that are ready, without waiting for more.
@@ -168,7 +175,7 @@ mod tests {
             details: StringMap::from([("b".into(), "x y".into()), ("a.b".into(), "1,2=3".into())]),
             line: Bytes::from_static(b"hello\n"),
         };
-        let line_format = |timestamps, details| LineFormat { timestamps, details, batched: false };
+        let line_format = |timestamps, details| LineFormat { timestamps, details, batched: false, is_filtered: false };
         assert_eq!(line(&record, line_format(false, false)), "hello\n");
         assert_eq!(line(&record, line_format(true, false)), "1970-01-01T00:00:01.500000000Z hello\n");
         assert_eq!(line(&record, line_format(false, true)), "a.b=1%2C2%3D3,b=x+y hello\n");

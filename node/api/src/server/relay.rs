@@ -112,7 +112,11 @@ impl Relay {
         let response = node_client::send(&*self.node, request).await?;
         let (status, action) = (response.status(), self.action);
         let mut headers = HeaderMap::new();
-        copy_headers(response.headers(), &mut headers, &["content-type", PathStat::HEADER, ErrorCode::HEADER]);
+        copy_headers(
+            response.headers(),
+            &mut headers,
+            &["content-type", PathStat::HEADER, ErrorCode::HEADER, crate::GREP_HEADER],
+        );
         let is_framed = response.headers().contains_key(FRAMED_HEADER);
         let respond = |body: Body| {
             let mut response = Response::new(body);

@@ -8,7 +8,7 @@ use super::line::Entry;
 use crate::limits::{LOG_JOINED_BYTES_MAX, LOG_TAIL_LOOKBACK_BYTES};
 
 /// Joins entries, oldest first. A line has the time of its last entry, so the lines' times are in order.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Joiner {
     /// For each stream, the latest entry of an unfinished line and the line's text so far.
     unfinished: [Option<(LogRecord, Vec<u8>)>; 2],

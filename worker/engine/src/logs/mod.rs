@@ -8,12 +8,14 @@ mod files;
 mod join;
 mod line;
 mod message;
+mod pattern;
 mod plugin;
 mod reader;
 mod shipper;
 
 pub use files::{log_size, numbered as rotated_log_path};
 pub use line::{LogRecord, OutputStream};
+pub use pattern::{LogPattern, LogPatternError};
 pub(crate) use reader::read_log;
 pub use reader::{LogQuery, read_log_file};
 pub(crate) use shipper::Shippers;

@@ -1,24 +1,26 @@
 //! Streams the lines of a log that match a query.
 
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, SeekFrom};
 use std::path::PathBuf;
 
-use futures_util::stream::{BoxStream, StreamExt, unfold};
+use futures_util::TryFutureExt;
+use futures_util::stream::{self, BoxStream, StreamExt, unfold};
 use shoal_proto::model::Timestamp;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::watch;
 
 use super::files::{Changes, LogFile, open_all, opened_after, seek_to_tail};
 use super::join::Joiner;
 use super::line::Entry;
+use super::pattern::{Lines, LogPattern};
 use super::{LogRecord, OutputStream};
 use crate::containers::Containers;
-use crate::limits::{LOG_CHUNK_BYTES, LOG_LINE_BYTES_MAX};
+use crate::limits::{LOG_CHUNK_BYTES, LOG_LINE_BYTES_MAX, LOG_LINES_PER_MATCH};
 use crate::{ContainerError, RunState};
 
 /// Selects log lines.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct LogQuery {
     /// Keep streaming new lines until the container exits.
     pub follow: bool,
@@ -30,6 +32,8 @@ pub struct LogQuery {
     pub until: Option<Timestamp>,
     /// Only the last this many lines; `None` for all.
     pub tail: Option<u64>,
+    /// Only the lines that match. `tail` then counts the lines that the whole query selects.
+    pub grep: Option<LogPattern>,
 }
 
 pub(crate) async fn read_log(
@@ -41,9 +45,7 @@ pub(crate) async fn read_log(
     let path = view.record.log.path.clone().ok_or(ContainerError::NoLog)?;
     let state = containers.watch(&view.record.id);
     let state = state.map_err(|_| ContainerError::NotFound(name.to_owned()))?;
-    let reader = LogReader::open(path.clone(), query, state).await;
-    let reader = reader.map_err(|error| ContainerError::file("read", &path, error))?;
-    Ok((view.record.tty, reader.stream()))
+    Ok((view.record.tty, open_lines(path, query, state).await?))
 }
 
 /// Reads a log that no container writes to any more. A missing one is empty.
@@ -51,9 +53,45 @@ pub async fn read_log_file(
     path: PathBuf,
     query: LogQuery,
 ) -> Result<BoxStream<'static, Result<LogRecord, ContainerError>>, ContainerError> {
-    let reader =
-        LogReader::open(path.clone(), LogQuery { follow: false, ..query }, watch::channel(RunState::Lost).1).await;
-    reader.map(LogReader::stream).map_err(|error| ContainerError::file("read", &path, error))
+    open_lines(path, LogQuery { follow: false, ..query }, watch::channel(RunState::Lost).1).await
+}
+
+/// Returns at once. A search runs while the stream is polled.
+async fn open_lines(
+    path: PathBuf,
+    mut query: LogQuery,
+    state: watch::Receiver<RunState>,
+) -> Result<Lines, ContainerError> {
+    let pattern = query.grep.take();
+    let tail = query.tail;
+    if pattern.is_some() {
+        query.tail = tail.map(|lines| lines.saturating_mul(LOG_LINES_PER_MATCH));
+    }
+    let reader = LogReader::open(path.clone(), query, state).await;
+    let failed = move |error| ContainerError::file("read", &path, error);
+    let reader = reader.map_err(&failed)?;
+    Ok(match (pattern, tail) {
+        (None, _) => reader.stream(),
+        (Some(pattern), None) => pattern.filter(reader.stream()),
+        (Some(pattern), Some(lines)) => {
+            last_matches(reader, pattern, lines).map_err(failed).try_flatten_stream().boxed()
+        }
+    })
+}
+
+/// Counts the matches and then skips the surplus, so that none is held in memory. Starts again at the beginning of the
+/// log if too few follow the reader's position.
+async fn last_matches(mut reader: LogReader, pattern: LogPattern, lines: u64) -> io::Result<Lines> {
+    let lines = usize::try_from(lines).unwrap_or(usize::MAX);
+    let mut found = reader.count(&pattern).await?;
+    if found < lines {
+        reader = LogReader::open(reader.path, LogQuery { tail: None, ..reader.query }, reader.state).await?;
+        found = reader.count(&pattern).await?;
+    }
+    if found == 0 && !reader.query.follow {
+        return Ok(stream::empty().boxed());
+    }
+    Ok(pattern.filter(reader.stream()).skip(found.saturating_sub(lines)).boxed())
 }
 
 /// Reads a log, line by line.
@@ -86,20 +124,46 @@ impl LogReader {
             Some(lines) => Joiner::skipping(seek_to_tail(&mut files, lines).await?),
             None => Joiner::default(),
         };
-        let (files, buffer) = (files.into(), Vec::new());
-        Ok(Self {
+        Ok(Self { changes, ..Self::new(path, query, state, files, joiner) })
+    }
+
+    fn new(
+        path: PathBuf,
+        query: LogQuery,
+        state: watch::Receiver<RunState>,
+        files: Vec<LogFile>,
+        joiner: Joiner,
+    ) -> Self {
+        Self {
             path,
             query,
             state,
-            changes,
-            files,
-            buffer,
+            changes: None,
+            files: files.into(),
+            buffer: Vec::new(),
             taken: 0,
             joiner,
             at_end: false,
             has_gap: false,
             failed: false,
-        })
+        }
+    }
+
+    /// Counts the matches and errors in the files that are open, which a rotation cannot change. Call it before reading.
+    async fn count(&mut self, pattern: &LogPattern) -> io::Result<usize> {
+        let mut positions = Vec::new();
+        let mut files = Vec::new();
+        for LogFile { file, inode } in &mut self.files {
+            positions.push(file.stream_position().await?);
+            files.push(LogFile { file: file.try_clone().await?, inode: *inode });
+        }
+        let query = LogQuery { follow: false, ..self.query.clone() };
+        let copy = Self::new(self.path.clone(), query, self.state.clone(), files, self.joiner.clone());
+        let count = pattern.filter(copy.stream()).count().await;
+        for (LogFile { file, .. }, position) in self.files.iter_mut().zip(positions) {
+            file.seek(SeekFrom::Start(position)).await?;
+        }
+        Ok(count)
     }
 
     /// The stream ends after a read error, and continues after the error for a gap.
@@ -279,7 +343,7 @@ mod tests {
         }
 
         async fn open(&self, query: LogQuery) -> BoxStream<'static, Result<LogRecord, ContainerError>> {
-            LogReader::open(self.path(), query, self.state.subscribe()).await.unwrap().stream()
+            open_lines(self.path(), query, self.state.subscribe()).await.unwrap()
         }
 
         async fn read(&self, query: LogQuery) -> Vec<i64> {
@@ -320,6 +384,38 @@ mod tests {
         let second = |n: i64| Some(Timestamp(n * 1_000_000_000));
         let query = LogQuery { since: second(3), until: second(8), stderr: false, ..both() };
         assert_eq!(log.read(query).await, [4, 6, 8]);
+    }
+
+    fn grep(pattern: &str) -> LogQuery {
+        LogQuery { grep: Some(LogPattern::new(pattern).unwrap()), ..both() }
+    }
+
+    #[tokio::test]
+    async fn the_tail_of_a_search_is_the_last_lines_that_the_query_selects() {
+        let mut log = Log::new();
+        log.write(300);
+        log.rotate();
+        log.write(300);
+        let second = |n: i64| Some(Timestamp(n * 1_000_000_000));
+        let cases: [(LogQuery, &[i64]); 8] = [
+            (grep("^.99$"), &[199, 299, 399, 499, 599]),
+            (LogQuery { tail: Some(2), ..grep("7$") }, &[587, 597]),
+            (LogQuery { tail: Some(2), ..grep("^1.$") }, &[18, 19]),
+            (LogQuery { tail: Some(u64::MAX), ..grep("^.00$") }, &[100, 200, 300, 400, 500]),
+            (LogQuery { tail: Some(2), until: second(310), ..grep("7$") }, &[297, 307]),
+            (LogQuery { tail: Some(3), since: second(15), stderr: false, ..grep("^1.$") }, &[16, 18]),
+            (LogQuery { tail: Some(0), ..grep("7") }, &[]),
+            (LogQuery { tail: Some(5), ..grep("x") }, &[]),
+        ];
+        for (query, expected) in cases {
+            assert_eq!(log.read(query.clone()).await, expected, "{query:?}");
+        }
+        let mut stream = log.open(LogQuery { follow: true, tail: Some(1), ..grep("^(3|5|602)$") }).await;
+        assert_eq!(numbers(&mut stream, 1).await, [5]);
+        log.rotate();
+        log.write(5);
+        log.exit();
+        assert_eq!(numbers(&mut stream, usize::MAX).await, [602]);
     }
 
     #[tokio::test]
@@ -394,9 +490,11 @@ mod tests {
         append(&unmarked, false, 2);
         append("end\n", false, 3);
         assert_eq!(following.next().await.unwrap().unwrap().line, whole);
-        for query in
-            [LogQuery { tail: Some(1), ..both() }, LogQuery { since: Some(Timestamp(2_000_000_000)), ..both() }]
-        {
+        for query in [
+            LogQuery { tail: Some(1), ..both() },
+            LogQuery { since: Some(Timestamp(2_000_000_000)), ..both() },
+            LogQuery { tail: Some(1), ..grep("€x+end$") },
+        ] {
             let lines: Vec<_> = log.open(query).await.map(|record| record.unwrap().line).collect().await;
             assert_eq!(lines, [whole.as_bytes()]);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, SelectAll, StreamExt, empty, once};
 use shoal_collections::{SortedMap, SortedSet};
-use shoal_engine::{ContainerError, LogQuery, LogRecord, OutputStream};
+use shoal_engine::{ContainerError, LogPattern, LogQuery, LogRecord, OutputStream};
 use shoal_proto::grpc::{LogBatch, LogGap, LogLine};
 use shoal_proto::model::{LogOptions, LogRequest, LogTarget, TaskId, Timestamp};
 use tokio::sync::mpsc;
@@ -17,6 +17,7 @@ use crate::limits::LOG_BATCH_BYTES;
 pub(super) struct Batcher<'a> {
     source: Arc<dyn LogSource>,
     request: &'a LogRequest,
+    pattern: Option<LogPattern>,
     /// Tasks whose logs have been opened.
     opened: SortedSet<TaskId>,
     items: SelectAll<BoxStream<'static, Item>>,
@@ -30,7 +31,9 @@ type Item = (TaskId, Result<LogRecord, ContainerError>);
 
 impl<'a> Batcher<'a> {
     pub(super) fn new(source: Arc<dyn LogSource>, request: &'a LogRequest) -> Self {
-        Self { source, request, opened: SortedSet::new(), items: SelectAll::new() }
+        // The manager matches the lines again, so a pattern that only its version accepts is still applied.
+        let pattern = request.options.grep.as_deref().and_then(|pattern| LogPattern::new(pattern).ok());
+        Self { source, request, pattern, opened: SortedSet::new(), items: SelectAll::new() }
     }
 
     /// Sends all requested lines, followed by a batch marked `last`.
@@ -150,6 +153,7 @@ impl<'a> Batcher<'a> {
             since: options.since.max(from),
             until: options.until,
             tail: options.tail.filter(|_| first && from.is_none()),
+            grep: self.pattern.clone(),
         }
     }
 
