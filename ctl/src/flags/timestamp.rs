@@ -1,6 +1,7 @@
 //! Parses `--since` and `--until`: RFC 3339 (UTC if there is no zone, midnight if there is no time), a Unix timestamp,
-//! or a relative duration such as `10m`.
+//! or a relative duration such as `10m` or `7d`.
 
+use shoal_syntax::duration::parse_with_days;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime, PrimitiveDateTime};
@@ -10,7 +11,8 @@ use crate::error::FlagError;
 
 /// Converts a flag value to the Unix timestamp string that the API expects.
 pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime) -> Result<String, FlagError> {
-    if let Ok(age) = text.parse::<Nanoseconds>()
+    let with_days = || i64::try_from(parse_with_days(text).ok()?.as_nanos()).ok().map(Nanoseconds);
+    if let Some(age) = text.parse().ok().or_else(with_days)
         && text.ends_with(|letter: char| letter.is_ascii_alphabetic())
     {
         return Ok(api_time(now.unix_timestamp_nanos() - i128::from(age.0)));
@@ -56,6 +58,8 @@ mod tests {
         let now = OffsetDateTime::from_unix_timestamp(1000).unwrap();
         let read = |text| unix_timestamp("since", text, now).map_err(|error| error.to_string());
         assert_eq!(read("10m"), Ok("400.000000000".into()));
+        assert_eq!(read("7d"), read("168h"));
+        assert_eq!(read("0.01d"), Ok("136.000000000".into()));
         assert_eq!(read("1700000000"), Ok("1700000000".into()));
         assert_eq!(read("1970-01-01T00:01:00.5Z"), Ok("60.500000000".into()));
         assert_eq!(read("1970-01-02"), Ok("86400.000000000".into()));
