@@ -26,7 +26,9 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
     let now = OffsetDateTime::now_utc();
     let call = args.log.apply(client.get(format!("/containers/{}/logs", container.id), ACTION), now)?;
 
-    let mut body = call.response().await?.into_body();
+    let response = call.response().await?;
+    args.log.check(&response)?;
+    let mut body = response.into_body();
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         if container.config.tty {

@@ -71,6 +71,8 @@ pub(crate) enum FlagError {
     Time { flag: &'static str, value: String },
     #[error("tty service logs only supported with --raw")]
     TtyLogs,
+    #[error("this daemon cannot search logs")]
+    GrepUnsupported,
     #[error(
         "{0:?} is not a kind of object: use container, image, network, service, task, node, secret, config or plugin"
     )]
@@ -104,6 +106,9 @@ impl FlagError {
             Self::Scale(_) => "write SERVICE=REPLICAS".into(),
             Self::Time { .. } => {
                 "use 2006-01-02T15:04:05Z, a Unix timestamp, or a relative duration such as 10m".into()
+            }
+            Self::GrepUnsupported => {
+                "upgrade it to a release with format version 14 or later, or pipe the logs to grep".into()
             }
             Self::TtyLogs => "add --raw".into(),
             Self::ServiceWithoutImage => "add IMAGE at the end, as for `shoal service create`".into(),

@@ -1,6 +1,8 @@
 //! The flags shared by `logs` and `service logs`.
 
 use clap::Args;
+use hyper::Response;
+use shoal_api::GREP_HEADER;
 use time::OffsetDateTime;
 
 use super::timestamp::unix_timestamp;
@@ -15,6 +17,9 @@ pub(crate) struct LogFlags {
     /// Follow log output
     #[arg(short, long)]
     pub(crate) follow: bool,
+    /// Show only lines that match a regular expression ("(?i)" ignores case); --tail then counts matching lines
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) grep: Option<String>,
     /// Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)
     #[arg(long, value_name = "string")]
     pub(crate) since: Option<String>,
@@ -48,6 +53,16 @@ impl LogFlags {
         if let Some(until) = &self.until {
             call = call.query("until", unix_timestamp("until", until, now)?);
         }
-        Ok(call)
+        Ok(call.query_if("grep", self.grep.as_ref()))
     }
+
+    /// Fails if the daemon has ignored `--grep`.
+    pub(crate) fn check<B>(&self, response: &Response<B>) -> Result<(), FlagError> {
+        if self.grep.is_some() { require_grep(response) } else { Ok(()) }
+    }
+}
+
+/// Fails unless the daemon confirms that it applies the parameter `grep`.
+pub(crate) fn require_grep<B>(response: &Response<B>) -> Result<(), FlagError> {
+    if response.headers().contains_key(GREP_HEADER) { Ok(()) } else { Err(FlagError::GrepUnsupported) }
 }

@@ -64,8 +64,9 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
     args.log.details |= !args.raw;
     let call = args.log.apply(client.get(path, ACTION), OffsetDateTime::now_utc())?;
     let call = call.query("ordered", "1").query_if("archived", archived.then_some("1"));
-    let mut body =
-        call.response().await.map_err(|error| error.or_no_such("task or service", &args.target))?.into_body();
+    let response = call.response().await.map_err(|error| error.or_no_such("task or service", &args.target))?;
+    args.log.check(&response)?;
+    let mut body = response.into_body();
     let mut prefixer = LinePrefixer { client, args: &args, details: show_details, tasks: SortedMap::new() };
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {

@@ -149,6 +149,24 @@ fn logs_preserve_stdout_and_stderr() {
 }
 
 #[test]
+fn logs_are_refused_if_the_daemon_ignores_grep() {
+    let old = FakeDaemon::start(respond);
+    let new = FakeDaemon::start(|request| {
+        if request.target.contains("grep=time") {
+            FakeResponse::WithHeader("X-Shoal-Grep: 1".into(), frame(1, "timeout\n"))
+        } else {
+            respond(request)
+        }
+    });
+    for command in [&["logs", "--grep", "time", "c"][..], &["service", "logs", "--raw", "--grep", "time", "web"]] {
+        assert_eq!(text(&new.shoal(command).stdout), "timeout\n");
+        let output = old.shoal(command);
+        assert!(!output.status.success() && output.stdout.is_empty());
+        assert!(text(&output.stderr).contains("cannot search logs"), "{}", text(&output.stderr));
+    }
+}
+
+#[test]
 fn shoal_host_wins_over_docker_host_and_the_flag_over_both() {
     let (one, two) = (FakeDaemon::start(respond), FakeDaemon::start(respond));
     let address = |fake: &FakeDaemon| format!("unix://{}", fake.socket().display());
