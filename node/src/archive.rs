@@ -1,12 +1,14 @@
 //! A history of one JSON record per line, in a current file and one rotated file. It is bounded in size.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+const SEARCH_PRECISION_BYTES: u64 = 4096;
 
 /// A pair of history files. Records are appended to the current one.
 #[derive(Debug)]
@@ -46,11 +48,6 @@ impl Archive {
         self.bytes += lines.len() as u64;
         self.file.write_all(&lines)
     }
-
-    /// Returns the records stored so far.
-    pub(crate) fn history(&self) -> io::Result<History> {
-        History::of(&self.path)
-    }
 }
 
 impl History {
@@ -67,6 +64,30 @@ impl History {
             }
         }
         Ok(Self(files))
+    }
+
+    /// Skips most records before the first wanted one, by binary search. At least one record of each file remains.
+    pub(crate) fn skip_ahead<T: DeserializeOwned>(&mut self, is_wanted: impl Fn(&T) -> bool) -> io::Result<()> {
+        for (_, file) in &mut self.0 {
+            let length = file.limit();
+            let mut range = 0..length;
+            while range.end - range.start > SEARCH_PRECISION_BYTES {
+                let middle = range.start.midpoint(range.end);
+                file.get_mut().seek(SeekFrom::Start(middle))?;
+                let mut reader = BufReader::new(file.get_ref().take(length - middle));
+                let line_start = middle + reader.skip_until(b'\n')? as u64;
+                let mut lines = reader.split(b'\n').map_while(Result::ok);
+                let record = lines.find_map(|line| serde_json::from_slice(&line).ok());
+                if line_start < range.end && record.is_some_and(|record| !is_wanted(&record)) {
+                    range.start = line_start;
+                } else {
+                    range.end = middle;
+                }
+            }
+            file.get_mut().seek(SeekFrom::Start(range.start))?;
+            file.set_limit(length - range.start);
+        }
+        Ok(())
     }
 
     /// Returns the records, oldest first. Lines that cannot be parsed stay in the file and cause one warning per file.
@@ -100,7 +121,7 @@ mod tests {
     }
 
     fn indices(archive: &Archive) -> Vec<u64> {
-        archive.history().unwrap().records().map(|(index, _): (u64, String)| index).collect()
+        History::of(&archive.path).unwrap().records().map(|(index, _): (u64, String)| index).collect()
     }
 
     #[test]
@@ -119,5 +140,26 @@ mod tests {
         let mut archive = Archive::open(&path, 1000).unwrap();
         archive.append(&[record(101)]).unwrap();
         assert_eq!(indices(&archive).iter().rev().take(2).collect::<Vec<_>>(), [&101, &99]);
+    }
+
+    #[test]
+    fn a_search_skips_old_records_and_no_wanted_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node");
+        for index in 0..2000 {
+            let mut archive = Archive::open(&path, 150_000).unwrap();
+            archive.append(&[(index, "x".repeat(if index % 500 == 0 { 10_000 } else { 100 }))]).unwrap();
+            if index % 7 == 0 {
+                archive.file.write_all(b"[5,").unwrap();
+            }
+        }
+        for first in (0..=2000).step_by(125) {
+            let mut history = History::of(&path).unwrap();
+            history.skip_ahead(|(index, _): &(u64, String)| *index >= first).unwrap();
+            let read: Vec<u64> = history.records().map(|(index, _): (u64, String)| index).collect();
+            let (old, wanted) = read.split_at(read.partition_point(|index| *index < first));
+            assert_eq!(wanted, (first..2000).collect::<Vec<_>>());
+            assert!(old.len() < 100 && read.last() == Some(&1999), "{first}: {old:?}");
+        }
     }
 }

@@ -183,7 +183,7 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     };
     let (node, swarm) = SwarmNode::new(config, worker.clone(), events);
     let node = shoal_spawn::spawn(node.run());
-    let (watcher, events) = SwarmEvents::new(swarm.clone(), settings.exec_root.join("events"));
+    let (watcher, events) = SwarmEvents::new(swarm.clone(), &settings.data_root, &settings.exec_root);
     let watcher = shoal_spawn::spawn(watcher.run());
     let components = Components { swarm: swarm.clone(), worker: worker.clone(), managed_plugins, events, peers };
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), components));

@@ -2,33 +2,28 @@
 //!
 //! [`SwarmEvents`] follows whichever manager this node is currently running. It appends events to files and broadcasts
 //! them. Every manager applies the same Raft log and so produces the same events, except for those about leadership and
-//! reachability. A worker has none. Task events have separate files, because there are many and they must not displace
-//! the others. The files are under the exec root and disappear on reboot, because a locked manager's disk must not reveal them.
+//! reachability. A worker has none. `files` stores them.
 //!
 //! Invariant: no log entry is published twice, even though a restarted manager replays the most recent entries.
 
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::{fs, io};
+mod files;
 
-use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use shoal_api::types::EventMessage;
 use shoal_manager::{LocalStatus, ManagerHandle};
-use shoal_proto::model::STACK_LABEL;
+use shoal_proto::model::{Role, STACK_LABEL};
+use shoal_spawn::spawn_blocking;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::archive::{Archive, History};
-use crate::convert::{TASK_EVENT, manager_event, swarm_events};
-use crate::limits::{EVENT_AHEAD_NANOS_MAX, EVENT_LAG_MAX, SWARM_EVENT_BYTES, TASK_EVENT_BYTES};
-use crate::swarm::{SwarmHandle, now};
-
-/// An event and the index of the Raft log entry that caused it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Record {
-    index: u64,
-    event: EventMessage,
-}
+use self::files::{EventFiles, Roots};
+use crate::archive::History;
+use crate::convert::{manager_event, swarm_events};
+use crate::limits::{EVENT_AHEAD_NANOS_MAX, EVENT_LAG_MAX};
+use crate::swarm::{Membership, SwarmHandle, SwarmView, now};
 
 /// Distributes swarm events to subscribers. Clones share the same bus.
 #[derive(Debug, Clone)]
@@ -39,7 +34,7 @@ pub struct EventBus {
 /// Past and live events, with no gap or overlap between them.
 #[derive(Debug)]
 pub struct SwarmEventFeed {
-    past: [History; 2],
+    past: Vec<History>,
     /// Live events. `Lagged` gives the number that a slow reader missed. `Closed` means that the publisher missed some.
     pub live: broadcast::Receiver<Box<EventMessage>>,
 }
@@ -49,22 +44,22 @@ pub struct SwarmEventFeed {
 pub struct SwarmEvents {
     bus: EventBus,
     swarm: SwarmHandle,
-    directory: PathBuf,
+    roots: Roots,
 }
 
-/// The lock keeps the history and the broadcast consistent. Files are written while it is held, but never synced.
+/// The lock keeps the history and the broadcast consistent. Files are written while it is held.
 #[derive(Debug)]
 struct Shared {
-    archives: Option<Archives>,
+    journal: Option<Journal>,
     /// Events are boxed, because the channel allocates all of its slots when it is created.
     live: broadcast::Sender<Box<EventMessage>>,
 }
 
-/// The event history of one swarm.
+/// The event history of one Raft member.
 #[derive(Debug)]
-struct Archives {
-    objects: Archive,
-    tasks: Archive,
+struct Journal {
+    member: u64,
+    files: EventFiles,
     /// The index of the last Raft log entry that was published.
     last_index: u64,
     /// The time of the last event, in nanoseconds since the Unix epoch.
@@ -72,47 +67,52 @@ struct Archives {
 }
 
 impl SwarmEvents {
-    /// Creates the actor, which stores the history in `directory`, and its bus. Nothing is published until
-    /// [`SwarmEvents::run`] is called.
+    /// Creates the actor and its bus. Nothing is published until [`SwarmEvents::run`] is called.
     #[must_use]
-    pub fn new(swarm: SwarmHandle, directory: PathBuf) -> (Self, EventBus) {
-        let (live, _) = broadcast::channel(EVENT_LAG_MAX);
-        let bus = EventBus { shared: Arc::new(Mutex::new(Shared { archives: None, live })) };
-        (Self { bus: bus.clone(), swarm, directory }, bus)
+    pub fn new(swarm: SwarmHandle, data_root: &Path, exec_root: &Path) -> (Self, EventBus) {
+        let bus = EventBus::new();
+        let roots = Roots { durable: data_root.join("swarm/events"), volatile: exec_root.join("events") };
+        (Self { bus: bus.clone(), swarm, roots }, bus)
     }
 
     /// Publishes events until the swarm actor stops.
     pub async fn run(self) {
-        let mut view = self.swarm.watch();
+        let mut views = self.swarm.watch();
         loop {
-            let manager = view.borrow_and_update().manager.clone();
-            let followed = async {
-                if let Some(manager) = &manager {
-                    self.follow(manager).await;
-                }
-                std::future::pending().await
+            let view = Arc::clone(&views.borrow_and_update());
+            if let Some(manager) = &view.manager {
+                self.follow(manager, view.unlock_key.is_some()).await;
+            } else if view.membership == Membership::Locked {
+                // A crash may have interrupted the move when autolock was turned on.
+                self.blocking(|_, roots| files::remove(&roots.durable)).await;
+            } else if is_worker_or_inactive(&view) {
+                self.blocking(EventBus::delete_history).await;
+            }
+            let has_changed = |next: &Arc<SwarmView>| {
+                !is_same_manager(view.manager.as_ref(), next.manager.as_ref())
+                    || (next.membership, next.role) != (view.membership, view.role)
             };
-            let is_over = tokio::select! {
-                next = view.wait_for(|view| !is_same_manager(manager.as_ref(), view.manager.as_ref())) => next.is_err(),
-                never = followed => never,
-            };
-            if is_over {
+            if views.wait_for(has_changed).await.is_err() {
                 return;
             }
         }
     }
 
     /// Publishes one manager's events until that manager stops.
-    async fn follow(&self, manager: &ManagerHandle) {
-        let (mut changes, mut status) = (manager.subscribe_changes(), manager.local_status());
-        self.bus.open_history(&self.directory, status.raft_id);
+    async fn follow(&self, manager: &ManagerHandle, mut has_autolock: bool) {
+        let mut changes = manager.subscribe_changes();
+        let mut status = manager.local_status();
+        let mut views = self.swarm.watch();
+        views.mark_changed();
+        let member = status.raft_id;
+        self.blocking(move |bus, roots| bus.open_history(roots, member, has_autolock)).await;
         loop {
             tokio::select! {
                 received = changes.recv() => match received {
                     Ok(set) => {
                         let mut events = swarm_events(&set, now());
                         add_stack_labels(manager, &mut events).await;
-                        self.bus.publish(Some(set.index), events);
+                        self.publish(Some(set.index), events).await;
                     }
                     Err(RecvError::Lagged(missed)) => {
                         tracing::warn!(missed, "the event publisher lagged; some swarm changes produced no events");
@@ -121,24 +121,60 @@ impl SwarmEvents {
                     Err(RecvError::Closed) => return,
                 },
                 Some(next) = manager.wait_for_status(|next| *next != status) => {
-                    self.bus.publish(None, manager_events(manager, [&status, &next]).await);
+                    self.publish(None, manager_events(manager, [&status, &next]).await).await;
                     status = next;
+                }
+                changed = views.changed() => {
+                    let view = Arc::clone(&views.borrow_and_update());
+                    if changed.is_err() || !is_same_manager(Some(manager), view.manager.as_ref()) {
+                        return;
+                    }
+                    if view.unlock_key.is_some() != has_autolock {
+                        has_autolock = !has_autolock;
+                        self.blocking(move |bus, roots| bus.open_history(roots, member, has_autolock)).await;
+                    }
                 }
             }
         }
     }
+
+    async fn publish(&self, index: Option<u64>, events: Vec<EventMessage>) {
+        if !events.is_empty() {
+            self.blocking(move |bus, _| bus.publish(index, events)).await;
+        }
+    }
+
+    async fn blocking(&self, work: impl FnOnce(&EventBus, &Roots) + Send + 'static) {
+        let bus = self.bus.clone();
+        let roots = self.roots.clone();
+        // This fails only while the daemon exits.
+        let _cancelled = spawn_blocking(move || work(&bus, &roots)).await;
+    }
+}
+
+/// Returns whether the node is known to be a worker or in no swarm. A node that failed to load its state is neither.
+fn is_worker_or_inactive(view: &SwarmView) -> bool {
+    view.membership == Membership::Inactive || (view.node.is_some() && view.role == Role::Worker)
 }
 
 impl EventBus {
+    fn new() -> Self {
+        Self { shared: Arc::new(Mutex::new(Shared { journal: None, live: broadcast::channel(EVENT_LAG_MAX).0 })) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Subscribes to past and future events.
     ///
     /// # Errors
     /// Fails if the history cannot be read.
     pub fn subscribe(&self) -> io::Result<SwarmEventFeed> {
-        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        let past = match &shared.archives {
-            Some(archives) => [archives.objects.history()?, archives.tasks.history()?],
-            None => Default::default(),
+        let shared = self.lock();
+        let past = match &shared.journal {
+            Some(journal) => journal.files.histories()?,
+            None => Vec::new(),
         };
         Ok(SwarmEventFeed { past, live: shared.live.subscribe() })
     }
@@ -146,34 +182,49 @@ impl EventBus {
     /// Returns the number of subscribers. Each open event stream is one.
     #[must_use]
     pub fn listeners(&self) -> usize {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner).live.receiver_count()
+        self.lock().live.receiver_count()
     }
 
     /// Closes the subscribers' channel, which tells them that events are missing.
     fn disconnect_subscribers(&self) {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner).live = broadcast::channel(EVENT_LAG_MAX).0;
+        self.lock().live = broadcast::channel(EVENT_LAG_MAX).0;
     }
 
-    /// Opens the history for the given Raft member ID. The history of any earlier membership of this node is deleted,
-    /// because a restored swarm restarts its log indexes.
-    fn open_history(&self, directory: &Path, member: u64) {
-        let archives = Archives::open(directory, member).inspect_err(|error| {
-            let directory = directory.display();
-            tracing::error!(%directory, %error, "failed to open the swarm event history; only live subscribers will receive events");
-        });
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner).archives = archives.ok();
+    /// Opens the history for the given Raft member ID.
+    fn open_history(&self, roots: &Roots, member: u64, has_autolock: bool) {
+        let mut shared = self.lock();
+        let files = EventFiles::open(roots, member, has_autolock);
+        let mut journal = match shared.journal.take() {
+            // The files lack what was published while the disk was full.
+            Some(journal) if journal.member == member => Journal { files, ..journal },
+            _ => Journal { member, files, last_index: 0, last_time: 0 },
+        };
+        let records = journal.files.last_records();
+        for record in
+            records.inspect_err(|error| tracing::error!(%error, "failed to read past events")).iter().flatten()
+        {
+            journal.last_index = journal.last_index.max(record.index);
+            journal.last_time = journal.last_time.max(record.event.time_nano);
+        }
+        shared.journal = Some(journal);
+    }
+
+    fn delete_history(&self, roots: &Roots) {
+        self.lock().journal = None;
+        files::remove(&roots.durable);
+        files::remove(&roots.volatile);
     }
 
     /// Stores and broadcasts events. `index` is the Raft log entry that they come from, if any.
     fn publish(&self, index: Option<u64>, mut events: Vec<EventMessage>) {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(archives) = &mut shared.archives {
-            if index.is_some_and(|index| index <= archives.last_index) {
+        let mut shared = self.lock();
+        if let Some(journal) = &mut shared.journal {
+            if index.is_some_and(|index| index <= journal.last_index) {
                 return;
             }
-            archives.last_index = index.unwrap_or(archives.last_index);
-            events.iter_mut().for_each(|event| archives.last_time = stamp(event, archives.last_time, now().0));
-            if let Err(error) = archives.append(archives.last_index, &events) {
+            journal.last_index = index.unwrap_or(journal.last_index);
+            events.iter_mut().for_each(|event| journal.last_time = stamp(event, journal.last_time, now().0));
+            if let Err(error) = journal.files.append(journal.last_index, &events) {
                 tracing::warn!(%error, "failed to store swarm events");
             }
         }
@@ -187,39 +238,13 @@ impl EventBus {
 impl SwarmEventFeed {
     /// Returns the past events since `since_nanos` (nanoseconds since the Unix epoch) and the receiver for live ones.
     /// Blocks on file I/O.
-    #[must_use]
-    pub fn since(self, since_nanos: i64) -> (Vec<EventMessage>, broadcast::Receiver<Box<EventMessage>>) {
-        let events = self.past.into_iter().flat_map(History::records::<Record>).map(|record| record.event);
-        (events.filter(|event| event.time_nano >= since_nanos).collect(), self.live)
-    }
-}
-
-impl Archives {
-    fn open(directory: &Path, member: u64) -> io::Result<Self> {
-        let member_directory = directory.join(member.to_string());
-        if !member_directory.exists() {
-            shoal_fs::remove_tree(directory)?;
-        }
-        fs::create_dir_all(&member_directory)?;
-        let objects = Archive::open(&member_directory.join("objects"), SWARM_EVENT_BYTES)?;
-        let tasks = Archive::open(&member_directory.join("tasks"), TASK_EVENT_BYTES)?;
-        let (mut last_index, mut last_time) = (0, 0);
-        for record in objects.history()?.records::<Record>().chain(tasks.history()?.records()) {
-            (last_index, last_time) = (last_index.max(record.index), last_time.max(record.event.time_nano));
-        }
-        Ok(Self { objects, tasks, last_index, last_time })
-    }
-
-    fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
-        let record = |event: &EventMessage| Record { index, event: event.clone() };
-        let (tasks, objects): (Vec<Record>, Vec<Record>) =
-            events.iter().map(record).partition(|record| record.event.kind == TASK_EVENT);
-        for (archive, records) in [(&mut self.objects, objects), (&mut self.tasks, tasks)] {
-            if !records.is_empty() {
-                archive.append(&records)?;
-            }
-        }
-        Ok(())
+    ///
+    /// # Errors
+    /// Fails if the history cannot be read.
+    pub fn since(self, since_nanos: i64) -> io::Result<(Vec<EventMessage>, broadcast::Receiver<Box<EventMessage>>)> {
+        let records = files::records_since(self.past, |record| record.event.time_nano >= since_nanos)?;
+        let events = records.into_iter().map(|record| record.event);
+        Ok((events.filter(|event| event.time_nano >= since_nanos).collect(), self.live))
     }
 }
 
@@ -277,51 +302,4 @@ fn is_same_manager(one: Option<&ManagerHandle>, other: Option<&ManagerHandle>) -
 mod formats;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn timestamps_increase_and_stay_near_the_clock() {
-        let mut last = 0;
-        let times = [5, 5, 3, i64::MAX, i64::MAX].map(|time_nano| {
-            last = stamp(&mut EventMessage { time_nano, ..EventMessage::default() }, last, 100);
-            last
-        });
-        assert_eq!(times, [5, 6, 7, 100, 101]);
-    }
-
-    #[tokio::test]
-    async fn history_survives_a_restart_and_is_deleted_for_a_new_membership() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = directory.path().join("events");
-        let start = |member: u64| {
-            let (live, _) = broadcast::channel(EVENT_LAG_MAX);
-            let bus = EventBus { shared: Arc::new(Mutex::new(Shared { archives: None, live })) };
-            bus.open_history(&directory, member);
-            bus
-        };
-        let event =
-            |kind: &str, time: i64| EventMessage { kind: kind.to_owned(), time_nano: time, ..EventMessage::default() };
-        let bus = start(1);
-        bus.publish(Some(7), vec![event("service", 1), event(TASK_EVENT, 2)]);
-        bus.publish(Some(8), vec![event(TASK_EVENT, 3)]);
-        let (past, mut live) = bus.subscribe().unwrap().since(2);
-        assert_eq!(past, [event(TASK_EVENT, 2), event(TASK_EVENT, 3)]);
-
-        bus.publish(Some(8), vec![event("node", 4)]);
-        bus.publish(Some(9), vec![event("node", 5)]);
-        assert_eq!(*live.recv().await.unwrap(), event("node", 5), "an entry is published only once");
-
-        let bus = start(1);
-        bus.publish(Some(9), vec![event("node", 6)]);
-        let times = |bus: &EventBus| -> Vec<i64> {
-            bus.subscribe().unwrap().since(0).0.iter().map(|event| event.time_nano).collect()
-        };
-        assert_eq!(times(&bus), [1, 5, 2, 3], "an entry is not published again after a restart");
-        bus.publish(None, vec![event("node", 4)]);
-        assert_eq!(times(&bus), [1, 5, 6, 2, 3], "timestamps continue from the last stored one");
-        let bus = start(2);
-        bus.publish(Some(3), vec![event("node", 7)]);
-        assert_eq!(times(&bus), [7]);
-    }
-}
+mod tests;

@@ -43,12 +43,17 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// forever.
 pub const KEY_AGES: std::ops::RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(720 * 60 * 60);
 
-/// Size of each of the two files of swarm object events. They hold a few weeks of an actively managed swarm.
-pub const SWARM_EVENT_BYTES: u64 = 2 << 20;
+/// Size of each of the two files of events about objects, about tasks, and about tasks beyond [`TASK_EVENTS_PER_DAY`].
+/// At 600 bytes each, 8 MiB hold a week of 2,000 events a day. Starting a service with a thousand tasks produces about
+/// ten thousand events, which fit in the last pair.
+pub const EVENT_FILE_BYTES: [u64; 3] = [8 << 20, 8 << 20, 4 << 20];
 
-/// Size of each of the two files of task events. Starting a service with a thousand tasks produces about ten thousand
-/// events, which fit in the pair.
-pub const TASK_EVENT_BYTES: u64 = 4 << 20;
+/// The same under the exec root, which is in memory.
+pub const EVENT_FILE_BYTES_VOLATILE: [u64; 3] = [2 << 20, 2 << 20, 4 << 20];
+
+/// A service's task events per day that are kept with those of other services: about fifty replaced tasks. A week of
+/// a crash loop takes a quarter of a file.
+pub const TASK_EVENTS_PER_DAY: u32 = 500;
 
 /// Number of events by which a slow subscriber may lag.
 pub const EVENT_LAG_MAX: usize = 4096;

@@ -27,7 +27,7 @@ pub(super) async fn event_feed(
         Some(since) => {
             let since_nanos = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
             let read = spawn_blocking(move || swarm.since(since_nanos)).await;
-            read.map_err(|error| read_error(&error))?
+            read.map_err(|error| read_error(&error))?.map_err(|error| read_error(&error))?
         }
     };
     past.extend(local.past.into_iter().map(local_message));

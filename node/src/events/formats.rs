@@ -2,7 +2,7 @@
 
 use shoal_format_tests::{Host, Json};
 
-use super::Record;
+use super::files::Record;
 
 #[test]
 fn event_history() {

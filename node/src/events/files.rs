@@ -1,0 +1,164 @@
+//! The files that hold one manager's history of swarm events.
+//!
+//! They are under the data root, so that they survive a reboot. While autolock is on they are under the exec root
+//! instead, because a locked manager's disk must not reveal them. Objects, tasks, and the tasks of very busy services
+//! each have their own files, so that a crash loop displaces only the last kind. The files are never synced.
+//!
+//! Invariant: the files of a move's source are removed last and at once. As long as they exist, they are the history.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use shoal_api::types::EventMessage;
+use shoal_collections::SortedMap;
+
+use crate::archive::{Archive, History};
+use crate::convert::TASK_EVENT;
+use crate::limits::{EVENT_FILE_BYTES, EVENT_FILE_BYTES_VOLATILE, TASK_EVENTS_PER_DAY};
+
+const NAMES: [&str; 3] = ["objects", "tasks", "excess"];
+const OBJECTS: usize = 0;
+const TASKS: usize = 1;
+const EXCESS: usize = 2;
+
+/// An event and the index of the Raft log entry that caused it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) index: u64,
+    pub(super) event: EventMessage,
+}
+
+/// The two places for the files. Each has a directory for the Raft member ID.
+#[derive(Debug, Clone)]
+pub(super) struct Roots {
+    pub(super) durable: PathBuf,
+    pub(super) volatile: PathBuf,
+}
+
+#[derive(Debug)]
+pub(super) struct EventFiles {
+    directory: PathBuf,
+    file_bytes: [u64; 3],
+    /// A file is opened at its first write, and again after a failure, which ends a partial line.
+    open: [Option<Archive>; 3],
+    /// Days since the Unix epoch, and each service's task events on that day.
+    day: i64,
+    task_events: SortedMap<String, u32>,
+}
+
+impl EventFiles {
+    /// Opens a member's history, and moves it to the place that `has_autolock` calls for.
+    pub(super) fn open(roots: &Roots, member: u64, has_autolock: bool) -> Self {
+        let durable = Self::new(&roots.durable, member, EVENT_FILE_BYTES);
+        let volatile = Self::new(&roots.volatile, member, EVENT_FILE_BYTES_VOLATILE);
+        if has_autolock {
+            let mut files = volatile;
+            files.replace_with(&durable);
+            remove(&roots.durable);
+            return files;
+        }
+        let mut files = durable;
+        if !files.replace_with(&volatile) {
+            remove(&roots.durable);
+            return volatile;
+        }
+        remove(&roots.volatile);
+        files
+    }
+
+    /// Deletes the history of any earlier membership, which belongs to another swarm or has other log indexes.
+    fn new(root: &Path, member: u64, file_bytes: [u64; 3]) -> Self {
+        let directory = root.join(member.to_string());
+        if !directory.exists() {
+            remove(root);
+        }
+        Self { directory, file_bytes, open: Default::default(), day: 0, task_events: SortedMap::new() }
+    }
+
+    /// Copies the other history, if it exists. Returns false if that fails.
+    fn replace_with(&mut self, other: &Self) -> bool {
+        let mut copy = || {
+            shoal_fs::remove_tree(&self.directory)?;
+            for (kind, history) in other.histories()?.into_iter().enumerate() {
+                history.records().try_for_each(|record| self.write(kind, &[record]))?;
+            }
+            io::Result::Ok(())
+        };
+        if other.directory.exists()
+            && let Err(error) = copy()
+        {
+            tracing::warn!(from = %other.directory.display(), %error, "failed to move the history of swarm events");
+            return false;
+        }
+        true
+    }
+
+    pub(super) fn histories(&self) -> io::Result<Vec<History>> {
+        NAMES.iter().map(|name| History::of(&self.directory.join(name))).collect()
+    }
+
+    /// Returns a few records from the end of each file.
+    pub(super) fn last_records(&self) -> io::Result<Vec<Record>> {
+        records_since(self.histories()?, |_| false)
+    }
+
+    pub(super) fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
+        let mut batches: [Vec<Record>; 3] = Default::default();
+        for event in events {
+            batches[self.count(event)].push(Record { index, event: event.clone() });
+        }
+        for (kind, records) in batches.iter().enumerate().filter(|(_, records)| !records.is_empty()) {
+            self.write(kind, records)?;
+        }
+        Ok(())
+    }
+
+    /// Counts an event against its service's share, and returns the file that it belongs in.
+    fn count(&mut self, event: &EventMessage) -> usize {
+        if event.kind != TASK_EVENT {
+            return OBJECTS;
+        }
+        let day = event.time / 86_400;
+        if day != self.day {
+            self.day = day;
+            self.task_events.clear();
+        }
+        let service = event.actor.attributes.get("service.id").cloned().unwrap_or_default();
+        let count = self.task_events.entry(service).or_default();
+        *count = count.saturating_add(1);
+        if *count > TASK_EVENTS_PER_DAY { EXCESS } else { TASKS }
+    }
+
+    fn write(&mut self, kind: usize, records: &[Record]) -> io::Result<()> {
+        let mut archive = match self.open[kind].take() {
+            Some(archive) => archive,
+            None => {
+                DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+                Archive::open(&self.directory.join(NAMES[kind]), self.file_bytes[kind])?
+            }
+        };
+        archive.append(records)?;
+        self.open[kind] = Some(archive);
+        Ok(())
+    }
+}
+
+/// Returns each file's records from a little before the first one that is wanted. Later records must be wanted too.
+pub(super) fn records_since(histories: Vec<History>, is_wanted: impl Fn(&Record) -> bool) -> io::Result<Vec<Record>> {
+    let mut records = Vec::new();
+    for mut history in histories {
+        history.skip_ahead(&is_wanted)?;
+        records.extend(history.records::<Record>());
+    }
+    Ok(records)
+}
+
+/// Deletes one of the [`Roots`]. A full disk may have no room for the atomic way.
+pub(super) fn remove(root: &Path) {
+    if let Err(error) = shoal_fs::remove_directory(root).or_else(|_| shoal_fs::remove_tree(root)) {
+        tracing::error!(path = %root.display(), %error, "failed to delete a history of swarm events");
+    }
+}
