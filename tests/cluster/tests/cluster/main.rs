@@ -57,6 +57,7 @@ mod links;
 mod local_networks;
 mod log_drivers;
 mod logs;
+mod looking_back;
 mod macvlan;
 mod managed_plugins;
 mod membership;
