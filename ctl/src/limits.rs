@@ -150,10 +150,14 @@ pub(crate) const UI_DELTA_LAG_MAX: usize = 64;
 pub(crate) const UI_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// The events that the dashboard keeps, which is more than anyone scrolls through, and their age when it starts.
 pub(crate) const UI_EVENTS_MAX: usize = 1000;
-pub(crate) const UI_EVENT_SEED: Duration = Duration::from_secs(3600);
+pub(crate) const UI_EVENT_SEED: Duration = Duration::from_hours(24);
 /// The past log lines that are requested for a service and for each of its tasks: a few screens.
 pub(crate) const UI_LOG_LINES: usize = 2000;
 pub(crate) const UI_LOG_LINES_PER_TASK_MAX: usize = 200;
+/// The last lines that a search of logs returns. The page draws all of them.
+pub(crate) const UI_SEARCH_LINES_MAX: usize = 1000;
+/// The services of a stack that are searched at once. Each takes a connection, which may be an ssh login.
+pub(crate) const UI_SEARCH_SERVICES_AT_ONCE: usize = 4;
 /// Open terminals. Each holds one of a browser's six connections, and the visible tab needs three.
 pub(crate) const UI_TERMINALS_MAX: usize = 3;
 /// The first line of a terminal's output, which is the shell's PID or the reason why it did not start.

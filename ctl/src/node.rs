@@ -14,4 +14,4 @@ mod volumes;
 pub(crate) use command::NodeCommand;
 pub(crate) use name::resolve;
 pub(crate) use samples::{SampleFlags, Samples};
-pub(crate) use volumes::{drain_warning, fetch_records};
+pub(crate) use volumes::drain_warning;

@@ -8,7 +8,7 @@ use crate::limits::DRAIN_VOLUMES_LISTED_MAX;
 use crate::transport::Client;
 
 /// Returns all records. There are none if the daemon lacks the route (404), or if a manager is too old for it (400).
-pub(crate) async fn fetch_records(client: &Client, action: &'static str) -> Result<Vec<VolumeRecord>, Error> {
+pub(super) async fn fetch_records(client: &Client, action: &'static str) -> Result<Vec<VolumeRecord>, Error> {
     match client.get("/shoal/volume-records", action).fetch().await {
         Err(Error::Api { status: 400 | 404, .. }) => Ok(Vec::new()),
         result => result,

@@ -24,9 +24,8 @@ use super::hub::Hub;
 use super::view;
 use crate::error::Error;
 use crate::limits::{UI_STREAMS_MAX, UI_SURVIVE_AGE_MAX, UI_SURVIVE_REST_FACTOR};
-use crate::node::fetch_records;
 use crate::stack::revisions_path;
-use crate::transport::{Client, Filters};
+use crate::transport::{Call, Client, Filters};
 
 pub(super) struct App {
     pub(super) client: Client,
@@ -162,8 +161,34 @@ pub(super) async fn protection(State(app): State<Arc<App>>) -> Result<Response, 
     }
 }
 
-pub(super) async fn volume_records(State(app): State<Arc<App>>) -> Result<Response, Failure> {
-    Ok(Json(fetch_records(&app.client, "list the volume records").await?).into_response())
+pub(super) async fn problems(
+    State(app): State<Arc<App>>,
+    query: Result<Query<StringMap>, QueryRejection>,
+) -> Result<Response, Failure> {
+    let call = app.client.get("/shoal/problems", "list the problems").query_if("since", query?.get("since"));
+    or_upgrade(call).await
+}
+
+pub(super) async fn history(
+    State(app): State<Arc<App>>,
+    query: Result<Query<StringMap>, QueryRejection>,
+) -> Result<Response, Failure> {
+    let Query(filters) = query?;
+    let mut call = app.client.get("/shoal/history", "show the history");
+    for name in ["node", "service", "route", "since", "until"] {
+        call = call.query_if(name, filters.get(name));
+    }
+    or_upgrade(call).await
+}
+
+/// Passes on the daemon's answer, or says that the daemon is too old for the call.
+async fn or_upgrade(call: Call<'_>) -> Result<Response, Failure> {
+    match call.bytes().await.map_err(Error::or_unsupported) {
+        Err(Error::Unsupported { action }) => {
+            Err(Failure::new(StatusCode::NOT_IMPLEMENTED, format!("upgrade the daemon to {action}")))
+        }
+        answer => Ok(json(answer?)),
+    }
 }
 
 #[derive(Deserialize)]

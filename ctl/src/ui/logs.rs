@@ -7,7 +7,8 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::unfold;
 use hyper::body::Incoming;
-use serde_json::json;
+use serde::Serialize;
+use shoal_api::types::Service;
 
 use super::api::{App, checked_id};
 use super::failure::{Failure, describe};
@@ -16,34 +17,69 @@ use crate::error::Error;
 use crate::limits::{STREAM_LINE_BYTES_MAX, UI_LOG_LINES, UI_LOG_LINES_PER_TASK_MAX};
 use crate::service::fetch;
 use crate::transport::stream::{Channel, Frames, next_chunk};
+use crate::transport::{Call, Client};
+
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(super) enum Entry {
+    Line(Line),
+    Notice { error: String },
+}
+
+#[derive(Serialize)]
+pub(super) struct Line {
+    pub(super) time: i64,
+    task: String,
+    /// The task's name without its ID. The daemon sends it only together with the logs of removed tasks.
+    name: String,
+    node: String,
+    stream: &'static str,
+    text: String,
+}
 
 pub(super) async fn logs(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
     let service = fetch(&app.client, checked_id(&id)?).await?;
     let tasks = app.hub.model().count_tasks(&service.id);
     let tail = (UI_LOG_LINES / tasks.max(1)).clamp(1, UI_LOG_LINES_PER_TASK_MAX);
-    let mut call = app.client.get(format!("/services/{}/logs", service.id), ACTION).query("tail", tail.to_string());
-    for option in ["follow", "stdout", "stderr", "timestamps", "details"] {
-        call = call.query(option, "1");
-    }
-    let body = call.response().await?.into_body();
-    let has_tty = service.spec.task_template.container_spec.is_some_and(|container| container.tty);
-    let decoder = if has_tty { Decoder::Terminal(BytesMut::new()) } else { Decoder::Multiplexed(Frames::default()) };
-    app.stream(unfold(Some((body, decoder)), |state| async move {
-        let (mut body, mut decoder) = state?;
-        match next_line(&mut body, &mut decoder).await {
-            Ok(line) => Some((line?, Some((body, decoder)))),
-            Err(error) => Some((json_line(&json!({ "error": describe(&error) })), None)),
+    let call = logs_call(&app.client, &service.id).query("tail", tail.to_string()).query("follow", "1");
+    let reader = LogReader::new(call.response().await?.into_body(), Some(service));
+    app.stream(unfold(Some(reader), |state| async move {
+        let mut reader = state?;
+        match reader.next().await {
+            Ok(entry) => Some((json_line(&entry?), Some(reader))),
+            Err(error) => Some((json_line(&Entry::Notice { error: describe(&error) }), None)),
         }
     }))
 }
 
-async fn next_line(body: &mut Incoming, decoder: &mut Decoder) -> Result<Option<Bytes>, Error> {
-    loop {
-        if let Some((channel, line)) = decoder.next()? {
-            return Ok(Some(convert(channel, &String::from_utf8_lossy(&line))));
+/// Requests a service's logs in the form that [`LogReader`] expects.
+pub(super) fn logs_call<'a>(client: &'a Client, service: &str) -> Call<'a> {
+    let call = client.get(format!("/services/{service}/logs"), ACTION);
+    call.query("stdout", "1").query("stderr", "1").query("timestamps", "1").query("details", "1")
+}
+
+pub(super) struct LogReader {
+    body: Incoming,
+    decoder: Decoder,
+}
+
+impl LogReader {
+    /// `service` is `None` if it has been removed.
+    pub(super) fn new(body: Incoming, service: Option<Service>) -> Self {
+        let has_tty = service.and_then(|service| service.spec.task_template.container_spec).is_some_and(|it| it.tty);
+        let decoder =
+            if has_tty { Decoder::Terminal(BytesMut::new()) } else { Decoder::Multiplexed(Frames::default()) };
+        Self { body, decoder }
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<Entry>, Error> {
+        loop {
+            if let Some((channel, line)) = self.decoder.next()? {
+                return Ok(Some(convert(channel, &String::from_utf8_lossy(&line))));
+            }
+            let Some(chunk) = next_chunk(&mut self.body, ACTION).await? else { return Ok(None) };
+            self.decoder.push(&chunk);
         }
-        let Some(chunk) = next_chunk(body, ACTION).await? else { return Ok(None) };
-        decoder.push(&chunk);
     }
 }
 
@@ -74,38 +110,41 @@ impl Decoder {
 }
 
 /// Converts `TIMESTAMP DETAILS TEXT`. Anything else is the daemon's own message.
-fn convert(channel: Channel, line: &str) -> Bytes {
+fn convert(channel: Channel, line: &str) -> Entry {
     let line = line.trim_end_matches(['\n', '\r']);
     let mut parts = line.splitn(3, ' ');
     let time = parts.next().and_then(|time| time.parse().ok()).filter(|_| channel != Channel::System);
-    let Some(time) = time else { return json_line(&json!({ "error": line })) };
+    let Some(time) = time else { return Entry::Notice { error: line.to_owned() } };
     let (details, text) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let detail = |key: &str| details.split(',').find_map(|detail| detail.strip_prefix(key)).unwrap_or_default();
-    json_line(&json!({
-        "time": milliseconds(time),
-        "task": detail("com.docker.swarm.task.id="),
-        "node": detail("com.docker.swarm.node.id="),
-        "stream": if channel == Channel::Stderr { "stderr" } else { "stdout" },
-        "text": text,
-    }))
+    let (name, _id) = detail("com.docker.swarm.task.name=").rsplit_once('.').unwrap_or_default();
+    Entry::Line(Line {
+        time: milliseconds(time),
+        task: detail("com.docker.swarm.task.id=").to_owned(),
+        name: name.to_owned(),
+        node: detail("com.docker.swarm.node.id=").to_owned(),
+        stream: if channel == Channel::Stderr { "stderr" } else { "stdout" },
+        text: text.to_owned(),
+    })
 }
 
 const ACTION: &str = "read the logs of the service";
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     use super::*;
 
     fn converted(channel: Channel, line: &str) -> Value {
-        serde_json::from_slice(&convert(channel, line)).unwrap()
+        json!(convert(channel, line))
     }
 
     #[test]
     fn a_line_has_its_task_and_node() {
         let line = "1970-01-01T00:00:01.5Z a=b,com.docker.swarm.node.id=n,com.docker.swarm.task.id=t  <b>x y\r\n";
-        let expected = json!({"time": 1500, "task": "t", "node": "n", "stream": "stderr", "text": " <b>x y"});
+        let expected =
+            json!({"time": 1500, "task": "t", "name": "", "node": "n", "stream": "stderr", "text": " <b>x y"});
         assert_eq!(converted(Channel::Stderr, line), expected);
         assert_eq!(converted(Channel::System, "node two is down\n"), json!({"error": "node two is down"}));
     }

@@ -134,13 +134,10 @@ impl Model {
         self.services.replace(|service| selection.contains(&service.id), listed);
     }
 
-    /// Replaces the selected tasks with the listed ones that should run or still run, and with the ended tasks of jobs,
-    /// which show whether a run failed. Adds the services of changed tasks to `services`, because their counts may have
-    /// changed too.
+    /// Replaces the selected tasks with the listed ones that should run or still run. Adds the services of changed tasks
+    /// to `services`, because their counts may have changed too.
     pub(super) fn set_tasks(&mut self, selection: &TaskSelection, tasks: Vec<Task>, services: &mut Selection) {
-        let is_live = |task: &Task| task.state.min(task.desired) <= TaskState::Running;
-        let is_job_result = |task: &Task| task.run.is_some() && task.state > TaskState::Running;
-        let kept = tasks.into_iter().filter(|task| is_live(task) || is_job_result(task));
+        let kept = tasks.into_iter().filter(|task| task.state.min(task.desired) <= TaskState::Running);
         let is_selected = |task: &Task| selection.ids.contains(&task.id) && selection.services.contains(&task.service);
         self.tasks.replace(is_selected, kept.map(|task| (task.id.clone(), task)));
         let changed = self.tasks.changed.iter().filter_map(|id| self.tasks.objects.get(id));
@@ -152,8 +149,15 @@ impl Model {
         self.revision
     }
 
+    /// Counts the current tasks of a service, and the completed ones of a job.
     pub(super) fn count_tasks(&self, service: &str) -> usize {
-        self.tasks.objects.values().filter(|task| task.service == service).count()
+        let completed = self.services.objects.get(service).map_or(0, |service| service.completed);
+        self.tasks.objects.values().filter(|task| task.service == service).count() + completed as usize
+    }
+
+    /// Returns the names of a stack's services.
+    pub(super) fn services_of(&self, stack: &str) -> Vec<String> {
+        self.services.objects.values().filter(|service| service.stack == stack).map(|it| it.name.clone()).collect()
     }
 
     /// Encodes the whole model, except for the events that the next delta will have.

@@ -21,7 +21,7 @@ use super::access::{check_origin, is_prefetch};
 use super::api::{self, App};
 use super::failure::Failure;
 use super::terminal::{self, Terminals};
-use super::{actions, assets, logs};
+use super::{actions, assets, log_search, logs};
 use crate::limits::{UI_BODY_BYTES_MAX, UI_CONNECTIONS_MAX, UI_HEADER_TIMEOUT, UI_RETRY_MIN};
 
 pub(super) async fn serve(listener: TcpListener, app: App) -> Infallible {
@@ -55,6 +55,9 @@ fn router(app: Arc<App>) -> Router {
         .route("/api/services/{id}/explain", get(api::explain))
         .route("/api/services/{id}/endpoints", get(api::endpoints))
         .route("/api/services/{id}/logs", get(logs::logs))
+        .route("/api/logs", get(log_search::search))
+        .route("/api/problems", get(api::problems))
+        .route("/api/history", get(api::history))
         .route("/api/networks", get(api::networks))
         .route("/api/secrets", get(api::secrets))
         .route("/api/configs", get(api::configs))
@@ -62,7 +65,6 @@ fn router(app: Arc<App>) -> Router {
         .route("/api/routes", get(api::routes))
         .route("/api/protection", get(api::protection))
         .route("/api/volumes", get(api::volumes))
-        .route("/api/volume-records", get(api::volume_records))
         .route("/api/stats", get(api::stats))
         .route("/api/survive", get(api::survive))
         .route("/api/users", get(api::users))

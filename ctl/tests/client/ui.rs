@@ -171,9 +171,49 @@ fn the_stream_reports_a_lost_leader_and_survives_a_lost_connection() {
 fn logs_are_json_lines_and_stats_keep_their_query() {
     let ui = Dashboard::signed_in(&[]);
     let line = ui.get("/api/services/s1/logs").json();
-    assert_eq!(line, json!({"time": 1000, "task": "t1", "node": "n1", "stream": "stderr", "text": "<b>hi"}));
+    assert_eq!(
+        line,
+        json!({"time": 1000, "task": "t1", "name": "", "node": "n1", "stream": "stderr", "text": "<b>hi"})
+    );
     assert_eq!(ui.get("/api/stats?node=n1,n2&tasks=0").status, 200);
     assert!(ui.daemon.take().iter().any(|request| request.target == "/shoal/stats?node=n1%2Cn2&tasks=0"));
+}
+
+#[test]
+fn a_search_merges_the_services_of_a_stack_and_keeps_the_last_lines() {
+    let ui = Dashboard::signed_in(&[]);
+    let service = |name: &str, stack: &str| json!({"ID": name, "Spec": {"Name": name, "Labels": {"com.docker.stack.namespace": stack}}});
+    ui.swarm().other_services = vec![service("db", "shop"), service("wiki", "other")];
+    let mut stream = ui.get("/api/stream");
+    ui.emit(&json!({"Type": "service", "Action": "create", "Actor": {"ID": "db"}}));
+    stream.until(|message| message["services"][0]["id"] == "db");
+
+    let found = ui.get("/api/logs?stack=shop&since=1&until=2&grep=a%26b").json();
+    let lines = found["lines"].as_array().unwrap();
+    assert!(lines.iter().map(|line| line["time"].as_i64().unwrap()).eq(200..1200));
+    assert_eq!([&lines[0]["name"], &lines[1]["name"], &lines[1]["text"]], ["web.1", "db.1", "line 201"]);
+    assert_eq!([&found["isTruncated"], &found["errors"]], [&json!(true), &json!(["node two is down"])]);
+    let requests: Vec<_> = ui.daemon.take().into_iter().filter(|request| request.path().ends_with("/logs")).collect();
+    assert_eq!(requests.len(), 2);
+    assert!(requests[0].target.ends_with("&archived=1&ordered=1&batched=1&since=1&until=2&grep=a%26b&tail=1001"));
+    assert_eq!(ui.get("/api/logs?service=web&since=1").json()["isTruncated"], false);
+
+    for query in ["service=../swarm&since=1", "service=web", "since=1", "service=web&since=2&until=1"] {
+        assert_eq!(ui.get(&format!("/api/logs?{query}")).status, 400, "{query}");
+    }
+}
+
+#[test]
+fn problems_history_and_searches_need_a_new_daemon() {
+    let ui = Dashboard::signed_in(&[]);
+    assert_eq!(ui.get("/api/problems?since=5").json()["Target"], "/shoal/problems?since=5");
+    assert_eq!(ui.get("/api/history?since=5&node=n1").json()["Target"], "/shoal/history?node=n1&since=5");
+
+    ui.swarm().is_old = true;
+    for path in ["/api/problems", "/api/history?node=n1", "/api/logs?service=web&since=1"] {
+        let message = ui.get(path).json()["message"].clone();
+        assert!(message.as_str().unwrap().starts_with("upgrade the daemon to "), "{path}: {message}");
+    }
 }
 
 #[test]

@@ -23,6 +23,9 @@ pub(crate) struct Swarm {
     /// The task as a list filtered by ID returns it. A full list always returns it as running.
     pub(crate) task: Value,
     pub(crate) digest: &'static str,
+    pub(crate) other_services: Vec<Value>,
+    /// Whether the daemon is of a release without problems, history and `grep`.
+    pub(crate) is_old: bool,
     pub(crate) has_leader: bool,
     /// Whether another client writes the spec just before each update.
     pub(crate) is_raced: bool,
@@ -31,12 +34,25 @@ pub(crate) struct Swarm {
 
 fn spec(image: &str) -> Value {
     let container = json!({"Image": image, "Env": [format!("PASSWORD={HIDDEN}")]});
-    json!({"Name": "web", "Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": container}})
+    json!({"Name": "web", "Labels": {"com.docker.stack.namespace": "shop"}, "Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": container}})
 }
 
 fn task() -> Value {
     json!({"ID": "t1", "ServiceID": "s1", "NodeID": "n1", "Slot": 1, "DesiredState": "running",
         "Status": {"State": "running"}, "Spec": spec("web:2@sha256:2")["TaskTemplate"]})
+}
+
+/// Returns a line for each of these milliseconds, and then an error.
+fn logs_of(service: &str, times: impl Iterator<Item = u32>) -> FakeResponse {
+    let frame = |channel: u8, text: String| {
+        [&[channel, 0, 0, 0, 0, 0, 0, u8::try_from(text.len()).unwrap()], text.as_bytes()].concat()
+    };
+    let line = |time: u32| {
+        let details = format!("com.docker.swarm.task.name={service}.1.t1");
+        frame(1, format!("1970-01-01T00:00:0{}.{:03}Z {details} line {time}\n", time / 1000, time % 1000))
+    };
+    let body = times.flat_map(line).chain(frame(3, "node two is down".into())).collect();
+    FakeResponse::WithHeader(format!("{}: 1", shoal_api::GREP_HEADER), body)
 }
 
 fn respond(shared: &Arc<Mutex<Swarm>>, request: &Request) -> FakeResponse {
@@ -52,8 +68,11 @@ fn respond(shared: &Arc<Mutex<Swarm>>, request: &Request) -> FakeResponse {
         "/nodes" => ok(json!([node])),
         "/nodes/n1" => ok(node),
         "/nodes/n1/update" => ok(Value::Null),
-        "/services" => ok(json!([swarm.service])),
-        "/services/s1" => ok(swarm.service.clone()),
+        "/services" => ok(json!([std::slice::from_ref(&swarm.service), &swarm.other_services[..]].concat())),
+        "/services/web/logs" if swarm.is_old => FakeResponse::Bytes(Vec::new()),
+        "/services/web/logs" => logs_of("web", (0..1200).step_by(2)),
+        "/services/db/logs" => logs_of("db", (1..1200).step_by(2)),
+        "/services/s1" | "/services/web" => ok(swarm.service.clone()),
         "/services/s1/update" if swarm.is_raced => error_response(500, "update out of sequence: the version changed"),
         "/services/s1/update" => ok(json!({"Warnings": ["a warning"]})),
         "/services/s1/logs" => {
@@ -65,6 +84,8 @@ fn respond(shared: &Arc<Mutex<Swarm>>, request: &Request) -> FakeResponse {
         "/secrets" | "/configs" => ok(json!([{"ID": "c1", "Spec": {"Name": "key", "Data": HIDDEN}}])),
         "/distribution/web:3/json" => ok(json!({"Descriptor": {"digest": swarm.digest}})),
         "/shoal/plan" | "/shoal/survive" | "/shoal/stats" => ok(json!({"Whole": true})),
+        "/shoal/problems" | "/shoal/history" if swarm.is_old => error_response(404, "page not found"),
+        "/shoal/problems" | "/shoal/history" => ok(json!({"Target": request.target})),
         _ => error_response(404, "not found"),
     }
 }
@@ -93,8 +114,16 @@ impl Dashboard {
     pub(crate) fn start(flags: &[&str]) -> Self {
         let service = json!({"ID": "s1", "Version": {"Index": 7}, "Spec": spec("web:2"), "PreviousSpec": spec("web:1"),
             "ServiceStatus": {"RunningTasks": 1, "DesiredTasks": 1}});
-        let swarm =
-            Swarm { service, task: task(), digest: "sha256:3", has_leader: true, is_raced: false, events: None };
+        let swarm = Swarm {
+            service,
+            task: task(),
+            digest: "sha256:3",
+            other_services: Vec::new(),
+            is_old: false,
+            has_leader: true,
+            is_raced: false,
+            events: None,
+        };
         let swarm = Arc::new(Mutex::new(swarm));
         let shared = Arc::clone(&swarm);
         let daemon = FakeDaemon::start(move |request| respond(&shared, request));

@@ -21,13 +21,13 @@ export function advice(cause, fix) {
 }
 
 /**
- * Splits a message at its semicolons and full stops, except inside parentheses and double quotes.
+ * Splits a message at its semicolons and full stops, except inside parentheses, double quotes and backticks.
  * @param {string} text
  */
 export function sentences(text) {
   const parts = [];
   let start = 0;
-  for (const match of text.matchAll(/\([^()]*\)|"[^"]*"|(?<separator>; |\. (?=[A-Z])|\n)/g)) {
+  for (const match of text.matchAll(/\([^()]*\)|"[^"]*"|`[^`]*`|(?<separator>; |\. (?=[A-Z])|\n)/g)) {
     if (!match.groups?.separator) continue;
     parts.push(text.slice(start, match.index));
     start = match.index + match[0].length;

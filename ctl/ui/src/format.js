@@ -4,7 +4,6 @@
 export const compareText = new Intl.Collator('en', { numeric: true }).compare;
 
 const NUMBER = new Intl.NumberFormat('en');
-const CLOCK = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
 
 /** @param {number} value */
 export function number(value) {
@@ -40,9 +39,12 @@ export function duration(milliseconds) {
   return seconds < 2 * 86_400 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86_400)} days`;
 }
 
-/** @param {number} time */
-export function clock(time) {
-  return CLOCK.format(time);
+/**
+ * Returns Unix seconds, as URLs have them.
+ * @param {number} time
+ */
+export function seconds(time) {
+  return String(Math.floor(time / 1000));
 }
 
 /**
@@ -52,6 +54,14 @@ export function clock(time) {
 export function timestamp(time) {
   const offsetMs = new Date(time).getTimezoneOffset() * 60_000;
   return new Date(time - offsetMs).toISOString().slice(0, 19).replace('T', ' ');
+}
+
+/**
+ * Returns the value of a `datetime-local` input, which omits zero seconds.
+ * @param {number} time
+ */
+export function localTime(time) {
+  return timestamp(time).replace(' ', 'T').replace(/:00$/, '');
 }
 
 /**

@@ -8,17 +8,19 @@ import { shell, signedOut } from './components/shell.js';
 import { notFound } from './components/states.js';
 import { connect, connection } from './connection.js';
 import { mount } from './dom.js';
+import { currentProblems } from './problems.js';
 import { onRedraw, redraw } from './redraw.js';
 import { forgetUnused } from './resource.js';
 import { maySee } from './rights.js';
 import { segments, startRouter } from './router.js';
 import { auditScreen } from './screens/audit.js';
 import { eventsScreen } from './screens/events.js';
+import { logSearchScreen } from './screens/log-search.js';
 import { networksScreen } from './screens/networks.js';
 import { nodeScreen } from './screens/node.js';
 import { nodesScreen } from './screens/nodes.js';
 import { overviewScreen } from './screens/overview.js';
-import { routesScreen } from './screens/routes.js';
+import { routeScreen, routesScreen } from './screens/routes.js';
 import { secretsOrConfigsScreen } from './screens/secrets-and-configs.js';
 import { serviceScreen } from './screens/service.js';
 import { servicesScreen, stackScreen } from './screens/services.js';
@@ -34,12 +36,13 @@ const ROUTES = new Map(
     services: (name, tab) => (name ? serviceScreen(name, tab) : servicesScreen()),
     stacks: (name) => (name ? stackScreen(name) : servicesScreen()),
     nodes: (name) => (name ? nodeScreen(name) : nodesScreen()),
-    routes: (name) => !name && routesScreen(),
+    routes: (name) => (name ? routeScreen(name) : routesScreen()),
     networks: (name) => !name && networksScreen(),
     volumes: (name) => !name && volumesScreen(),
     secrets: (name) => !name && secretsOrConfigsScreen('secret'),
     configs: (name) => !name && secretsOrConfigsScreen('config'),
     events: (name) => !name && eventsScreen(),
+    logs: (name) => !name && logSearchScreen(),
     users: (name) => !name && usersScreen(),
     audit: (name) => !name && auditScreen(),
   }),
@@ -55,7 +58,10 @@ function draw() {
   } else {
     const [section = '', name, tab] = segments();
     const route = maySee(section) ? ROUTES.get(section) : undefined;
-    const screen = store.session && (route?.(name, tab) || notFound('Page', location.pathname));
+    // Until the problems are known, a subject that has one would look healthy.
+    const problems = currentProblems();
+    const isLoaded = store.session && (problems.data || problems.error || connection.state === 'disconnected');
+    const screen = isLoaded ? route?.(name, tab) || notFound('Page', location.pathname) : null;
     document.title = screen ? `${screen.title} · Shoal` : 'Shoal';
     show([shell(section === 'stacks' ? 'services' : section, screen), actionDialog()]);
   }

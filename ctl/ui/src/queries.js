@@ -2,7 +2,7 @@
 
 /** @import {Resource} from './resource.js' */
 /** @import {Protection, RouteList} from './types.js' */
-/** @import {Explanation, Network, SecretOrConfig, Service, Survival, Task, VolumeRecord} from './types.js' */
+/** @import {Explanation, Network, SecretOrConfig, Service, Survival, Task} from './types.js' */
 
 import { load } from './resource.js';
 import { hasRole } from './rights.js';
@@ -34,17 +34,9 @@ export function survival() {
   return load('/survive', { revision: store.revision, every: 30_000, rest: 3000 });
 }
 
-/**
- * Only a copy that is left behind has events, so the records are also polled.
- * @returns {Resource<VolumeRecord[]>}
- */
-export function volumeRecords() {
-  return load('/volume-records', { revision: lastEvent('volume'), every: 10_000, rest: 1000 });
-}
-
 /** @returns {Resource<RouteList>} */
-export function routeList(every = 10_000) {
-  return load('/routes', { every });
+export function routeList() {
+  return load('/routes', { every: 2000 });
 }
 
 /** @returns {Resource<Network[]>} */

@@ -48,21 +48,23 @@ export function forgetUnused() {
  */
 
 /**
- * Returns the latest response for `path`, and requests it again when it is due.
- * @param {string} path
+ * Returns the latest response for `key`, and requests it again when it is due.
+ * @param {string} key
  * @param {object} options
+ * @param {string} [options.path] What the next request is for, if not `key`.
+ * @param {number} [options.retry] Milliseconds from a failure to the next request.
  * @param {number} [options.every] Milliseconds between requests while `revision` stays the same.
  * @param {unknown} [options.revision] A new value causes a new request.
  * @param {number} [options.rest] The minimum milliseconds between requests.
  * @param {(data: any) => void} [options.received]
  * @returns {Resource<any>}
  */
-export function load(path, { every = Infinity, revision, rest = 0, received }) {
-  const state = keep(path, (signal) => {
+export function load(key, { path = key, retry = RETRY_MS, every = Infinity, revision, rest = 0, received }) {
+  const state = keep(key, (signal) => {
     return { signal, data: undefined, error: '', revision, isLoading: false, finished: -Infinity, took: 0 };
   });
   const idle = performance.now() - state.finished;
-  const isDue = state.revision !== revision || idle >= (state.error ? RETRY_MS : every);
+  const isDue = state.revision !== revision || idle >= (state.error ? retry : every);
   if (isDue && !state.isLoading && idle >= Math.max(rest, state.took * REST_FACTOR)) {
     const started = performance.now();
     Object.assign(state, { isLoading: true, revision });

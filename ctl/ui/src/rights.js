@@ -27,9 +27,11 @@ export function mayAct(least, stack) {
 
 /** @param {string} section The first segment of a screen's path. */
 export function maySee(section) {
+  const roles = Object.values(store.user?.Rights.Roles ?? {});
+  if (section === 'logs') return roles.some((role) => role !== 'viewer');
   if (section !== 'users' && section !== 'audit') return true;
   if (!store.user?.Name) return false;
-  return section === 'audit' ? hasRole('admin') : Object.values(store.user.Rights.Roles).includes('admin');
+  return section === 'audit' ? hasRole('admin') : roles.includes('admin');
 }
 
 /** @param {User} user */

@@ -9,11 +9,18 @@ export function startRouter() {
     const link = event.target instanceof Element ? event.target.closest('a') : null;
     if (!link || link.hash || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
     event.preventDefault();
-    if (link.href !== location.href) history.pushState(null, '', link.href);
-    redrawNow();
-    scrollTo(0, 0);
+    navigate(link.href);
     if (!link.isConnected) document.querySelector('main')?.focus({ preventScroll: true });
   });
+}
+
+/** @param {string} href Another screen is shown from its top. */
+export function navigate(href) {
+  const target = new URL(href, location.href);
+  const isSameScreen = target.pathname === location.pathname;
+  if (target.href !== location.href) history.pushState(null, '', target);
+  redrawNow();
+  if (!isSameScreen) scrollTo(0, 0);
 }
 
 /**
@@ -41,6 +48,14 @@ export function segments() {
 /** @param {string} name */
 export function parameter(name) {
   return new URLSearchParams(location.search).get(name) ?? '';
+}
+
+/**
+ * Returns a parameter in Unix seconds as milliseconds, or `null` if it is not a time.
+ * @param {string} name
+ */
+export function timeParameter(name) {
+  return /^[1-9]\d{0,10}$/.test(parameter(name)) ? Number(parameter(name)) * 1000 : null;
 }
 
 /**

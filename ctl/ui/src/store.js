@@ -3,7 +3,6 @@
 /** @import {Message, Service, Session, SwarmEvent, SwarmNode, Task, User} from './types.js' */
 
 import { compareText } from './format.js';
-import { isLive } from './jobs.js';
 
 /** Matches the server's history. */
 const EVENTS_MAX = 1000;
@@ -25,8 +24,6 @@ export const store = {
   events: [],
   /** Increases with every change to a node, a service or a task. */
   revision: 0,
-  /** @type {Map<string, number>} For each service with too few running tasks, when this page first saw that. */
-  shortSince: new Map(),
 };
 
 /** @type {Map<string, Map<string, Task>>} Tasks by the ID of their service, and by the ID of their node. */
@@ -48,7 +45,7 @@ export function apply(message) {
     store.session = message.session;
     store.user = message.user;
     store.events = [];
-    for (const map of [store.nodes, store.services, store.tasks, store.shortSince, tasksByOwner, serviceRevisions]) {
+    for (const map of [store.nodes, store.services, store.tasks, tasksByOwner, serviceRevisions]) {
       map.clear();
     }
   }
@@ -58,7 +55,10 @@ export function apply(message) {
   if (isSnapshot || message.services.length + removed.services.length > 0) servicesInOrder = null;
 
   for (const node of message.nodes) store.nodes.set(node.id, node);
-  for (const service of message.services) putService(service, isSnapshot ? 0 : Date.now());
+  for (const service of message.services) {
+    store.services.set(service.id, service);
+    serviceRevisions.set(service.id, store.revision);
+  }
   for (const task of message.tasks) putTask(task);
   for (const id of removed.tasks) removeTask(id);
   for (const { type, action, id, name } of message.events) {
@@ -68,8 +68,7 @@ export function apply(message) {
     rememberRemovedNode(id, store.nodes.get(id)?.hostname);
     store.nodes.delete(id);
   }
-  for (const id of removed.services)
-    for (const map of [store.services, store.shortSince, serviceRevisions]) map.delete(id);
+  for (const id of removed.services) for (const map of [store.services, serviceRevisions]) map.delete(id);
   store.events = store.events.concat(message.events).slice(-EVENTS_MAX);
 }
 
@@ -81,17 +80,6 @@ function rememberRemovedNode(id, name) {
   if (name) removedNodes.set(id, name);
   const [oldest = ''] = removedNodes.keys();
   if (removedNodes.size > REMOVED_NODES_MAX) removedNodes.delete(oldest);
-}
-
-/**
- * @param {Service} service
- * @param {number} time
- */
-function putService(service, time) {
-  store.services.set(service.id, service);
-  serviceRevisions.set(service.id, store.revision);
-  if (service.running >= service.desired) store.shortSince.delete(service.id);
-  else if (!store.shortSince.has(service.id)) store.shortSince.set(service.id, time);
 }
 
 /** @param {Task} task */
@@ -131,14 +119,6 @@ export function allServices() {
  * @param {{id: string}} owner
  */
 export function tasksOf(owner) {
-  return liveAndEndedTasksOf(owner).filter(isLive);
-}
-
-/**
- * Like `tasksOf`, but includes the ended tasks of jobs.
- * @param {{id: string}} owner
- */
-export function liveAndEndedTasksOf(owner) {
   return [...(tasksByOwner.get(owner.id)?.values() ?? [])];
 }
 

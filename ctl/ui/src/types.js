@@ -82,13 +82,11 @@
  */
 
 /**
- * The stream has the tasks that should run or still run, and the ended tasks of jobs.
- * `GET /api/services/{id}/tasks` returns the ended ones of any service.
+ * The stream has the tasks that should run or still run. `GET /api/services/{id}/tasks` also returns the ended ones.
  * @typedef {object} Task
  * @property {string} id
  * @property {string} service The service's ID.
  * @property {number} slot Zero in a global service.
- * @property {number | null} run In a job, a number that increases with each run.
  * @property {string} node The node's ID. Empty before the task is scheduled.
  * @property {string} state
  * @property {string} desired
@@ -111,9 +109,14 @@
  */
 
 /**
- * One line of `GET /api/services/{id}/logs`, which sends the last lines of each task and then follows.
- * @typedef {{time: number, task: string, node: string, stream: 'stdout' | 'stderr', text: string}
- *   | {error: string}} LogLine
+ * One line of `GET /api/services/{id}/logs`, which sends the last lines of each task and then follows, or else
+ * `{error: string}`. Only a search knows the task's `name`.
+ * @typedef {{time: number, task: string, name: string, node: string, stream: 'stdout' | 'stderr', text: string}} LogLine
+ */
+
+/**
+ * `GET /api/logs`, with `service` or `stack`, and `since`, `until` and `grep`. It returns the last lines.
+ * @typedef {{lines: LogLine[], isTruncated: boolean, errors: string[]}} LogSearch
  */
 
 /**
@@ -179,6 +182,22 @@
  */
 
 /**
+ * An entry of `Problems` in `GET /api/problems`, which takes `since`.
+ * @typedef {{ID: string, Rule: string, Severity: 'info' | 'warning' | 'critical', Subject: Subject,
+ *   State: 'pending' | 'firing' | 'recovering' | 'ended', Since: string, Ended?: string, Title: string, Cause: string,
+ *   Fix: string, Affected?: Subject[], SilencedUntil?: string}} Problem
+ * @typedef {{Kind: string, ID: string, Name: string, Stack?: string, Service?: string}} Subject
+ */
+
+/**
+ * `GET /api/history`, which takes the query of `/shoal/history`.
+ * @typedef {{StepSeconds: number, Points: UsagePoint[], Warnings?: string[]}} UsageHistory
+ * @typedef {{Time: string, CPU: number, Memory: number, MemoryPeak: number, MemoryLimit: number, DiskUsed: number,
+ *   DiskTotal: number, BlockRead: number, BlockWritten: number, Restarts: number, OOMKills: number, Requests: number,
+ *   Errors: number, LatencyMeanMillis: number, LatencyP95Millis: number}} UsagePoint
+ */
+
+/**
  * `GET /api/services/{id}/explain`
  * @typedef {{Notes?: string[], Tasks?: TaskExplanation[], LeftOut?: number, Nodes?: FilterResult[]}} Explanation
  */
@@ -240,7 +259,6 @@
  */
 
 /**
- * An entry of `GET /api/volume-records`, which is empty if a manager is too old to have records.
  * @typedef {{Name: string, NodeID: string, Hostname: string, NodeRemoved: boolean, User: string, Service: string,
  *   Current: boolean, Problem?: string, AtRisk?: string, SafeUntil?: string}} VolumeRecord
  */

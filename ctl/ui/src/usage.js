@@ -1,26 +1,16 @@
-// Samples the resource usage of the nodes or the service on screen, and turns the counters into rates.
-//
-// The swarm stores no history, so a graph starts when its node or service is first shown.
+// Samples the current resource usage of the nodes or the service on screen, and turns the counters into rates.
 
 /** @import {NodeStats, Service, SwarmNode, TaskStats} from './types.js' */
 
 import { keep, load } from './resource.js';
 
-const HISTORY_MS = 5 * 60_000;
 const SAMPLE_MS = 2000;
 /** Rates are not computed across a longer gap, and older values are not shown as current. */
 const STALE_MS = 60_000;
 
-/**
- * `cpu` is in CPUs, and `null` until there are two samples.
- * @typedef {{time: number, cpu: number | null, memory: number}} Point
- */
-
-/** @type {Map<string, Point[]>} By the ID of a node or a service. */
-const histories = new Map();
-/** @type {Map<string, {time: number, stats: NodeStats}>} */
+/** @type {Map<string, {time: number, cpu: number | null, stats: NodeStats}>} `cpu` is `null` until the second sample. */
 const nodeSamples = new Map();
-/** @type {Map<string, Point & {read: number, stats: TaskStats}>} */
+/** @type {Map<string, {time: number, cpu: number | null, memory: number, read: number, stats: TaskStats}>} */
 const taskSamples = new Map();
 
 /**
@@ -45,50 +35,38 @@ export function sampleNode(node) {
  * @param {Service} service
  */
 export function sampleService(service) {
-  return sample(`service=${service.id}`, service.id);
+  return sample(`service=${service.id}`);
 }
 
 /**
  * @param {string} query
- * @param {string} [service] The service to whose history the sum over all tasks is added.
  * @returns {string} The first error, or an empty string.
  */
-function sample(query, service) {
+function sample(query) {
   // The second sample follows quickly, because a rate needs two.
   const counter = keep(`samples ${query}`, () => ({ samples: 0 }));
   /** @param {{Nodes?: NodeStats[]}} response */
   const received = (response) => {
     counter.samples += 1;
-    record(response.Nodes ?? [], service);
+    record(response.Nodes ?? []);
   };
   const { data, error } = load(`/stats?${query}`, { every: counter.samples < 2 ? 300 : SAMPLE_MS - 200, received });
   const failed = /** @type {NodeStats[]} */ (data?.Nodes ?? []).find((node) => node.Error);
   return error || (failed ? `${failed.Hostname}: ${failed.Error}` : '');
 }
 
-/**
- * @param {NodeStats[]} nodes
- * @param {string | undefined} service
- */
-function record(nodes, service) {
+/** @param {NodeStats[]} nodes */
+function record(nodes) {
   const time = Date.now();
   for (const samples of [nodeSamples, taskSamples]) {
     for (const [id, last] of samples) if (last.time < time - STALE_MS) samples.delete(id);
   }
-  for (const [id, points] of histories) if ((points.at(-1)?.time ?? 0) < time - HISTORY_MS) histories.delete(id);
-
-  const answered = nodes.filter((node) => !node.Error);
-  for (const stats of answered) {
+  for (const stats of nodes.filter((node) => !node.Error)) {
     const last = nodeSamples.get(stats.NodeID)?.stats;
-    const busy = last && rate(stats.CPUBusy - last.CPUBusy, stats.CPUTotal - last.CPUTotal);
-    append(stats.NodeID, { time, cpu: typeof busy === 'number' ? busy * stats.CPUs : null, memory: stats.MemoryUsed });
-    nodeSamples.set(stats.NodeID, { time, stats });
+    const cpu = last ? rate(stats.CPUBusy - last.CPUBusy, stats.CPUTotal - last.CPUTotal) : null;
+    nodeSamples.set(stats.NodeID, { time, cpu, stats });
+    for (const task of stats.Tasks ?? []) recordTask(task, stats, time);
   }
-  const tasks = answered.flatMap((node) => (node.Tasks ?? []).map((task) => recordTask(task, node, time)));
-  if (!service) return;
-  const rates = tasks.flatMap((task) => task.cpu ?? []);
-  const cpu = rates.length > 0 || tasks.length === 0 ? rates.reduce((sum, value) => sum + value, 0) : null;
-  append(service, { time, cpu, memory: tasks.reduce((sum, task) => sum + task.memory, 0) });
 }
 
 /**
@@ -99,9 +77,7 @@ function record(nodes, service) {
 function recordTask(stats, node, time) {
   const [last, read] = [taskSamples.get(stats.TaskID), Date.parse(node.Read)];
   const cpu = last ? rate(stats.CPUUsage - last.stats.CPUUsage, (read - last.read) * 1e6) : null;
-  const point = { time, read, stats, cpu, memory: stats.MemoryUsed };
-  taskSamples.set(stats.TaskID, point);
-  return point;
+  taskSamples.set(stats.TaskID, { time, read, stats, cpu, memory: stats.MemoryUsed });
 }
 
 /**
@@ -114,19 +90,6 @@ function rate(used, elapsed) {
 }
 
 /**
- * @param {string} id
- * @param {Point} point
- */
-function append(id, point) {
-  histories.set(id, [...historyOf({ id }).filter(({ time }) => time > point.time - HISTORY_MS), point]);
-}
-
-/** @param {{id: string}} owner A node or a service. */
-export function historyOf(owner) {
-  return histories.get(owner.id) ?? [];
-}
-
-/**
  * Returns the fractions of a node's CPU, memory and disk that are in use, or `null` for each that is not known.
  * @param {SwarmNode} node
  */
@@ -135,9 +98,9 @@ export function loadOf(node) {
   if (node.state !== 'ready' || !sample || sample.time < Date.now() - STALE_MS) {
     return { cpu: null, memory: null, disk: null };
   }
-  const [{ stats }, cpu] = [sample, historyOf(node).at(-1)?.cpu ?? null];
+  const { stats, cpu } = sample;
   return {
-    cpu: cpu === null ? null : rate(cpu, stats.CPUs),
+    cpu,
     memory: rate(stats.MemoryUsed, stats.MemoryTotal),
     disk: rate(stats.DiskUsed, stats.DiskTotal),
   };

@@ -61,14 +61,6 @@ fn only_tasks_that_should_run_or_still_run_are_kept() {
 }
 
 #[test]
-fn the_ended_tasks_of_jobs_are_kept_too() {
-    let failed = Task { run: Some(7), ..task("failed", "report", TaskState::Failed, TaskState::Shutdown) };
-    let snapshot = parse(&loaded(vec![failed]).snapshot(&Session::default()));
-    assert_eq!(listed(&snapshot, "tasks"), ["failed"]);
-    assert_eq!(snapshot["tasks"][0]["run"], 7);
-}
-
-#[test]
 fn a_delta_has_only_what_differs_within_the_selection() {
     let mut model = loaded(["changed", "gone", "other", "same"].map(|id| running(id, "web")).into());
     let selection = TaskSelection { ids: ids(&["changed", "gone", "same"]), services: ids(&["web"]) };

@@ -3,7 +3,7 @@
 /** @import {Child} from '../dom.js' */
 /** @import {Service, SwarmNode} from '../types.js' */
 
-import { isJob } from '../diagnosis.js';
+import { isJob } from '../status.js';
 import { withoutDigest } from '../format.js';
 import { mayAct } from '../rights.js';
 import { actionButton } from './action-dialog.js';

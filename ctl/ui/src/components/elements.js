@@ -1,7 +1,7 @@
 // Small elements that many screens use: cards, badges, meters, links and filters.
 
 /** @import {Child} from '../dom.js' */
-/** @import {Status} from '../diagnosis.js' */
+/** @import {Status} from '../status.js' */
 /** @import {Service} from '../types.js' */
 
 import { h, inputValue } from '../dom.js';

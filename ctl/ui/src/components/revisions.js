@@ -1,6 +1,6 @@
 // A stack's release in progress, its revisions, and the changes of the one that the URL selects.
 
-/** @import {Tone} from '../diagnosis.js' */
+/** @import {Tone} from '../status.js' */
 /** @import {Child} from '../dom.js' */
 /** @import {Resource} from '../resource.js' */
 /** @import {Revision, RevisionService} from '../types.js' */

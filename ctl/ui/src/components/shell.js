@@ -6,10 +6,12 @@
 import { connection } from '../connection.js';
 import { h, inputValue } from '../dom.js';
 import { sentence } from '../format.js';
+import { currentProblems } from '../problems.js';
 import { describeRights, maySee } from '../rights.js';
 import { store } from '../store.js';
 import { currentTheme, setTheme } from '../theme.js';
 import { icon } from './icons.js';
+import { problemsCard } from './problems.js';
 import { loading } from './states.js';
 
 /**
@@ -32,6 +34,7 @@ const SECTIONS = [
   ['secrets', 'Secrets', 'secrets'],
   ['configs', 'Configs', 'configs'],
   ['events', 'Events', 'events'],
+  ['logs', 'Log search', 'search'],
   ['users', 'Users', 'users'],
   ['audit', 'Audit log', 'audit'],
 ];
@@ -77,7 +80,9 @@ export function shell(current, screen) {
         ),
       screen
         ? h('div.screen', { key: location.pathname, class: isDisconnected && 'stale' }, heading(screen), screen.content)
-        : !isDisconnected && loading('Loading the swarm'),
+        : isDisconnected
+          ? problemsCard(currentProblems().data?.Problems ?? [], true)
+          : loading('Loading the swarm'),
     ),
   );
 }

@@ -1,7 +1,7 @@
 // Shows which hosts the swarm can lose, from the analysis behind `shoal survive`.
 
 /** @import {Child} from '../dom.js' */
-/** @import {Status} from '../diagnosis.js' */
+/** @import {Status} from '../status.js' */
 /** @import {Domain, Survival, SwarmNode} from '../types.js' */
 
 import { h } from '../dom.js';

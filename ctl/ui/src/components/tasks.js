@@ -3,12 +3,11 @@
 /** @import {Task} from '../types.js' */
 /** @import {Column} from './table.js' */
 
-import { isCanary } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, percent } from '../format.js';
-import { taskStatus } from '../health.js';
 import { hasRole } from '../rights.js';
 import { url } from '../router.js';
+import { isCanary, taskStatus } from '../status.js';
 import { store, taskName } from '../store.js';
 import { usageOf } from '../usage.js';
 import { badge, dateTime, imageName, nodeLink, none, relativeTime, statusText } from './elements.js';

@@ -8,6 +8,7 @@ import { dateTime, filterSelect, none, statusText } from '../components/elements
 import { empty, failure, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { h, inputValue } from '../dom.js';
+import { seconds } from '../format.js';
 import { keep, load } from '../resource.js';
 import { parameter, setParameter } from '../router.js';
 
@@ -68,7 +69,7 @@ function query() {
   }
   for (const name of ['since', 'until']) {
     const time = Date.parse(parameter(name));
-    if (time > 0) query.set(name, String(Math.floor(time / 1000)));
+    if (time > 0) query.set(name, seconds(time));
   }
   return query.toString();
 }

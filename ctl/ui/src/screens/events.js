@@ -13,7 +13,7 @@ import { keep } from '../resource.js';
 import { parameter, url } from '../router.js';
 import { nodeLabel, readableTaskName, shortId, store } from '../store.js';
 
-/** @type {Map<string, import('../diagnosis.js').Tone>} */
+/** @type {Map<string, import('../status.js').Tone>} */
 const TONES = new Map([
   ['running', 'good'],
   ['ready', 'good'],

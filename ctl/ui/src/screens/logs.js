@@ -4,7 +4,8 @@
 /** @import {LogLine, Service} from '../types.js' */
 
 import { errorText, follow } from '../api.js';
-import { dateTime, filterInput, filterSelect } from '../components/elements.js';
+import { filterInput, filterSelect } from '../components/elements.js';
+import { logLines, plainText } from '../components/log-lines.js';
 import { empty, failure, loading } from '../components/states.js';
 import { h } from '../dom.js';
 import { compareText, matches } from '../format.js';
@@ -12,17 +13,13 @@ import { taskHistory } from '../queries.js';
 import { redraw, redrawNow } from '../redraw.js';
 import { keep } from '../resource.js';
 import { parameter } from '../router.js';
-import { nodeLabel, shortId, taskName, tasksOf } from '../store.js';
+import { shortId, taskName, tasksOf } from '../store.js';
 
 /** Filters search the kept lines. Fewer are shown, because each one is several elements. */
 const LINES = { kept: 5000, shown: 500 };
 const RETRY_MS = 2000;
-/** The number of `color-N` classes. */
-const COLORS = 6;
-// eslint-disable-next-line no-control-regex -- Terminal colour sequences start with the escape character.
-const TERMINAL_COLORS = /\x1b\[[0-9;]*m/g;
 
-/** @typedef {Exclude<LogLine, {error: string}> & {key: number}} Line */
+/** @typedef {LogLine & {key: number}} Line */
 
 /**
  * `paused` has the lines that were there when the user paused. `names` outlive the tasks that they were read from.
@@ -45,13 +42,13 @@ export function logsTab(service) {
   log.names = new Map([...log.names].filter(([id]) => logged.has(id)));
   for (const task of known) log.names.set(task.id, taskName(task));
   const choices = [...new Set(log.names.values())].sort(compareText);
-  const colors = new Map(choices.map((name, index) => [name, index % COLORS]));
 
   const [task, query] = [parameter('task'), parameter('q')];
   const nameOf = (/** @type {Line} */ line) => log.names.get(line.task) ?? shortId(line.task);
   const lines = (log.paused ?? log.lines)
     .filter((line) => (task === '' || nameOf(line) === task) && matches(query, [line.text]))
-    .slice(-LINES.shown);
+    .slice(-LINES.shown)
+    .map((line) => ({ ...line, name: nameOf(line) }));
   const onclick = () => {
     log.paused = log.paused ? null : [...log.lines];
     redrawNow();
@@ -64,34 +61,11 @@ export function logsTab(service) {
       filterSelect('task', 'Task', 'All tasks', choices),
       filterInput('Filter lines'),
       h('button', { type: 'button', onclick }, log.paused ? 'Resume' : 'Pause'),
+      h('a', { href: `/logs?service=${service.name}` }, 'Search older logs'),
     ),
     failure(log.error),
-    h(
-      'div.card.log',
-      { role: 'log', 'aria-label': 'Logs', 'aria-live': 'off', tabindex: 0 },
-      h(
-        'div',
-        {},
-        lines.map((line) => lineView(line, nameOf(line), colors.get(nameOf(line)) ?? 0)),
-        lines.length === 0 && (log.isOpen || log.error ? nothing : loading()),
-      ),
-    ),
+    logLines(lines, choices, log.isOpen || log.error ? nothing : loading()),
   ];
-}
-
-/**
- * @param {Line} line
- * @param {string} name
- * @param {number} color
- */
-function lineView(line, name, color) {
-  return h(
-    'div.log-line',
-    { key: line.key, class: line.stream },
-    dateTime(line.time),
-    h('span.log-task', { class: `color-${color}`, title: `Task ${line.task} on ${nodeLabel(line.node)}` }, name),
-    h('span.log-text', {}, line.text),
-  );
 }
 
 /**
@@ -106,13 +80,13 @@ async function read(service, log, signal) {
     Object.assign(log, { lines: [], isOpen: true, error: '' });
     redraw();
   };
-  /** @param {LogLine} line */
+  /** @param {LogLine | {error: string}} line */
   const receive = (line) => {
     if ('error' in line) {
       log.error = line.error;
     } else {
       const position = log.lines.findLastIndex((earlier) => earlier.time <= line.time) + 1;
-      log.lines.splice(position, 0, { ...line, text: line.text.replace(TERMINAL_COLORS, '').trimEnd(), key: key++ });
+      log.lines.splice(position, 0, { ...line, text: plainText(line), key: key++ });
       if (log.lines.length > LINES.kept) log.lines.shift();
     }
     redraw();

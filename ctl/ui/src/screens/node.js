@@ -1,23 +1,23 @@
-// One node: its conditions, usage, resources, labels and tasks.
+// One node: its problems, conditions, history, resources, labels and tasks.
 
 /** @import {Screen} from '../components/shell.js' */
 /** @import {SwarmNode} from '../types.js' */
 
 import { nodeActions } from '../components/actions.js';
-import { usageCharts } from '../components/chart.js';
 import { badge, card, dateAndAge, facts, meter, statusText, tags } from '../components/elements.js';
-import { problemList } from '../components/problems.js';
+import { historySection } from '../components/history.js';
+import { problemsCard } from '../components/problems.js';
 import { empty, failure, notFound } from '../components/states.js';
 import { consequenceList, domainOf, survivalStatus } from '../components/survival.js';
 import { pagedTable } from '../components/table.js';
 import { TASK_COLUMNS } from '../components/tasks.js';
-import { hasFullDisk, nodeStatus } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, count, number, sentence } from '../format.js';
-import { nodeProblems } from '../health.js';
+import { problemsOf } from '../problems.js';
 import { survival } from '../queries.js';
+import { nodeStatus } from '../status.js';
 import { allNodes, inNameOrder, store, tasksOf } from '../store.js';
-import { historyOf, loadOf, sampleNode } from '../usage.js';
+import { loadOf, sampleNode } from '../usage.js';
 
 /**
  * @param {string} reference An ID or a host name.
@@ -27,7 +27,6 @@ export function nodeScreen(reference) {
   const node = store.nodes.get(reference) ?? allNodes().find((node) => node.hostname === reference);
   if (!node) return notFound('Node', reference);
   const tasks = inNameOrder(tasksOf(node));
-  const problems = nodeProblems(node);
   const domain = node.state === 'ready' && domainOf(survival().data, node);
   const { name, state, since, image, cpu, memory } = TASK_COLUMNS;
   return {
@@ -36,9 +35,9 @@ export function nodeScreen(reference) {
     status: badge(nodeStatus(node)),
     controls: nodeActions(node),
     content: [
-      problems.length > 0 && h('section.card', { 'aria-label': 'Problem' }, problemList(problems, false)),
+      problemsCard(problemsOf('node', node.id), false),
       failure(sampleNode(node)),
-      node.state === 'ready' && usageCharts(historyOf(node), node),
+      historySection('node', node.id, (problems) => problemsOf('node', node.id, problems)),
       h('div.columns', {}, card('Details', details(node)), card('Conditions', conditions(node))),
       domain &&
         card('If it fails', h('div.card-text', {}, consequenceList(domain)), statusText(survivalStatus(domain))),
@@ -88,7 +87,7 @@ function conditions(node) {
     ['CPU pressure', pressure('processors')],
     ['Memory pressure', pressure('memory')],
     ['I/O pressure', pressure('disk')],
-    isReady && hasFullDisk(node) && ['Disk space', statusText({ tone: 'bad', label: 'full' })],
+    isReady && node.shortOf.includes('disk-space') && ['Disk space', statusText({ tone: 'bad', label: 'full' })],
     ['Disk in use', meter('Disk', loadOf(node).disk)],
   ]);
 }

@@ -6,10 +6,10 @@
 import { badge, filterInput, meter, nodeLink, tags } from '../components/elements.js';
 import { empty, failure } from '../components/states.js';
 import { paged, table } from '../components/table.js';
-import { nodeStatus } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, count, matches, number, pairs } from '../format.js';
 import { parameter } from '../router.js';
+import { nodeStatus } from '../status.js';
 import { allNodes, tasksOf } from '../store.js';
 import { loadOf, sampleNodes } from '../usage.js';
 

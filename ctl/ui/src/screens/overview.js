@@ -1,4 +1,4 @@
-// The overview: problems, totals, the nodes with their tasks and load, and which hosts can be lost.
+// The overview: current and past problems, totals, the nodes with their tasks and load, and which hosts can be lost.
 
 /** @import {Screen} from '../components/shell.js' */
 /** @import {Child} from '../dom.js' */
@@ -6,21 +6,23 @@
 
 import { badge, card, filterInput, meter, nodeLink, statusText } from '../components/elements.js';
 import { icon } from '../components/icons.js';
-import { problemList } from '../components/problems.js';
-import { empty, whenLoaded } from '../components/states.js';
+import { pastProblems, problemsCard } from '../components/problems.js';
+import { empty, failure, whenLoaded } from '../components/states.js';
 import { consequenceList, domainOf, survivalStatus } from '../components/survival.js';
 import { paged, table } from '../components/table.js';
-import { isJob, isUpdating, nodeStatus } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { count, matches, number, pairs } from '../format.js';
-import { allProblems, taskStatus } from '../health.js';
+import { currentProblems, problemsSince } from '../problems.js';
 import { survival } from '../queries.js';
 import { hasRole } from '../rights.js';
 import { parameter, url } from '../router.js';
+import { isJob, isUpdating, nodeStatus, taskStatus } from '../status.js';
 import { allNodes, allServices, inNameOrder, shortId, store, taskName, tasksOf } from '../store.js';
 import { loadOf, sampleNodes } from '../usage.js';
 
-const PER_PAGE = { nodes: 24, hosts: 10 };
+const PER_PAGE = { nodes: 24, hosts: 10, problems: 5 };
+/** The managers keep ended problems this long. */
+const PAST_MS = 7 * 24 * 60 * 60_000;
 const TASKS_PER_NODE = 14;
 
 /** @returns {Screen} */
@@ -31,6 +33,7 @@ export function overviewScreen() {
     content: [
       problems(),
       totals(analysis.data),
+      endedProblems(),
       nodes(analysis.data),
       hasRole('viewer') && card('If a host fails', whenLoaded(analysis, failures)),
     ],
@@ -38,12 +41,20 @@ export function overviewScreen() {
 }
 
 function problems() {
-  const all = allProblems();
-  if (all.length === 0) {
-    return h('section.all-clear', { 'aria-label': 'Problems' }, icon('check'), h('strong', {}, 'No problems'));
-  }
-  const tone = all[0]?.tone ?? 'warning';
-  return card('Problems', problemList(all, true), badge({ tone, label: number(all.length) }));
+  const { data, error } = currentProblems();
+  const isClear = data?.Problems.length === 0 && !error;
+  return isClear
+    ? h('section.all-clear', { 'aria-label': 'Problems' }, icon('check'), h('strong', {}, 'No problems'))
+    : [failure(error), problemsCard(data?.Problems ?? [], true)];
+}
+
+function endedProblems() {
+  const all = problemsSince(Date.now() - PAST_MS, 'overview').data?.Problems ?? [];
+  const ended = all.filter((problem) => problem.State === 'ended' && problem.Rule !== 'release');
+  return (
+    ended.length > 0 &&
+    card('Ended problems', pastProblems(ended, PER_PAGE.problems), h('span.muted', {}, 'In the last 7 days'))
+  );
 }
 
 /** @param {Survival | undefined} analysis */

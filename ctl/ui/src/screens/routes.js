@@ -1,24 +1,70 @@
-// The HTTP routes and their tasks, with the requests since the nodes' proxies started.
+// The HTTP routes and their tasks, with the requests since the nodes' proxies started, and the history of one route.
 
 /** @import {Screen} from '../components/shell.js' */
 /** @import {Column} from '../components/table.js' */
 /** @import {Child} from '../dom.js' */
-/** @import {Route, RouteList, Traffic} from '../types.js' */
+/** @import {Problem, Route, RouteList, Traffic} from '../types.js' */
 
-import { card, filterInput, none, relativeTime, statusText } from '../components/elements.js';
-import { problemList } from '../components/problems.js';
-import { empty, whenLoaded } from '../components/states.js';
+import { card, facts, filterInput, none, relativeTime, statusText } from '../components/elements.js';
+import { historySection } from '../components/history.js';
+import { problemsCard } from '../components/problems.js';
+import { empty, failure, notFound, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
-import { diagnoseRoutes, groupProblems } from '../diagnosis.js';
 import { h } from '../dom.js';
-import { matches, number } from '../format.js';
+import { count, matches, number } from '../format.js';
+import { currentProblems, historyOf, problemsOf } from '../problems.js';
 import { routeList } from '../queries.js';
 import { parameter, url } from '../router.js';
-import { store } from '../store.js';
+import { allServices } from '../store.js';
 
 /** @returns {Screen} */
 export function routesScreen() {
-  return { title: 'Routes', controls: filterInput('Filter routes'), content: whenLoaded(routeList(2000), cards) };
+  return { title: 'Routes', controls: filterInput('Filter routes'), content: whenLoaded(routeList(), cards) };
+}
+
+/**
+ * @param {string} address Its URL.
+ * @returns {Screen}
+ */
+export function routeScreen(address) {
+  const { data, error } = routeList();
+  const route = data?.Routes.find((route) => route.URL === address);
+  if (data && !route) return notFound('Route', address);
+  const service = allServices().find(({ name }) => name === route?.Service);
+  /** @param {Problem[]} all */
+  const select = (all) => [
+    ...new Set([
+      ...problemsOf('route', address, all),
+      ...problemsOf('route', route?.Host ?? '', all),
+      ...(service ? historyOf(service, all) : []),
+    ]),
+  ];
+  return {
+    title: address,
+    parents: h('a', { href: '/routes' }, 'Routes'),
+    content: [
+      problemsCard(select(currentProblems().data?.Problems ?? []), false),
+      failure(error),
+      route && card('Details', details(route)),
+      route && historySection('route', address, select),
+    ],
+  };
+}
+
+/** @param {Route} route */
+function details(route) {
+  return facts([
+    [
+      'Service',
+      [serviceOf(route), h('span.muted', {}, `, ${route.Asleep ? 'asleep' : count(route.ReadyTasks, 'ready task')}`)],
+    ],
+    route.Certificate !== null && ['Certificate', certificateStatus(route)],
+  ]);
+}
+
+/** @param {Route} route */
+function serviceOf({ Service }) {
+  return h('a', { href: url('services', Service) }, Service);
 }
 
 /**
@@ -32,19 +78,21 @@ function cards(list) {
   if (routes.length === 0) return empty('No route matches the filter');
   const services = new Set(routes.map((route) => route.Service));
   const tasks = list.Tasks.filter((task) => services.has(task.Service));
-  const problems = groupProblems(diagnoseRoutes({ ...list, Routes: routes }, store.nodes));
+  const problems = (currentProblems().data?.Problems ?? []).filter(({ Rule, Subject }) =>
+    Subject.Kind === 'route' ? matches(parameter('q'), [Subject.Name, Subject.Service ?? '']) : Rule === 'proxy_down',
+  );
   const traffic = trafficColumns(list.LatencyBounds);
   return [
-    problems.length > 0 && card('Problems', problemList(problems, false)),
+    problemsCard(problems, true),
     card(
       'By route',
       pagedTable('routes', routes, (route) => `${route.URL} ${route.Service}`, [
-        { title: 'Route', cell: (route) => h('strong', {}, route.URL), style: 'text' },
         {
-          title: 'Service',
-          cell: (route) => h('a', { href: url('services', route.Service) }, route.Service),
-          style: 'wide',
+          title: 'Route',
+          cell: (route) => h('strong', {}, h('a', { href: url('routes', route.URL) }, route.URL)),
+          style: 'text',
         },
+        { title: 'Service', cell: serviceOf, style: 'wide' },
         { title: 'Ready', cell: (route) => (route.Asleep ? 'asleep' : number(route.ReadyTasks)), style: 'wide' },
         { title: 'Certificate', cell: certificateStatus, style: 'wide' },
         {

@@ -6,7 +6,7 @@
 
 import { card, dateAndAge, facts, none, tags } from '../components/elements.js';
 import { whenLoaded } from '../components/states.js';
-import { isJob } from '../diagnosis.js';
+import { isJob } from '../status.js';
 import { h } from '../dom.js';
 import { bytes, count } from '../format.js';
 import { networks, secretsOrConfigs } from '../queries.js';

@@ -1,39 +1,39 @@
-// One service: its problems, its rollout or schedule, and its usage, tasks and history.
+// One service: its problems, its rollout or schedule, its tasks and its history.
 
 /** @import {Screen} from '../components/shell.js' */
 /** @import {Column} from '../components/table.js' */
 /** @import {Child} from '../dom.js' */
 /** @import {Resource} from '../resource.js' */
-/** @import {Endpoint, Service, Task} from '../types.js' */
+/** @import {Endpoint, Problem, Service, Task} from '../types.js' */
 
 import { sentences } from '../advice.js';
 import { serviceActions } from '../components/actions.js';
 import { backupsCard } from '../components/backups.js';
-import { usageCharts } from '../components/chart.js';
 import { badge, bar, card, facts, none, relativeTime, tags } from '../components/elements.js';
-import { filterResults, problemList, taskExplanation } from '../components/problems.js';
+import { historySection } from '../components/history.js';
+import { filterResults, problemsCard, taskExplanation } from '../components/problems.js';
 import { empty, failure, notFound, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { TASK_COLUMNS } from '../components/tasks.js';
 import { terminalButton } from '../components/terminal.js';
-import { isJob, rolloutTone, schedulingError } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { bytes, count, number, sentence } from '../format.js';
-import { serviceProblems, serviceStatus, volumeProblems } from '../health.js';
+import { historyOf, problemsOf } from '../problems.js';
 import { explanation, protections, taskHistory } from '../queries.js';
 import { load } from '../resource.js';
 import { hasRole, mayAct } from '../rights.js';
 import { url } from '../router.js';
+import { isJob, rolloutTone, serviceStatus } from '../status.js';
 import { allServices, inNameOrder, tasksOf } from '../store.js';
-import { historyOf, sampleService } from '../usage.js';
+import { sampleService } from '../usage.js';
 import { logsTab } from './logs.js';
 import { settingsTab } from './service-settings.js';
 
 /** @type {[path: string, label: string, view: (service: Service) => Child][]} */
 const TABS = [
-  ['', 'Tasks', tasksTab],
+  ['', 'Overview', overviewTab],
   ['logs', 'Logs', logsTab],
-  ['history', 'History', historyTab],
+  ['history', 'Task history', historyTab],
   ['settings', 'Settings', settingsTab],
 ];
 
@@ -74,19 +74,19 @@ export function serviceScreen(name, tab = '') {
  * @param {Service} service
  * @returns {Child}
  */
-function tasksTab(service) {
+function overviewTab(service) {
   const error = sampleService(service);
-  const problems = [...serviceProblems(service).filter((problem) => !problem.explain), ...volumeProblems(service)];
+  const problems = problemsOf('service', service.name);
   return [
-    problems.length > 0 && h('section.card', { 'aria-label': 'Problem' }, problemList(problems, false)),
-    whyNotRunning(service),
+    problemsCard(problems, false),
+    whyNotRunning(service, problems),
     canaryCard(service) || rollout(service),
     autoscaling(service),
     schedule(service),
     backupsCard((protections().data ?? []).filter((slot) => slot.Service === service.name)),
-    usageCharts(historyOf(service)),
     failure(error),
     tasks(service),
+    historySection('service', service.id, (all) => historyOf(service, all)),
   ];
 }
 
@@ -162,17 +162,17 @@ function rollout(service) {
   );
 }
 
-/** @param {Service} service */
-function whyNotRunning(service) {
-  const isWaiting = Boolean(schedulingError(tasksOf(service)));
+/**
+ * @param {Service} service
+ * @param {Problem[]} problems
+ */
+function whyNotRunning(service, problems) {
+  const isWaiting = tasksOf(service).some((task) => task.state === 'pending' && task.error);
+  const isShort = problems.length > 0 && service.running < service.desired;
   const hasNoNode = service.mode === 'global' && service.desired === 0;
-  if (!isWaiting && !hasNoNode && serviceProblems(service).length === 0) return false;
+  if (!isWaiting && !hasNoNode && !isShort) return false;
   const { data, error } = explanation(service);
-  const inOtherCards = [
-    service.update?.message,
-    service.scheduleStatus,
-    ...volumeProblems(service).map((problem) => problem.cause),
-  ];
+  const inOtherCards = [service.update?.message, service.scheduleStatus, ...problems.map((problem) => problem.Cause)];
   const notes = (data?.Notes ?? []).filter((note) => !inOtherCards.some((text) => text && note.startsWith(text)));
   const content = [
     ...notes.map((note) => h('p.card-text', {}, sentence(note))),

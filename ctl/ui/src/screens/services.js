@@ -15,15 +15,16 @@ import {
   serviceLink,
   tags,
 } from '../components/elements.js';
-import { problemList } from '../components/problems.js';
+import { problemsCard } from '../components/problems.js';
 import { historyCards, releaseCard, revisions } from '../components/revisions.js';
 import { empty, notFound } from '../components/states.js';
 import { paged, pagedTable, table } from '../components/table.js';
-import { groupProblems, isJob, isUpdating } from '../diagnosis.js';
 import { h } from '../dom.js';
 import { compareText, count, matches, number, pairs } from '../format.js';
-import { serviceProblems, serviceStatus, volumeProblems } from '../health.js';
+import { problemsOf } from '../problems.js';
+import { hasRole } from '../rights.js';
 import { parameter, url } from '../router.js';
+import { isJob, isUpdating, serviceStatus } from '../status.js';
 import { allServices } from '../store.js';
 
 /** @type {import('../components/table.js').Column<Service>[]} */
@@ -87,16 +88,15 @@ export function stackScreen(name) {
   const services = allServices().filter((service) => service.stack === name);
   const history = revisions(name);
   if (services.length === 0 && !history.data?.length) return notFound('Stack', name);
-  const problems = groupProblems(
-    services.flatMap((service) => [...volumeProblems(service), ...serviceProblems(service)]),
-  );
   return {
     title: name,
     parents: h('a', { href: '/services' }, 'Services'),
     status: badge({ tone: 'neutral', label: 'stack' }),
+    controls:
+      hasRole('operator', name) && h('a', { href: `/logs?${new URLSearchParams({ stack: name })}` }, 'Search its logs'),
     content: [
       releaseCard(history.data ?? []),
-      problems.length > 0 && card('Problems', problemList(problems, true)),
+      problemsCard(problemsOf('stack', name), true),
       card(
         'Services',
         h(

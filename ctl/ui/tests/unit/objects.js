@@ -13,5 +13,5 @@ export function service(name, fields = {}) {
 
 export function task(state, fields = {}) {
   const desired = ['pending', 'running'].includes(state) ? 'running' : 'shutdown';
-  return { state, desired, slot: 0, run: null, node: 'id-host1', error: '', since: NOW, ...fields };
+  return { state, desired, slot: 0, node: 'id-host1', error: '', since: NOW, ...fields };
 }

@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
-import { apply, liveAndEndedTasksOf, nodeLabel, readableTaskName, tasksOf } from '../../src/store.js';
+import { isCanary } from '../../src/status.js';
+import { apply, nodeLabel, readableTaskName } from '../../src/store.js';
 import { node, service, task } from './objects.js';
 
 const NOTHING = { nodes: [], services: [], tasks: [], events: [] };
@@ -21,11 +22,10 @@ it('a removed node keeps its name, and an unknown one gets a short ID', () => {
   assert.equal(readableTaskName('monitoring_agent.id-host2'), 'monitoring_agent.host2');
 });
 
-it('the ended tasks of a job are not among its current tasks', () => {
-  const job = service('report');
-  const tasks = ['failed', 'running'].map((state) => task(state, { id: state, service: job.id, run: 1 }));
-  apply({ ...NOTHING, type: 'snapshot', services: [job], tasks });
-  assert.deepEqual(tasksOf(job), [tasks[1]]);
-  assert.deepEqual(tasksOf(node('host1')), [tasks[1]]);
-  assert.deepEqual(liveAndEndedTasksOf(job), tasks);
+it("only the current tasks of a canary's slots are marked", () => {
+  const web = service('web', { canary: { Slots: [2] } });
+  const tasks = [1, 2].map((slot) => task('running', { id: `task-${slot}`, slot }));
+  apply({ ...NOTHING, type: 'snapshot', services: [web], tasks });
+  const marked = [...tasks, task('shutdown', { id: 'ended', slot: 2 })].map((task) => isCanary(task, web));
+  assert.deepEqual(marked, [false, true, false]);
 });

@@ -17,6 +17,14 @@ it('splits advice into sentences, and separates the destructive ones', () => {
   });
 });
 
+it('a command in backticks stays in one sentence', () => {
+  assert.deepEqual(advice('', 'Run `a; b`. If it is gone, run `shoal node rm x`. That abandons data.'), {
+    causes: [],
+    fixes: ['Run `a; b`.'],
+    destructive: ['If it is gone, run `shoal node rm x`.', 'That abandons data.'],
+  });
+});
+
 it('a cause never ends in a destructive command', () => {
   assert.deepEqual(advice('db.1 has no data; to give it up: shoal volume forget data', ''), {
     causes: ['db.1 has no data.'],

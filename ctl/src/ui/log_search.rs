@@ -1,0 +1,127 @@
+//! Searches the logs of a service or a stack in a time range, including those of removed tasks. The nodes filter the
+//! lines. Only the last matches are kept, and the search ends if the browser leaves.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use shoal_collections::IndirectSort;
+
+use super::api::{App, checked_id};
+use super::failure::{Failure, describe};
+use super::logs::{Entry, Line, LogReader, logs_call};
+use crate::error::{Error, FlagError};
+use crate::flags::log_flags::require_grep;
+use crate::limits::{UI_SEARCH_LINES_MAX, UI_SEARCH_SERVICES_AT_ONCE};
+use crate::service::fetch;
+use crate::transport::Client;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Search {
+    service: Option<String>,
+    stack: Option<String>,
+    /// Unix seconds, like `until`.
+    since: u64,
+    until: Option<u64>,
+    #[serde(default)]
+    grep: String,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Found {
+    /// The last of the matches, oldest first.
+    lines: VecDeque<Line>,
+    is_truncated: bool,
+    /// Why matches may be missing.
+    errors: Vec<String>,
+}
+
+pub(super) async fn search(
+    State(app): State<Arc<App>>,
+    query: Result<Query<Search>, QueryRejection>,
+) -> Result<Response, Failure> {
+    let Query(search) = query?;
+    let services = match (&search.service, &search.stack) {
+        (Some(service), None) => vec![checked_id(service)?.to_owned()],
+        (None, Some(stack)) => app.hub.model().services_of(stack),
+        _ => return Err(Failure::new(StatusCode::BAD_REQUEST, "name either a service or a stack")),
+    };
+    if services.is_empty() {
+        return Err(Failure::new(StatusCode::NOT_FOUND, "the stack has no services: search a removed one by its name"));
+    }
+    if search.until.is_some_and(|until| until < search.since) {
+        return Err(Failure::new(StatusCode::BAD_REQUEST, "the time range ends before it begins"));
+    }
+
+    let searches = stream::iter(services).map(|service| search_service(&app.client, service, &search));
+    let mut results = searches.buffer_unordered(UI_SEARCH_SERVICES_AT_ONCE);
+    let mut all = Found::default();
+    while let Some(found) = results.next().await {
+        all.merge(found?);
+    }
+    Ok(Json(all).into_response())
+}
+
+/// Fails only if the daemon refuses the search. Any other error is part of the result.
+async fn search_service(client: &Client, service: String, search: &Search) -> Result<Found, Failure> {
+    let mut found = Found::default();
+    match read(client, &service, search, &mut found).await {
+        Ok(()) => {}
+        Err(refusal @ Error::Api { status: 400 | 403, .. }) => return Err(refusal.into()),
+        Err(Error::Flag(FlagError::GrepUnsupported)) => {
+            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, "upgrade the daemon to search logs"));
+        }
+        Err(error) => found.errors.push(format!("{service}: {}", describe(&error))),
+    }
+    Ok(found)
+}
+
+async fn read(client: &Client, name: &str, search: &Search, found: &mut Found) -> Result<(), Error> {
+    let service = match fetch(client, name).await {
+        // The nodes may have kept the logs of a service that was removed.
+        Err(Error::Api { status: 404, .. }) => None,
+        result => Some(result?),
+    };
+    let mut call = logs_call(client, name).query("archived", "1").query("ordered", "1").query("batched", "1");
+    call = call.query("since", search.since.to_string()).query_if("until", search.until.map(|time| time.to_string()));
+    // Without a pattern, `tail` would be taken before the time range. One more line shows that there are too many.
+    call = call.query("grep", if search.grep.is_empty() { "^" } else { &search.grep });
+    let response = call.query("tail", (UI_SEARCH_LINES_MAX + 1).to_string()).response().await?;
+    require_grep(&response)?;
+    let mut reader = LogReader::new(response.into_body(), service);
+    while let Some(entry) = reader.next().await? {
+        match entry {
+            Entry::Line(line) => {
+                found.lines.push_back(line);
+                found.trim();
+            }
+            Entry::Notice { error } => found.errors.push(error),
+        }
+    }
+    Ok(())
+}
+
+impl Found {
+    fn merge(&mut self, other: Self) {
+        self.is_truncated |= other.is_truncated;
+        self.lines.extend(other.lines);
+        self.lines.make_contiguous().indirect_sort_by_key(|line| line.time);
+        self.trim();
+        self.errors.extend(other.errors);
+        self.errors.indirect_sort();
+        self.errors.dedup();
+    }
+
+    fn trim(&mut self) {
+        self.is_truncated |= self.lines.len() > UI_SEARCH_LINES_MAX;
+        self.lines.drain(..self.lines.len().saturating_sub(UI_SEARCH_LINES_MAX));
+    }
+}
