@@ -183,9 +183,6 @@ pub(crate) const IMAGE_CHECK_RETENTION: Duration = Duration::from_secs(3600);
 /// The requests in one response of the access log. The nodes share it equally.
 pub(crate) const ACCESS_LOG_ENTRIES_MAX: usize = 100_000;
 
-/// A certificate from a secret is reported as expiring this long before it does.
-pub(crate) const CERTIFICATE_EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
-
 /// The size at which each of the audit log's files is rotated. One earlier file is kept.
 pub(crate) const AUDIT_FILE_BYTES: u64 = 16 << 20;
 

@@ -3,6 +3,7 @@
 
 pub mod certificates;
 mod leaf;
+mod status;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use crate::constraint::satisfies_all;
 use crate::store::Tables;
 
 pub use leaf::Leaf;
+pub use status::{CertificateStatus, certificate_status};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 

@@ -3,16 +3,15 @@
 use shoal_api::types::{self, AccessLogEntry, NodeTraffic, RouteCertificate, RouteList, RouteTask, RouteTraffic};
 use shoal_collections::{IndirectSort, SortedMap};
 use shoal_engine::events::now;
-use shoal_manager::routes::{CertificateSource, Leaf, certificate_source, settings};
+use shoal_manager::routes::{Leaf, certificate_status, settings};
 use shoal_manager::{Tables, route_backends};
-use shoal_proto::model::{CertificateSubject, Route, SecretOrConfigId, Side, Timestamp, normalize_path};
+use shoal_proto::model::{Route, SecretOrConfig, SecretOrConfigId, Side, Timestamp, normalize_path};
 use shoal_proxy::LATENCY_BOUNDS_MS;
 use shoal_proxy::control::{LogEntry, Reply};
 use shoal_syntax::access::{Right, Rights};
 use shoal_syntax::human::counted;
 
 use super::validation::timestamp;
-use crate::limits::CERTIFICATE_EXPIRY_NOTICE;
 
 /// Fewer recent errors do not make a route a problem.
 const ROUTE_ERRORS_MIN: u64 = 3;
@@ -88,56 +87,16 @@ struct Certificates<'a> {
 
 impl Certificates<'_> {
     fn describe(&mut self, host: &str) -> Option<RouteCertificate> {
-        let stored = self.tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
-        let mut not_after = stored.and_then(|stored| Some(stored.issued.as_ref()?.not_after));
-        let mut next_attempt = stored.map(|stored| stored.renew_at.max(stored.retry_at).max(now()));
-        let mut problem = stored.map(|stored| stored.error.clone()).unwrap_or_default();
-        let source = match certificate_source(self.tables, host)? {
-            CertificateSource::SwarmCa => "swarm",
-            CertificateSource::Acme(None) => {
-                problem = "ACME is off: turn it on with `shoal swarm update --acme-email ADDRESS`".to_owned();
-                next_attempt = None;
-                "acme"
-            }
-            CertificateSource::Acme(Some(acme)) => {
-                if let Some(account) =
-                    self.tables.certificate_of(&acme.subject()).filter(|account| !account.error.is_empty())
-                {
-                    problem = format!("failed to create an account at {}: {}", account.issuer, account.error);
-                    next_attempt = Some(account.retry_at);
-                }
-                "acme"
-            }
-            CertificateSource::Secret(secret) => {
-                let secret = secret?;
-                let leaf = self.parsed.entry(secret.id).or_insert_with(|| Leaf::parse(secret.spec.data.reveal()));
-                let expiry = leaf.clone().and_then(|leaf| leaf.expiry_for(host));
-                let name = &secret.spec.name;
-                problem = match &expiry {
-                    Err(error) => format!("secret {name}: {error}"),
-                    Ok(at) if *at < now() + CERTIFICATE_EXPIRY_NOTICE => {
-                        format!("Shoal does not renew it: run `shoal secret update {name} FILE`")
-                    }
-                    Ok(_) => String::new(),
-                };
-                not_after = expiry.ok();
-                next_attempt = None;
-                "secret"
-            }
+        let mut parse = |secret: &SecretOrConfig| {
+            self.parsed.entry(secret.id).or_insert_with(|| Leaf::parse(secret.spec.data.reveal())).clone()
         };
-        let state = match not_after {
-            None if problem.is_empty() => "pending",
-            None => "failed",
-            Some(at) if at <= now() => "expired",
-            Some(at) if at < now() + CERTIFICATE_EXPIRY_NOTICE && !problem.is_empty() => "expiring",
-            Some(_) => "valid",
-        };
+        let status = certificate_status(self.tables, host, now(), &mut parse)?;
         Some(RouteCertificate {
-            source: source.to_owned(),
-            state: state.to_owned(),
-            not_after: not_after.map(timestamp),
-            next_attempt: next_attempt.map(timestamp),
-            problem,
+            source: status.source.to_owned(),
+            state: status.state.to_owned(),
+            not_after: status.not_after.map(timestamp),
+            next_attempt: status.next_attempt.map(timestamp),
+            problem: status.problem,
         })
     }
 }

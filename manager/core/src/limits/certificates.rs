@@ -24,3 +24,6 @@ pub(crate) const ROUTE_SECRET_BYTES: usize = 64 << 10;
 
 /// How far in the future a supplied certificate's lifetime may begin, because its issuer's clock may be ahead.
 pub(crate) const CERTIFICATE_CLOCK_SKEW: Duration = Duration::from_secs(300);
+
+/// A certificate from a secret is reported as expiring this long before it does.
+pub(crate) const CERTIFICATE_EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);

@@ -1,0 +1,70 @@
+//! Describes the state of a host's certificate, for the list of routes and for problems.
+
+use shoal_proto::model::{CertificateSubject, SecretOrConfig, Timestamp};
+
+use super::{CertificateSource, Leaf, certificate_source};
+use crate::limits::CERTIFICATE_EXPIRY_NOTICE;
+use crate::store::Tables;
+
+#[derive(Debug)]
+pub struct CertificateStatus {
+    /// `swarm`, `acme` or `secret`, as the API shows it.
+    pub source: &'static str,
+    /// `pending`, `failed`, `expired`, `expiring` or `valid`, as the API shows it.
+    pub state: &'static str,
+    pub not_after: Option<Timestamp>,
+    pub next_attempt: Option<Timestamp>,
+    /// Empty if the certificate needs no attention.
+    pub problem: String,
+}
+
+/// Returns `None` if the host has no TLS, or if its secret is missing. `parse` reads a secret, which is slow.
+pub fn certificate_status(
+    tables: &Tables,
+    host: &str,
+    now: Timestamp,
+    parse: &mut dyn FnMut(&SecretOrConfig) -> Result<Leaf, String>,
+) -> Option<CertificateStatus> {
+    let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
+    let mut not_after = stored.and_then(|stored| Some(stored.issued.as_ref()?.not_after));
+    let mut next_attempt = stored.map(|stored| stored.renew_at.max(stored.retry_at).max(now));
+    let mut problem = stored.map(|stored| stored.error.clone()).unwrap_or_default();
+    let source = match certificate_source(tables, host)? {
+        CertificateSource::SwarmCa => "swarm",
+        CertificateSource::Acme(None) => {
+            problem = "ACME is off: turn it on with `shoal swarm update --acme-email ADDRESS`".to_owned();
+            next_attempt = None;
+            "acme"
+        }
+        CertificateSource::Acme(Some(acme)) => {
+            if let Some(account) = tables.certificate_of(&acme.subject()).filter(|account| !account.error.is_empty()) {
+                problem = format!("failed to create an account at {}: {}", account.issuer, account.error);
+                next_attempt = Some(account.retry_at);
+            }
+            "acme"
+        }
+        CertificateSource::Secret(secret) => {
+            let secret = secret?;
+            let expiry = parse(secret).and_then(|leaf| leaf.expiry_for(host));
+            let name = &secret.spec.name;
+            problem = match &expiry {
+                Err(error) => format!("secret {name}: {error}"),
+                Ok(at) if *at < now + CERTIFICATE_EXPIRY_NOTICE => {
+                    format!("Shoal does not renew it: run `shoal secret update {name} FILE`")
+                }
+                Ok(_) => String::new(),
+            };
+            not_after = expiry.ok();
+            next_attempt = None;
+            "secret"
+        }
+    };
+    let state = match not_after {
+        None if problem.is_empty() => "pending",
+        None => "failed",
+        Some(at) if at <= now => "expired",
+        Some(at) if at < now + CERTIFICATE_EXPIRY_NOTICE && !problem.is_empty() => "expiring",
+        Some(_) => "valid",
+    };
+    Some(CertificateStatus { source, state, not_after, next_attempt, problem })
+}
