@@ -39,7 +39,7 @@ pub(crate) enum SwarmCommand {
     /// Display the unlock key
     UnlockKey(UnlockKeyArgs),
     /// Update the swarm
-    Update(UpdateArgs),
+    Update(Box<UpdateArgs>),
 }
 
 #[derive(Args, Debug)]
@@ -72,7 +72,7 @@ impl SwarmCommand {
             Self::Restore(args) => restore(&args.file, &args.flags, client).await?,
             Self::Unlock => unlock(client).await?,
             Self::UnlockKey(args) => unlock_key(args, client).await?,
-            Self::Update(args) => update(args, client).await?,
+            Self::Update(args) => update(*args, client).await?,
         }
         Ok(EXIT_SUCCESS)
     }

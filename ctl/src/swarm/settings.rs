@@ -2,7 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::SwarmSpec;
-use shoal_syntax::label::{NODE_GRACE_PERIOD, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES};
+use shoal_syntax::label::{ALERT_DELAY, NODE_GRACE_PERIOD, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES};
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup_flags::BackupFlags;
@@ -47,6 +47,9 @@ pub(crate) struct SettingsFlags {
 
 #[derive(Args, Debug)]
 pub(crate) struct UpdateArgs {
+    /// Longest time that a problem must last before it is announced, from 1s to 1h; empty restores each rule's own delay
+    #[arg(long, value_name = "duration")]
+    alert_delay: Option<String>,
     /// Change manager autolocking setting (true|false)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
@@ -112,6 +115,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(locked);
     let mut flag_labels = args.routes.into_labels()?;
     flag_labels.extend(args.backups.into_labels());
+    flag_labels.extend(args.alert_delay.map(|delay| (ALERT_DELAY.to_owned(), delay)));
     flag_labels.extend(args.user_port.map(|port| (USERS_PORT.to_owned(), port)));
     flag_labels.extend(args.user_names.map(|names| (USERS_NAMES.to_owned(), names)));
     let has_labels = !args.label_add.is_empty() || !args.label_rm.is_empty() || !flag_labels.is_empty();

@@ -4,7 +4,7 @@ use shoal_proto::model::{
     ClusterSpec, ControlError, ControlErrorKind, LogConfig, NODE_GRACE_PERIOD, ProxySettings, UserPort,
     WAIT_FOR_VOLUMES, WaitForVolumes,
 };
-use shoal_syntax::label;
+use shoal_syntax::label::{self, ALERT_DELAY};
 
 use super::Problems;
 use super::backups::check_swarm_backups;
@@ -23,7 +23,7 @@ pub(crate) fn check_cluster_update(
 ) -> Result<(), ControlError> {
     let is_changed = |prefix: &&str| !are_same(&stored.labels, &spec.labels, prefix);
     let mut checked = spec.clone();
-    for label in [NODE_GRACE_PERIOD, WAIT_FOR_VOLUMES].into_iter().filter(|label| !is_changed(label)) {
+    for label in [ALERT_DELAY, NODE_GRACE_PERIOD, WAIT_FOR_VOLUMES].into_iter().filter(|label| !is_changed(label)) {
         checked.labels.remove(label);
     }
     check_cluster(&checked)?;
@@ -56,8 +56,10 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
             "Dispatcher.HeartbeatPeriod {period:?} is too short: use at least {HEARTBEAT_MIN:?}, or 0 for the default"
         )
     });
-    if let Err(problem) = label::duration(&spec.labels, NODE_GRACE_PERIOD) {
-        problems.add(problem);
+    for key in [ALERT_DELAY, NODE_GRACE_PERIOD] {
+        if let Err(problem) = label::duration(&spec.labels, key) {
+            problems.add(problem);
+        }
     }
     if let Err(problem) = WaitForVolumes::from_labels(&spec.labels) {
         problems.add(problem);
